@@ -43,7 +43,6 @@ struct DiskTests {
 
   @Test func `T-DM-08 an unknown disk is an error`() async throws {
     let store = try await StoreFixture(disks: 1).store
-    #expect(throws: ChunkError.disk(.notFound(DiskNumber(9)))) { try store.setDraining(DiskNumber(9), true) }
     #expect(throws: ChunkError.disk(.notFound(DiskNumber(9)))) { try store.removeDisk(DiskNumber(9)) }
     await #expect(throws: ChunkError.disk(.notFound(DiskNumber(9)))) {
       try await store.initialize(DiskNumber(9))

@@ -228,7 +228,7 @@ struct StoreTests {
       stripes.append(try await fixture.write(content(1000), .fourPlusTwo, index: index))
     }
     #expect(stripes.contains { $0.disks.contains(drained) })
-    try store.setDraining(drained, true)
+    store.setDraining(drained, true)
     for (index, stripe) in stripes.enumerated() {
       guard let chunk = stripe.disks.firstIndex(of: drained) else { continue }
       let moved = try await store.move(chunk: chunk, of: stripe)

@@ -232,6 +232,14 @@ struct TestAdministration: FileAdministration {
     FileCheckReport()
   }
 
+  func addDisk(_ disk: NewDisk) async throws(FileOperationError) { throw FileOperationError(.notSupported) }
+
+  func retireDisk(
+    named name: String, isForced: Bool, progress: (FileCheckReport) async -> Void
+  ) async throws(FileOperationError) -> FileCheckReport {
+    throw FileOperationError(.notFound)
+  }
+
   func stripe(_ index: UInt64, of fileID: Core.UUID) async throws(FileOperationError) -> FileStripeContent {
     let opened = try await files.open(try await inode(of: fileID), .read, as: .root)
     let content = try await files.read(opened.handle, at: index * (4 << 20), count: 4 << 20)

@@ -1,12 +1,18 @@
 -- One row. next_number: that of the next inode, and of the next name in any directory. inodes: how many there are.
+-- synced_offset: of the last event ChunksSynced. scrub_...: of the last event Scrubbed.
 CREATE TABLE file_system (
   single INTEGER NOT NULL CHECK (single = 1),
   next_number INTEGER NOT NULL,
   inodes INTEGER NOT NULL,
+  synced_offset INTEGER NOT NULL,
+  scrub_inode INTEGER NOT NULL,
+  scrub_stripe INTEGER NOT NULL,
+  scrub_began_ms INTEGER NOT NULL,
   PRIMARY KEY (single)
 ) STRICT, WITHOUT ROWID;
 
-INSERT INTO file_system (single, next_number, inodes) VALUES (1, 1, 0);
+INSERT INTO file_system (single, next_number, inodes, synced_offset, scrub_inode, scrub_stripe, scrub_began_ms)
+VALUES (1, 1, 0, 0, 0, 0, 0);
 
 -- kind: 1 file, 2 directory, 3 symbolic link, 4 pipe, 5 socket, 6 character device, 7 block device.
 -- Inodes without links are deleted files, which are kept for a while.

@@ -14,6 +14,9 @@ public struct FoundChunk: Sendable {
   /// The time of the last write. A young chunk may belong to a stripe whose metadata is not stored yet.
   public let modified: Timestamp
   public let header: Result<ChunkHeader, ChunkFormatError>
+
+  /// Relative to the root of its disk.
+  public var path: String { ChunkFileName(folder: folder, name: name).path }
 }
 
 /// A walk over the chunk files of a disk, in batches of one top directory each. The caller sets the pace.

@@ -12,6 +12,8 @@ extension ChunkStore {
   /// Prepares a new disk. Call it once in the life of a disk, see `DiskMarker.initialize`.
   public func initialize(_ number: DiskNumber) async throws(ChunkError) {
     guard let disk = state.withLock({ $0.monitor[number] }) else { throw .disk(.notFound(number)) }
+    // It may be the descriptor of a deleted directory.
+    syncs.close(number)
     try await perform { [self] () throws(ChunkError) in
       do throws(DiskMarkerError) {
         try marker(of: disk.configuration).initialize(disk.configuration.path, in: files)
@@ -20,6 +22,28 @@ extension ChunkStore {
       }
     }
     await check([number])
+  }
+
+  /// Initializes the disks again whose marker was deleted with their content, and returns them.
+  ///
+  /// A disk that is not mounted has no marker either. It leaves an empty directory, as its root or above it, and is left alone.
+  public func initializeDeletedDisks() async throws(ChunkError) -> [DiskInfo] {
+    var deleted: [DiskInfo] = []
+    for disk in disks where try await perform({ [self] in isDeleted(disk.configuration.path) }) {
+      try await initialize(disk.number)
+      deleted.append(disk)
+    }
+    return deleted
+  }
+
+  private func isDeleted(_ root: FilePath) -> Bool {
+    do throws(FileError) {
+      if try files.exists(root / DiskMarker.fileName) { return false }
+      return try !files.list(try files.exists(root) ? root : root.parent).isEmpty
+    } catch {
+      log.debug("disk not examined", ["path": .describing(root), "cause": .error(error)])
+      return false
+    }
   }
 
   /// Adds a disk that was initialized before, or is to be initialized next.
@@ -43,12 +67,8 @@ extension ChunkStore {
   }
 
   /// Lets a disk take no new chunks, while `move` empties it, or ends that.
-  public func setDraining(_ number: DiskNumber, _ isDraining: Bool) throws(ChunkError) {
-    do throws(DiskError) {
-      try state.withLock { state throws(DiskError) in try state.monitor.setDraining(number, isDraining) }
-    } catch {
-      throw .disk(error)
-    }
+  public func setDraining(_ number: DiskNumber, _ isDraining: Bool) {
+    state.withLock { $0.monitor.setDraining(number, isDraining) }
   }
 
   /// Checks all disks, and returns when their states are known. Call it once before other operations.
@@ -119,7 +139,8 @@ extension ChunkStore {
 
   /// Stores a small file and reads it. A full disk passes: its chunks can be read.
   private func probe(_ root: FilePath) throws(FileError) {
-    let path = root / Self.probeName
+    // Checks may run at the same time.
+    let path = root / "\(Self.probeName).\(random.next(below: .max))"
     let file = try files.open(path, [.read, .write, .create, .truncate])
     let bytes = DiskMarker(diskID: "", nodeID: "", clusterID: "").encoded()
     do throws(FileError) {
@@ -128,6 +149,8 @@ extension ChunkStore {
       var found = bytes
       found.clear()
       try file.read(exactly: bytes.count, into: &found, at: 0)
+      // They are missing after `rm -r *`, which spares the marker.
+      try ChunkFolders.createTopDirectories(root, in: files)
     } catch {
       if !error.isOutOfSpace { throw error }
     }
@@ -176,12 +199,14 @@ extension ChunkStore {
       state.withLock { $0.monitor.wasFull(disk) }
       return
     }
-    let (change, begins) = state.withLock { state in
-      let change = state.monitor.accessFailed(disk, reason: "\(error)")
-      return (change, change != nil && state.checking.insert(disk).inserted)
-    }
+    let change = state.withLock { $0.monitor.accessFailed(disk, reason: "\(error)") }
     report(change)
-    guard begins else { return }
+    if change != nil { beginCheck(of: disk) }
+  }
+
+  /// Checks a disk in the background, unless a check is queued.
+  func beginCheck(of disk: DiskNumber) {
+    guard state.withLock({ $0.checking.insert(disk).inserted }) else { return }
     do {
       try pool.start { [self] in
         _ = state.withLock { $0.checking.remove(disk) }

@@ -3,6 +3,22 @@ import Files
 import Runtime
 
 extension ChunkStore {
+  /// Returns the folder for a new file: that of its path's hash, with a number if a disk or the caller has it already.
+  public func unusedFolder(for path: String, except used: Set<String>) async throws(ChunkError) -> String {
+    let (hash, roots) = (FolderHash(ofPath: path), disks.filter(\.takesWrites).map(\.configuration.path))
+    return try await perform { [files] () throws(ChunkError) in
+      func exists(_ folder: String) throws(ChunkError) -> Bool {
+        for root in roots {
+          do throws(FileError) { if try files.exists(root / folder) { return true } } catch { throw .file(error) }
+        }
+        return used.contains(folder)
+      }
+      var collision = 0
+      while try exists(hash.folder(collision: collision)) { collision += 1 }
+      return hash.folder(collision: collision)
+    }
+  }
+
   /// Writes the index of a file's folder on each disk that has chunks of it.
   ///
   /// Nothing here reads an index: chunks describe themselves. It is for other programs, and for people.

@@ -17,6 +17,7 @@ extension ChunkStore {
   public func read(
     _ stripe: StoredStripe, range: Range<Int>
   ) async throws(ChunkError) -> (content: ByteBuffer, damage: [ChunkDamage]) {
+    guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
     guard range.lowerBound >= 0, range.upperBound <= stripe.contentBytes else {
       throw .invalid("bytes \(range) of a stripe that has \(stripe.contentBytes)")
     }
@@ -152,7 +153,12 @@ extension ChunkStore {
       kind = try read(file, chunk, of: stripe, into: shard)
       try file.close()
     } catch {
-      if !error.isNotFound, error.number != .tooManyOpenFiles { recordFailure(of: number, error) }
+      if error.isNotFound {
+        // The whole disk may be missing.
+        if disk.state == .online { beginCheck(of: number) }
+      } else if error.number != .tooManyOpenFiles {
+        recordFailure(of: number, error)
+      }
       kind = error.isNotFound ? .missing : .unreadable("\(error)")
     }
     return kind.map { ChunkDamage(chunk: chunk, disk: number, kind: $0) }

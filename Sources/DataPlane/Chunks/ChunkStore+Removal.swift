@@ -115,7 +115,7 @@ extension ChunkStore {
   /// A young file may belong to a stripe that is being written: compare `modified` with the longest time that a writer
   /// takes to store its metadata.
   public func remove(_ orphan: FoundChunk) async throws(ChunkError) {
-    let path = ChunkFileName(folder: orphan.folder, name: orphan.name).path
+    let path = orphan.path
     try await onDisk(orphan.disk) { [files] root throws(FileError) in
       _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(root / path) }
       if !orphan.folder.hasSuffix(".") { try files.removeIfEmpty(root / orphan.folder) }

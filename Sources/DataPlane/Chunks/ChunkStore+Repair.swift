@@ -126,7 +126,12 @@ extension ChunkStore {
       for found in damage { repaired.disks[found.chunk] = nil }
       let chunks = damage.map(\.chunk).sorted()
       try write(inspection.encoded, chunks, of: &repaired, description(of: repaired))
-      return (repaired, Set(chunks.filter { repaired.disks[$0] != nil }))
+      let written = Set(chunks.filter { repaired.disks[$0] != nil })
+      // Without a replacement, the chunk is needed when its disk comes back.
+      for found in damage where found.kind == .diskOffline && !written.contains(found.chunk) {
+        if !repaired.disks.contains(found.disk) { repaired.disks[found.chunk] = found.disk }
+      }
+      return (repaired, written)
     }
     if written.isEmpty { return repaired }
     try await sync()

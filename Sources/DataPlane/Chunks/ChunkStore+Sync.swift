@@ -58,6 +58,12 @@ final class SyncRounds: Sendable {
 }
 
 extension ChunkStore {
+  /// Has the next `sync` include the disks of a stripe that an earlier process wrote.
+  public func includeInNextSync(_ stripe: StoredStripe) {
+    let online = disks.filter { $0.state != .offline }.map(\.number)
+    syncs.add(stripe.disks.filter { $0.map(online.contains) ?? false }, dataChunks: stripe.dataChunks)
+  }
+
   /// Returns when everything that was written before is on stable storage. Concurrent calls share the work.
   ///
   /// A disk that fails is suspect, and its new chunks may be lost. That is an error only if content would be lost.

@@ -78,6 +78,9 @@ public final class ChunkStore: Sendable {
 
   public var diskStatistics: DiskStatistics { state.withLock { $0.monitor.statistics } }
 
+  /// True while operations wait for a thread.
+  public var isBusy: Bool { pool.statistics.queued > 0 }
+
   public var placementStatistics: PlacementStatistics { state.withLock { $0.placements } }
 
   /// The path of a chunk's file on one of its disks.

@@ -63,11 +63,15 @@ public struct DiskMarker: Hashable, Sendable {
   /// that has this marker already.
   ///
   /// Call it once in the life of a disk. A later call could make an empty mount point look like the disk.
-  public func initialize(_ root: FilePath, in files: any FileSystem) throws(DiskMarkerError) {
+  ///
+  /// - Parameter adopts: replaces the marker of another node or cluster.
+  public func initialize(
+    _ root: FilePath, adopts: Bool = false, in files: any FileSystem
+  ) throws(DiskMarkerError) {
     do throws(DiskMarkerError) {
       let found = try DiskMarker(at: root, in: files)
-      if found != self { throw .foreign(found, expected: self) }
-      return
+      if found == self { return }
+      if !adopts { throw .foreign(found, expected: self) }
     } catch .missing {
       // This is a new disk.
     }

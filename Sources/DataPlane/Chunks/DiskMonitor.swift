@@ -57,6 +57,8 @@ public struct DiskInfo: Hashable, Sendable {
   public internal(set) var lastError: String?
   /// True once the disk was online: it may then hold chunks that changed while it was away.
   var wasOnline = false
+  /// True from the time when a disk goes offline until it passes a validation.
+  var needsValidation = false
 
   public init(_ configuration: DiskConfiguration) { self.configuration = configuration }
 
@@ -67,6 +69,8 @@ public struct DiskInfo: Hashable, Sendable {
     totalBytes == 0 ? 0 : Double(usedBytes) / Double(totalBytes) * 100
   }
   public var takesWrites: Bool { state == .online && !isDraining }
+  /// True if the disk is in use and has no space for a long chunk.
+  public var isFull: Bool { takesWrites && !hasSpace(for: 1 << 20) }
 
   /// Returns whether a chunk file of this length may be written without using the reserved space.
   func hasSpace(for bytes: Int) -> Bool {
@@ -133,9 +137,8 @@ public struct DiskMonitor: Sendable {
     disks.remove(at: index)
   }
 
-  public mutating func setDraining(_ number: DiskNumber, _ isDraining: Bool) throws(DiskError) {
-    guard let index = index(of: number) else { throw .notFound(number) }
-    disks[index].isDraining = isDraining
+  public mutating func setDraining(_ number: DiskNumber, _ isDraining: Bool) {
+    if let index = index(of: number) { disks[index].isDraining = isDraining }
   }
 
   // MARK: Events
@@ -151,8 +154,7 @@ public struct DiskMonitor: Sendable {
     disks[index].consecutiveFailures = 0
     switch disks[index].state {
     case .online, .validating: return nil
-    case .suspect: return change(index, to: .online, nil)
-    case .offline: return change(index, to: disks[index].wasOnline ? .validating : .online, nil)
+    case .suspect, .offline: return change(index, to: disks[index].needsValidation ? .validating : .online, nil)
     }
   }
 
@@ -199,7 +201,8 @@ public struct DiskMonitor: Sendable {
     let before = disks[index].state
     disks[index].state = state
     disks[index].lastError = reason
-    if state == .online { disks[index].wasOnline = true }
+    if state == .online { (disks[index].wasOnline, disks[index].needsValidation) = (true, false) }
+    if state == .offline { disks[index].needsValidation = disks[index].wasOnline }
     guard before != state else { return nil }
     return DiskChange(
       disk: disks[index].number, id: disks[index].id, from: before, to: state, reason: reason)
@@ -208,8 +211,10 @@ public struct DiskMonitor: Sendable {
   public var statistics: DiskStatistics {
     var statistics = DiskStatistics()
     for disk in disks {
-      statistics.totalBytes += disk.totalBytes
-      statistics.availableBytes += disk.availableBytes
+      if disk.state != .offline {
+        statistics.totalBytes += disk.totalBytes
+        statistics.availableBytes += disk.availableBytes
+      }
       if disk.state == .offline { statistics.offline += 1 } else { statistics.online += 1 }
       if disk.usagePercent > policy.spaceAlertPercent { statistics.nearlyFull.append(disk.number) }
     }

@@ -58,14 +58,18 @@ extension StoredStripe {
     let dataChunks: Int
     let parityChunks: Int
     let shardBytes: Int
+    let checksum: UInt32
   }
 
   /// The newest version of a stripe that has enough chunks; nil if there is none.
   fileprivate init?(newestOf chunks: [(chunk: FoundChunk, header: ChunkHeader)]) {
+    // WormFS writes another checksum than a repair of its stripe.
+    let hasChecksums = chunks.allSatisfy { $0.header.format > .version1 }
     let writes = Dictionary(grouping: chunks) { chunk, header in
       WriteKey(
         version: chunk.name.version, startOffset: header.startOffset, endOffset: header.endOffset,
-        dataChunks: header.dataChunks, parityChunks: header.parityChunks, shardBytes: chunk.dataBytes)
+        dataChunks: header.dataChunks, parityChunks: header.parityChunks, shardBytes: chunk.dataBytes,
+        checksum: hasChecksums ? header.stripeChecksum : 0)
     }
     for (key, chunks) in writes.sorted(by: { $0.key.version > $1.key.version }) {
       var disks = [DiskNumber?](repeating: nil, count: key.dataChunks + key.parityChunks)

@@ -27,6 +27,17 @@ public protocol FileAdministration: Sendable {
     _ options: FileCheckOptions, found: (FileIssue) async -> Void, progress: (FileCheckReport) async -> Void
   ) async throws(FileOperationError) -> FileCheckReport
 
+  // MARK: Disks
+
+  /// Adds a disk to the node, or prepares a new one in the place of a known one.
+  func addDisk(_ disk: NewDisk) async throws(FileOperationError)
+  /// Moves all chunks of a disk to others, and stops using it.
+  ///
+  /// - Parameter isForced: gives up the chunks that cannot be moved.
+  func retireDisk(
+    named name: String, isForced: Bool, progress: (FileCheckReport) async -> Void
+  ) async throws(FileOperationError) -> FileCheckReport
+
   // MARK: Stripes
 
   func stripe(_ index: UInt64, of fileID: UUID) async throws(FileOperationError) -> FileStripeContent

@@ -52,7 +52,7 @@ public struct FileIssue: Hashable, Sendable {
     case corruptedChunk = "CorruptedChunk"
     case invalidChunkPlacement = "InvalidChunkPlacement"
     case unrecoverableStripe = "UnrecoverableStripe"
-    case inconsistentFileMetadata = "InconsistentFileMetadata"
+    case offlineDisk = "OfflineDisk"
     case orphanedChunk = "OrphanedChunk"
   }
 
@@ -84,7 +84,7 @@ public struct FileIssue: Hashable, Sendable {
   }
 
   /// True if the content is still there.
-  public var canRepair: Bool { kind != .unrecoverableStripe && kind != .inconsistentFileMetadata }
+  public var canRepair: Bool { kind != .unrecoverableStripe }
 }
 
 /// The totals of a check.
@@ -94,7 +94,6 @@ public struct FileCheckReport: Hashable, Sendable {
   public var chunks = 0
   public var bytes: UInt64 = 0
   public var issues: [FileIssue.Severity: Int] = [:]
-  public var repairedStripes = 0
   public var lostStripes = 0
   public var orphans = 0
   /// The reason why it ended before everything was examined.

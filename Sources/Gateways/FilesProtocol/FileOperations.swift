@@ -118,16 +118,19 @@ public struct NewNode: Hashable, Sendable {
   public var target: ByteBuffer
   /// An id that no file has; nil for a new one.
   public var fileID: UUID?
+  /// The final path of a file that is stored as a whole. Its chunks get a folder of their own, with an index.
+  public var path: String?
 
   public init(
     _ kind: InodeKind, mode: UInt32, device: UInt32 = 0, target: ByteBuffer = ByteBuffer(),
-    fileID: UUID? = nil
+    fileID: UUID? = nil, path: String? = nil
   ) {
     self.kind = kind
     self.mode = mode
     self.device = device
     self.target = target
     self.fileID = fileID
+    self.path = path
   }
 }
 
@@ -145,6 +148,8 @@ public struct OpenMode: OptionSet, Hashable, Sendable {
   public static let truncate = OpenMode(rawValue: 8)
   /// The file must not exist (O_EXCL with O_CREAT).
   public static let exclusive = OpenMode(rawValue: 16)
+  /// The client had the file open before the node restarted, so it may be deleted.
+  public static let reopen = OpenMode(rawValue: 32)
 }
 
 /// The effect of a rename if the new name exists.

@@ -5,6 +5,7 @@ import FilesProtocol
 import Glibc
 import Namespace
 import Observability
+import Runtime
 import Synchronization
 
 extension Mount {
@@ -88,9 +89,13 @@ extension Mount {
       request.execute { request, mount throws(FileOperationError) in
         mount.openFiles.remove(file)
         if mount.locks.remove(owner, of: file.inode) {
-          try await mount.operations.unlock(0..<UInt64.max, of: owner, of: file.handle)
+          await mount.locks.releasing.lock()
+          defer { mount.locks.releasing.unlock() }
+          await mount.logFailure { () throws(FileOperationError) in
+            try await mount.operations.unlock(0..<UInt64.max, of: owner, of: file.handle)
+          }
         }
-        for handle in file.handles { try await mount.operations.close(handle) }
+        await mount.close(file)
         request.succeed()
       }
     }
@@ -142,15 +147,28 @@ extension Mount {
   ) async throws(FileOperationError) {
     var information = information
     let file = openFiles.add(opened, mode, &information)
+    // The kernel drops the content of a file that has changed, but not its size.
+    if information.keep_cache == 0 && !openFiles.isNew(file.inode) {
+      fuse_lowlevel_notify_inval_inode(session, file.inode.rawValue, -1, 0)
+    }
     if !options.usesCache {
       information.direct_io = 1
       information.keep_cache = 0
     }
     if reply(&information) == 0 { return }
     openFiles.remove(file)
-    do throws(FileOperationError) {
-      try await operations.close(file.handle)
-    } catch {
+    await close(file)
+  }
+
+  func close(_ file: OpenFile) async {
+    for handle in file.handles {
+      await logFailure { () throws(FileOperationError) in try await operations.close(handle) }
+    }
+  }
+
+  /// For the steps of closing a file, whose errors the kernel ignores.
+  private func logFailure(_ step: () async throws(FileOperationError) -> Void) async {
+    do throws(FileOperationError) { try await step() } catch {
       logger.warning("closing a file failed", ["error": .error(error)])
     }
   }

@@ -48,6 +48,29 @@ extension Mount {
   }
 }
 
+extension Mount {
+  /// Waits until the locks of all files that were closed before the current request are released.
+  ///
+  /// close(2) does not wait for that, and another loop may have taken its request.
+  fileprivate func awaitReleases() async {
+    for loop in group.loops { await loop.run {} }
+    await locks.releasing.lock()
+    locks.releasing.unlock()
+  }
+
+  /// Makes the kernel drop what it has cached of a file that was changed since the last lock: programs that share a file
+  /// through several mounts rely on locks, as on NFS.
+  fileprivate func revalidate(_ file: OpenFile) async throws(FileOperationError) {
+    guard options.usesCache, file.observe(try await operations.attributes(of: file.inode)) else { return }
+    do throws(MountError) {
+      // It waits for reads, which need the loops.
+      try await runBlocking { _ = fuse_lowlevel_notify_inval_inode(self.session, file.inode.rawValue, 0, 0) }
+    } catch {
+      throw FileOperationError(.interrupted)
+    }
+  }
+}
+
 extension MountRequest {
   fileprivate func unlock(_ lock: RangeLock, of file: OpenFile) {
     execute { request, mount throws(FileOperationError) in
@@ -59,7 +82,14 @@ extension MountRequest {
   fileprivate func lock(_ lock: RangeLock, of file: OpenFile, waits: Bool) {
     mount.locks.add(lock.owner, of: file.inode)
     let work: Work = { request, mount throws(FileOperationError) in
-      try await mount.operations.lock(lock, of: file.handle, waits: waits)
+      do throws(FileOperationError) {
+        try await mount.operations.lock(lock, of: file.handle, waits: waits)
+      } catch {
+        guard error.number == .wouldBlock && lock.owner.isWholeFile else { throw error }
+        await mount.awaitReleases()
+        try await mount.operations.lock(lock, of: file.handle, waits: waits)
+      }
+      try await mount.revalidate(file)
       request.succeed()
     }
     waits ? executeInterruptibly(work) : execute(work)
@@ -100,6 +130,8 @@ final class MountLocks: Sendable {
     var lastWait = 0
   }
 
+  /// Held while the lock of a closed file is released.
+  let releasing = AsyncMutex()
   private let waitsMaximum: Int
   private let state = LockedValue(State())
 

@@ -30,13 +30,14 @@ public final class Mount: @unchecked Sendable {
   /// Between two attempts to unmount while files are in use.
   private static let busyInterval = Duration.milliseconds(50)
   private let point: MountPoint
-  private let group: EventLoopGroup
+  let group: EventLoopGroup
   private let state = LockedValue(State())
 
   private struct State {
     var isInitialized = false
     var initializationWaiter: Waiter<Void>?
-    var channels = 0
+    var openChannels: [MountChannel] = []
+    var isDetached = false
     var isUnmounting = false
     var watching: Task<Void, Never>?
     var hasEnded = false
@@ -60,7 +61,7 @@ public final class Mount: @unchecked Sendable {
     locks = MountLocks(waitsMaximum: options.lockWaitsMaximum)
     cache = KernelCache(options)
     try await runBlocking { () throws(MountError) in try self.attach() }
-    state.withLock { $0.channels = channels.count }
+    state.withLock { $0.openChannels = channels }
     for channel in channels { channel.start() }
     await suspend { (waiter: Waiter<Void>) in
       let isReady = state.withLock { state in
@@ -130,11 +131,14 @@ public final class Mount: @unchecked Sendable {
         logger.error("unmounting failed", ["directory": .string(directory), "error": .error(error)])
         return
       }
+      // The kernel keeps the connection while another mount namespace has a copy of the mount.
+      state.withLock { $0.isDetached = true }
+      for channel in state.withLock({ $0.openChannels }) { channel.stop() }
     }
     await ended
   }
 
-  private func runBlocking<Output: Sendable>(
+  func runBlocking<Output: Sendable>(
     _ work: @escaping @Sendable () throws(MountError) -> Output
   ) async throws(MountError) -> Output {
     try await group.pool.perform(whenFull: .wait, refusal: { .network(.pool($0)) }, work)
@@ -152,15 +156,15 @@ public final class Mount: @unchecked Sendable {
   }
 
   /// A channel has ended, and sends no more replies.
-  func channelDidEnd() async {
+  func channelDidEnd(_ channel: MountChannel) async {
     let isLast = state.withLock { state in
-      state.channels -= 1
-      return state.channels == 0
+      state.openChannels.removeAll { $0 === channel }
+      return state.openChannels.isEmpty
     }
     guard isLast else { return }
     let watching = state.withLock { $0.watching.take() }
     watching?.cancel()
-    await closeOpenFiles()
+    for file in openFiles.removeAll() { await close(file) }
     do {
       try await runBlocking { () throws(MountError) in self.close() }
     } catch {
@@ -175,17 +179,6 @@ public final class Mount: @unchecked Sendable {
     channels = []
     logger.info("file system unmounted", ["directory": .string(directory)])
     for waiter in waiters { waiter.resume() }
-  }
-
-  /// Closes what programs had open when the connection to the kernel ended.
-  private func closeOpenFiles() async {
-    for file in openFiles.removeAll() {
-      do throws(FileOperationError) {
-        try await operations.close(file.handle)
-      } catch {
-        logger.warning("closing a file at the end of a mount failed", ["error": .error(error)])
-      }
-    }
   }
 
   // MARK: System calls
@@ -268,7 +261,7 @@ public final class Mount: @unchecked Sendable {
   /// Ends the connection to the kernel, unless it has ended, and frees what libfuse has allocated.
   private func close() {
     var device = pollfd(fd: fuse_session_fd(session), events: 0, revents: 0)
-    if poll(&device, 1, 0) == 0 && geteuid() == 0 {
+    if poll(&device, 1, 0) == 0 && geteuid() == 0 && !state.withLock({ $0.isDetached }) {
       // The loops are stopping. Programs would wait forever.
       do throws(MountError) {
         try point.unmount(isForced: true)

@@ -42,7 +42,10 @@ final class MountChannel: @unchecked Sendable {
   /// Tasks that may reply.
   private var tasks = 0
   /// Those that read requests and execute them.
-  private var readers = 0
+  private var readers: [Int: Task<Void, Never>] = [:]
+  private var lastReader = 0
+  /// The one that waits for the kernel.
+  private var waitingReader: Task<Void, Never>?
   /// Tasks that wait to read.
   private var idle: [Waiter<Void>] = []
   /// True if a task reads or is about to.
@@ -79,6 +82,14 @@ final class MountChannel: @unchecked Sendable {
     precondition(isRunning, "the loop has ended")
   }
 
+  /// Stops reading requests. On any thread.
+  func stop() {
+    loop.post { [self] _ in
+      end()
+      waitingReader?.cancel()
+    }
+  }
+
   // MARK: Tasks
 
   /// Lets another task read, unless one does.
@@ -87,12 +98,13 @@ final class MountChannel: @unchecked Sendable {
     if let waiter = idle.popLast() {
       isReading = true
       waiter.resume()
-    } else if readers < mount.options.requestsMaximum {
+    } else if readers.count < mount.options.requestsMaximum {
       isReading = true
-      readers += 1
-      spawn { [self] in
-        await work()
-        readers -= 1
+      lastReader += 1
+      let number = lastReader
+      readers[number] = spawn { [self] in
+        await work(as: number)
+        readers[number] = nil
       }
     }
   }
@@ -109,8 +121,8 @@ final class MountChannel: @unchecked Sendable {
   }
 
   /// Reads and executes requests until the channel ends.
-  private func work() async {
-    while let request = await receive() {
+  private func work(as reader: Int) async {
+    while let request = await receive(as: reader) {
       isReading = false
       if !willEnsureReading, let ensureReading {
         // Called when this task waits, or has nothing more to do.
@@ -150,13 +162,13 @@ final class MountChannel: @unchecked Sendable {
     watched = nil
     ensureReading = nil
     if ownsDescriptor { Glibc.close(descriptor) }
-    await mount.channelDidEnd()
+    await mount.channelDidEnd(self)
   }
 
   // MARK: Requests
 
   /// Returns the next request that cannot be replied to at once; nil at the end of the mount.
-  private func receive() async -> PendingRequest? {
+  private func receive(as reader: Int) async -> PendingRequest? {
     while !hasEnded {
       if requestsLeft == 0 {
         await loop.yield()
@@ -184,6 +196,8 @@ final class MountChannel: @unchecked Sendable {
       // The program that made the request was killed.
       case ENOENT, EINTR: continue
       case EAGAIN:
+        waitingReader = readers[reader]
+        defer { waitingReader = nil }
         do throws(NetworkError) {
           try await watched?.waitForNewInput()
           requestsLeft = Self.requestsPerJob

@@ -14,6 +14,8 @@ final class OpenFile: Sendable {
   let isWritten = Atomic(false)
   /// The same file, opened for appending if `handle` is not, and the other way round.
   private let counterpart = LockedValue<FileHandle?>(nil)
+  /// The attributes at the last lock.
+  private let observed = LockedValue<FileAttributes?>(nil)
 
   init(_ opened: OpenedFile, _ mode: OpenMode) {
     handle = opened.handle
@@ -28,6 +30,14 @@ final class OpenFile: Sendable {
     }
     // Safe: `OpenFileTable` keeps the object until the kernel releases the file, which it does once and last.
     return Unmanaged<OpenFile>.fromOpaque(file).takeUnretainedValue()
+  }
+
+  /// Returns true if the content may have changed since the last call.
+  func observe(_ attributes: FileAttributes) -> Bool {
+    observed.withLock { observed in
+      defer { observed = attributes }
+      return observed != attributes
+    }
   }
 
   var handles: [FileHandle] { [handle] + [counterpart.withLock { $0 }].compactMap(\.self) }

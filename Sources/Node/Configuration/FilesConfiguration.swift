@@ -22,6 +22,11 @@ package struct FilesConfiguration: ConfigurationSection {
   package var addresses: [ListenAddress] = [.local]
   package var identities: String?
   package var threads = 8
+  package var diskCheckInterval = Duration.seconds(30)
+  package var diskFailuresMaximum = 3
+  package var scrub = ScrubConfiguration()
+  /// Takes over the disks of a lost data directory. Only `varve files recover` sets it.
+  package var adoptsDisks = false
 
   package init() {}
 
@@ -52,7 +57,7 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key("read_cache", \.cachedBytesMaximum, .bytes(0...1 << 40), "Content in memory that was read.")
     section.key(
       "keep_deleted", \.deletedFilesKept, .duration(.zero ... .seconds(31_536_000)),
-      "Time for which deleted files can be restored.")
+      "Time for which deleted files can be restored, unless a disk is full.")
     section.list(
       "mounts", \.mounts, of: .directory, count: 0...16,
       "Directories in which this node mounts the file system.")
@@ -63,6 +68,13 @@ package struct FilesConfiguration: ConfigurationSection {
       "identities", \.identities, .directory,
       "Directory with a file USER.psk for each user of the API. Default: identities in the data directory.")
     section.key("threads", \.threads, .integer(1...256), "Threads that read and write chunks.")
+    section.key(
+      "disk_check_interval", \.diskCheckInterval, .duration(.milliseconds(100) ... .seconds(86_400)),
+      "Time between checks of a disk's marker and free space.")
+    section.key(
+      "disk_failures_maximum", \.diskFailuresMaximum, .integer(1...1000),
+      "Failed checks in a row with which a disk is offline.")
+    section.section("scrub", \.scrub, "Checks and repairs in the background.")
     section.constraint("a stripe has at most 255 chunks", \.dataChunks, \.parityChunks) {
       $0.dataChunks + $0.parityChunks <= 255
     }
@@ -80,6 +92,8 @@ package struct FilesConfiguration: ConfigurationSection {
     service.bufferedBytesMaximum = bufferedBytesMaximum
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
+    (service.scrub.interval, service.scrub.quickInterval) = (scrub.interval, scrub.quickInterval)
+    (service.scrub.bytesPerSecond, service.scrub.stripesPerSecond) = (scrub.rate, scrub.stripesPerSecond)
     return service
   }
 }
@@ -101,5 +115,26 @@ package struct FileDiskConfiguration: ConfigurationSection {
       "path", \.path, .directory,
       "Directory on the disk. It is created at the first start only, so that a missing mount is noticed.")
     section.key("min_free", \.minFreeBytes, .bytes(0...1 << 50), "Space that stays free.")
+  }
+}
+
+/// Scrubbing of the file system.
+package struct ScrubConfiguration: ConfigurationSection {
+  package var interval = ScrubPolicy().interval
+  package var quickInterval = ScrubPolicy().quickInterval
+  package var rate = ScrubPolicy().bytesPerSecond
+  package var stripesPerSecond = ScrubPolicy().stripesPerSecond
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key(
+      "interval", \.interval, .duration(.seconds(1) ... .seconds(31_536_000)),
+      "Time between passes that read all chunks and collect orphans.")
+    section.key(
+      "quick_interval", \.quickInterval, .duration(.seconds(1) ... .seconds(31_536_000)),
+      "Time between passes that check that all chunk files exist.")
+    section.key("rate", \.rate, .bytes(1024...1 << 40), "Chunks read in a second.")
+    section.key("stripes_per_second", \.stripesPerSecond, .integer(1...1_000_000), "Stripes checked in a second.")
   }
 }

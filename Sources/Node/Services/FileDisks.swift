@@ -1,60 +1,65 @@
 import Chunks
 import Cluster
-import CommandLine
+package import CommandLine
 import Core
 import Database
-import Files
+package import Files
 import FilesGateway
 import Glibc
 import Namespace
+import Observability
 import Projections
+import Runtime
 
-/// Makes this node and its disks known to the cluster, and gives the disks the numbers by which stripes refer to them.
+/// Makes this node and the disks of its configuration known to the cluster.
 struct FileDisks {
   let configuration: FilesConfiguration
   let cluster: DomainService<ClusterDomain>
   let namespace: DomainService<NamespaceDomain>
+  let pool: BlockingPool
+  let logger: Logger
 
-  /// A disk of this node, as the cluster knows it.
-  struct Registered {
-    let disk: DiskConfiguration
-    let id: DiskID
-    /// It was added just now, and has no content yet.
-    let isNew: Bool
-  }
-
-  struct Registration {
-    let node: NodeID
-    let cluster: ClusterID
-    let disks: [Registered]
-  }
-
-  func register() async throws -> Registration {
+  /// Returns all disks of the node, also those that were added by a command.
+  func register() async throws -> (registry: DiskRegistry, disks: [DiskConfiguration]) {
     if try await summary() == nil {
       let coding = try configuration.coding()
       let policy = ErasureCoding(
         dataShards: coding.dataChunks, parityShards: coding.parityChunks, stripeBytes: coding.stripeBytes)
       try await cluster.submit(.create(name: configuration.cluster, policy: policy))
     }
-    let name = configuration.node ?? Self.hostName
-    let node = try await self.node(named: name)
-    var disks: [Registered] = []
-    for (name, disk) in configuration.disks.sorted(by: { $0.key < $1.key }) {
-      disks.append(try await register(name.text, disk, of: node))
-    }
     guard let summary = try await summary() else {
       throw CommandFailure(.internalError, "the cluster was not created")
     }
-    return Registration(node: node, cluster: summary.id, disks: disks)
+    let registry = DiskRegistry(
+      cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id, pool: pool)
+    let known = try await registry.disks(includingRetired: true)
+    for (name, disk) in configuration.disks.sorted(by: { $0.key < $1.key }) {
+      try await register(name.text, disk, known.filter { $0.name == name.text }, in: registry)
+    }
+    var disks: [DiskConfiguration] = []
+    for disk in try await registry.disks() {
+      disks.append(try await registry.configuration(of: disk))
+      // A disk may be mounted in another directory now. Its marker shows whether it is the same.
+      if let configured = configuration.disks.first(where: { $0.key.text == disk.name })?.value {
+        disks[disks.count - 1].path = try FilePath(absolute: configured.path)
+        disks[disks.count - 1].minFreeBytes = UInt64(configured.minFreeBytes)
+      }
+    }
+    return (registry, disks)
   }
 
   private func summary() async throws -> ClusterSummary? {
     try await cluster.read { tables throws(DatabaseError) in try await ClusterQueries(tables).summary() }
   }
 
-  private func node(named name: String) async throws -> NodeID {
-    let known = try await cluster.read { tables throws(DatabaseError) in
-      try await ClusterQueries(tables).member(named: name)
+  private func node() async throws -> NodeID {
+    let (name, isNamed) = (configuration.node ?? Self.hostName, configuration.node != nil)
+    let known = try await cluster.read { tables throws(DatabaseError) -> NodeID? in
+      let queries = ClusterQueries(tables)
+      if let member = try await queries.member(named: name) { return member }
+      // The only node with disks stays the same when its host is renamed, as containers are.
+      let nodes = Set(try await queries.disks().map(\.node))
+      return !isNamed && nodes.count == 1 ? nodes.first : nil
     }
     if let known { return known }
     let joined = try await cluster.submit(.join(NewNode(name: name, addresses: ["/dns4/\(name)/tcp/4001"])))
@@ -65,34 +70,25 @@ struct FileDisks {
     return id
   }
 
-  private func register(_ name: String, _ disk: FileDiskConfiguration, of node: NodeID) async throws
-    -> Registered
-  {
-    let known = try await cluster.read { tables throws(DatabaseError) in
-      try await ClusterQueries(tables).disks(of: node).first { $0.name == name }
+  /// - Parameter known: the cluster's disks of this name.
+  private func register(
+    _ name: String, _ disk: FileDiskConfiguration, _ known: [ClusterDisk], in registry: DiskRegistry
+  ) async throws {
+    if !known.isEmpty && known.allSatisfy({ $0.state == .retired }) {
+      return logger.warning("retired disk ignored", ["key": .string("files.disks.\(name)")])
     }
-    let id: DiskID
-    if let known {
-      if known.path != disk.path {
-        throw CommandFailure(
-          .configuration, "disk \(name) was at \(known.path), and files.disks.\(name).path is \(disk.path)",
-          hint: "use another name for another disk, or retire the old one: varve cluster disk retire")
-      }
-      id = known.id
-    } else {
-      let new = NewDisk(name: name, path: disk.path, minFreeBytes: disk.minFreeBytes)
-      let reply = try await cluster.submit(.addDisk(node, new)).reply
-      guard let added = reply.diskIds.first.flatMap({ DiskID(bytes: $0) }) else {
-        throw CommandFailure(.internalError, "the disk has no id")
-      }
-      id = added
+    // A known disk without a marker is not mounted, and must not become an empty one.
+    let path = try FilePath(absolute: disk.path)
+    let hasMarker = try LocalFileSystem().exists(path / DiskMarker.fileName)
+    guard known.isEmpty || configuration.adoptsDisks && hasMarker else { return }
+    do throws(FileOperationError) {
+      try await registry.add(
+        NewDisk(name: name, path: path.string, minFreeBytes: disk.minFreeBytes), adopts: configuration.adoptsDisks)
+    } catch {
+      throw CommandFailure(
+        .configuration, "files.disks.\(name): \(error.reason ?? "\(error)")",
+        hint: error.number == .exists ? "if the data directory was lost, run: varve files recover" : nil)
     }
-    let number = try await namespace.submit(.numberDisk(id.uuid)).reply.disk
-    return Registered(
-      disk: DiskConfiguration(
-        number: DiskNumber(number), id: name, path: FilePath(disk.path),
-        minFreeBytes: UInt64(disk.minFreeBytes)),
-      id: id, isNew: known == nil)
   }
 
   /// The host name, with the characters that names of nodes may have.
@@ -106,5 +102,24 @@ struct FileDisks {
       $0.isASCII && ($0.isLetter || $0.isNumber || "-_.".contains($0)) ? $0 : "-"
     }
     return valid.isEmpty ? "node" : String(valid)
+  }
+}
+
+extension FilePath {
+  /// A path from the root, without `.` and `..`.
+  package init(absolute path: String) throws(CommandFailure) {
+    var text = path
+    if !path.hasPrefix("/") {
+      guard let current = getcwd(nil, 0) else {
+        throw CommandFailure(.inputOutput, "\(SystemError.last("getcwd"))")
+      }
+      defer { free(current) }
+      text = "\(String(cString: current))/\(path)"
+    }
+    var names: [Substring] = []
+    for name in text.split(separator: "/") where name != "." {
+      if name == ".." { _ = names.popLast() } else { names.append(name) }
+    }
+    self.init("/" + names.joined(separator: "/"))
   }
 }

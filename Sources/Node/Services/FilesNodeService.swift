@@ -18,7 +18,7 @@ package final class FilesNodeService: Service {
     let chunks: ChunkStore
     let mounts: [Mount]
     let server: FilesServer?
-    let tasks: [Task<Void, Never>]
+    var tasks: [Task<Void, Never>]
   }
 
   package let name = "files"
@@ -61,28 +61,30 @@ package final class FilesNodeService: Service {
         .configuration, "files.disks needs the node's own event log",
         hint: "remove follow.node, or files.disks")
     }
-    let registration = try await FileDisks(
-      configuration: configuration, cluster: cluster, namespace: namespace
-    )
-    .register()
+    let (registry, disks) = try await FileDisks(
+      configuration: configuration, cluster: cluster, namespace: namespace, pool: pool, logger: logger
+    ).register()
     var settings = ChunkStoreConfiguration(
-      nodeID: "\(registration.node.uuid)", clusterID: "\(registration.cluster.uuid)",
-      disks: registration.disks.map(\.disk))
+      nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: disks)
     settings.placement.allowsDegraded = configuration.allowsFewerDisks
+    settings.monitoring.checkInterval = configuration.diskCheckInterval
+    settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
     let chunks = try ChunkStore(settings, pool: pool, time: time, log: logger)
-    for disk in registration.disks where disk.isNew { try await chunks.initialize(disk.disk.number) }
     await chunks.checkDisks()
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: 0, group: 0))
     let service = FileService(
       try configuration.service(), namespace: namespace, chunks: chunks, on: group, time: time, logger: logger
     )
     let administrator = FileAdministrator(
-      service, cluster: cluster, node: registration.node, addresses: configuration.addresses.map { "\($0)" })
+      service, disks: registry, addresses: configuration.addresses.map { "\($0)" })
     try await administrator.updatePolicies()
+    try await service.rollBackTornWrites()
+    service.addMetrics(to: metrics)
+    warnOfMissingDisks(chunks.disks, for: service.policies.standard)
     let tasks = [
       group.next().spawn { await service.maintain() },
       group.next().spawn { await chunks.monitorDisks() },
-      group.next().spawn { [time, logger] in await Self.followPolicies(administrator, time, logger) },
+      group.next().spawn { await self.followCluster(administrator, registry, chunks) },
     ]
     var mounts: [Mount] = []
     var server: FilesServer?
@@ -98,7 +100,16 @@ package final class FilesNodeService: Service {
     running.withLock { [mounts, server] in
       $0 = Running(service: service, chunks: chunks, mounts: mounts, server: server, tasks: tasks)
     }
-    logger.info("file system open", ["disks": .describing(registration.disks.count)])
+    logger.info("file system open", ["disks": .int(disks.count)])
+  }
+
+  private func warnOfMissingDisks(_ disks: [DiskInfo], for coding: StripeCoding) {
+    for disk in disks where disk.state == .offline {
+      logger.warning("disk offline", ["disk": .string(disk.id), "reason": .string(disk.lastError ?? "")])
+    }
+    if disks.count >= coding.chunks { return }
+    logger.warning(
+      "fewer disks than a stripe has chunks", ["disks": .int(disks.count), "policy": .describing(coding)])
   }
 
   /// The addresses of the API; empty before the start.
@@ -121,14 +132,17 @@ package final class FilesNodeService: Service {
     return server
   }
 
-  /// Applies changes of the cluster's policies to new stripes.
-  private static func followPolicies(
-    _ administrator: FileAdministrator, _ time: any TimeSource, _ logger: Logger
+  /// Applies changes of the cluster's policies to new stripes, and reports the state of the disks to it.
+  private func followCluster(
+    _ administrator: FileAdministrator, _ registry: DiskRegistry, _ chunks: ChunkStore
   ) async {
     while true {
       do throws(CancellationError) { try await time.sleep(for: .seconds(1)) } catch { return }
-      do throws(FileOperationError) { try await administrator.updatePolicies() } catch {
-        logger.warning("reading storage policies failed", ["cause": .describing(error)])
+      do throws(FileOperationError) {
+        try await administrator.updatePolicies()
+        try await registry.report(chunks.disks)
+      } catch {
+        if !Task.isCancelled { logger.warning("updating the cluster failed", ["cause": .describing(error)]) }
       }
     }
   }
@@ -143,6 +157,8 @@ package final class FilesNodeService: Service {
     guard let running = running.withLock({ $0 }), let health else {
       return try await time.sleep(until: .never)
     }
+    let scrubbing = group.next().spawn { await Scrubber(running.service).run() }
+    self.running.withLock { $0?.tasks.append(scrubbing) }
     while !Task.isCancelled {
       let statistics = running.chunks.diskStatistics
       let state: HealthState =

@@ -257,7 +257,7 @@ extension NodeChange {
 }
 
 extension NewDisk {
-  fileprivate func check() throws(InvalidValue) {
+  public func check() throws(InvalidValue) {
     try TextRule.checkName(name, field: "disk name")
     try TextRule.checkPath(path, field: "disk path")
     try TextRule.checkLine(path, field: "disk path", bytes: 1...ClusterLimits.pathBytesMaximum)

@@ -32,7 +32,7 @@ public struct FileStripe: Hashable, Sendable {
     self.format = format
   }
 
-  init(stored stripe: Varve_Files_V1_Stripe) {
+  public init(stored stripe: Varve_Files_V1_Stripe) {
     self.init(
       index: stripe.index, version: stripe.version, contentBytes: Int(clamping: stripe.contentBytes),
       chunkBytes: Int(clamping: stripe.chunkBytes), dataChunks: Int(stripe.dataChunks),
@@ -83,4 +83,34 @@ public struct FileStripe: Hashable, Sendable {
     message.format = format == 2 ? 0 : UInt32(format)
     return message
   }
+}
+
+/// The file and index of a stripe.
+public struct StripeID: Hashable, Sendable {
+  public let inode: InodeNumber
+  public let index: UInt64
+
+  public init(inode: InodeNumber, index: UInt64) {
+    self.inode = inode
+    self.index = index
+  }
+
+  /// The position before all stripes.
+  public static let start = StripeID(inode: InodeNumber(0), index: 0)
+}
+
+/// A stripe with its file.
+public struct ListedStripe: Hashable, Sendable {
+  public var file: StoredInode
+  public var stripe: FileStripe
+
+  public var id: StripeID { StripeID(inode: file.attributes.inode, index: stripe.index) }
+}
+
+/// The progress of the scrubber.
+public struct ScrubCursor: Hashable, Sendable {
+  /// The last stripe that was checked; `start` after a complete pass.
+  public var last: StripeID
+  /// The beginning of the pass, in milliseconds since 1970.
+  public var began: Int64
 }

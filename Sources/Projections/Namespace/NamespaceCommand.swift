@@ -23,11 +23,14 @@ public enum NamespaceCommand: Hashable, Sendable {
   case restore(InodeNumber, name: ByteBuffer, in: InodeNumber)
   /// Returns the number of a disk, and gives it one if it has none.
   case numberDisk(UUID)
+  /// Records that the chunks of all events before an offset are durable.
+  case recordSync(offset: Int64)
+  case recordScrub(ScrubCursor)
 
   /// The inode or directory whose commands are decided in order.
   var subject: InodeNumber {
     switch self {
-    case .createRoot, .removeDeleted, .numberDisk: .root
+    case .createRoot, .removeDeleted, .numberDisk, .recordSync, .recordScrub: .root
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory):
       directory

@@ -33,6 +33,8 @@ struct NamespaceDecider {
     case .removeDeleted(let inodes): try await removeDeleted(inodes)
     case .restore(let inode, let name, let directory): try await restore(inode, name, in: directory)
     case .numberDisk(let disk): try await number(disk)
+    case .recordSync(let offset): recordSync(offset)
+    case .recordScrub(let cursor): recordScrub(cursor)
     }
   }
 
@@ -57,22 +59,22 @@ struct NamespaceDecider {
 
   func accepted(
     _ event: NamespaceEvent, about inode: InodeNumber, _ attributes: FileAttributes? = nil,
-    deleted: InodeNumber? = nil
+    renamed: [UInt64] = []
   ) -> Decision<NamespaceDomain> {
     var reply = Reply()
     if let attributes { reply.attributes = attributes.message }
-    reply.deleted = deleted?.rawValue ?? 0
+    reply.renamed = renamed
     return .accepted([NewEvent(event, about: EventKey.inode(inode.rawValue))], reply: reply)
   }
 
-  private func existing(_ number: InodeNumber) async throws(DecisionFailure) -> FileAttributes {
+  func existing(_ number: InodeNumber) async throws(DecisionFailure) -> FileAttributes {
     guard let inode = try await read({ queries throws(DatabaseError) in try await queries.inode(number) })
     else { throw refuse(.stale) }
     return inode.attributes
   }
 
   /// Returns a directory in which the caller may use a name. The checks here and below have the order of Linux's.
-  private func directory(
+  func directory(
     _ number: InodeNumber, with name: ByteBuffer, _ caller: Caller
   ) async throws(DecisionFailure) -> FileAttributes {
     try check { () throws(FileOperationError) in try FileName.check(name) }
@@ -82,7 +84,7 @@ struct NamespaceDecider {
     return directory
   }
 
-  private func entry(
+  func entry(
     _ name: ByteBuffer, in directory: InodeNumber
   ) async throws(DecisionFailure) -> FileAttributes? {
     try await read { queries throws(DatabaseError) in try await queries.lookUp(name, in: directory) }?
@@ -100,7 +102,7 @@ struct NamespaceDecider {
     return attributes
   }
 
-  private func nextNumber() async throws(DecisionFailure) -> InodeNumber {
+  func nextNumber() async throws(DecisionFailure) -> InodeNumber {
     try await read { queries throws(DatabaseError) in try await queries.nextNumber() }
   }
 
@@ -212,7 +214,7 @@ struct NamespaceDecider {
     (event.inode, event.directory, event.name) = (attributes.inode.rawValue, directory.rawValue, name)
     event.isDirectory = attributes.kind == .directory
     event.isLast = attributes.isLastLink
-    return accepted(.unlinked(event), about: directory, deleted: event.isLast ? attributes.inode : nil)
+    return accepted(.unlinked(event), about: directory, renamed: [event.inode])
   }
 
   private func rename(
@@ -265,7 +267,7 @@ struct NamespaceDecider {
     event.replacedIsLast = replaced?.isLastLink ?? false
     event.replacedIsDirectory = replaced?.kind == .directory
     return accepted(
-      .renamed(event), about: rename.directory, deleted: event.replacedIsLast ? replaced?.inode : nil)
+      .renamed(event), about: rename.directory, renamed: [event.inode, event.replaced].filter { $0 != 0 })
   }
 
   /// An entry keeps its position in a directory, or takes that of the entry that it replaces, so that a program that renames
@@ -292,7 +294,7 @@ struct NamespaceDecider {
     (event.directory, event.name) = (rename.directory.rawValue, rename.name)
     (event.otherDirectory, event.otherName) = (rename.newDirectory.rawValue, rename.newName)
     (event.isDirectory, event.otherIsDirectory) = (inode.kind == .directory, other.kind == .directory)
-    return accepted(.exchanged(event), about: rename.directory)
+    return accepted(.exchanged(event), about: rename.directory, renamed: [event.inode, event.otherInode])
   }
 
   /// True if a directory is `ancestor` or below it.
@@ -403,128 +405,7 @@ struct NamespaceDecider {
   }
 }
 
-// MARK: Contents
-
-extension NamespaceDecider {
-  private func write(_ change: ContentChange) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    let inode = change.inode
-    guard let stored = try await read({ queries throws(DatabaseError) in try await queries.inode(inode) }),
-      stored.attributes.kind == .file
-    else { throw refuse(.stale, "the file was removed") }
-    var attributes = stored.attributes
-    if stored.stripeBytes != 0 && stored.stripeBytes != change.stripeBytes && attributes.storedBytes > 0 {
-      throw refuse(.stale, "the file has stripes of \(stored.stripeBytes) bytes")
-    }
-    var storedBytes = attributes.storedBytes
-    if let first = change.removedFrom {
-      storedBytes -= try await read { queries throws(DatabaseError) in
-        try await queries.storedBytes(of: inode, from: first)
-      }
-    }
-    for index in change.removed where change.removedFrom.map({ index < $0 }) ?? true {
-      let stripe = try await read { queries throws(DatabaseError) in
-        try await queries.stripe(index, of: inode)
-      }
-      storedBytes -= UInt64(stripe?.contentBytes ?? 0)
-    }
-    for stripe in change.stripes {
-      let current = try await read { queries throws(DatabaseError) in
-        try await queries.stripe(stripe.index, of: inode)
-      }
-      if let current, current.version >= stripe.version {
-        throw refuse(.stale, "stripe \(stripe.index) was written by another client")
-      }
-      let isRemoved =
-        change.removedFrom.map { stripe.index >= $0 } ?? false || change.removed.contains(stripe.index)
-      if let current, !isRemoved { storedBytes -= UInt64(current.contentBytes) }
-      storedBytes += UInt64(stripe.contentBytes)
-    }
-    var event = Varve_Files_V1_ContentWritten()
-    event.inode = inode.rawValue
-    event.size = change.size
-    event.storedBytes = storedBytes
-    event.stripeBytes = UInt64(change.stripeBytes)
-    event.stripes = change.stripes.map(\.message)
-    if let first = change.removedFrom { event.removedFrom = first }
-    event.removed = change.removed
-    event.modifiedNs = change.modified ?? now.nanoseconds
-    if change.dropsPrivileges && attributes.hasPrivileges {
-      attributes.dropPrivileges()
-      event.mode = attributes.mode
-    }
-    (attributes.size, attributes.storedBytes) = (change.size, storedBytes)
-    (attributes.modified, attributes.changed) = (Timestamp(nanoseconds: event.modifiedNs), now)
-    attributes.generation += 1
-    return accepted(.written(event), about: inode, attributes)
-  }
-
-  private func move(
-    _ stripes: [FileStripe], of inode: InodeNumber
-  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    for stripe in stripes {
-      let current = try await read { queries throws(DatabaseError) in
-        try await queries.stripe(stripe.index, of: inode)
-      }
-      if current?.version != stripe.version {
-        throw refuse(.stale, "stripe \(stripe.index) was written again")
-      }
-    }
-    var event = Varve_Files_V1_StripesMoved()
-    (event.inode, event.stripes) = (inode.rawValue, stripes.map(\.message))
-    return accepted(.stripesMoved(event), about: inode)
-  }
-
-  // MARK: Deleted files
-
-  private func removeDeleted(_ inodes: [InodeNumber]) async throws(DecisionFailure) -> Decision<
-    NamespaceDomain
-  > {
-    var event = Varve_Files_V1_InodesRemoved()
-    for inode in inodes {
-      let stored = try await read { queries throws(DatabaseError) in try await queries.inode(inode) }
-      if stored?.attributes.links == 0 { event.inodes.append(inode.rawValue) }
-    }
-    guard let first = event.inodes.first else { return .accepted([], reply: Reply()) }
-    var reply = Reply()
-    reply.removed = event.inodes
-    return .accepted([NewEvent(.removed(event), about: EventKey.inode(first))], reply: reply)
-  }
-
-  private func restore(
-    _ inode: InodeNumber, _ name: ByteBuffer, in directory: InodeNumber
-  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    if try await self.directory(directory, with: name, .root).links == 0 { throw refuse(.notFound) }
-    var attributes = try await existing(inode)
-    if attributes.links > 0 { throw refuse(.exists, "the file is not deleted") }
-    if attributes.kind == .directory { throw refuse(.isDirectory, "only files can be restored") }
-    if try await entry(name, in: directory) != nil { throw refuse(.exists) }
-    var event = Varve_Files_V1_Restored()
-    (event.inode, event.directory, event.name) = (inode.rawValue, directory.rawValue, name)
-    event.cookie = try await nextNumber().rawValue
-    attributes.links = 1
-    attributes.changed = now
-    attributes.generation += 1
-    return accepted(.restored(event), about: directory, attributes)
-  }
-
-  // MARK: Disks
-
-  private func number(_ disk: UUID) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    let disks = try await read { queries throws(DatabaseError) in try await queries.disks() }
-    var reply = Reply()
-    if let number = disks.first(where: { $0.value == disk })?.key {
-      reply.disk = number
-      return .accepted([], reply: reply)
-    }
-    var event = Varve_Files_V1_DiskNumbered()
-    event.number = (disks.keys.max() ?? 0) + 1
-    event.diskID = bytes(of: disk)
-    reply.disk = event.number
-    return .accepted([NewEvent(.diskNumbered(event), about: EventKey.disks)], reply: reply)
-  }
-}
-
-private func bytes(of id: UUID) -> ByteBuffer {
+func bytes(of id: UUID) -> ByteBuffer {
   var bytes = ByteBuffer(capacity: 16)
   id.append(to: &bytes)
   return bytes

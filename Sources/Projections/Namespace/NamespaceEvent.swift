@@ -17,6 +17,8 @@ public enum NamespaceEvent: DomainEvent {
   case removed(Varve_Files_V1_InodesRemoved)
   case restored(Varve_Files_V1_Restored)
   case diskNumbered(Varve_Files_V1_DiskNumbered)
+  case chunksSynced(Varve_Files_V1_ChunksSynced)
+  case scrubbed(Varve_Files_V1_Scrubbed)
 
   /// All event messages of Schemas/events/files.proto.
   public static let types = EventTypes(
@@ -32,7 +34,9 @@ public enum NamespaceEvent: DomainEvent {
     .init(Varve_Files_V1_ExtendedAttributeRemoved.self) { NamespaceEvent.extendedAttributeRemoved($0) },
     .init(Varve_Files_V1_InodesRemoved.self) { NamespaceEvent.removed($0) },
     .init(Varve_Files_V1_Restored.self) { NamespaceEvent.restored($0) },
-    .init(Varve_Files_V1_DiskNumbered.self) { NamespaceEvent.diskNumbered($0) })
+    .init(Varve_Files_V1_DiskNumbered.self) { NamespaceEvent.diskNumbered($0) },
+    .init(Varve_Files_V1_ChunksSynced.self) { NamespaceEvent.chunksSynced($0) },
+    .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) })
 
   public var message: any Message {
     switch self {
@@ -49,6 +53,8 @@ public enum NamespaceEvent: DomainEvent {
     case .removed(let message): message
     case .restored(let message): message
     case .diskNumbered(let message): message
+    case .chunksSynced(let message): message
+    case .scrubbed(let message): message
     }
   }
 }

@@ -47,6 +47,12 @@ extension NamespaceDomain {
       try projector.touch(event.directory)
     case .diskNumbered(let event):
       try tables.write("INSERT INTO disks (number, disk_id) VALUES (?1, ?2)", event.number, event.diskID)
+    case .chunksSynced(let event):
+      try tables.write("UPDATE file_system SET synced_offset = ?1 WHERE single = 1", event.offset)
+    case .scrubbed(let event):
+      try tables.write(
+        "UPDATE file_system SET scrub_inode = ?1, scrub_stripe = ?2, scrub_began_ms = ?3 WHERE single = 1",
+        InodeNumber(event.inode), Int64(clamping: event.stripe), event.beganMs)
     }
   }
 
@@ -57,7 +63,7 @@ extension NamespaceDomain {
     case .created(let event): return [inode(event.inode), inode(event.directory)]
     case .attributesSet(let event): return [inode(event.inode)]
     case .written(let event): return [inode(event.inode)]
-    case .stripesMoved: return []
+    case .stripesMoved, .chunksSynced, .scrubbed: return []
     case .linked(let event): return [inode(event.inode), inode(event.directory)]
     case .unlinked(let event): return [inode(event.inode), inode(event.directory)]
     case .renamed(let event):

@@ -172,28 +172,41 @@ public struct NamespaceQueries {
     ) { row throws(DatabaseError) in UInt64(clamping: try row.take(Int.self)) } ?? 0
   }
 
-  /// Returns inodes with content after a number, in order, for scans of all stripes.
-  public func filesWithContent(
-    after inode: InodeNumber, maximum: Int
-  ) async throws(DatabaseError) -> [StoredInode] {
+  /// Returns stripes of all files, deleted ones included, in the order of inodes.
+  public func stripes(after last: StripeID, maximum: Int) async throws(DatabaseError) -> [ListedStripe] {
     try await tables.rows(
       """
-      SELECT inode, file_id, kind, mode, links, user_id, group_id, size, stored_bytes, accessed_ns, modified_ns,
-        changed_ns, created_ns, generation, device, folder, stripe_bytes
-      FROM inodes WHERE inode > ?1 AND stored_bytes > 0 ORDER BY inode LIMIT ?2
-      """, inode, maximum
-    ) { row throws(DatabaseError) in try StoredInode(&row) }
+      SELECT i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
+        i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder, i.stripe_bytes,
+        s.stripe, s.version, s.content_bytes, s.chunk_bytes, s.data_chunks, s.parity_chunks, s.checksum, s.disks,
+        s.format
+      FROM stripes s JOIN inodes i ON i.inode = s.inode
+      WHERE (s.inode, s.stripe) > (?1, ?2) ORDER BY s.inode, s.stripe LIMIT ?3
+      """, last.inode, Int64(clamping: last.index), maximum
+    ) { row throws(DatabaseError) in ListedStripe(file: try StoredInode(&row), stripe: try FileStripe(&row)) }
   }
 
-  /// Returns files, deleted ones not included, after a number, in order.
-  public func files(after inode: InodeNumber, maximum: Int) async throws(DatabaseError) -> [StoredInode] {
-    try await tables.rows(
-      """
-      SELECT inode, file_id, kind, mode, links, user_id, group_id, size, stored_bytes, accessed_ns, modified_ns,
-        changed_ns, created_ns, generation, device, folder, stripe_bytes
-      FROM inodes WHERE inode > ?1 AND kind = 1 AND links > 0 ORDER BY inode LIMIT ?2
-      """, inode, maximum
-    ) { row throws(DatabaseError) in try StoredInode(&row) }
+  public func stripe(_ id: StripeID) async throws(DatabaseError) -> ListedStripe? {
+    guard let stripe = try await stripe(id.index, of: id.inode), let file = try await inode(id.inode) else {
+      return nil
+    }
+    return ListedStripe(file: file, stripe: stripe)
+  }
+
+  /// The offset of the first event whose chunks may not be durable.
+  public func syncedOffset() async throws(DatabaseError) -> Int64 {
+    try await tables.first("SELECT synced_offset FROM file_system WHERE single = 1") {
+      row throws(DatabaseError) in try row.take()
+    } ?? 0
+  }
+
+  public func scrubCursor() async throws(DatabaseError) -> ScrubCursor {
+    try await tables.first("SELECT scrub_inode, scrub_stripe, scrub_began_ms FROM file_system WHERE single = 1") {
+      row throws(DatabaseError) in
+      ScrubCursor(
+        last: StripeID(inode: try row.take(), index: UInt64(clamping: try row.take(Int64.self))),
+        began: try row.take())
+    } ?? ScrubCursor(last: .start, began: 0)
   }
 
   /// The number of inodes, with those of deleted files.

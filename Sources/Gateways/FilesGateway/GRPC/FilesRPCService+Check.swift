@@ -1,3 +1,4 @@
+import Cluster
 import Core
 import Files
 public import FilesProtocol
@@ -5,7 +6,7 @@ public import GRPC
 import Namespace
 import Runtime
 
-/// Deleted files, and checks of the stored chunks.
+/// Deleted files, checks of the stored chunks, and disks.
 extension FilesRPCService {
   public func listDeletedFiles(
     _ request: Wormfs_Empty, _ responses: GRPCResponseWriter<Wormfs_ListDeletedFilesResponse>,
@@ -69,6 +70,27 @@ extension FilesRPCService {
       } progress: {
         await output.show($0)
       }
+    }
+    try await output.finish(report)
+  }
+
+  public func addDisk(
+    _ request: Wormfs_AddDiskRequest, _ call: GRPCCall
+  ) async throws(GRPCStatus) -> Wormfs_Empty {
+    try await respond(to: call, .administration) { _ throws(FileOperationError) in
+      try await administration.addDisk(
+        NewDisk(name: request.name, path: request.path, minFreeBytes: Int(clamping: request.minFreeBytes)))
+      return Wormfs_Empty()
+    }
+  }
+
+  public func retireDisk(
+    _ request: Wormfs_RetireDiskRequest, _ responses: GRPCResponseWriter<Wormfs_CheckFilesResponse>,
+    _ call: GRPCCall
+  ) async throws(GRPCStatus) {
+    let output = CheckOutput(responses, on: call.loop)
+    let report = try await respond(to: call, .administration) { _ throws(FileOperationError) in
+      try await administration.retireDisk(named: request.name, isForced: request.force) { await output.show($0) }
     }
     try await output.finish(report)
   }

@@ -137,7 +137,7 @@ extension Wormfs_DiskStatus {
   fileprivate init(_ disk: ClusterDisk) {
     self.init()
     diskID = "\(disk.id)"
-    path = disk.path
+    (name, path) = (disk.name, disk.path)
     totalBytes = UInt64(clamping: disk.totalBytes)
     freeBytes = UInt64(clamping: disk.freeBytes)
     state = "\(disk.state)"

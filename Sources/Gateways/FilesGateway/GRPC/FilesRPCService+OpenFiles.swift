@@ -40,13 +40,14 @@ extension FilesRPCService {
         let kind = try await client.files.attributes(of: inode).kind
         if kind != .directory { throw FileOperationError(.notDirectory) }
       }
-      if request.reopens {
+      if request.reopens && caller.needsCheck {
         // The owner could change the permissions, and had the file open before they forbade it.
-        let owner = try await client.files.attributes(of: inode).user
-        if owner == caller.user { caller.needsCheck = false }
+        let file = try await client.files.open(inode, .reopen, as: caller)
+        try await client.files.close(file.handle)
+        if file.attributes.user == caller.user { caller.needsCheck = false }
       }
       let opened = try await client.session.open(mode) { () throws(FileOperationError) in
-        try await client.files.open(inode, mode, as: caller)
+        try await client.files.open(inode, request.reopens ? mode.union(.reopen) : mode, as: caller)
       }
       var response = Wormfs_OpenResponse()
       response.handle = opened.handle

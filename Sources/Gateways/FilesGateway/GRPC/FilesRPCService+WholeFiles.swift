@@ -193,7 +193,7 @@ private struct Upload: Sendable {
       at: request.path, createsDirectories: true)
     var random = SystemRandomNumberGenerator()
     let temporary = ByteBuffer(".upload-\(UUID(version4: &random))")
-    let node = NewNode(.file, mode: request.mode == 0 ? 0o644 : request.mode)
+    let node = NewNode(.file, mode: request.mode == 0 ? 0o644 : request.mode, path: request.path)
     let file = try await files.createAndOpen(
       node, as: temporary, in: entry.directory, [.write, .exclusive], as: caller)
     let upload = Upload(

@@ -24,11 +24,12 @@ final class ChangeBroadcaster: Sendable {
   func publish(_ changes: [FileSystemChange], from client: UUID) {
     let waiters = state.withLock { state -> [Waiter<Void>] in
       var waiters: [Waiter<Void>] = []
-      for (serial, watcher) in state.watchers where watcher.client != client {
-        var watcher = watcher
+      for serial in Array(state.watchers.keys) where state.watchers[serial]?.client != client {
+        // Taken out, so that the queue is not copied.
+        guard var watcher = state.watchers.removeValue(forKey: serial) else { continue }
         if watcher.queue.count + changes.count > Self.queueMaximum {
           watcher.queue = [.all]
-        } else if watcher.queue.last != .all {
+        } else if watcher.queue.last != .all && watcher.queue.suffix(changes.count) != changes[...] {
           watcher.queue += changes
         }
         if let waiter = watcher.waiter { waiters.append(waiter) }
@@ -45,11 +46,11 @@ final class ChangeBroadcaster: Sendable {
     state.withLock { $0.watchers.values.contains { $0.client != client } }
   }
 
-  /// Delivers the changes of other clients until the task is cancelled.
+  /// Delivers `all`, and then the changes of other clients until the task is cancelled.
   func watch(as client: UUID, _ deliver: @Sendable (FileSystemChange) async -> Void) async {
     let serial = state.withLock { state in
       defer { state.nextSerial += 1 }
-      state.watchers[state.nextSerial] = Watcher(client: client)
+      state.watchers[state.nextSerial] = Watcher(client: client, queue: [.all])
       return state.nextSerial
     }
     await withTaskCancellationHandler {

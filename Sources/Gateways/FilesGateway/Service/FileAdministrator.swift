@@ -6,23 +6,25 @@ import Files
 public import FilesProtocol
 import Log
 public import Namespace
-public import Projections
+import Projections
 import Runtime
+import Synchronization
 
 /// The operations of the API beyond those of POSIX, on the node that has the files.
 public struct FileAdministrator: FileAdministration {
   let service: FileService
-  let cluster: DomainService<ClusterDomain>
-  let node: NodeID
+  let disks: DiskRegistry
   /// Host and port of the API, in order of preference.
   let addresses: [String]
 
-  public init(
-    _ service: FileService, cluster: DomainService<ClusterDomain>, node: NodeID, addresses: [String]
-  ) {
+  private var cluster: DomainService<ClusterDomain> { disks.cluster }
+  private var node: NodeID { disks.node }
+  /// The client that makes changes, so that all others learn of them.
+  private static let client = UUID(high: 0, low: 0)
+
+  public init(_ service: FileService, disks: DiskRegistry, addresses: [String]) {
     self.service = service
-    self.cluster = cluster
-    self.node = node
+    self.disks = disks
     self.addresses = addresses
   }
 
@@ -58,7 +60,8 @@ public struct FileAdministrator: FileAdministration {
       try await queries.names(of: inode).map { Name(name: $0.name, directory: $0.directory) }
     }
     if names.isEmpty { throw FileOperationError(.notFound) }
-    for name in names { _ = try await service.submit(.unlink(name: name.name, in: name.directory, caller)) }
+    let files = service.connect(as: Self.client)
+    for name in names { try await files.unlink(name.name, in: name.directory, as: caller) }
   }
 
   public func deletedFiles(
@@ -97,6 +100,7 @@ public struct FileAdministrator: FileAdministration {
         at: path, createsDirectories: true)
     }
     _ = try await service.submit(.restore(number, name: name, in: directory))
+    service.changes.publish([.name(name, in: directory), .inode(directory)], from: Self.client)
     return try await service.read { queries throws(DatabaseError) in try await queries.path(of: number) }
       ?? ""
   }
@@ -110,6 +114,46 @@ public struct FileAdministrator: FileAdministration {
   private struct Name: Sendable {
     let name: ByteBuffer
     let directory: InodeNumber
+  }
+
+  // MARK: Disks
+
+  public func addDisk(_ disk: NewDisk) async throws(FileOperationError) {
+    let used = service.chunks.disks
+    let known = used.first { $0.id == disk.name || $0.configuration.path == FilePath(disk.path) }
+    if let known, known.id != disk.name || known.configuration.path != FilePath(disk.path) {
+      throw FileOperationError(.exists, "disk \(known.id) is at \(known.configuration.path)")
+    }
+    let configuration = try await disks.configuration(of: try await disks.add(disk))
+    do throws(ChunkError) {
+      if known == nil { try await service.chunks.add(configuration) }
+      try await service.chunks.initialize(configuration.number)
+    } catch {
+      throw FileOperationError(error)
+    }
+  }
+
+  public func retireDisk(
+    named name: String, isForced: Bool, progress: (FileCheckReport) async -> Void
+  ) async throws(FileOperationError) -> FileCheckReport {
+    let chunks = service.chunks
+    guard let disk = chunks.disks.first(where: { $0.id == name }),
+      let id = try await disks.disks().first(where: { $0.name == name })?.id
+    else { throw FileOperationError(.notFound, "there is no disk \(name)") }
+    if disk.isDraining { throw FileOperationError(.wouldBlock, "disk \(name) is being drained") }
+    if chunks.disks.count == 1 { throw FileOperationError(.invalid, "\(name) is the last disk") }
+    chunks.setDraining(disk.number, true)
+    defer { chunks.setDraining(disk.number, false) }
+    let report: FileCheckReport
+    do throws(FileOperationError) {
+      report = try await service.drain(disk.number, isForced: isForced, progress: progress)
+    } catch {
+      guard error.number == .noSpace else { throw error }
+      throw FileOperationError(.noSpace, "no other disk can take the chunks of \(name): add one first")
+    }
+    try await disks.submit(.retireDisk(node, id, reason: isForced ? "given up" : "drained"))
+    do throws(ChunkError) { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
+    return report
   }
 
   // MARK: Stripes
@@ -145,6 +189,7 @@ public struct FileAdministrator: FileAdministration {
       }
       try await service.write(content, to: file, at: offset)
       try await service.commitLocked(file)
+      service.changes.publish([.inode(file.inode)], from: Self.client)
       return FileStripeContent(
         generation: file.attributes.generation, content: ByteBuffer(), stripeBytes: bytes)
     }
@@ -215,6 +260,8 @@ public struct FileAdministrator: FileAdministration {
   }
 
   public func clusterStatus() async throws(FileOperationError) -> FileClusterStatus {
+    await service.chunks.checkDisks()
+    try await disks.report(service.chunks.disks)
     let found = try await query { queries throws(DatabaseError) in
       (try await queries.nodes(), try await queries.disks())
     }
@@ -225,7 +272,8 @@ public struct FileAdministrator: FileAdministration {
       nodes: found.0.map { node in
         FileClusterStatus.Node(
           node, disks: found.1.filter { $0.node == node.id }, lastSeen: now, applied: applied)
-      }, degradedStripes: UInt64(service.repairs.count), lostStripes: 0,
+      }, degradedStripes: UInt64(service.counters.degradedStripes.load(ordering: .relaxed)),
+      lostStripes: UInt64(service.counters.lostStripes.load(ordering: .relaxed)),
       repairBacklog: UInt64(service.repairs.count))
   }
 

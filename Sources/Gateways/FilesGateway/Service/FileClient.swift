@@ -15,6 +15,8 @@ public final class FileClient: FileOperations {
     let mode: OpenMode
     /// Writes of others than root clear the set-user-id bit.
     let isRoot: Bool
+    /// The failed syncs of the disks that were reported, or came before the file was opened.
+    var syncFailures: Int
   }
 
   private struct State: ~Copyable {
@@ -141,8 +143,14 @@ public final class FileClient: FileOperations {
   public func create(_ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
+    try await create(node, folder: "", as: name, in: directory, as: caller)
+  }
+
+  private func create(
+    _ node: NewNode, folder: String, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller
+  ) async throws(FileOperationError) -> FileAttributes {
     let inode = NewInode(
-      node.kind, mode: node.mode, device: node.device, target: node.target, fileID: node.fileID)
+      node.kind, mode: node.mode, device: node.device, target: node.target, folder: folder, fileID: node.fileID)
     let attributes = try await service.change(.create(inode, name: name, in: directory, caller))
     publish(.name(name, in: directory), .inode(directory))
     return attributes
@@ -160,7 +168,7 @@ public final class FileClient: FileOperations {
   public func unlink(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
-    _ = try await service.submit(.unlink(name: name, in: directory, caller))
+    publish(try await service.submit(.unlink(name: name, in: directory, caller)))
     publish(.name(name, in: directory), .inode(directory))
   }
 
@@ -176,7 +184,7 @@ public final class FileClient: FileOperations {
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
     let rename = Rename(name, in: directory, to: newName, in: newDirectory, mode.rule)
-    _ = try await service.submit(.rename(rename, caller))
+    publish(try await service.submit(.rename(rename, caller)))
     publish(
       .name(name, in: directory), .name(newName, in: newDirectory), .inode(directory), .inode(newDirectory))
   }
@@ -200,15 +208,22 @@ public final class FileClient: FileOperations {
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile {
     if node.kind != .file { throw FileOperationError(.invalid) }
-    let attributes: FileAttributes
+    if node.path != nil { await service.choosingFolder.lock() }
+    defer { if node.path != nil { service.choosingFolder.unlock() } }
+    var folder = ""
+    if let path = node.path { folder = try await service.unusedFolder(for: path) }
+    var inode: StoredInode
     do throws(FileOperationError) {
-      attributes = try await create(node, as: name, in: directory, as: caller)
+      inode = StoredInode(try await create(node, folder: folder, as: name, in: directory, as: caller))
     } catch {
       if error.number != .exists || mode.contains(.exclusive) { throw error }
       let existing = try await lookUp(name, in: directory, as: caller)
       return try await open(existing.inode, mode, as: caller)
     }
-    return try await opened(StoredInode(attributes), mode, isNew: true, as: caller)
+    inode.folder = folder
+    let opened = try await opened(inode, mode, isNew: true, as: caller)
+    if let path = node.path { try handle(opened.handle).file.state.withLock { $0.path = path } }
+    return opened
   }
 
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
@@ -216,7 +231,7 @@ public final class FileClient: FileOperations {
   {
     let stored = try await service.inode(inode)
     // A deleted file is used through the handles that were opened before.
-    if stored.attributes.links == 0 && service.openFile(inode) == nil { throw FileOperationError(.stale) }
+    if stored.attributes.links == 0 && service.openFile(inode) == nil && !mode.contains(.reopen) { throw FileOperationError(.stale) }
     switch stored.attributes.kind {
     case .file: break
     case .directory:
@@ -255,7 +270,7 @@ public final class FileClient: FileOperations {
     let handle = state.withLock { state in
       let handle = FileHandle(rawValue: state.next)
       state.next += 1
-      state.handles[handle] = Handle(file: file, mode: mode, isRoot: caller.user == 0)
+      state.handles[handle] = Handle(file: file, mode: mode, isRoot: caller.user == 0, syncFailures: service.syncFailures)
       state.counts[file.inode, default: 0] += 1
       return handle
     }
@@ -289,10 +304,13 @@ public final class FileClient: FileOperations {
     if bytes.isEmpty { return }
     let file = found.file
     if !found.isRoot { file.dropPrivileges() }
-    await file.mutex.lock()
-    defer { file.mutex.unlock() }
-    try await service.write(bytes, to: file, at: found.mode.contains(.append) ? file.attributes.size : offset)
+    do {
+      await file.mutex.lock()
+      defer { file.mutex.unlock() }
+      try await service.write(bytes, to: file, at: found.mode.contains(.append) ? file.attributes.size : offset)
+    }
     publish(.inode(file.inode))
+    try await service.limitBuffers(after: file)
   }
 
   public func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle)
@@ -310,8 +328,15 @@ public final class FileClient: FileOperations {
   }
 
   public func sync(_ handle: FileHandle) async throws(FileOperationError) {
-    try await service.commit(try self.handle(handle).file)
+    let found = try self.handle(handle)
+    try await service.commit(found.file)
+    await service.writeIndex(of: found.file)
     try await service.sync()
+    // The disks report a failure once, perhaps to another caller.
+    let failures = service.syncFailures
+    if failures == found.syncFailures { return }
+    state.withLock { $0.handles[handle]?.syncFailures = failures }
+    throw FileOperationError(.inputOutput, "disks have failed to store chunks since the file was opened")
   }
 
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
@@ -365,6 +390,9 @@ public final class FileClient: FileOperations {
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
     _ = try await existing(inode)
     _ = try await service.submit(command)
+    if name == StripeCoding.attribute, let coding = StripeCoding(parsing: value) {
+      service.openFile(inode)?.state.withLock { if $0.isEmpty { $0.coding = coding } }
+    }
     publish(.inode(inode))
   }
 
@@ -420,6 +448,10 @@ public final class FileClient: FileOperations {
     async throws(FileOperationError)
   {
     await service.changes.watch(as: id, deliver)
+  }
+
+  private func publish(_ reply: NamespaceDomain.Reply) {
+    for inode in reply.renamed { publish(.inode(InodeNumber(inode))) }
   }
 
   private func publish(_ changes: FileSystemChange...) {

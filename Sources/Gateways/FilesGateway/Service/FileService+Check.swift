@@ -8,175 +8,208 @@ import Observability
 import Runtime
 
 extension FileService {
-  /// Examines the chunks of files.
+  /// Examines the disks and the chunks of files.
   ///
   /// - Parameters:
   ///   - found: called for each finding, in the order of the files.
-  ///   - progress: called after each file.
+  ///   - progress: called after every few stripes.
   public func check(
     _ options: FileCheckOptions, found: (FileIssue) async -> Void,
     progress: (FileCheckReport) async -> Void = { _ in }
   ) async throws(FileOperationError) -> FileCheckReport {
     var report = FileCheckReport()
+    func add(_ issue: FileIssue) async {
+      report.issues[issue.severity, default: 0] += 1
+      if issue.kind == .unrecoverableStripe { report.lostStripes += 1 }
+      if issue.kind == .orphanedChunk { report.orphans += 1 }
+      if issue.severity == .critical && !options.continuesAfterCritical {
+        report.stopped = "a stripe cannot be recovered"
+      }
+      if let maximum = options.issuesMaximum, report.issueCount >= maximum {
+        report.stopped = "there are \(maximum) issues or more"
+      }
+      await found(issue)
+    }
     let deadline = options.timeout.map { time.monotonic.advanced(by: $0) }
-    var files: [StoredInode] = []
+    var (last, only) = (StripeID.start, InodeNumber?.none)
     if let id = options.file {
-      guard
-        let file = try await read({ queries throws(DatabaseError) in try await queries.inode(withID: id) })
-      else {
-        throw FileOperationError(.notFound, "there is no file \(id)")
-      }
-      files = [file]
+      let file = try await read { queries throws(DatabaseError) in try await queries.inode(withID: id) }
+      guard let inode = file?.attributes.inode else { throw FileOperationError(.notFound, "there is no file \(id)") }
+      (last, only) = (StripeID(inode: InodeNumber(inode.rawValue - 1), index: .max), inode)
     }
-    var last = InodeNumber(0)
-    while true {
-      if options.file == nil {
-        let after = last
-        files = try await read { queries throws(DatabaseError) in
-          try await queries.filesWithContent(after: after, maximum: 500)
-        }
+    for issue in try await diskIssues(repairs: options.repairs) { await add(issue) }
+    while report.stopped == nil {
+      let batch = try await batch(after: last).filter { only == nil || $0.id.inode == only }
+      if batch.isEmpty { break }
+      let issues = try await map(batch) { listed throws(FileOperationError) in
+        try await self.issues(of: listed, options.depth, repairs: options.repairs, replacesOffline: true)
       }
-      for file in files {
-        last = file.attributes.inode
-        report.files += 1
-        try await check(file, options, &report, deadline, found)
-        await progress(report)
-        if report.stopped != nil { return report }
+      for (listed, issues) in zip(batch, issues) where report.stopped == nil {
+        if listed.id.inode != last.inode { report.files += 1 }
+        report.stripes += 1
+        report.chunks += listed.stripe.disks.count
+        report.bytes += UInt64(listed.stripe.contentBytes)
+        for issue in issues { await add(issue) }
+        last = listed.id
       }
-      if files.isEmpty || options.file != nil { break }
+      if let deadline, time.monotonic >= deadline { report.stopped = "the time is over" }
+      if Task.isCancelled { report.stopped = "it was cancelled" }
+      await progress(report)
     }
-    if options.removesOrphans { report.orphans = try await removeOrphans(found: found) }
+    if report.stopped == nil && (options.removesOrphans || options.depth == .deep && only == nil) {
+      try await findOrphans(removing: options.removesOrphans ? .all : .none, found: add)
+    }
     return report
   }
 
-  private func check(
-    _ file: StoredInode, _ options: FileCheckOptions, _ report: inout FileCheckReport,
-    _ deadline: MonotonicInstant?, _ found: (FileIssue) async -> Void
-  ) async throws(FileOperationError) {
-    let inode = file.attributes.inode
-    let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
-    var next: UInt64 = 0
-    while true {
-      let first = next
-      let stripes = try await read { queries throws(DatabaseError) in
-        try await queries.stripes(of: inode, from: first, maximum: 256)
-      }
-      for stripe in stripes {
-        report.stripes += 1
-        report.chunks += stripe.disks.count
-        report.bytes += UInt64(stripe.contentBytes)
-        for var issue in try await issues(of: stripe, in: file, options) {
-          (issue.inode, issue.file, issue.path) = (inode, file.attributes.fileID, path)
-          report.issues[issue.severity, default: 0] += 1
-          if issue.kind == .unrecoverableStripe { report.lostStripes += 1 }
-          await found(issue)
-          if issue.severity == .critical && !options.continuesAfterCritical {
-            report.stopped = "a stripe cannot be recovered"
-          }
+  private func diskIssues(repairs: Bool) async throws(FileOperationError) -> [FileIssue] {
+    var issues: [FileIssue] = []
+    if repairs {
+      do throws(ChunkError) {
+        for disk in try await chunks.initializeDeletedDisks() {
+          let text = "disk \(disk.id): \(disk.configuration.path) was deleted, and is a new disk now"
+          issues.append(FileIssue(kind: .offlineDisk, severity: .major, description: text))
+          issues[issues.count - 1].isRepaired = true
         }
-        if let maximum = options.issuesMaximum, report.issueCount >= maximum {
-          report.stopped = "there are \(maximum) issues or more"
-        }
-        if let deadline, time.monotonic >= deadline { report.stopped = "the time is over" }
-        if Task.isCancelled { report.stopped = "it was cancelled" }
-        if report.stopped != nil { return }
+      } catch {
+        throw FileOperationError(error)
       }
-      guard let last = stripes.last, stripes.count == 256 else { return }
-      next = last.index + 1
     }
+    await chunks.checkDisks()
+    return issues
+      + chunks.disks.filter { $0.state != .online }.map { disk in
+        FileIssue(
+          kind: .offlineDisk, severity: .major,
+          description: "disk \(disk.id): \(disk.lastError ?? disk.state.rawValue)")
+      }
+  }
+
+  func damage(of stripe: StoredStripe, _ depth: CheckDepth) async throws(FileOperationError) -> [ChunkDamage] {
+    do throws(ChunkError) { return try await chunks.check(stripe, depth) } catch { throw FileOperationError(error) }
   }
 
   /// Examines a stripe, and repairs it if that is wanted.
-  private func issues(
-    of stripe: FileStripe, in file: StoredInode, _ options: FileCheckOptions
+  func issues(
+    of listed: ListedStripe, _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
   ) async throws(FileOperationError) -> [FileIssue] {
-    var damage: [ChunkDamage]
-    var unreadable: String?
+    let stripe = listed.stripe
+    var (damage, unreadable) = ([ChunkDamage](), String?.none)
     do throws(ChunkError) {
-      damage = try await chunks.check(location(of: stripe, in: file), options.depth.chunkDepth)
+      damage = try await chunks.check(location(of: stripe, in: listed.file), depth.chunkDepth)
     } catch {
       switch error {
       case .tooFewChunks(_, _, let missing): damage = missing
-      case .contentMismatch: (damage, unreadable) = ([], "\(error)")
+      case .contentMismatch, .invalid: unreadable = "\(error)"
       default: throw FileOperationError(error)
       }
     }
-    if damage.isEmpty && unreadable == nil { return [] }
+    let used = stripe.disks.filter { $0 != 0 }
+    let writable = chunks.disks.filter(\.takesWrites)
+    let isCrowded = Set(used).count < used.count && writable.count >= stripe.disks.count
+    if damage.isEmpty && unreadable == nil && !isCrowded { return [] }
     // Nothing is wrong if it was replaced or removed meanwhile.
-    let inode = file.attributes.inode
-    let current = try await read { queries throws(DatabaseError) in
-      try await queries.stripes(of: inode, from: stripe.index, maximum: 1).first
-    }
-    if current != stripe { return [] }
-    var issues = damage.map { damage in
-      FileIssue(
-        kind: damage.isMissing ? .missingChunk : .corruptedChunk, severity: .major, stripe: stripe.index,
-        chunk: damage.chunk, description: "\(damage)")
-    }
+    if try await self.stripe(listed.id)?.stripe != stripe { return [] }
     if damage.count > stripe.parityChunks {
       unreadable = "\(damage.count) of \(stripe.disks.count) chunks are damaged"
     }
-    if let unreadable {
-      issues.append(
-        FileIssue(
-          kind: .unrecoverableStripe, severity: .critical, stripe: stripe.index, description: unreadable))
-    } else if options.repairs, try await repair(StripeID(inode: inode, index: stripe.index)) {
-      for index in issues.indices { issues[index].isRepaired = true }
+    // Without a disk for a new chunk, reading the others would be in vain.
+    let hasDisk = writable.contains { disk in
+      !used.contains(disk.number.rawValue) || damage.contains { $0.disk == disk.number }
     }
-    return issues
+    let remaining =
+      repairs && hasDisk && unreadable == nil && !damage.isEmpty
+      ? await repair(listed.id, replacesOffline: replacesOffline) : nil
+    var issues = damage.map { damage in
+      var issue = FileIssue(
+        kind: damage.isMissing ? .missingChunk : .corruptedChunk, severity: .major, chunk: damage.chunk,
+        description: "\(damage)")
+      issue.isRepaired = remaining?.contains { $0.chunk == damage.chunk } == false
+      return issue
+    }
+    if let unreadable {
+      issues.append(FileIssue(kind: .unrecoverableStripe, severity: .critical, description: unreadable))
+    } else if isCrowded {
+      var issue = FileIssue(kind: .invalidChunkPlacement, severity: .minor, description: "chunks share a disk")
+      do throws(FileOperationError) {
+        if repairs { try await spread(listed.id) }
+        issue.isRepaired = repairs
+      } catch {
+        issue.description += ", and cannot be moved: \(error)"
+      }
+      issues.append(issue)
+    }
+    let inode = listed.id.inode
+    let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
+    return issues.map { issue in
+      var issue = issue
+      (issue.inode, issue.file, issue.path, issue.stripe) = (inode, listed.file.attributes.fileID, path, stripe.index)
+      return issue
+    }
   }
 
   // MARK: Orphans
 
-  /// Removes chunk files that no stripe refers to, on all disks.
-  ///
-  /// - Parameters:
-  ///   - age: younger ones may belong to a file that is being written.
-  ///   - removes: false to count them only.
-  /// - Returns: the number of files.
-  public func removeOrphans(
-    olderThan age: Duration = .seconds(3600), removes: Bool = true,
-    found: (FileIssue) async -> Void = { _ in }
-  ) async throws(FileOperationError) -> Int {
-    let latest = time.wall.nanoseconds - Int64(age.wholeNanoseconds)
-    var count = 0
-    do throws(ChunkError) {
-      for disk in chunks.disks where disk.state != .offline {
-        var scan = chunks.scan(disk.number).makeAsyncIterator()
-        while let batch = try await scan.next() {
-          for chunk in batch where chunk.modified.nanoseconds < latest {
-            if try await isReferenced(chunk) { continue }
-            count += 1
-            let name = "\(chunk.folder)/\(chunk.name.text)"
-            await found(
-              FileIssue(kind: .orphanedChunk, severity: .warning, description: "\(name) on disk \(disk.id)"))
-            if removes { try await chunks.remove(chunk) }
-          }
-        }
-      }
-    } catch {
-      throw FileOperationError(error)
-    }
-    return count
+  enum OrphanRemoval {
+    case none
+    /// Older versions and copies of stripes. Others may be all that is left of files that the log has lost.
+    case superseded
+    case all
   }
 
-  private func isReferenced(_ chunk: FoundChunk) async throws(ChunkError) -> Bool {
-    guard case .success(let header) = chunk.header else { return false }
-    let stripe: FileStripe?
-    do throws(FileOperationError) {
-      stripe = try await read { queries throws(DatabaseError) in
-        guard let file = try await queries.inode(withID: header.fileID) else { return nil }
-        return try await queries.stripes(of: file.attributes.inode, from: chunk.name.stripe, maximum: 1).first
+  /// Finds chunk files that no stripe refers to, on all disks.
+  ///
+  /// - Parameter pace: called with the number of files that were examined.
+  func findOrphans(
+    removing removal: OrphanRemoval, found: (FileIssue) async -> Void, pace: (Int) async -> Void = { _ in }
+  ) async throws(FileOperationError) {
+    let latest = time.wall.nanoseconds - Int64(configuration.scrub.orphanAge.wholeNanoseconds)
+    await removeUnused()
+    for disk in chunks.disks where disk.state == .online {
+      var scan = chunks.scan(disk.number).makeAsyncIterator()
+      while true {
+        let batch: [FoundChunk]?
+        do throws(ChunkError) { batch = try await scan.next() } catch { throw FileOperationError(error) }
+        guard let batch else { break }
+        var orphans: [(chunk: FoundChunk, isRemoved: Bool)] = []
+        for chunk in batch where chunk.modified.nanoseconds < latest {
+          guard let isSuperseded = try await isSuperseded(chunk) else { continue }
+          orphans.append((chunk, removal == .all || removal == .superseded && isSuperseded))
+        }
+        // A power failure must not bring back an event that refers to them.
+        if orphans.contains(where: \.isRemoved) { try await sync() }
+        for (chunk, isRemoved) in orphans {
+          do throws(ChunkError) { if isRemoved { try await chunks.remove(chunk) } } catch {
+            throw FileOperationError(error)
+          }
+          var issue = FileIssue(
+            kind: .orphanedChunk, severity: .warning, description: "\(chunk.path) on disk \(disk.id)")
+          issue.isRepaired = isRemoved
+          await found(issue)
+        }
+        await pace(batch.count)
       }
-    } catch {
-      // Without an answer it is kept.
-      return true
     }
-    guard let stripe, stripe.index == chunk.name.stripe, stripe.version == chunk.name.version else {
-      return false
+  }
+
+  /// True if the tables have a stripe in place of the chunk's, false if they don't know its file or version; nil if the chunk
+  /// is in use.
+  private func isSuperseded(_ chunk: FoundChunk) async throws(FileOperationError) -> Bool? {
+    // A chunk with a damaged header is reported with its stripe, if it has one.
+    guard case .success(let header) = chunk.header else { return nil }
+    let (file, listed) = try await read { queries throws(DatabaseError) -> (StoredInode?, ListedStripe?) in
+      guard let file = try await queries.inode(withID: header.fileID) else { return (nil, nil) }
+      let listed = try await queries.stripe(StripeID(inode: file.attributes.inode, index: chunk.name.stripe))
+      return (file, listed)
     }
-    return stripe.disks.indices.contains(chunk.name.chunk)
+    guard let file else { return false }
+    if openFile(file.attributes.inode)?.state.withLock({ $0.isModified }) == true { return nil }
+    guard let stripe = listed?.stripe, stripe.version >= chunk.name.version else {
+      return chunk.modified < file.attributes.changed
+    }
+    let isUsed =
+      stripe.version == chunk.name.version && stripe.disks.indices.contains(chunk.name.chunk)
       && stripe.disks[chunk.name.chunk] == chunk.disk.rawValue
+    return isUsed ? nil : true
   }
 }
 

@@ -35,12 +35,17 @@ extension FileService {
       buffered.add(added, ordering: .relaxed)
       if isFull { try await storeInBackground(index, of: file) }
     }
-    if buffered.load(ordering: .relaxed) > configuration.bufferedBytesMaximum {
-      try await commitLocked(file)
-      if buffered.load(ordering: .relaxed) > configuration.bufferedBytesMaximum / 2 {
-        await writeBackAll(except: file)
-      }
-    }
+    if file.state.withLock({ $0.stored.count }) >= Self.stripesPerEvent { try await commitLocked(file) }
+  }
+
+  /// Keeps events well below the size of a batch.
+  static let stripesPerEvent = 1000
+
+  /// Stores buffers if there are too many. The caller holds no mutex of a file, since this takes those of others.
+  func limitBuffers(after file: OpenFile) async throws(FileOperationError) {
+    if buffered.load(ordering: .relaxed) <= configuration.bufferedBytesMaximum { return }
+    try await commit(file)
+    if buffered.load(ordering: .relaxed) > configuration.bufferedBytesMaximum / 2 { await writeBackAll() }
   }
 
   /// Makes sure that the buffer of a stripe has the content that a write does not replace.
@@ -80,15 +85,16 @@ extension FileService {
 
   private func store(_ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile) async {
     let version = newVersion()
+    let path = await path(of: file)
     let stripe = file.state.withLock { state in
-      // The first chunks have the plain names that other tools expect.
+      // The first chunks have the plain names of WormFS.
       let isFirst =
         state.hasFreshNames && state.stored[index] == nil && (state.committed[index] ?? nil) == nil
       return NewStripe(
         fileID: file.fileID, folder: state.folder, index: index, version: isFirst ? 1 : version,
         offset: index * UInt64(state.coding.stripeBytes), coding: state.coding,
         description: FileDescription(
-          fileBytes: state.attributes.size,
+          path: path, fileBytes: state.attributes.size,
           owner: .init(
             mode: state.attributes.mode, user: state.attributes.user, group: state.attributes.group),
           modified: state.attributes.modified, stripeBytes: UInt64(state.coding.stripeBytes),
@@ -96,7 +102,7 @@ extension FileService {
     }
     let replaced = file.state.withLock { $0.stored[index] }
     do throws(ChunkError) {
-      let stored = FileStripe(try await chunks.write(buffer.pieces, of: stripe))
+      let stored = FileStripe(try await writeChunks(buffer, of: stripe))
       if buffer.count < stripe.coding.stripeBytes {
         // Programs that sync after every write will write here again.
         var buffer = buffer
@@ -112,6 +118,33 @@ extension FileService {
         "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
       buffered.add(buffer.count, ordering: .relaxed)
       file.finishEncoding(index, .failure(FileOperationError(error)))
+    }
+  }
+
+  /// Writes chunks. If the disks are full, deleted files give way.
+  private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe) async throws(ChunkError) -> StoredStripe {
+    let stored: StoredStripe
+    do throws(ChunkError) { stored = try await chunks.write(buffer.pieces, of: stripe) } catch {
+      guard case .placement = error, chunks.disks.contains(where: \.isFull) else { throw error }
+      await removeUnused()
+      stored = try await chunks.write(buffer.pieces, of: stripe)
+    }
+    counters.writtenBytes.add(buffer.count, ordering: .relaxed)
+    if !stored.lostChunks.isEmpty { counters.degradedWrites.add(1, ordering: .relaxed) }
+    return stored
+  }
+
+  /// The path that chunks record, for `recover`.
+  private func path(of file: OpenFile) async -> String? {
+    if let path = file.state.withLock({ $0.path }) { return path }
+    let inode = file.inode
+    do throws(FileOperationError) {
+      let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
+      file.state.withLock { $0.path = path }
+      return path
+    } catch {
+      // The error is logged, and the content matters more.
+      return nil
     }
   }
 
@@ -138,7 +171,8 @@ extension FileService {
       defer { state.error = nil }
       if let error = state.error { return (nil, error) }
       if !state.isModified && size == nil { return (nil, nil) }
-      if let size { state.attributes.size = size }
+      // Being modified, it keeps the size if other attributes change meanwhile.
+      if let size { (state.attributes.size, state.isModified) = (size, true) }
       let stripeBytes = UInt64(state.coding.stripeBytes)
       let change = ContentChange(
         file.inode, size: state.attributes.size, stripeBytes: state.coding.stripeBytes,
@@ -157,19 +191,18 @@ extension FileService {
     if let first = change.removedFrom { replaced += try await stripes(of: file.inode, from: first) }
     let attributes = try await self.change(.write(change))
     file.state.withLock { state in
-      (state.attributes, state.isModified, state.dropsPrivileges) = (attributes, false, false)
-      if let first = change.removedFrom {
-        state.committed = state.committed.filter { $0.key < first }
-        state.hasFreshNames = false
-      }
+      if attributes.generation > state.attributes.generation { state.attributes = attributes }
+      (state.isModified, state.dropsPrivileges) = (false, false)
+      state.commits += 1
+      if let first = change.removedFrom { state.committed = state.committed.filter { $0.key < first } }
       for index in change.removed { state.committed[index] = .some(nil) }
-      if !change.removed.isEmpty { state.hasFreshNames = false }
       state.removed = []
       for stripe in change.stripes {
         state.stored[stripe.index] = nil
         state.committed[stripe.index] = stripe
       }
     }
+    hasUnsyncedContent.store(true, ordering: .releasing)
     garbage.add(replaced.map { file.location(of: $0) })
   }
 
@@ -210,10 +243,11 @@ extension FileService {
     }
   }
 
-  private func removeContent(of index: UInt64, in file: OpenFile) {
+  func removeContent(of index: UInt64, in file: OpenFile) {
     let now = time.wall
     let (buffer, stored) = file.state.withLock { state in
       state.removed.insert(index)
+      state.hasFreshNames = false
       (state.attributes.modified, state.isModified) = (now, true)
       return (state.buffers.removeValue(forKey: index), state.stored.removeValue(forKey: index))
     }
@@ -242,6 +276,7 @@ extension FileService {
     defer { file.mutex.unlock() }
     let (current, stripeBytes) = file.state.withLock { ($0.attributes.size, UInt64($0.coding.stripeBytes)) }
     if size < current {
+      file.state.withLock { $0.hasFreshNames = false }
       await file.awaitEncoding()
       let (index, length) = (size / stripeBytes, Int(size % stripeBytes))
       if length > 0 {
@@ -269,11 +304,11 @@ extension FileService {
   }
 
   /// Commits what was written to files that stay open.
-  func writeBackAll(except file: OpenFile? = nil) async {
+  func writeBackAll() async {
     await writeBack.lock()
     defer { writeBack.unlock() }
     let files = state.withLock { Array($0.files.values) }
-    for other in files where other !== file && other.state.withLock({ $0.isModified }) {
+    for other in files where other.state.withLock({ $0.isModified }) {
       do throws(FileOperationError) { try await commit(other) } catch {
         // The next flush of the file reports it.
         other.state.withLock { $0.error = error }
@@ -315,7 +350,12 @@ extension FileService {
     if let buffered {
       part = buffered
     } else if let stripe = try await stripe(index, of: file) {
-      let content = try await self.content(of: stripe, in: file)
+      let content: ByteBuffer
+      do throws(FileOperationError) { content = try await self.content(of: stripe, in: file) } catch {
+        // Its chunks are removed if it was replaced meanwhile.
+        if try await self.stripe(index, of: file) == stripe { throw error }
+        return try await read(index, of: file, range)
+      }
       let clamped = range.clamped(to: 0..<content.count)
       part = content.slice(from: clamped.lowerBound, count: clamped.count)
     } else {
@@ -335,20 +375,19 @@ extension FileService {
   private func committedStripe(_ index: UInt64, of file: OpenFile) async throws(FileOperationError)
     -> FileStripe?
   {
-    let known = file.state.withLock { state -> FileStripe?? in
-      // A file that was created through this handle has no others.
-      if state.committed[index] == nil && state.hasFreshNames { return .some(nil) }
-      return state.committed[index]
+    let (inode, ahead) = (file.inode, 64)
+    while true {
+      let (known, commits) = file.state.withLock { state -> (FileStripe??, Int) in
+        // A file that was created through this handle has no others.
+        if state.committed[index] == nil && state.hasFreshNames { return (.some(nil), state.commits) }
+        return (state.committed[index], state.commits)
+      }
+      if let known { return known }
+      let stripes = try await read { queries throws(DatabaseError) in
+        try await queries.stripes(of: inode, from: index, maximum: ahead)
+      }
+      file.remember(stripes, in: index..<index + UInt64(ahead), commits: commits)
     }
-    if let known { return known }
-    let ahead = 64
-    let inode = file.inode
-    let stripes = try await read { queries throws(DatabaseError) in
-      try await queries.stripes(of: inode, from: index, maximum: ahead)
-    }
-    let end = stripes.count == ahead ? stripes[ahead - 1].index + 1 : index + UInt64(ahead)
-    file.remember(stripes, in: index..<min(end, index + UInt64(ahead)))
-    return file.state.withLock { $0.committed[index] ?? nil }
   }
 
   /// Returns the content of a stripe, from the cache or its chunks.
@@ -356,11 +395,15 @@ extension FileService {
     -> ByteBuffer
   {
     let key = ContentCache.Key(inode: file.inode, stripe: stripe.index, version: stripe.version)
-    if let content = content.value(key) { return content }
+    if let content = content.value(key) {
+      counters.cacheHits.add(1, ordering: .relaxed)
+      return content
+    }
     do throws(ChunkError) {
       let (bytes, damage) = try await chunks.read(file.location(of: stripe))
       if !damage.isEmpty { reportDamage(damage, of: stripe, in: file.inode) }
       content.insert(bytes, key)
+      counters.readBytes.add(bytes.count, ordering: .relaxed)
       return bytes
     } catch {
       logger.error(
@@ -371,10 +414,14 @@ extension FileService {
   }
 
   private func reportDamage(_ damage: [ChunkDamage], of stripe: FileStripe, in inode: InodeNumber) {
+    counters.degradedReads.add(1, ordering: .relaxed)
+    // The failure of a disk is logged once, and the scrubber repairs when there is a disk again.
+    let online = chunks.disks.filter { $0.state == .online }.map(\.number)
+    guard damage.contains(where: { $0.disk.map(online.contains) ?? false }) else { return }
     logger.warning(
       "chunks are damaged or missing",
       ["inode": .describing(inode), "stripe": .describing(stripe.index), "chunks": .describing(damage.count)])
-    repairs.add(inode, stripe.index)
+    repairs.add(StripeID(inode: inode, index: stripe.index))
   }
 }
 

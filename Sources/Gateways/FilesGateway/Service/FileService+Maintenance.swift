@@ -1,105 +1,117 @@
 import Chunks
+import Core
 import Database
 import Files
 import FilesProtocol
+import Log
 import Namespace
 import Observability
+import Projections
 import Runtime
+import Synchronization
 
-/// Work in the background: the service stores content of open files, removes chunks that nothing refers to,
-/// repairs damaged stripes, and removes deleted files for good.
+/// Work in the background: the service stores content of open files, makes it durable, and removes deleted files and chunks
+/// that nothing refers to.
 extension FileService {
   /// Works until the task is cancelled.
   public func maintain() async {
-    while !Task.isCancelled {
-      do throws(CancellationError) { try await time.sleep(for: configuration.writeBackInterval) } catch {
-        break
-      }
-      await writeBackAll()
-      await repairDamage()
-      await removeUnused()
+    await withDiscardingTaskGroup { group in
+      group.addTask { await self.periodically { await self.writeBackAll() } }
+      group.addTask { await self.periodically { await self.removeUnused() } }
+      group.addTask { await self.periodically { await self.repairQueued() } }
     }
   }
 
-  /// Removes deleted files whose time has passed, and chunks that nothing refers to.
+  private func periodically(_ work: () async -> Void) async {
+    while await pause(configuration.writeBackInterval) { await work() }
+  }
+
+  /// Sleeps; false if the task is cancelled.
+  func pause(_ duration: Duration) async -> Bool {
+    do throws(CancellationError) { try await time.sleep(for: duration) } catch { return false }
+    return !Task.isCancelled
+  }
+
+  /// Removes deleted files whose time has passed, all of them if a disk is full, and chunks that nothing refers to.
   public func removeUnused() async {
-    await removeDeletedFiles()
-    await removeGarbage()
+    await reclaiming.lock()
+    defer { reclaiming.unlock() }
+    let isFull = chunks.disks.contains(where: \.isFull)
+    await removeDeletedFiles(all: isFull)
+    await checkpoint()
+    if isFull { await chunks.checkDisks() }
   }
 
   /// Commits everything that was written. Call it before the node ends.
   public func finish() async {
     await writeBackAll()
-    await removeGarbage()
+    await reclaiming.lock()
+    defer { reclaiming.unlock() }
+    await checkpoint()
   }
+
+  // MARK: Durability
 
   /// Makes everything that was committed survive a power failure.
   func sync() async throws(FileOperationError) {
-    do throws(ChunkError) { try await chunks.sync() } catch { throw FileOperationError(error) }
+    do throws(ChunkError) { try await chunks.sync() } catch {
+      counters.syncFailures.add(1, ordering: .relaxed)
+      throw FileOperationError(error)
+    }
+    try await syncLog()
   }
 
-  func removeGarbage() async {
+  func syncLog() async throws(FileOperationError) {
+    do throws(LogError) { try await namespace.sync() } catch { throw FileOperationError(.inputOutput, "\(error)") }
+  }
+
+  var syncFailures: Int { counters.syncFailures.load(ordering: .relaxed) }
+
+  /// Syncs the disks and the log, records that, and removes the chunks that a power failure can no longer bring back.
+  private func checkpoint() async {
     let stripes = garbage.takeAll()
-    if stripes.isEmpty { return }
+    guard hasUnsyncedContent.exchange(false, ordering: .acquiringAndReleasing) || !stripes.isEmpty,
+      let end = namespace.positions.first?.next
+    else { return }
     do throws(FileOperationError) {
       try await sync()
+      _ = try await submit(.recordSync(offset: end.value))
     } catch {
-      logger.error("syncing the disks failed", ["cause": .describing(error)])
+      if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
+      hasUnsyncedContent.store(true, ordering: .releasing)
       return garbage.add(stripes)
     }
     await chunks.remove(stripes)
   }
 
-  // MARK: Repair
-
-  func repairDamage() async {
-    for id in repairs.takeAll() {
-      if Task.isCancelled { return repairs.add(id.inode, id.index) }
-      do throws(FileOperationError) {
-        try await repair(id)
-      } catch {
-        logger.error(
-          "repairing a stripe failed",
-          ["inode": .describing(id.inode), "stripe": .describing(id.index), "cause": .describing(error)])
-      }
-    }
-  }
-
-  /// Restores the missing and damaged chunks of a stripe; false if there were none.
-  @discardableResult
-  func repair(_ id: StripeID) async throws(FileOperationError) -> Bool {
-    await repairing.lock()
-    defer { repairing.unlock() }
-    let found = try await read { queries throws(DatabaseError) in
-      (
-        try await queries.inode(id.inode),
-        try await queries.stripes(of: id.inode, from: id.index, maximum: 1).first
-      )
-    }
-    guard let inode = found.0, let stripe = found.1, stripe.index == id.index else { return false }
-    let location = location(of: stripe, in: inode)
-    let repaired: StoredStripe
-    do throws(ChunkError) { repaired = try await chunks.repair(location) } catch {
-      throw FileOperationError(error)
-    }
-    if repaired == location { return false }
-    let moved = FileStripe(repaired)
-    do throws(FileOperationError) {
-      _ = try await submit(.moveStripes([moved], id.inode))
-    } catch {
-      // The stripe was written again, and its old chunks are garbage.
-      if error.number == .stale { return false }
-      throw error
-    }
-    openFile(id.inode)?.remember(moved)
-    await chunks.remove(location, replacedBy: repaired)
-    return true
-  }
+  // MARK: Folders
 
   func location(of stripe: FileStripe, in inode: StoredInode) -> StoredStripe {
-    StoredStripe(
-      stripe, of: inode.attributes.fileID, in: folder(of: inode),
-      stripeBytes: inode.stripeBytes)
+    StoredStripe(stripe, of: inode.attributes.fileID, in: folder(of: inode), stripeBytes: inode.stripeBytes)
+  }
+
+  /// Returns a folder that no file has. The caller holds `choosingFolder`.
+  func unusedFolder(for path: String) async throws(FileOperationError) -> String {
+    let used = Set(state.withLock { Array($0.files.values) }.map { $0.state.withLock { $0.folder } })
+    do throws(ChunkError) { return try await chunks.unusedFolder(for: path, except: used) } catch {
+      throw FileOperationError(error)
+    }
+  }
+
+  /// Lists the chunks of a new file in its folder, if it has one of its own.
+  func writeIndex(of file: OpenFile) async {
+    let (path, size, stripes) = file.state.withLock { state in
+      let hasIndex = state.hasFreshNames && !state.folder.hasSuffix(".")
+      return (state.path, state.attributes.size, hasIndex ? state.committed.values.compactMap(\.self) : [])
+    }
+    guard let path, !stripes.isEmpty else { return }
+    do throws(ChunkError) {
+      try await chunks.writeIndex(
+        of: file.fileID, path: path, fileBytes: size, stripes: stripes.map { file.location(of: $0) })
+    } catch {
+      // The content can be read and recovered without it.
+      logger.warning("writing a chunk index failed", ["path": .string(path), "cause": .error(error)])
+    }
   }
 
   func folder(of inode: StoredInode) -> String {
@@ -109,7 +121,7 @@ extension FileService {
   // MARK: Deleted files
 
   /// Removes files for good whose time has passed.
-  func removeDeletedFiles(all: Bool = false) async {
+  private func removeDeletedFiles(all: Bool) async {
     let kept = all ? 0 : Int64(configuration.deletedFilesKept.wholeNanoseconds / 1_000_000)
     let until = time.wall.milliseconds - kept
     let page = 500
@@ -130,6 +142,7 @@ extension FileService {
         }
       }
     } catch {
+      if Task.isCancelled { return }
       logger.error("removing deleted files failed", ["cause": .describing(error)])
     }
   }

@@ -29,6 +29,7 @@ public final class FileService: Sendable {
     public var deletedFilesKept = Duration.seconds(3600)
     /// The time after which written content is stored even if its file stays open.
     public var writeBackInterval = Duration.seconds(5)
+    public var scrub = ScrubPolicy()
 
     public init(coding: StripeCoding) { self.coding = coding }
   }
@@ -36,8 +37,12 @@ public final class FileService: Sendable {
   struct State: ~Copyable {
     var policies: StoragePolicies
     var files: [InodeNumber: OpenFile] = [:]
+    /// The last attributes of files that were written and closed, for queries that began before.
+    var closed: (new: [InodeNumber: FileAttributes], old: [InodeNumber: FileAttributes]) = ([:], [:])
     var lastVersion: UInt64 = 0
   }
+
+  private static let closedMaximum = 1024
 
   let configuration: Configuration
   let namespace: DomainService<NamespaceDomain>
@@ -50,14 +55,20 @@ public final class FileService: Sendable {
   let content: ContentCache
   let garbage: GarbageQueue
   let repairs = RepairQueue()
+  let counters = FileCounters()
+  /// True if content was committed since the last checkpoint.
+  let hasUnsyncedContent = Atomic(false)
   /// The bytes in the buffers of all files.
   let buffered = Atomic(0)
   let encoding: AsyncSemaphore
   /// Commands at once, fewer than the namespace would refuse.
   private let commands = AsyncSemaphore(permits: 512)
   let writeBack = AsyncMutex()
-  /// Two repairs of a stripe would write the same files.
-  let repairing = AsyncMutex()
+  let reclaiming = AsyncMutex()
+  /// Held from the choice of a new file's folder until the file is open.
+  let choosingFolder = AsyncMutex()
+  /// Held while chunks of a stripe are repaired or moved, by a remainder of its hash value.
+  let relocating = (0..<256).map { _ in AsyncMutex() }
   let state: LockedValue<State>
 
   /// - Parameter namespace: its root directory exists.
@@ -133,45 +144,45 @@ public final class FileService: Sendable {
     return inode
   }
 
-  /// Returns attributes with those of uncommitted writes.
+  /// Returns stored attributes with those of uncommitted writes, and of writes that were committed since the query.
   func current(_ attributes: FileAttributes) -> FileAttributes {
-    guard attributes.kind == .file, let file = state.withLock({ $0.files[attributes.inode] }) else {
-      return attributes
-    }
-    return file.state.withLock { state in
-      if !state.isModified { return attributes }
-      var current = attributes
-      current.size = state.attributes.size
-      current.modified = state.attributes.modified
-      if state.dropsPrivileges { current.mode = state.attributes.mode }
-      return current
-    }
+    guard attributes.kind == .file else { return attributes }
+    let inode = attributes.inode
+    let (file, closed) = state.withLock { ($0.files[inode], $0.closed.new[inode] ?? $0.closed.old[inode]) }
+    let newest = closed.flatMap { $0.generation > attributes.generation ? $0 : nil } ?? attributes
+    return file?.update(newest) ?? newest
   }
 
   // MARK: Open files
 
   /// Returns the open file of an inode, and counts a handle of it.
   ///
-  /// - Parameters:
-  ///   - path: that of a new file, if it is known.
-  ///   - writes: true if its content may change, so that its policy matters.
+  /// - Parameter writes: true if its content may change, so that its policy matters.
   func open(
     _ inode: StoredInode, isNew: Bool = false, writes: Bool
   ) async throws(FileOperationError) -> OpenFile {
     let coding = writes ? try await coding(of: inode, isNew: isNew) : nil
-    let attributes = inode.attributes
+    let number = inode.attributes.inode
     let folder = folder(of: inode)
-    return state.withLock { state in
+    let file = state.withLock { state in
       let coding = coding ?? state.policies.standard.with(stripeBytes: inode.stripeBytes)
-      let file =
-        state.files[attributes.inode] ?? OpenFile(attributes, coding: coding, folder: folder, isNew: isNew)
-      state.files[attributes.inode] = file
+      // Another client may have opened a new file first, and even closed it.
+      let isNew = isNew && state.closed.new[number] == nil && state.closed.old[number] == nil
+      let file = state.files[number] ?? OpenFile(inode.attributes, coding: coding, folder: folder, isNew: isNew)
+      state.files[number] = file
       file.state.withLock { file in
         file.handles += 1
-        if writes && file.coding.stripeBytes == coding.stripeBytes { file.coding = coding }
+        if writes && (file.isEmpty || file.coding.stripeBytes == coding.stripeBytes) { file.coding = coding }
       }
       return file
     }
+    if file.state.withLock({ $0.hasFreshNames }) { return file }
+    // Another client may have written and closed the file since `inode` was read.
+    do throws(FileOperationError) { file.update(try await self.inode(number)) } catch {
+      try await close(file)
+      throw error
+    }
+    return file
   }
 
   /// Returns how new stripes of a file are stored: by its own policy, or by that of its directory.
@@ -188,7 +199,7 @@ public final class FileService: Sendable {
       coding =
         found.0.flatMap { StripeCoding(parsing: $0) } ?? found.1.map { policies.coding(of: $0) } ?? coding
     }
-    return coding.with(stripeBytes: inode.stripeBytes)
+    return coding.with(stripeBytes: inode.attributes.storedBytes == 0 ? 0 : inode.stripeBytes)
   }
 
   /// The policies for new stripes.
@@ -201,17 +212,21 @@ public final class FileService: Sendable {
   func close(_ file: OpenFile) async throws(FileOperationError) {
     var failure: FileOperationError?
     do throws(FileOperationError) { try await commit(file) } catch { failure = error }
-    let isLast = state.withLock { state in
-      let isLast = file.state.withLock { file in
+    let uncommitted = state.withLock { state -> [FileStripe] in
+      file.state.withLock { file in
         file.handles -= 1
-        return file.handles == 0
+        if file.handles > 0 { return [] }
+        state.files[file.attributes.inode] = nil
+        if file.commits > 0 && !file.isModified {
+          if state.closed.new.count == Self.closedMaximum { state.closed = ([:], state.closed.new) }
+          state.closed.new[file.attributes.inode] = file.attributes
+        }
+        buffered.subtract(file.buffers.values.reduce(0) { $0 + $1.count }, ordering: .relaxed)
+        defer { (file.buffers, file.stored, file.isModified) = ([:], [:], false) }
+        return Array(file.stored.values)
       }
-      if isLast { state.files[file.inode] = nil }
-      return isLast
     }
-    if isLast {
-      garbage.add(file.state.withLock { state in Array(state.stored.values) }.map { file.location(of: $0) })
-    }
+    garbage.add(uncommitted.map { file.location(of: $0) })
     if let failure { throw failure }
   }
 

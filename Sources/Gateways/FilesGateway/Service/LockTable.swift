@@ -1,6 +1,7 @@
 import Core
 import Files
 import FilesProtocol
+import Glibc
 import Namespace
 import Runtime
 
@@ -35,6 +36,23 @@ final class LockTable: Sendable {
   private struct State: ~Copyable {
     var files: [InodeNumber: File] = [:]
     var nextSerial: UInt64 = 1
+
+    /// True if the owners of conflicting locks wait, through any others, for the owner of `lock`. As in Linux, this is for
+    /// locks of fcntl(2) only.
+    func wouldDeadlock(_ lock: RangeLock, of inode: InodeNumber) -> Bool {
+      if lock.owner.isWholeFile { return false }
+      var (seen, owners) = (Set<LockOwner>(), files[inode]?.locks.conflicts(with: lock).map(\.owner) ?? [])
+      while let owner = owners.popLast() {
+        if owner == lock.owner { return true }
+        guard seen.insert(owner).inserted else { continue }
+        for file in files.values {
+          for request in file.waiting where request.lock.owner == owner {
+            owners += file.locks.conflicts(with: request.lock).map(\.owner)
+          }
+        }
+      }
+      return false
+    }
   }
 
   private let state = LockedValue(State())
@@ -64,10 +82,13 @@ final class LockTable: Sendable {
       defer { state.nextSerial += 1 }
       return state.nextSerial
     }
+    var isDeadlock = false
     let isGranted = await withTaskCancellationHandler {
       await suspend { (waiter: Waiter<Bool>) in
         let outcome: Bool? = state.withLock { state in
           if Task.isCancelled { return false }
+          isDeadlock = state.wouldDeadlock(lock, of: inode)
+          if isDeadlock { return false }
           var file = state.files[inode] ?? File()
           defer { state.files[inode] = file }
           if file.locks.conflict(with: lock) == nil {
@@ -89,6 +110,7 @@ final class LockTable: Sendable {
       }
       waiter?.resume(returning: false)
     }
+    if isDeadlock { throw FileOperationError(ErrorNumber(rawValue: EDEADLK)) }
     if !isGranted { throw FileOperationError(Task.isCancelled ? .interrupted : .noLocks) }
   }
 

@@ -31,10 +31,16 @@ final class OpenFile: Sendable {
     var dropsPrivileges = false
     /// True while no stripe of the file was ever written and replaced, so that the names of its first chunks are free.
     var hasFreshNames: Bool
+    var commits = 0
+    /// The path for the headers of chunks; nil until it is needed.
+    var path: String?
     /// The error of storing chunks in the background, which the next commit reports.
     var error: FileOperationError?
     /// They check again when a stripe is stored.
     var waiting: [Waiter<Bool>] = []
+
+    /// True while the size of stripes may still change.
+    var isEmpty: Bool { attributes.size == 0 && !isModified }
   }
 
   let inode: InodeNumber
@@ -63,32 +69,40 @@ final class OpenFile: Sendable {
     }
   }
 
-  /// Takes over attributes that were set, except those of uncommitted writes.
-  func update(_ attributes: FileAttributes) {
+  /// Takes over stored attributes if they are newer, except those of uncommitted writes, and returns the result.
+  @discardableResult
+  func update(_ attributes: FileAttributes) -> FileAttributes {
     state.withLock { state in
+      if attributes.generation <= state.attributes.generation { return state.attributes }
       let (size, modified) = (state.attributes.size, state.attributes.modified)
       state.attributes = attributes
       if state.isModified { (state.attributes.size, state.attributes.modified) = (size, modified) }
+      if state.dropsPrivileges { state.attributes.dropPrivileges() }
+      return state.attributes
     }
+  }
+
+  func update(_ inode: StoredInode) {
+    if update(inode.attributes).storedBytes == 0 || inode.attributes.storedBytes == 0 { return }
+    state.withLock { $0.coding = $0.coding.with(stripeBytes: inode.stripeBytes) }
   }
 
   // MARK: Committed stripes
 
-  func remember(_ stripes: [FileStripe], in range: Range<UInt64>) {
+  /// Keeps the result of a query, unless the file has had another commit since it began.
+  func remember(_ stripes: [FileStripe], in range: Range<UInt64>, commits: Int) {
     state.withLock { state in
+      if state.commits != commits { return }
       if state.committed.count > Self.committedMaximum { state.committed = [:] }
-      // A commit in the meantime knows better.
-      for index in range where state.committed[index] == nil { state.committed[index] = .some(nil) }
-      for stripe in stripes {
-        let known = state.committed[stripe.index] ?? nil
-        if (known?.version ?? 0) < stripe.version { state.committed[stripe.index] = stripe }
-      }
+      for index in range { state.committed[index] = .some(nil) }
+      for stripe in stripes { state.committed[stripe.index] = stripe }
     }
   }
 
   /// Records that chunks of a stripe were moved.
   func remember(_ moved: FileStripe) {
     state.withLock { state in
+      state.commits += 1
       if (state.committed[moved.index] ?? nil)?.version == moved.version {
         state.committed[moved.index] = moved
       }

@@ -6,12 +6,17 @@ struct RangeLocks {
 
   var isEmpty: Bool { held.isEmpty }
 
-  /// Returns a lock of another owner that excludes `lock`.
-  func conflict(with lock: RangeLock) -> RangeLock? {
-    held.first { other in
+  /// Returns the locks of other owners that exclude `lock`.
+  func conflicts(with lock: RangeLock) -> [RangeLock] {
+    held.filter { other in
       other.owner != lock.owner && other.owner.isWholeFile == lock.owner.isWholeFile
         && (other.isExclusive || lock.isExclusive) && other.range.overlaps(lock.range)
     }
+  }
+
+  /// Returns the first of them in the file.
+  func conflict(with lock: RangeLock) -> RangeLock? {
+    conflicts(with: lock).min { $0.range.lowerBound < $1.range.lowerBound }
   }
 
   /// Sets a lock that has no conflict, in place of what the owner has in its range.

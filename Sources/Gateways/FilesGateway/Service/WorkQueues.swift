@@ -21,12 +21,6 @@ final class GarbageQueue: Sendable {
   }
 }
 
-/// A stripe of a file.
-struct StripeID: Hashable, Sendable {
-  let inode: InodeNumber
-  let index: UInt64
-}
-
 /// Stripes with damaged or missing chunks, each once.
 final class RepairQueue: Sendable {
   /// More are found again by the next scan.
@@ -41,8 +35,7 @@ final class RepairQueue: Sendable {
 
   var count: Int { state.withLock { $0.order.count } }
 
-  func add(_ inode: InodeNumber, _ stripe: UInt64) {
-    let id = StripeID(inode: inode, index: stripe)
+  func add(_ id: StripeID) {
     state.withLock { state in
       if state.order.count < Self.stripesMaximum && state.known.insert(id).inserted { state.order.append(id) }
     }

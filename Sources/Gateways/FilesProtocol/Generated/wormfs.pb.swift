@@ -2112,6 +2112,43 @@ public struct Wormfs_NodeHealthRequest: Protobuf.Message {
   ])
 }
 
+/// The message `wormfs.AddDiskRequest`.
+public struct Wormfs_AddDiskRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var name: String = ""
+
+  /// An absolute path on the node.
+  public var path: String = ""
+
+  public var minFreeBytes: UInt64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.AddDiskRequest", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.path)),
+    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.minFreeBytes)),
+  ])
+}
+
+/// The message `wormfs.RetireDiskRequest`.
+public struct Wormfs_RetireDiskRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var name: String = ""
+
+  /// Gives up the chunks that cannot be moved.
+  public var force: Bool = false
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RetireDiskRequest", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(2, .bool, MemoryLayout<Self>.offset(of: \.force)),
+  ])
+}
+
 /// The message `wormfs.DiskStatus`.
 public struct Wormfs_DiskStatus: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -2129,6 +2166,8 @@ public struct Wormfs_DiskStatus: Protobuf.Message {
   /// The last error; empty if there is none.
   public var error: String = ""
 
+  public var name: String = ""
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.DiskStatus", [
@@ -2138,6 +2177,7 @@ public struct Wormfs_DiskStatus: Protobuf.Message {
     .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.freeBytes)),
     .plain(5, .string, MemoryLayout<Self>.offset(of: \.state)),
     .plain(6, .string, MemoryLayout<Self>.offset(of: \.error)),
+    .plain(7, .string, MemoryLayout<Self>.offset(of: \.name)),
   ])
 }
 
@@ -2364,7 +2404,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CopgChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CrZiChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIo8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2474,54 +2514,58 @@ public enum Wormfs_WormFSService {
       ZXRlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lSZXF1ZXN0Eh0KCnNj\
       b3BlX3BhdGgYASABKAlSCXNjb3BlUGF0aBImCgZwb2xpY3kYAiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiPwoVU3RvcmFn\
       ZVBvbGljeVJlc3BvbnNlEiYKBnBvbGljeRgBIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2RlSGVhbHRoUmVxdWVz\
-      dBIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQipQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlza0lkEhIKBHBhdGgY\
-      AiABKAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMYAyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEoBFIJZnJlZUJ5dGVz\
-      EhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVlcnJvchgGIAEoCVIFZXJyb3Ii+wEKCk5vZGVTdGF0dXMSFwoHbm9kZV9pZBgBIAEo\
-      CVIGbm9kZUlkEhcKB3BlZXJfaWQYAiABKAlSBnBlZXJJZBIUCgVzdGF0ZRgDIAEoCVIFc3RhdGUSKQoJbGFzdF9zZWVuGAQgASgL\
-      Mgwud29ybWZzLlRpbWVSCGxhc3RTZWVuEhUKBnJ0dF9tcxgFIAEoDVIFcnR0TXMSHwoLYXBwbGllZF9zZXEYBiABKARSCmFwcGxp\
-      ZWRTZXESKAoFZGlza3MYByADKAsyEi53b3JtZnMuRGlza1N0YXR1c1IFZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiLi\
-      AQoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEhIKBHRlcm0YASABKARSBHRlcm0SFgoGbWFzdGVyGAIgASgJUgZtYXN0ZXISKAoFbm9k\
-      ZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0YXR1c1IFbm9kZXMSKQoQZGVncmFkZWRfc3RyaXBlcxgEIAEoBFIPZGVncmFkZWRTdHJp\
-      cGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEoBFILbG9zdFN0cmlwZXMSJQoOcmVwYWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2ts\
-      b2ciiAEKEUxpc3ROb2Rlc1Jlc3BvbnNlEjQKBW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlLk5vZGVSBW5v\
-      ZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2VzIoYBChNIZWFs\
-      dGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1cxgBIAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1c1IGc3RhdHVz\
-      IjMKBlN0YXR1cxILCgdVTktOT1dOEAASCwoHU0VSVklORxABEg8KC05PVF9TRVJWSU5HEAIi3gEKCU1ldGFFdmVudBIQCgNzZXEY\
-      ASABKARSA3NlcRIqCgRraW5kGAIgASgOMhYud29ybWZzLk1ldGFFdmVudC5LaW5kUgRraW5kEhAKA2lubxgDIAEoBFIDaW5vEhYK\
-      BnBhcmVudBgEIAEoBFIGcGFyZW50Eh4KCmdlbmVyYXRpb24YBSABKARSCmdlbmVyYXRpb24SEgoEbmFtZRgGIAEoDFIEbmFtZSI1\
-      CgRLaW5kEg8KC1VOU1BFQ0lGSUVEEAASCQoFSU5PREUQARIICgROQU1FEAISBwoDQUxMEAMyrhYKDVdvcm1GU1NlcnZpY2USNQoG\
-      TG9va3VwEhUud29ybWZzLkxvb2t1cFJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcKB0dldEF0dHISFi53b3JtZnMuR2V0\
-      QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcKB1NldEF0dHISFi53b3JtZnMuU2V0QXR0clJlcXVlc3QaFC53b3Jt\
-      ZnMuQXR0clJlc3BvbnNlEjkKCFRydW5jYXRlEhcud29ybWZzLlRydW5jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2US\
-      MwoFTWtkaXISFC53b3JtZnMuTWtkaXJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRItCgVSbWRpchIVLndvcm1mcy5Vbmxp\
-      bmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlVubGluaxIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4K\
-      BlJlbmFtZRIVLndvcm1mcy5SZW5hbWVSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjcKB1N5bWxpbmsSFi53b3JtZnMuU3ltbGlua1Jl\
-      cXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KCFJlYWRMaW5rEhcud29ybWZzLlJlYWRMaW5rUmVxdWVzdBoYLndvcm1mcy5S\
-      ZWFkTGlua1Jlc3BvbnNlEjEKBExpbmsSEy53b3JtZnMuTGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rbm9k\
-      EhQud29ybWZzLk1rbm9kUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPAoHUmVhZERpchIWLndvcm1mcy5SZWFkRGlyUmVx\
-      dWVzdBoXLndvcm1mcy5SZWFkRGlyUmVzcG9uc2UwARI6CghHZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGC53b3JtZnMu\
-      R2V0WGF0dHJSZXNwb25zZRIvCghTZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSPAoJTGlzdFhh\
-      dHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoZLndvcm1mcy5MaXN0WGF0dHJSZXNwb25zZRIyCgtSZW1vdmVYYXR0chIULndvcm1m\
-      cy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSLwoGU3RhdEZzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlN0YXRGc1Jlc3Bv\
-      bnNlEjcKBkNyZWF0ZRIVLndvcm1mcy5DcmVhdGVSZXF1ZXN0GhYud29ybWZzLkNyZWF0ZVJlc3BvbnNlEjEKBE9wZW4SEy53b3Jt\
-      ZnMuT3BlblJlcXVlc3QaFC53b3JtZnMuT3BlblJlc3BvbnNlEjMKBFJlYWQSEy53b3JtZnMuUmVhZFJlcXVlc3QaFC53b3JtZnMu\
-      UmVhZFJlc3BvbnNlMAESNgoFV3JpdGUSFC53b3JtZnMuV3JpdGVSZXF1ZXN0GhUud29ybWZzLldyaXRlUmVzcG9uc2UoARI7CglG\
-      YWxsb2NhdGUSGC53b3JtZnMuRmFsbG9jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNAoFRmx1c2gSFS53b3JtZnMu\
-      SGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNAoFRnN5bmMSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1m\
-      cy5BdHRyUmVzcG9uc2USNgoHUmVsZWFzZRIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CgpS\
-      ZWFkU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UwARI+CgtXcml0ZVN0cmlwZRIV\
-      Lndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYud29ybWZzLlN0cmlwZVJlc3BvbnNlKAESOAoLQWNxdWlyZUxvY2sSEy53b3JtZnMuTG9j\
-      a1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjYKCVJlbmV3TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5M\
-      b2NrUmVzcG9uc2USOAoLUmVsZWFzZUxvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjUKCFRl\
-      c3RMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRJGCgtPcGVuU2Vzc2lvbhIaLndvcm1mcy5P\
-      cGVuU2Vzc2lvblJlcXVlc3QaGy53b3JtZnMuT3BlblNlc3Npb25SZXNwb25zZRIsCgxDbG9zZVNlc3Npb24SDS53b3JtZnMuRW1w\
-      dHkaDS53b3JtZnMuRW1wdHkSQgoJTGlzdEZpbGVzEhgud29ybWZzLkxpc3RGaWxlc1JlcXVlc3QaGS53b3JtZnMuTGlzdEZpbGVz\
-      UmVzcG9uc2UwARJCCglTdG9yZUZpbGUSGC53b3JtZnMuU3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25z\
-      ZSgBEksKDFJldHJpZXZlRmlsZRIbLndvcm1mcy5SZXRyaWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3Bv\
-      bnNlMAESNgoKRGVsZXRlRmlsZRIZLndvcm1mcy5EZWxldGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRl\
-      ZEZpbGVzEg0ud29ybWZzLkVtcHR5GiAud29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhou\
-      d29ybWZzLlJlc3RvcmVGaWxlUmVxdWVzdBobLndvcm1mcy5SZXN0b3JlRmlsZVJlc3BvbnNlEkUKCkNoZWNrRmlsZXMSGS53b3Jt\
-      ZnMuQ2hlY2tGaWxlc1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESTwoQU2V0U3RvcmFnZVBvbGljeRIcLndv\
+      dBIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQiXgoOQWRkRGlza1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZRISCgRwYXRoGAIg\
+      ASgJUgRwYXRoEiQKDm1pbl9mcmVlX2J5dGVzGAMgASgEUgxtaW5GcmVlQnl0ZXMiPQoRUmV0aXJlRGlza1JlcXVlc3QSEgoEbmFt\
+      ZRgBIAEoCVIEbmFtZRIUCgVmb3JjZRgCIAEoCFIFZm9yY2UiuQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlza0lk\
+      EhIKBHBhdGgYAiABKAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMYAyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEoBFIJ\
+      ZnJlZUJ5dGVzEhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVlcnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFtZSL7\
+      AQoKTm9kZVN0YXR1cxIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRlGAMg\
+      ASgJUgVzdGF0ZRIpCglsYXN0X3NlZW4YBCABKAsyDC53b3JtZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVydHRN\
+      cxIfCgthcHBsaWVkX3NlcRgGIAEoBFIKYXBwbGllZFNlcRIoCgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVkaXNr\
+      cxIYCgd2ZXJzaW9uGAggASgJUgd2ZXJzaW9uIuIBChVDbHVzdGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVybRIW\
+      CgZtYXN0ZXIYAiABKAlSBm1hc3RlchIoCgVub2RlcxgDIAMoCzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdyYWRl\
+      ZF9zdHJpcGVzGAQgASgEUg9kZWdyYWRlZFN0cmlwZXMSIQoMbG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5yZXBh\
+      aXJfYmFja2xvZxgGIAEoBFINcmVwYWlyQmFja2xvZyKIAQoRTGlzdE5vZGVzUmVzcG9uc2USNAoFbm9kZXMYASADKAsyHi53b3Jt\
+      ZnMuTGlzdE5vZGVzUmVzcG9uc2UuTm9kZVIFbm9kZXMaPQoETm9kZRIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSHAoJYWRkcmVz\
+      c2VzGAIgAygJUglhZGRyZXNzZXMihgEKE0hlYWx0aENoZWNrUmVzcG9uc2USOgoGc3RhdHVzGAEgASgOMiIud29ybWZzLkhlYWx0\
+      aENoZWNrUmVzcG9uc2UuU3RhdHVzUgZzdGF0dXMiMwoGU3RhdHVzEgsKB1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NF\
+      UlZJTkcQAiLeAQoJTWV0YUV2ZW50EhAKA3NlcRgBIAEoBFIDc2VxEioKBGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50Lktp\
+      bmRSBGtpbmQSEAoDaW5vGAMgASgEUgNpbm8SFgoGcGFyZW50GAQgASgEUgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2Vu\
+      ZXJhdGlvbhISCgRuYW1lGAYgASgMUgRuYW1lIjUKBEtpbmQSDwoLVU5TUEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIH\
+      CgNBTEwQAzKnFwoNV29ybUZTU2VydmljZRI1CgZMb29rdXASFS53b3JtZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVz\
+      cG9uc2USNwoHR2V0QXR0chIWLndvcm1mcy5HZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIW\
+      Lndvcm1mcy5TZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVS\
+      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa2RpchIULndvcm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJl\
+      c3BvbnNlEi0KBVJtZGlyEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVu\
+      bGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGUmVuYW1lEhUud29ybWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkS\
+      NwoHU3ltbGluaxIWLndvcm1mcy5TeW1saW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3Jt\
+      ZnMuUmVhZExpbmtSZXF1ZXN0Ghgud29ybWZzLlJlYWRMaW5rUmVzcG9uc2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoU\
+      Lndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtub2QSFC53b3JtZnMuTWtub2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8\
+      CgdSZWFkRGlyEhYud29ybWZzLlJlYWREaXJSZXF1ZXN0Ghcud29ybWZzLlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQu\
+      d29ybWZzLlhhdHRyUmVxdWVzdBoYLndvcm1mcy5HZXRYYXR0clJlc3BvbnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVx\
+      dWVzdBoNLndvcm1mcy5FbXB0eRI8CglMaXN0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJl\
+      c3BvbnNlEjIKC1JlbW92ZVhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3Jt\
+      ZnMuRW1wdHkaFi53b3JtZnMuU3RhdEZzUmVzcG9uc2USNwoGQ3JlYXRlEhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMu\
+      Q3JlYXRlUmVzcG9uc2USMQoET3BlbhITLndvcm1mcy5PcGVuUmVxdWVzdBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBIT\
+      Lndvcm1mcy5SZWFkUmVxdWVzdBoULndvcm1mcy5SZWFkUmVzcG9uc2UwARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3Qa\
+      FS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0\
+      dHJSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIV\
+      Lndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVl\
+      c3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJp\
+      cGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2Uo\
+      ARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2NrEhMu\
+      d29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVz\
+      dBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3Bv\
+      bnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNl\
+      EiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZp\
+      bGVzUmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEkIKCVN0b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVSZXF1\
+      ZXN0Ghkud29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVGaWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJlcXVl\
+      c3QaHC53b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVGaWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1ZXN0\
+      Gg0ud29ybWZzLkVtcHR5EkUKEExpc3REZWxldGVkRmlsZXMSDS53b3JtZnMuRW1wdHkaIC53b3JtZnMuTGlzdERlbGV0ZWRGaWxl\
+      c1Jlc3BvbnNlMAESRgoLUmVzdG9yZUZpbGUSGi53b3JtZnMuUmVzdG9yZUZpbGVSZXF1ZXN0Ghsud29ybWZzLlJlc3RvcmVGaWxl\
+      UmVzcG9uc2USRQoKQ2hlY2tGaWxlcxIZLndvcm1mcy5DaGVja0ZpbGVzUmVxdWVzdBoaLndvcm1mcy5DaGVja0ZpbGVzUmVzcG9u\
+      c2UwARIwCgdBZGREaXNrEhYud29ybWZzLkFkZERpc2tSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EkUKClJldGlyZURpc2sSGS53b3Jt\
+      ZnMuUmV0aXJlRGlza1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESTwoQU2V0U3RvcmFnZVBvbGljeRIcLndv\
       cm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9uc2USTwoQR2V0U3RvcmFnZVBvbGlj\
       eRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9uc2USQAoQR2V0Q2x1c3Rl\
       clN0YXR1cxINLndvcm1mcy5FbXB0eRodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2USSQoNR2V0Tm9kZUhlYWx0aBIZLndv\
@@ -2701,6 +2745,14 @@ public enum Wormfs_WormFSService {
     public static let checkFiles = GRPC.GRPCMethod<Wormfs_CheckFilesRequest, Wormfs_CheckFilesResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "CheckFiles"), .serverStreaming)
 
+    /// Adds a disk to the node, or prepares a new one in the place of a known one. Needs the role admin.
+    public static let addDisk = GRPC.GRPCMethod<Wormfs_AddDiskRequest, Wormfs_Empty>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "AddDisk"), .unary)
+
+    /// Moves all chunks of a disk to others, and stops using it. Responses have the totals of what was moved. Needs the role admin.
+    public static let retireDisk = GRPC.GRPCMethod<Wormfs_RetireDiskRequest, Wormfs_CheckFilesResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "RetireDisk"), .serverStreaming)
+
     /// Needs the role admin.
     public static let setStoragePolicy = GRPC.GRPCMethod<Wormfs_StoragePolicyRequest, Wormfs_StoragePolicyResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "SetStoragePolicy"), .unary)
@@ -2857,6 +2909,12 @@ public enum Wormfs_WormFSService {
         },
         .serverStreaming(Methods.checkFiles) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.checkFiles(request, responses, call)
+        },
+        .unary(Methods.addDisk) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.addDisk(request, call)
+        },
+        .serverStreaming(Methods.retireDisk) { request, responses, call throws(GRPC.GRPCStatus) in
+          try await provider.retireDisk(request, responses, call)
         },
         .unary(Methods.setStoragePolicy) { request, call throws(GRPC.GRPCStatus) in
           try await provider.setStoragePolicy(request, call)
@@ -3104,6 +3162,18 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
   /// Examines the chunks of files, and repairs them if that is wanted. Needs the role admin.
   func checkFiles(
     _ request: Wormfs_CheckFilesRequest,
+    _ responses: GRPC.GRPCResponseWriter<Wormfs_CheckFilesResponse>,
+    _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus)
+
+  /// Adds a disk to the node, or prepares a new one in the place of a known one. Needs the role admin.
+  func addDisk(
+    _ request: Wormfs_AddDiskRequest, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty
+
+  /// Moves all chunks of a disk to others, and stops using it. Responses have the totals of what was moved. Needs the role admin.
+  func retireDisk(
+    _ request: Wormfs_RetireDiskRequest,
     _ responses: GRPC.GRPCResponseWriter<Wormfs_CheckFilesResponse>,
     _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus)
@@ -3444,6 +3514,20 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     _ request: Wormfs_CheckFilesRequest, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<Wormfs_CheckFilesResponse> {
     try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.checkFiles, request, options)
+  }
+
+  /// Adds a disk to the node, or prepares a new one in the place of a known one. Needs the role admin.
+  public func addDisk(
+    _ request: Wormfs_AddDiskRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.addDisk, request, options)
+  }
+
+  /// Moves all chunks of a disk to others, and stops using it. Responses have the totals of what was moved. Needs the role admin.
+  public func retireDisk(
+    _ request: Wormfs_RetireDiskRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<Wormfs_CheckFilesResponse> {
+    try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.retireDisk, request, options)
   }
 
   /// Needs the role admin.

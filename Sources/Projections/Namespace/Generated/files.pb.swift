@@ -256,6 +256,11 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
   public var hasMode: Bool { self._mode != nil }
   public mutating func clearMode() { self._mode = nil }
 
+  /// The former versions of `stripes`, and the former size: for the case that a power failure tears the new chunks.
+  public var replaced: [Varve_Files_V1_Stripe] = []
+
+  public var formerSize: UInt64 = 0
+
   private var _removedFrom: UInt64?
   private var _mode: UInt32?
 
@@ -271,6 +276,41 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
     .packed(7, .uint64, MemoryLayout<Self>.offset(of: \.removed)),
     .plain(8, .int64, MemoryLayout<Self>.offset(of: \.modifiedNs)),
     .optional(9, .uint32, MemoryLayout<Self>.offset(of: \._mode)),
+    .repeated(10, Varve_Files_V1_Stripe.self, MemoryLayout<Self>.offset(of: \.replaced)),
+    .plain(11, .uint64, MemoryLayout<Self>.offset(of: \.formerSize)),
+  ])
+}
+
+/// The chunks of all events before an offset are durable.
+public struct Varve_Files_V1_ChunksSynced: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var offset: Int64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.ChunksSynced", [
+    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.offset)),
+  ])
+}
+
+/// The scrubber has checked all stripes up to this one, in the order of inodes. Inode 0: the pass is complete.
+public struct Varve_Files_V1_Scrubbed: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var inode: UInt64 = 0
+
+  public var stripe: UInt64 = 0
+
+  /// When the pass began, in milliseconds since 1970.
+  public var beganMs: Int64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.Scrubbed", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.inode)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.stripe)),
+    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.beganMs)),
   ])
 }
 

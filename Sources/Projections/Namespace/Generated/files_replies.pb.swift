@@ -78,8 +78,8 @@ public struct Varve_Files_Api_V1_FilesReply: Protobuf.Message {
   public var hasAttributes: Bool { self._attributes != nil }
   public mutating func clearAttributes() { self._attributes = nil }
 
-  /// The inode whose last name was removed; 0: none.
-  public var deleted: UInt64 = 0
+  /// The inodes whose names were removed or changed.
+  public var renamed: [UInt64] = []
 
   /// The number of a disk.
   public var disk: UInt32 = 0
@@ -93,7 +93,7 @@ public struct Varve_Files_Api_V1_FilesReply: Protobuf.Message {
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.api.v1.FilesReply", [
     .optional(1, Varve_Files_Api_V1_Attributes.self, MemoryLayout<Self>.offset(of: \._attributes)),
-    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.deleted)),
+    .packed(2, .uint64, MemoryLayout<Self>.offset(of: \.renamed)),
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.disk)),
     .packed(4, .uint64, MemoryLayout<Self>.offset(of: \.removed)),
   ])

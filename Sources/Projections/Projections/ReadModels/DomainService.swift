@@ -99,6 +99,11 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     return processors[KeyPartitioning.index(of: domain.key(of: command), partitions: processors.count)]
   }
 
+  /// Waits until the events of all accepted commands are durable: for domains whose replies don't wait for that.
+  public func sync() async throws(LogError) {
+    for processor in state.withLock({ $0.processors }) { try await processor.overlapping?.partition.sync() }
+  }
+
   // MARK: Queries
 
   /// Runs a query on a snapshot of the tables.

@@ -1,0 +1,126 @@
+import Chunks
+import Core
+import Database
+import Files
+import FilesProtocol
+public import Namespace
+import Runtime
+
+/// Rebuilds names, attributes and stripes from the headers of chunks, for files that the log does not have.
+///
+/// A file is put together in `/lost+found` and then gets the path of its newest chunk, so that an interrupted recovery can be
+/// repeated. Of several files with one path, the newest gets it.
+public struct MetadataRecovery {
+  public struct Report: Hashable, Sendable {
+    public var files = 0
+    /// Files that remain in `/lost+found`.
+    public var unnamedFiles = 0
+    public var lostStripes = 0
+  }
+
+  public static let directories = FolderHash.topDirectories
+
+  private let service: FileService
+  private let resolver: PathResolver
+  private var files: any FileOperations { resolver.files }
+
+  public init(_ service: FileService) {
+    self.service = service
+    resolver = PathResolver(files: service.connect(as: UUID(high: 0, low: 0)), caller: .root)
+  }
+
+  /// - Parameter progress: called with the number of `directories` that are done.
+  public func run(progress: (Int) -> Void) async throws(FileOperationError) -> Report {
+    var report = Report()
+    for number in 1...Self.directories {
+      let found: [RecoveredFile]
+      do throws(ChunkError) { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
+        throw FileOperationError(error)
+      }
+      for file in found { try await recover(file, &report) }
+      progress(number)
+    }
+    await service.finish()
+    try await service.sync()
+    return report
+  }
+
+  private func recover(_ file: RecoveredFile, _ report: inout Report) async throws(FileOperationError) {
+    let known = try await service.read { queries throws(DatabaseError) -> (StoredInode, String?)? in
+      guard let inode = try await queries.inode(withID: file.fileID) else { return nil }
+      let path = try await queries.path(of: inode.attributes.inode)
+      return (inode, path)
+    }
+    if let known, known.1 != Self.unnamedPath(file.fileID) { return }
+    let inode: InodeNumber
+    if let known { inode = known.0.attributes.inode } else { inode = try await create(file) }
+    report.files += 1
+    report.lostStripes += try await addStripes(of: file, to: inode)
+    report.unnamedFiles += try await name(file)
+  }
+
+  private static func unnamedPath(_ file: UUID) -> String { "/lost+found/\(file)" }
+
+  private func create(_ file: RecoveredFile) async throws(FileOperationError) -> InodeNumber {
+    let entry = try await resolver.entry(at: Self.unnamedPath(file.fileID), createsDirectories: true)
+    let owner = file.description.owner ?? FileDescription.Owner(mode: 0o600, user: 0, group: 0)
+    let node = NewInode(
+      .file, mode: owner.mode, folder: file.folder == FolderHash.prefix(for: file.fileID) ? "" : file.folder,
+      fileID: file.fileID)
+    let caller = Caller(user: owner.user, group: owner.group, needsCheck: false)
+    return try await service.change(.create(node, name: entry.name, in: entry.directory, caller)).inode
+  }
+
+  /// Returns the number of stripes that are lost. They are stored without chunks, so that reads fail instead of returning zeros.
+  private func addStripes(of file: RecoveredFile, to inode: InodeNumber) async throws(FileOperationError) -> Int {
+    let first = file.stripes.first.map { $0.shardBytes * $0.dataChunks } ?? service.policies.standard.stripeBytes
+    let stripeBytes = min(max(1, file.description.stripeBytes ?? UInt64(first)), 1 << 30)
+    let size = min(file.fileBytes, UInt64(Int64.max))
+    func fits(_ stripe: StoredStripe) -> Bool {
+      stripe.offset.quotientAndRemainder(dividingBy: stripeBytes) == (stripe.index, 0)
+        && stripe.contentBytes <= stripeBytes
+    }
+    let lost = (file.lostStripes + file.stripes.filter { !fits($0) }.map(\.index))
+      .filter { $0 < (size + stripeBytes - 1) / stripeBytes }
+      .map { index in
+        let bytes = Int(min(stripeBytes, size - index * stripeBytes))
+        return FileStripe(
+          index: index, version: 1, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1, parityChunks: 1,
+          checksum: 0, disks: [0, 0])
+      }
+    let present = Set(try await service.stripes(of: inode, from: 0).map(\.index))
+    var missing = (file.stripes.filter(fits).map(FileStripe.init) + lost).filter { !present.contains($0.index) }[...]
+    while !missing.isEmpty {
+      let change = ContentChange(
+        inode, size: size, stripeBytes: Int(stripeBytes), stripes: Array(missing.prefix(FileService.stripesPerEvent)),
+        modified: (file.description.modified ?? file.modified).nanoseconds)
+      _ = try await service.submit(.write(change))
+      missing = missing.dropFirst(change.stripes.count)
+    }
+    return lost.count
+  }
+
+  /// Gives a file its path. Returns 1 if it, or the older file that had the path, is in `/lost+found` then.
+  private func name(_ file: RecoveredFile) async throws(FileOperationError) -> Int {
+    guard let path = file.description.path else { return 1 }
+    let source = try await resolver.entry(at: Self.unnamedPath(file.fileID))
+    do throws(FileOperationError) {
+      let target = try await resolver.entry(at: path, createsDirectories: true)
+      let other = try await service.read { queries throws(DatabaseError) in
+        try await queries.lookUp(target.name, in: target.directory)?.attributes
+      }
+      if let other {
+        guard other.kind == .file, other.modified < file.description.modified ?? file.modified else { return 1 }
+        try await files.rename(
+          target.name, in: target.directory, to: ByteBuffer("\(other.fileID)"), in: source.directory, .keep,
+          as: .root)
+      }
+      try await files.rename(source.name, in: source.directory, to: target.name, in: target.directory, .keep, as: .root)
+      return other == nil ? 0 : 1
+    } catch {
+      if error.number == .inputOutput { throw error }
+      // The path is invalid, or leads through a file.
+      return 1
+    }
+  }
+}

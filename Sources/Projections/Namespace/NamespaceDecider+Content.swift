@@ -1,0 +1,142 @@
+import Core
+import Database
+import Files
+import Projections
+import Protobuf
+import Runtime
+
+/// Commands about stripes, deleted files and disks.
+extension NamespaceDecider {
+  func write(_ change: ContentChange) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
+    let inode = change.inode
+    guard let stored = try await read({ queries throws(DatabaseError) in try await queries.inode(inode) }),
+      stored.attributes.kind == .file
+    else { throw refuse(.stale, "the file was removed") }
+    var attributes = stored.attributes
+    if stored.stripeBytes != 0 && stored.stripeBytes != change.stripeBytes && attributes.storedBytes > 0 {
+      throw refuse(.stale, "the file has stripes of \(stored.stripeBytes) bytes")
+    }
+    var storedBytes = attributes.storedBytes
+    if let first = change.removedFrom {
+      storedBytes -= try await read { queries throws(DatabaseError) in
+        try await queries.storedBytes(of: inode, from: first)
+      }
+    }
+    for index in change.removed where change.removedFrom.map({ index < $0 }) ?? true {
+      let stripe = try await read { queries throws(DatabaseError) in
+        try await queries.stripe(index, of: inode)
+      }
+      storedBytes -= UInt64(stripe?.contentBytes ?? 0)
+    }
+    var event = Varve_Files_V1_ContentWritten()
+    for stripe in change.stripes {
+      let current = try await read { queries throws(DatabaseError) in
+        try await queries.stripe(stripe.index, of: inode)
+      }
+      if let current, current.version >= stripe.version {
+        throw refuse(.stale, "stripe \(stripe.index) was written by another client")
+      }
+      let isRemoved =
+        change.removedFrom.map { stripe.index >= $0 } ?? false || change.removed.contains(stripe.index)
+      if let current, !isRemoved {
+        storedBytes -= UInt64(current.contentBytes)
+        event.replaced.append(current.message)
+      }
+      storedBytes += UInt64(stripe.contentBytes)
+    }
+    event.inode = inode.rawValue
+    (event.size, event.formerSize) = (change.size, attributes.size)
+    event.storedBytes = storedBytes
+    event.stripeBytes = UInt64(change.stripeBytes)
+    event.stripes = change.stripes.map(\.message)
+    if let first = change.removedFrom { event.removedFrom = first }
+    event.removed = change.removed
+    event.modifiedNs = change.modified ?? now.nanoseconds
+    if change.dropsPrivileges && attributes.hasPrivileges {
+      attributes.dropPrivileges()
+      event.mode = attributes.mode
+    }
+    (attributes.size, attributes.storedBytes) = (change.size, storedBytes)
+    (attributes.modified, attributes.changed) = (Timestamp(nanoseconds: event.modifiedNs), now)
+    attributes.generation += 1
+    return accepted(.written(event), about: inode, attributes)
+  }
+
+  func move(
+    _ stripes: [FileStripe], of inode: InodeNumber
+  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
+    for stripe in stripes {
+      let current = try await read { queries throws(DatabaseError) in
+        try await queries.stripe(stripe.index, of: inode)
+      }
+      if current?.version != stripe.version {
+        throw refuse(.stale, "stripe \(stripe.index) was written again")
+      }
+    }
+    var event = Varve_Files_V1_StripesMoved()
+    (event.inode, event.stripes) = (inode.rawValue, stripes.map(\.message))
+    return accepted(.stripesMoved(event), about: inode)
+  }
+
+  // MARK: Deleted files
+
+  func removeDeleted(_ inodes: [InodeNumber]) async throws(DecisionFailure) -> Decision<
+    NamespaceDomain
+  > {
+    var event = Varve_Files_V1_InodesRemoved()
+    for inode in inodes {
+      let stored = try await read { queries throws(DatabaseError) in try await queries.inode(inode) }
+      if stored?.attributes.links == 0 { event.inodes.append(inode.rawValue) }
+    }
+    guard let first = event.inodes.first else { return .accepted([], reply: Reply()) }
+    var reply = Reply()
+    reply.removed = event.inodes
+    return .accepted([NewEvent(.removed(event), about: EventKey.inode(first))], reply: reply)
+  }
+
+  func restore(
+    _ inode: InodeNumber, _ name: ByteBuffer, in directory: InodeNumber
+  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
+    if try await self.directory(directory, with: name, .root).links == 0 { throw refuse(.notFound) }
+    var attributes = try await existing(inode)
+    if attributes.links > 0 { throw refuse(.exists, "the file is not deleted") }
+    if attributes.kind == .directory { throw refuse(.isDirectory, "only files can be restored") }
+    if try await entry(name, in: directory) != nil { throw refuse(.exists) }
+    var event = Varve_Files_V1_Restored()
+    (event.inode, event.directory, event.name) = (inode.rawValue, directory.rawValue, name)
+    event.cookie = try await nextNumber().rawValue
+    attributes.links = 1
+    attributes.changed = now
+    attributes.generation += 1
+    return accepted(.restored(event), about: directory, attributes)
+  }
+
+  // MARK: Disks
+
+  func number(_ disk: UUID) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
+    let disks = try await read { queries throws(DatabaseError) in try await queries.disks() }
+    var reply = Reply()
+    if let number = disks.first(where: { $0.value == disk })?.key {
+      reply.disk = number
+      return .accepted([], reply: reply)
+    }
+    var event = Varve_Files_V1_DiskNumbered()
+    event.number = (disks.keys.max() ?? 0) + 1
+    event.diskID = bytes(of: disk)
+    reply.disk = event.number
+    return .accepted([NewEvent(.diskNumbered(event), about: EventKey.disks)], reply: reply)
+  }
+
+  func recordSync(_ offset: Int64) -> Decision<NamespaceDomain> {
+    var event = Varve_Files_V1_ChunksSynced()
+    event.offset = offset
+    return .accepted([NewEvent(.chunksSynced(event), about: EventKey.disks)], reply: Reply())
+  }
+
+  func recordScrub(_ cursor: ScrubCursor) -> Decision<NamespaceDomain> {
+    var event = Varve_Files_V1_Scrubbed()
+    (event.inode, event.stripe) = (cursor.last.inode.rawValue, cursor.last.index)
+    event.beganMs = cursor.began
+    return .accepted([NewEvent(.scrubbed(event), about: EventKey.disks)], reply: Reply())
+  }
+}

@@ -1,0 +1,180 @@
+import CommandLine
+import Configuration
+import Core
+import FilesGateway
+import FilesProtocol
+import GRPC
+import JSON
+import Node
+import Observability
+import Runtime
+
+struct FileVerifyCommand: DataCommand {
+  static let about = CommandDescription(
+    "verify", "Check the stored chunks.",
+    purpose: """
+      By default the checksums of all chunks are read. --quick checks that the chunk files exist, --deep also that \
+      parity matches the content.
+      """,
+    examples: [CommandExample("varve files verify --deep", "Check everything.")],
+    exitCodes: [.found, .lost] + ExitCodes.projections)
+
+  var check = FileCheckRun()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.check) }
+
+  func execute(_ console: Console) async throws {
+    try await check.run(console, repairs: false, removesOrphans: false)
+  }
+}
+
+struct FileRepairCommand: DataCommand {
+  static let about = CommandDescription(
+    "repair", "Write missing and damaged chunks again.",
+    purpose: """
+      A node does this by itself, at a limited rate, but waits for disks that are offline. This command does not: their \
+      chunks go to other disks, and a disk whose directory was deleted is created again.
+      """,
+    examples: [CommandExample("varve files repair", "Repair everything that can be repaired.")],
+    exitCodes: [.found, .lost] + ExitCodes.projections)
+
+  var check = FileCheckRun()
+  var removesOrphans = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.check)
+    arguments.flag(
+      "orphans", \.removesOrphans, "Also remove chunk files older than an hour that belong to no file.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await check.run(console, repairs: true, removesOrphans: removesOrphans)
+  }
+}
+
+struct FileRecoverCommand: DataCommand {
+  static let about = CommandDescription(
+    "recover", "Rebuild the names and attributes of files from their chunks.",
+    purpose: """
+      For disks whose data directory is lost, or was restored from an older backup. The disks in files.disks are taken \
+      over, and their files get the path, owner and mode that they had when they were last written. Files without a \
+      usable path are put in /lost+found. Needs the data directory's lock; can be repeated.
+      """,
+    examples: [CommandExample("varve files recover -c varve.yaml", "Recover the files of a node's disks.")],
+    exitCodes: [.lost] + ExitCodes.projections)
+
+  var configuration = ConfigurationOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.configuration) }
+
+  func execute(_ console: Console) async throws {
+    var node = try configuration.load(console).value
+    (node.files.addresses, node.files.mounts, node.files.adoptsDisks) = ([], [], true)
+    node.log.level = LogLevels(.warning)
+    let report = try await NodeDependencies(node).withFiles { files in
+      guard let service = files.service else {
+        throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks")
+      }
+      let progress = ProgressReporter(
+        ProgressState("recovering", unit: .items("directories"), total: MetadataRecovery.directories),
+        console: console)
+      defer { progress.stop() }
+      return try await MetadataRecovery(service).run { progress.advance(to: $0) }
+    }
+    try console.print("\(report.files) files recovered, \(report.unnamedFiles) of them in /lost+found\n")
+    if report.lostStripes > 0 {
+      throw CommandFailure(
+        .lost, "\(report.lostStripes) stripes have too few chunks", hint: "varve files verify names the files")
+    }
+  }
+}
+
+/// The options of a check, and its run.
+struct FileCheckRun: ArgumentGroup {
+  var options = FilesOptions()
+  var isQuick = false
+  var isShallow = false
+  var isDeep = false
+  var file: String?
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag("quick", \.isQuick, "Check only that chunk files exist.")
+    arguments.flag("shallow", \.isShallow, "Check the checksums of chunks; the default.")
+    arguments.flag("deep", \.isDeep, "Check also the content and the parity of stripes.")
+    arguments.option("file", \.file, .string(bytes: 1...64), "Id of a file; default: all files.")
+  }
+
+  func run(_ console: Console, repairs: Bool, removesOrphans: Bool) async throws {
+    var request = Wormfs_CheckFilesRequest()
+    request.mode = isDeep ? .deep : isQuick ? .quick : .shallow
+    (request.repair, request.removeOrphans) = (repairs, removesOrphans)
+    if let file {
+      guard let id = UUID(file) else { throw CommandFailure(.usage, "\(file) is no id") }
+      request.fileID = id.bytes
+    }
+    let progress = ProgressReporter(
+      ProgressState("checking", unit: .items("files"), total: nil), console: console)
+    var (found, unrepaired) = (0, 0)
+    let last = try await options.connect(console) { [request] client in
+      var last = Wormfs_CheckFilesResponse()
+      for try await response in try await client.checkFiles(request) {
+        for issue in response.issues {
+          found += 1
+          if !issue.isRepaired { unrepaired += 1 }
+          try print(issue, console)
+        }
+        progress.advance(to: Int(response.files))
+        last = response
+      }
+      return last
+    }
+    progress.stop()
+    if options.isJSON {
+      try console.printJSON { writer in
+        writer.beginObject()
+        writer.member("files", last.files)
+        writer.member("stripes", last.stripes)
+        writer.member("chunks", last.chunks)
+        writer.member("issues", found)
+        writer.member("repaired", found - unrepaired)
+        writer.member("lost_stripes", last.lostStripes)
+        writer.endObject()
+      }
+    } else {
+      try console.print(
+        "\(last.files) files with \(last.stripes) stripes checked: "
+          + (found == 0 ? "no issues\n" : "\(found) issues, \(found - unrepaired) repaired\n"))
+    }
+    if last.lostStripes > 0 {
+      throw CommandFailure(
+        .lost, "\(last.lostStripes) stripes have lost more chunks than their parity can replace")
+    }
+    if unrepaired == 0 { return }
+    throw CommandFailure(
+      .found, "\(unrepaired) issues\(repairs ? " remain" : "")",
+      hint: repairs ? "add a disk or retire the failed one: varve files disk" : "run: varve files repair")
+  }
+
+  private func print(_ issue: Wormfs_CheckFilesResponse.Issue, _ console: Console) throws {
+    if options.isJSON {
+      return try console.printJSON { writer in
+        writer.beginObject()
+        writer.member("type", issue.kind)
+        writer.member("severity", issue.severity)
+        writer.member("file_id", UUID(bytes: issue.fileID.readable)?.description)
+        writer.member("path", issue.path)
+        writer.member("stripe", issue.stripeIndex)
+        writer.member("chunk", issue.chunkIndex)
+        writer.member("description", issue.description_p)
+        writer.member("repaired", issue.isRepaired)
+        writer.endObject()
+      }
+    }
+    let place =
+      issue.path.isEmpty ? "" : "\(TerminalText.sanitized(issue.path)), stripe \(issue.stripeIndex): "
+    try console.print(
+      "\(issue.severity) \(issue.kind)\(issue.isRepaired ? ", repaired" : ""): \(place)\(issue.description_p)\n"
+    )
+  }
+}

@@ -1,0 +1,116 @@
+import Cluster
+import CommandLine
+import Configuration
+import Files
+import FilesProtocol
+import GRPC
+import JSON
+import Node
+
+/// The commands under `varve files disk`.
+enum FileDiskCommands {
+  static let node = CommandNode.group(
+    "disk", "List, add and retire the disks of the file system.", purpose: "They work while the node runs.",
+    [
+      .command(FileDiskListCommand.self), .command(FileDiskAddCommand.self), .command(FileDiskRetireCommand.self),
+    ])
+}
+
+struct FileDiskListCommand: DataCommand {
+  static let about = CommandDescription(
+    "list", "List the disks with their state and space.", exitCodes: ExitCodes.projections)
+
+  var options = FilesOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+
+  func execute(_ console: Console) async throws {
+    let disks = try await options.connect(console) { client in
+      try await client.getClusterStatus(Wormfs_Empty()).nodes.flatMap(\.disks)
+    }
+    var table = TextTable(.text("NAME"), .text("STATE"), .number("SIZE"), .number("FREE"), .text("PATH"), .text("ERROR"))
+    for disk in disks {
+      table.append(
+        disk.name, disk.state, FileSize.text(disk.totalBytes), FileSize.text(disk.freeBytes), disk.path, disk.error)
+      guard options.isJSON else { continue }
+      try console.printJSON { writer in
+        writer.beginObject()
+        writer.member("name", disk.name)
+        writer.member("state", disk.state)
+        writer.member("total_bytes", disk.totalBytes)
+        writer.member("free_bytes", disk.freeBytes)
+        writer.member("path", disk.path)
+        writer.member("error", disk.error)
+        writer.endObject()
+      }
+    }
+    if !options.isJSON { try console.print(table) }
+  }
+}
+
+struct FileDiskAddCommand: DataCommand {
+  static let about = CommandDescription(
+    "add", "Add a disk, or replace one.",
+    purpose: """
+      The node remembers the disk, so files.disks need not name it. With the name and path of a known disk, the \
+      directory is prepared as its replacement. Missing chunks are then written in the background.
+      """,
+    examples: [CommandExample("varve files disk add d /mnt/d/chunks", "Add a disk.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = FilesOptions()
+  var minFreeBytes = FileDiskConfiguration().minFreeBytes
+  var name = ""
+  var path = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.option("min-free", \.minFreeBytes, .bytes(0...1 << 50), "Space that stays free.")
+    arguments.argument("NAME", \.name, .clusterName, "Name of the disk.")
+    arguments.argument("PATH", \.path, .directory, "Directory of the disk on the node.")
+  }
+
+  func execute(_ console: Console) async throws {
+    var request = Wormfs_AddDiskRequest()
+    (request.name, request.minFreeBytes) = (name, UInt64(minFreeBytes))
+    request.path = options.node == nil ? try FilePath(absolute: path).string : path
+    try await options.connect(console) { [request] client in _ = try await client.addDisk(request) }
+    if !options.isJSON { try console.print("disk \(name) added\n") }
+  }
+}
+
+struct FileDiskRetireCommand: DataCommand {
+  static let about = CommandDescription(
+    "retire", "Move the chunks of a disk to others, and stop using it.",
+    purpose: "Chunks that cannot be read are computed from the others. If it is interrupted, run it again.",
+    examples: [CommandExample("varve files disk retire b", "Drain a disk that is to be removed.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = FilesOptions()
+  var isForced = false
+  var name = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag(
+      "force", \.isForced, "Give up the chunks that cannot be moved. Stripes without spare parity are lost then.")
+    arguments.argument("NAME", \.name, .clusterName, "Name of the disk.")
+  }
+
+  func execute(_ console: Console) async throws {
+    var request = Wormfs_RetireDiskRequest()
+    (request.name, request.force) = (name, isForced)
+    let progress = ProgressReporter(ProgressState("draining", unit: .bytes, total: nil), console: console)
+    let last = try await options.connect(console) { [request] client in
+      var last = Wormfs_CheckFilesResponse()
+      for try await response in try await client.retireDisk(request) {
+        progress.advance(to: Int(clamping: response.bytes))
+        last = response
+      }
+      return last
+    }
+    progress.stop()
+    if options.isJSON { return }
+    try console.print("disk \(name) retired: \(last.stripes) chunks moved, \(last.lostStripes) given up\n")
+  }
+}
