@@ -179,8 +179,8 @@ def start_varve(options, folder):
     for path in [*disks, folder / "mount"]:
         path.mkdir()
     mount = Mount("varve", folder / "mount", [*disks, folder / "data"])
-    settings = [f"admin.listen=unix:{folder / 'admin'}", f"files.mounts={[mount.directory]}"]
-    settings += [f"files.disks.{disk.name}.path={disk}" for disk in disks]
+    settings = [f"admin.listen=unix:{folder / 'admin'}", f"files.mounts={[mount.directory]}", "files.listen=[]"]
+    settings.append(f"files.disks={ {disk.name: {'path': str(disk)} for disk in disks} }")
     mount.start("varve", [
         options.varve, "serve", "--quiet", "--data", folder / "data", *(word for setting in settings for word in ("--set", setting))], mount.is_mounted)
     return mount

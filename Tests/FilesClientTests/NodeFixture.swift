@@ -232,6 +232,11 @@ struct TestAdministration: FileAdministration {
     FileCheckReport()
   }
 
+  /// The model has no grace period.
+  func addLockHolder(_ client: Core.UUID) async throws(FileOperationError) {}
+
+  func update(_ change: LockHolderChange, ofLockHolder client: Core.UUID) async {}
+
   func addDisk(_ disk: NewDisk) async throws(FileOperationError) { throw FileOperationError(.notSupported) }
 
   func retireDisk(

@@ -86,3 +86,8 @@ CREATE TABLE disks (
   disk_id BLOB NOT NULL,
   PRIMARY KEY (number)
 ) STRICT, WITHOUT ROWID;
+
+CREATE TABLE lock_holders (
+  client BLOB NOT NULL,
+  PRIMARY KEY (client)
+) STRICT, WITHOUT ROWID;

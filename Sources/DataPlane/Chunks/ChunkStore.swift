@@ -37,6 +37,7 @@ public final class ChunkStore: Sendable {
     var codecs: [SIMD2<Int>: StripeCodec] = [:]
     /// Disks for which a check runs or is queued.
     var checking: Set<DiskNumber> = []
+    var arrivals = 0
   }
 
   let files: any FileSystem
@@ -78,6 +79,9 @@ public final class ChunkStore: Sendable {
 
   public var diskStatistics: DiskStatistics { state.withLock { $0.monitor.statistics } }
 
+  /// The number of times that a disk has become online.
+  public var diskArrivals: Int { state.withLock { $0.arrivals } }
+
   /// True while operations wait for a thread.
   public var isBusy: Bool { pool.statistics.queued > 0 }
 
@@ -107,6 +111,7 @@ public final class ChunkStore: Sendable {
     guard let change else { return }
     let reason = change.reason ?? ""
     if change.to == .online {
+      state.withLock { $0.arrivals += 1 }
       log.info("disk online", ["disk": .string(change.id)])
     } else {
       log.warning(

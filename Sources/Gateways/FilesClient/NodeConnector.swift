@@ -43,6 +43,8 @@ final class NodeConnector: Sendable {
 
   private let channels: NodeChannels
   private let nodes: [String]
+  /// The name by which the node knows this client after a restart.
+  private let client: String
   private let loop: EventLoop
   private let logger: Logger
   private let state = LockedValue(State())
@@ -57,6 +59,8 @@ final class NodeConnector: Sendable {
   ) {
     self.channels = channels
     self.nodes = nodes
+    var random = SystemRandomNumberGenerator()
+    client = "\(UUID(version4: &random))"
     self.loop = loop
     self.logger = logger
     self.recover = recover
@@ -206,7 +210,7 @@ final class NodeConnector: Sendable {
   private func connect(to node: Int, _ previous: NodeSession?, _ name: inout String) async -> Bool {
     do throws(CallError) {
       var request = Wormfs_OpenSessionRequest()
-      request.previous = name
+      (request.previous, request.client) = (name, client)
       let asked = loop.now
       let call = try await channels.start(
         Wormfs_WormFSService.Methods.openSession, GRPCCallOptions(timeout: Limit.callTimeout), node: node,
@@ -219,6 +223,9 @@ final class NodeConnector: Sendable {
       name = response.session
       let session = try NodeSession(response, node: node, channels, asked: asked)
       try await recover(session, previous)
+      var reclaimed = Wormfs_LockRequest()
+      reclaimed.reclaim = true
+      _ = try await session.call(Wormfs_WormFSService.Methods.renewLock, reclaimed, timeout: Limit.callTimeout)
       let isOpen = state.withLock { state in
         guard case .connecting = state.stage else { return false }
         state.stage = .connected(session)

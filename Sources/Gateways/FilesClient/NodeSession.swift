@@ -27,8 +27,6 @@ final class NodeSession: Sendable {
   let lifetime: Duration
   /// Distinguishes runs of the node.
   let epoch: UInt64
-  /// The time that the node had run when the session began.
-  let uptime: Duration
   /// The user may act as others.
   let isAdmin: Bool
   private let namespace: UUID
@@ -51,7 +49,6 @@ final class NodeSession: Sendable {
     name = response.session
     lifetime = .milliseconds(response.ttlMs)
     epoch = response.epoch
-    uptime = .milliseconds(response.uptimeMs)
     isAdmin = response.role == FileUser.Role.admin.rawValue
     clocks = (now, asked)
     var options = GRPCCallOptions()

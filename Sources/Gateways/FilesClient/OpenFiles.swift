@@ -162,10 +162,11 @@ final class OpenFiles: Sendable {
     let locks = file.locks
     if locks.isEmpty { return }
     let lost = CallError.failed(FileOperationError(.inputOutput, "a lock of the file was lost"))
-    // Others may have had the lock meanwhile: the node ran without this client for longer than locks live.
-    if let previous, previous.epoch == session.epoch || session.uptime > previous.lifetime { throw lost }
+    // Others may have had the lock since the session ended.
+    if previous?.epoch == session.epoch { throw lost }
     for lock in locks {
-      let request = Wormfs_LockRequest(lock, handle: handle)
+      var request = Wormfs_LockRequest(lock, handle: handle)
+      request.reclaim = true
       guard try await session.call(Wormfs_WormFSService.Methods.acquireLock, request).granted else {
         throw lost
       }

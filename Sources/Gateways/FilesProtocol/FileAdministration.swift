@@ -27,6 +27,12 @@ public protocol FileAdministration: Sendable {
     _ options: FileCheckOptions, found: (FileIssue) async -> Void, progress: (FileCheckReport) async -> Void
   ) async throws(FileOperationError) -> FileCheckReport
 
+  // MARK: Locks
+
+  /// Records that a client is about to hold locks, so that it can reclaim them after a restart of the node.
+  func addLockHolder(_ client: UUID) async throws(FileOperationError)
+  func update(_ change: LockHolderChange, ofLockHolder client: UUID) async
+
   // MARK: Disks
 
   /// Adds a disk to the node, or prepares a new one in the place of a known one.
@@ -56,6 +62,12 @@ public protocol FileAdministration: Sendable {
   func clusterStatus() async throws(FileOperationError) -> FileClusterStatus
   /// Nodes that serve the API, with host and port.
   func nodes() async throws(FileOperationError) -> [FileServiceNode]
+}
+
+/// The reason why the node need no longer wait for a client to reclaim its locks.
+public enum LockHolderChange: Sendable {
+  case reclaimed
+  case gone
 }
 
 /// A file in a list of all files.

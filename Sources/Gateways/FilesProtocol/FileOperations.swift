@@ -207,6 +207,8 @@ public struct RangeLock: Hashable, Sendable {
   public var range: Range<UInt64>
   /// The process that a conflicting lock is reported of.
   public var process: UInt32
+  /// True if the owner had the lock before the node restarted.
+  public var isReclaimed = false
 
   public init(owner: LockOwner, isExclusive: Bool, range: Range<UInt64>, process: UInt32) {
     self.owner = owner

@@ -34,9 +34,9 @@ final class OpenFile: Sendable {
 
   /// Returns true if the content may have changed since the last call.
   func observe(_ attributes: FileAttributes) -> Bool {
-    observed.withLock { observed in
-      defer { observed = attributes }
-      return observed != attributes
+    observed.withLock { last in
+      defer { last = attributes }
+      return last?.generation != attributes.generation || last?.modified != attributes.modified
     }
   }
 

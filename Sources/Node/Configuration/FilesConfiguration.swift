@@ -18,6 +18,7 @@ package struct FilesConfiguration: ConfigurationSection {
   package var bufferedBytesMaximum = 64 << 20
   package var cachedBytesMaximum = 64 << 20
   package var deletedFilesKept = Duration.seconds(3600)
+  package var recordsAccessTimes = true
   package var mounts: [String] = []
   package var addresses: [ListenAddress] = [.local]
   package var identities: String?
@@ -58,6 +59,9 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key(
       "keep_deleted", \.deletedFilesKept, .duration(.zero ... .seconds(31_536_000)),
       "Time for which deleted files can be restored, unless a disk is full.")
+    section.key(
+      "access_times", \.recordsAccessTimes, .bool,
+      "Record the first read of a file after a change and in a day, as the mount option relatime does.")
     section.list(
       "mounts", \.mounts, of: .directory, count: 0...16,
       "Directories in which this node mounts the file system.")
@@ -92,6 +96,7 @@ package struct FilesConfiguration: ConfigurationSection {
     service.bufferedBytesMaximum = bufferedBytesMaximum
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
+    service.recordsAccessTimes = recordsAccessTimes
     (service.scrub.interval, service.scrub.quickInterval) = (scrub.interval, scrub.quickInterval)
     (service.scrub.bytesPerSecond, service.scrub.stripesPerSecond) = (scrub.rate, scrub.stripesPerSecond)
     return service

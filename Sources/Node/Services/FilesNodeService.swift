@@ -78,7 +78,7 @@ package final class FilesNodeService: Service {
     let administrator = FileAdministrator(
       service, disks: registry, addresses: configuration.addresses.map { "\($0)" })
     try await administrator.updatePolicies()
-    try await service.rollBackTornWrites()
+    try await service.start()
     service.addMetrics(to: metrics)
     warnOfMissingDisks(chunks.disks, for: service.policies.standard)
     let tasks = [

@@ -80,12 +80,12 @@ private final class MountService: Service {
   func run() async throws {
     await running.withLock { $0?.mount }?.ended
     // After umount(8) the process ends as after a signal.
-    if !Task.isCancelled { kill(getpid(), SIGTERM) }
+    if running.withLock({ $0 != nil }) && !Task.isCancelled { kill(getpid(), SIGTERM) }
     try await SystemTime().sleep(until: .never)
   }
 
   func stop(deadline: MonotonicInstant) async {
-    guard let running = running.withLock({ $0 }) else { return }
+    guard let running = running.withLock({ $0.take() }) else { return }
     await running.mount.unmount()
     await running.remote.close()
   }

@@ -13,6 +13,8 @@ public enum NamespaceCommand: Hashable, Sendable {
   case rename(Rename, Caller)
   /// Sets attributes other than the size.
   case setAttributes(AttributeChange, InodeNumber, Caller)
+  /// Sets the time of the last access, in nanoseconds since 1970, which is no change of the inode.
+  case access(InodeNumber, at: Int64)
   case write(ContentChange)
   /// Stores new locations of chunks, where the stripes still have the given versions.
   case moveStripes([FileStripe], InodeNumber)
@@ -26,16 +28,17 @@ public enum NamespaceCommand: Hashable, Sendable {
   /// Records that the chunks of all events before an offset are durable.
   case recordSync(offset: Int64)
   case recordScrub(ScrubCursor)
+  case recordLockHolder(UUID, isPresent: Bool)
 
   /// The inode or directory whose commands are decided in order.
   var subject: InodeNumber {
     switch self {
-    case .createRoot, .removeDeleted, .numberDisk, .recordSync, .recordScrub: .root
+    case .createRoot, .removeDeleted, .numberDisk, .recordSync, .recordScrub, .recordLockHolder: .root
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory):
       directory
     case .rename(let rename, _): rename.directory
-    case .setAttributes(_, let inode, _), .moveStripes(_, let inode),
+    case .setAttributes(_, let inode, _), .moveStripes(_, let inode), .access(let inode, _),
       .setExtendedAttribute(_, _, _, let inode, _), .removeExtendedAttribute(_, let inode, _):
       inode
     case .write(let change): change.inode

@@ -133,6 +133,12 @@ extension NamespaceDecider {
     return .accepted([NewEvent(.chunksSynced(event), about: EventKey.disks)], reply: Reply())
   }
 
+  func recordLockHolder(_ client: UUID, _ isPresent: Bool) -> Decision<NamespaceDomain> {
+    var event = Varve_Files_V1_LockHolderChanged()
+    (event.client, event.isPresent) = (bytes(of: client), isPresent)
+    return .accepted([NewEvent(.lockHolderChanged(event), about: EventKey.locks)], reply: Reply())
+  }
+
   func recordScrub(_ cursor: ScrubCursor) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_Scrubbed()
     (event.inode, event.stripe) = (cursor.last.inode.rawValue, cursor.last.index)

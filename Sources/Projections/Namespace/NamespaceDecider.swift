@@ -24,6 +24,7 @@ struct NamespaceDecider {
       try await removeDirectory(name, in: directory, caller)
     case .rename(let rename, let caller): try await self.rename(rename, caller)
     case .setAttributes(let change, let inode, let caller): try await setAttributes(change, of: inode, caller)
+    case .access(let inode, let time): access(inode, at: time)
     case .write(let change): try await write(change)
     case .moveStripes(let stripes, let inode): try await move(stripes, of: inode)
     case .setExtendedAttribute(let name, let value, let rule, let inode, let caller):
@@ -35,6 +36,7 @@ struct NamespaceDecider {
     case .numberDisk(let disk): try await number(disk)
     case .recordSync(let offset): recordSync(offset)
     case .recordScrub(let cursor): recordScrub(cursor)
+    case .recordLockHolder(let client, let isPresent): recordLockHolder(client, isPresent)
     }
   }
 
@@ -346,6 +348,12 @@ struct NamespaceDecider {
     attributes.changed = now
     attributes.generation += 1
     return accepted(.attributesSet(event), about: inode, attributes)
+  }
+
+  private func access(_ inode: InodeNumber, at time: Int64) -> Decision<NamespaceDomain> {
+    var event = Varve_Files_V1_Accessed()
+    (event.inode, event.accessedNs) = (inode.rawValue, time)
+    return accepted(.accessed(event), about: inode)
   }
 
   private func checkOwner(

@@ -6,6 +6,7 @@ public import Protobuf
 public enum NamespaceEvent: DomainEvent {
   case created(Varve_Files_V1_InodeCreated)
   case attributesSet(Varve_Files_V1_AttributesSet)
+  case accessed(Varve_Files_V1_Accessed)
   case written(Varve_Files_V1_ContentWritten)
   case stripesMoved(Varve_Files_V1_StripesMoved)
   case linked(Varve_Files_V1_Linked)
@@ -19,11 +20,13 @@ public enum NamespaceEvent: DomainEvent {
   case diskNumbered(Varve_Files_V1_DiskNumbered)
   case chunksSynced(Varve_Files_V1_ChunksSynced)
   case scrubbed(Varve_Files_V1_Scrubbed)
+  case lockHolderChanged(Varve_Files_V1_LockHolderChanged)
 
   /// All event messages of Schemas/events/files.proto.
   public static let types = EventTypes(
     .init(Varve_Files_V1_InodeCreated.self) { NamespaceEvent.created($0) },
     .init(Varve_Files_V1_AttributesSet.self) { NamespaceEvent.attributesSet($0) },
+    .init(Varve_Files_V1_Accessed.self) { NamespaceEvent.accessed($0) },
     .init(Varve_Files_V1_ContentWritten.self) { NamespaceEvent.written($0) },
     .init(Varve_Files_V1_StripesMoved.self) { NamespaceEvent.stripesMoved($0) },
     .init(Varve_Files_V1_Linked.self) { NamespaceEvent.linked($0) },
@@ -36,12 +39,14 @@ public enum NamespaceEvent: DomainEvent {
     .init(Varve_Files_V1_Restored.self) { NamespaceEvent.restored($0) },
     .init(Varve_Files_V1_DiskNumbered.self) { NamespaceEvent.diskNumbered($0) },
     .init(Varve_Files_V1_ChunksSynced.self) { NamespaceEvent.chunksSynced($0) },
-    .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) })
+    .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) },
+    .init(Varve_Files_V1_LockHolderChanged.self) { NamespaceEvent.lockHolderChanged($0) })
 
   public var message: any Message {
     switch self {
     case .created(let message): message
     case .attributesSet(let message): message
+    case .accessed(let message): message
     case .written(let message): message
     case .stripesMoved(let message): message
     case .linked(let message): message
@@ -55,6 +60,7 @@ public enum NamespaceEvent: DomainEvent {
     case .diskNumbered(let message): message
     case .chunksSynced(let message): message
     case .scrubbed(let message): message
+    case .lockHolderChanged(let message): message
     }
   }
 }
@@ -64,4 +70,5 @@ enum EventKey {
   static func inode(_ number: UInt64) -> ByteBuffer { ByteBuffer("\(number)") }
 
   static let disks = ByteBuffer("disks")
+  static let locks = ByteBuffer("locks")
 }

@@ -13,6 +13,8 @@ extension NamespaceDomain {
     switch event {
     case .created(let event): try projector.create(event)
     case .attributesSet(let event): try projector.setAttributes(event)
+    case .accessed(let event):
+      try tables.write("UPDATE inodes SET accessed_ns = ?2 WHERE inode = ?1", InodeNumber(event.inode), event.accessedNs)
     case .written(let event): try projector.write(event)
     case .stripesMoved(let event): for stripe in event.stripes { try projector.put(stripe, of: event.inode) }
     case .linked(let event):
@@ -49,6 +51,9 @@ extension NamespaceDomain {
       try tables.write("INSERT INTO disks (number, disk_id) VALUES (?1, ?2)", event.number, event.diskID)
     case .chunksSynced(let event):
       try tables.write("UPDATE file_system SET synced_offset = ?1 WHERE single = 1", event.offset)
+    case .lockHolderChanged(let event):
+      try tables.write("DELETE FROM lock_holders WHERE client = ?1", event.client)
+      if event.isPresent { try tables.write("INSERT INTO lock_holders (client) VALUES (?1)", event.client) }
     case .scrubbed(let event):
       try tables.write(
         "UPDATE file_system SET scrub_inode = ?1, scrub_stripe = ?2, scrub_began_ms = ?3 WHERE single = 1",
@@ -63,7 +68,7 @@ extension NamespaceDomain {
     case .created(let event): return [inode(event.inode), inode(event.directory)]
     case .attributesSet(let event): return [inode(event.inode)]
     case .written(let event): return [inode(event.inode)]
-    case .stripesMoved, .chunksSynced, .scrubbed: return []
+    case .accessed, .stripesMoved, .chunksSynced, .scrubbed, .lockHolderChanged: return []
     case .linked(let event): return [inode(event.inode), inode(event.directory)]
     case .unlinked(let event): return [inode(event.inode), inode(event.directory)]
     case .renamed(let event):

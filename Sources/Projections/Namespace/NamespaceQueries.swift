@@ -200,6 +200,11 @@ public struct NamespaceQueries {
     } ?? 0
   }
 
+  /// Returns the clients on other machines that may hold locks.
+  public func lockHolders() async throws(DatabaseError) -> [UUID] {
+    try await tables.rows("SELECT client FROM lock_holders") { row throws(DatabaseError) in try row.take() }
+  }
+
   public func scrubCursor() async throws(DatabaseError) -> ScrubCursor {
     try await tables.first("SELECT scrub_inode, scrub_stripe, scrub_began_ms FROM file_system WHERE single = 1") {
       row throws(DatabaseError) in

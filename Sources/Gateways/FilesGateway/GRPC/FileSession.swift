@@ -30,6 +30,8 @@ final class FileSession: Sendable {
   let user: String
   /// The owner of the locks.
   let client: UUID
+  /// True if `client` stays the same in later sessions.
+  let reclaimsLocks: Bool
   let files: any FileOperations
   let requests = RequestLog()
   /// The namespace of the ids of files that numbered requests create.
@@ -41,12 +43,13 @@ final class FileSession: Sendable {
   private let ending = AsyncMutex()
 
   init(
-    _ number: UInt64, user: String, client: UUID, _ files: any FileOperations, handlesMaximum: Int,
+    _ number: UInt64, user: String, client: UUID, reclaimsLocks: Bool, _ files: any FileOperations, handlesMaximum: Int,
     now: MonotonicInstant, logger: Logger
   ) {
     self.number = number
     self.user = user
     self.client = client
+    self.reclaimsLocks = reclaimsLocks
     self.files = files
     self.handlesMaximum = handlesMaximum
     self.logger = logger

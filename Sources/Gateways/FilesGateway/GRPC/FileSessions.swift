@@ -1,4 +1,5 @@
 import Core
+import Crypto
 import Files
 import FilesProtocol
 import GRPC
@@ -20,15 +21,17 @@ final class FileSessions: Sendable {
 
   private let configuration: FilesRPCService.Configuration
   private let makeClient: @Sendable (UUID) -> any FileOperations
+  private let administration: any FileAdministration
   private let logger: Logger
   private let state = LockedValue(State())
 
   init(
-    _ configuration: FilesRPCService.Configuration, logger: Logger,
+    _ configuration: FilesRPCService.Configuration, administration: any FileAdministration, logger: Logger,
     _ makeClient: @escaping @Sendable (UUID) -> any FileOperations
   ) {
     self.configuration = configuration
     self.makeClient = makeClient
+    self.administration = administration
     self.logger = logger
   }
 
@@ -67,18 +70,19 @@ final class FileSessions: Sendable {
     return session
   }
 
-  private func makeSession(_ user: String, _ loop: EventLoop) -> FileSession {
+  /// - Parameter name: the client's own name for itself; empty if it has none.
+  private func makeSession(_ user: String, client name: String = "", _ loop: EventLoop) -> FileSession {
     var random = SystemRandomNumberGenerator()
-    let client = UUID(version4: &random)
+    let client = name.isEmpty ? UUID(version4: &random) : UUID(version5: UUID(high: 0, low: 0), name: "\(user)/\(name)")
     return FileSession(
-      random.next(), user: user, client: client, makeClient(client),
+      random.next(), user: user, client: client, reclaimsLocks: !name.isEmpty, makeClient(client),
       handlesMaximum: configuration.openFilesMaximum, now: loop.now, logger: logger)
   }
 
   // MARK: Named sessions
 
-  func open(for user: String, on loop: EventLoop) throws(FileOperationError) -> FileSession {
-    let session = makeSession(user, loop)
+  func open(for user: String, client: String, on loop: EventLoop) throws(FileOperationError) -> FileSession {
+    let session = makeSession(user, client: client, loop)
     let startsExpiry = try state.withLock { (state) throws(FileOperationError) in
       guard state.counts[user, default: 0] < configuration.sessionsMaximum else {
         throw FileOperationError(
@@ -98,7 +102,14 @@ final class FileSessions: Sendable {
     if let session = known(name, of: user) { await end(session) }
   }
 
-  func end(_ session: FileSession) async {
+  /// Ends the session of a client that has gone.
+  func remove(_ session: FileSession) async {
+    await end(session)
+    if state.withLock({ $0.named.values.contains { $0.client == session.client } }) { return }
+    await administration.update(.gone, ofLockHolder: session.client)
+  }
+
+  private func end(_ session: FileSession) async {
     await session.end()
     state.withLock { state in
       guard state.named.removeValue(forKey: session.number) != nil else { return }
@@ -118,7 +129,7 @@ final class FileSessions: Sendable {
       guard let sessions else { return }
       for session in sessions where session.isExpired(loop.now, lifetime: configuration.lifetime) {
         logger.info("session expired", ["user": .string(session.user)])
-        await end(session)
+        await remove(session)
       }
     }
   }

@@ -24,7 +24,9 @@ extension FilesRPCService {
     _ request: Wormfs_LockRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_LockResponse {
     try await respond(to: call) { client throws(FileOperationError) in
-      let lock = try Self.lock(request, client)
+      var lock = try Self.lock(request, client)
+      lock.isReclaimed = request.reclaim
+      if client.session.reclaimsLocks { try await administration.addLockHolder(client.session.client) }
       let mode: OpenMode = lock.isExclusive ? [.read, .write] : .read
       let (open, isOwn) = try await openFile(for: request, mode, client)
       do throws(FileOperationError) {
@@ -116,7 +118,8 @@ extension FilesRPCService {
     _ request: Wormfs_LockRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_LockResponse {
     // Finding the session has renewed it.
-    try await respond(to: call) { _ throws(FileOperationError) in
+    try await respond(to: call) { client throws(FileOperationError) in
+      if request.reclaim { await administration.update(.reclaimed, ofLockHolder: client.session.client) }
       var response = Wormfs_LockResponse()
       response.lock = lease(ByteBuffer())
       response.granted = true
@@ -173,13 +176,12 @@ extension FilesRPCService {
     // Its locks would conflict with those that the client sets again.
     await sessions.end(named: request.previous, of: user.name)
     let session = try await attempt(call) { () throws(FileOperationError) in
-      try sessions.open(for: user.name, on: call.loop)
+      try sessions.open(for: user.name, client: request.client, on: call.loop)
     }
     var response = Wormfs_OpenSessionResponse()
     response.session = session.name
     response.ttlMs = lifetimeMilliseconds
     response.epoch = epoch
-    response.uptimeMs = call.loop.now.since(started).wholeNanoseconds / 1_000_000
     response.user = Wormfs_Caller(Caller(user: user.user, group: user.group))
     response.role = user.role.rawValue
     response.namespace = session.namespace.bytes
@@ -191,7 +193,7 @@ extension FilesRPCService {
     _ request: Wormfs_Empty, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_Empty {
     let client = try client(of: call, .reading)
-    await sessions.end(client.session)
+    await sessions.remove(client.session)
     return Wormfs_Empty()
   }
 }

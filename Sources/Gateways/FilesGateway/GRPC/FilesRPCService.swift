@@ -49,7 +49,6 @@ public final class FilesRPCService: Sendable {
   let logger: Logger
   /// Distinguishes this run of the node from others.
   let epoch: UInt64
-  let started: MonotonicInstant
   /// Held while data is appended to a file, by a remainder of the inode's number.
   private let appendMutexes = (0..<64).map { _ in AsyncMutex() }
 
@@ -66,10 +65,9 @@ public final class FilesRPCService: Sendable {
     self.administration = administration
     self.time = time
     self.logger = logger
-    sessions = FileSessions(configuration, logger: logger, files)
+    sessions = FileSessions(configuration, administration: administration, logger: logger, files)
     var random = SystemRandomNumberGenerator()
     epoch = random.next()
-    started = time.monotonic
   }
 
   func appendMutex(of inode: InodeNumber) -> AsyncMutex {

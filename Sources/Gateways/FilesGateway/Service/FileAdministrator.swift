@@ -116,6 +116,16 @@ public struct FileAdministrator: FileAdministration {
     let directory: InodeNumber
   }
 
+  // MARK: Locks
+
+  public func addLockHolder(_ client: UUID) async throws(FileOperationError) {
+    try await service.addLockHolder(client)
+  }
+
+  public func update(_ change: LockHolderChange, ofLockHolder client: UUID) async {
+    await service.update(change, ofLockHolder: client)
+  }
+
   // MARK: Disks
 
   public func addDisk(_ disk: NewDisk) async throws(FileOperationError) {

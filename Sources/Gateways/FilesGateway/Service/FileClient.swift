@@ -66,14 +66,6 @@ public final class FileClient: FileOperations {
     return service.current(inode.attributes)
   }
 
-  private func checkDirectory(
-    _ inode: InodeNumber, _ permissions: Permissions, _ caller: Caller
-  ) async throws(FileOperationError) {
-    let attributes = try await existing(inode)
-    if attributes.kind != .directory { throw FileOperationError(.notDirectory) }
-    try Permissions.check(permissions, of: attributes, for: caller)
-  }
-
   public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
     service.current(try await existing(inode))
   }
@@ -122,8 +114,7 @@ public final class FileClient: FileOperations {
     let file = try await service.open(stored, writes: true)
     do throws(FileOperationError) {
       if caller.user != 0 { file.dropPrivileges() }
-      // truncate(2) changes no times if the size stays, ftruncate(2) does.
-      if isOpen || size != attributes.size { try await service.resize(file, to: size) }
+      try await service.resize(file, to: size)
     } catch {
       try await service.close(file)
       throw error
@@ -192,7 +183,10 @@ public final class FileClient: FileOperations {
   public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
     async throws(FileOperationError) -> [FilesProtocol.DirectoryEntry]
   {
-    try await checkDirectory(directory, .read, caller)
+    let attributes = try await existing(directory)
+    if attributes.kind != .directory { throw FileOperationError(.notDirectory) }
+    try Permissions.check(.read, of: attributes, for: caller)
+    if cookie == 0 { await service.recordAccess(attributes) }
     let entries = try await service.read { queries throws(DatabaseError) in
       try await queries.entries(of: directory, after: cookie, maximum: maximum)
     }
@@ -293,7 +287,9 @@ public final class FileClient: FileOperations {
   {
     let found = try self.handle(handle)
     if !found.mode.contains(.read) { throw FileOperationError(.badDescriptor) }
-    if found.file.attributes.kind == .directory { throw FileOperationError(.isDirectory) }
+    let attributes = found.file.attributes
+    if attributes.kind == .directory { throw FileOperationError(.isDirectory) }
+    await service.recordAccess(attributes)
     return try await service.read(found.file, at: offset, count: count)
   }
 
@@ -427,6 +423,7 @@ public final class FileClient: FileOperations {
 
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
     let inode = try self.handle(handle).file.inode
+    try await service.admit(lock)
     if service.locks.tryLock(lock, of: inode) { return }
     if !waits { throw FileOperationError(.wouldBlock) }
     try await service.locks.lock(lock, of: inode)

@@ -16,6 +16,7 @@ extension FileService {
   /// Works until the task is cancelled.
   public func maintain() async {
     await withDiscardingTaskGroup { group in
+      group.addTask { await self.endGracePeriod() }
       group.addTask { await self.periodically { await self.writeBackAll() } }
       group.addTask { await self.periodically { await self.removeUnused() } }
       group.addTask { await self.periodically { await self.repairQueued() } }

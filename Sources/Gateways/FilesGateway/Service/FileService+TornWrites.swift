@@ -4,7 +4,7 @@ import Database
 import Files
 import FilesProtocol
 import Log
-public import Namespace
+import Namespace
 import Observability
 import Projections
 import Runtime
@@ -21,8 +21,8 @@ extension FileService {
     let formerSize: UInt64
   }
 
-  /// Gives the stripes that a power failure has torn their last complete content. Call it before clients connect.
-  public func rollBackTornWrites() async throws(FileOperationError) {
+  /// Gives the stripes that a power failure has torn their last complete content.
+  func rollBackTornWrites() async throws(FileOperationError) {
     for (inode, stripes) in try await unsyncedWrites().sorted(by: { $0.key < $1.key }) {
       // In descending order, since a torn stripe at the end shortens the file.
       for (index, writes) in stripes.sorted(by: { $0.key > $1.key }) {

@@ -29,6 +29,9 @@ public final class FileService: Sendable {
     public var deletedFilesKept = Duration.seconds(3600)
     /// The time after which written content is stored even if its file stays open.
     public var writeBackInterval = Duration.seconds(5)
+    /// The time in which clients may reclaim their locks after a restart.
+    public var gracePeriod = Duration.seconds(10)
+    public var recordsAccessTimes = true
     public var scrub = ScrubPolicy()
 
     public init(coding: StripeCoding) { self.coding = coding }
@@ -51,6 +54,7 @@ public final class FileService: Sendable {
   let time: any TimeSource
   let logger: Logger
   let locks = LockTable()
+  let lockHolders = LockedValue(LockHolders())
   let changes = ChangeBroadcaster()
   let content: ContentCache
   let garbage: GarbageQueue
@@ -151,6 +155,21 @@ public final class FileService: Sendable {
     let (file, closed) = state.withLock { ($0.files[inode], $0.closed.new[inode] ?? $0.closed.old[inode]) }
     let newest = closed.flatMap { $0.generation > attributes.generation ? $0 : nil } ?? attributes
     return file?.update(newest) ?? newest
+  }
+
+  /// Sets the time of the last access as the mount option `relatime` does: after a change, and once a day.
+  func recordAccess(_ attributes: FileAttributes) async {
+    let (now, last) = (time.wall, attributes.accessed)
+    let isDue =
+      last <= attributes.modified || last <= attributes.changed
+      || last.nanoseconds < now.nanoseconds - 86_400_000_000_000
+    // Otherwise each read of a file from the future would be an event.
+    guard configuration.recordsAccessTimes, isDue, attributes.modified <= now else { return }
+    openFile(attributes.inode)?.state.withLock { $0.attributes.accessed = now }
+    do throws(FileOperationError) { _ = try await submit(.access(attributes.inode, at: now.nanoseconds)) } catch {
+      // Reading goes on without the log.
+      logger.debug("recording an access failed", ["cause": .error(error)])
+    }
   }
 
   // MARK: Open files

@@ -50,17 +50,14 @@ public struct Scrubber: Sendable {
 
   private func runQuickPasses() async {
     var due = time.monotonic.advanced(by: min(policy.quickInterval, Self.delayMaximum))
-    var disks = writableDisks
+    var arrivals = service.chunks.diskArrivals
     while await service.pause(Self.pollInterval) {
-      let hasNewDisk = !writableDisks.isSubset(of: disks)
-      disks = writableDisks
-      guard hasNewDisk || time.monotonic >= due else { continue }
+      guard service.chunks.diskArrivals != arrivals || time.monotonic >= due else { continue }
+      arrivals = service.chunks.diskArrivals
       await logFailure { () throws(FileOperationError) in try await pass(.quick, from: .start) { _ in } }
       due = time.monotonic.advanced(by: policy.quickInterval)
     }
   }
-
-  private var writableDisks: Set<DiskNumber> { Set(service.chunks.disks.filter(\.takesWrites).map(\.number)) }
 
   private func deepPassIfDue() async throws(FileOperationError) {
     var cursor = try await service.read { queries throws(DatabaseError) in try await queries.scrubCursor() }

@@ -1503,6 +1503,10 @@ public struct Wormfs_LockRequest: Protobuf.Message {
   /// The time to wait for other owners.
   public var waitMs: UInt32 = 0
 
+  /// AcquireLock: the client had the lock before the node restarted. RenewLock: it has reclaimed all its locks. The node grants no
+  /// new lock until all clients have, or ten seconds have passed.
+  public var reclaim: Bool = false
+
   private var _ref: Wormfs_Ref?
   private var _lock: Wormfs_LockInfo?
 
@@ -1512,6 +1516,7 @@ public struct Wormfs_LockRequest: Protobuf.Message {
     .optional(1, Wormfs_Ref.self, MemoryLayout<Self>.offset(of: \._ref)),
     .optional(2, Wormfs_LockInfo.self, MemoryLayout<Self>.offset(of: \._lock)),
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.waitMs)),
+    .plain(4, .bool, MemoryLayout<Self>.offset(of: \.reclaim)),
   ])
 }
 
@@ -1555,10 +1560,14 @@ public struct Wormfs_OpenSessionRequest: Protobuf.Message {
   /// The client's last session, if it had one. Its handles and locks are released first.
   public var previous: String = ""
 
+  /// The same in all sessions of a client that reclaims its locks after restarts of the node.
+  public var client: String = ""
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.OpenSessionRequest", [
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.previous)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.client)),
   ])
 }
 
@@ -1573,9 +1582,6 @@ public struct Wormfs_OpenSessionResponse: Protobuf.Message {
 
   /// Changes when the node has restarted.
   public var epoch: UInt64 = 0
-
-  /// The time since the node has started.
-  public var uptimeMs: UInt64 = 0
 
   /// The user of the pre-shared key.
   public var user: Wormfs_Caller {
@@ -1613,7 +1619,6 @@ public struct Wormfs_OpenSessionResponse: Protobuf.Message {
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.session)),
     .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.ttlMs)),
     .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.epoch)),
-    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.uptimeMs)),
     .optional(5, Wormfs_Caller.self, MemoryLayout<Self>.offset(of: \._user)),
     .plain(6, .string, MemoryLayout<Self>.offset(of: \.role)),
     .plain(7, .bytes, MemoryLayout<Self>.offset(of: \._namespace)),
@@ -2404,7 +2409,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CrZiChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CsxiChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIo8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2479,100 +2484,100 @@ public enum Wormfs_WormFSService {
       KAxSBmxvY2tJZBIpCgRtb2RlGAIgASgOMhUud29ybWZzLkxvY2tJbmZvLk1vZGVSBG1vZGUSFAoFc3RhcnQYAyABKARSBXN0YXJ0\
       EhAKA2VuZBgEIAEoBFIDZW5kEhQKBW93bmVyGAUgASgJUgVvd25lchIVCgZ0dGxfbXMYBiABKA1SBXR0bE1zEhQKBWVwb2NoGAcg\
       ASgEUgVlcG9jaBIhCgxvd25lcl9udW1iZXIYCCABKARSC293bmVyTnVtYmVyEh0KCndob2xlX2ZpbGUYCSABKAhSCXdob2xlRmls\
-      ZRIYCgdwcm9jZXNzGAogASgNUgdwcm9jZXNzIiwKBE1vZGUSDwoLVU5TUEVDSUZJRUQQABIICgRSRUFEEAESCQoFV1JJVEUQAiJr\
-      CgtMb2NrUmVxdWVzdBIdCgNyZWYYASABKAsyCy53b3JtZnMuUmVmUgNyZWYSJAoEbG9jaxgCIAEoCzIQLndvcm1mcy5Mb2NrSW5m\
-      b1IEbG9jaxIXCgd3YWl0X21zGAMgASgNUgZ3YWl0TXMiegoMTG9ja1Jlc3BvbnNlEiQKBGxvY2sYASABKAsyEC53b3JtZnMuTG9j\
-      a0luZm9SBGxvY2sSGAoHZ3JhbnRlZBgCIAEoCFIHZ3JhbnRlZBIqCgdibG9ja2VyGAMgASgLMhAud29ybWZzLkxvY2tJbmZvUgdi\
-      bG9ja2VyIjAKEk9wZW5TZXNzaW9uUmVxdWVzdBIaCghwcmV2aW91cxgBIAEoCVIIcHJldmlvdXMi7wEKE09wZW5TZXNzaW9uUmVz\
-      cG9uc2USGAoHc2Vzc2lvbhgBIAEoCVIHc2Vzc2lvbhIVCgZ0dGxfbXMYAiABKA1SBXR0bE1zEhQKBWVwb2NoGAMgASgEUgVlcG9j\
-      aBIbCgl1cHRpbWVfbXMYBCABKARSCHVwdGltZU1zEiIKBHVzZXIYBSABKAsyDi53b3JtZnMuQ2FsbGVyUgR1c2VyEhIKBHJvbGUY\
-      BiABKAlSBHJvbGUSHAoJbmFtZXNwYWNlGAcgASgMUgluYW1lc3BhY2USHgoDbm93GAggASgLMgwud29ybWZzLlRpbWVSA25vdyJf\
-      ChBMaXN0RmlsZXNSZXF1ZXN0EhYKBnByZWZpeBgBIAEoCVIGcHJlZml4EhYKBmN1cnNvchgCIAEoDFIGY3Vyc29yEhsKCXBhZ2Vf\
-      c2l6ZRgDIAEoDVIIcGFnZVNpemUi0wEKCEZpbGVJbmZvEhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRw\
-      YXRoEhIKBHNpemUYAyABKARSBHNpemUSIQoMc3RyaXBlX2NvdW50GAQgASgEUgtzdHJpcGVDb3VudBIfCgtjaHVua19jb3VudBgF\
-      IAEoBFIKY2h1bmtDb3VudBImCgdjcmVhdGVkGAYgASgLMgwud29ybWZzLlRpbWVSB2NyZWF0ZWQSGgoIY2hlY2tzdW0YByABKAdS\
-      CGNoZWNrc3VtIm4KEUxpc3RGaWxlc1Jlc3BvbnNlEiYKBWZpbGVzGAEgAygLMhAud29ybWZzLkZpbGVJbmZvUgVmaWxlcxIfCgtu\
-      ZXh0X2N1cnNvchgCIAEoDFIKbmV4dEN1cnNvchIQCgNlbmQYAyABKAhSA2VuZCLIAQoYTGlzdERlbGV0ZWRGaWxlc1Jlc3BvbnNl\
-      EjsKBWZpbGVzGAEgAygLMiUud29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZS5GaWxlUgVmaWxlcxpvCgRGaWxlEhcKB2Zp\
-      bGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRwYXRoEhIKBHNpemUYAyABKARSBHNpemUSJgoHZGVsZXRlZBgEIAEo\
-      CzIMLndvcm1mcy5UaW1lUgdkZWxldGVkIkEKElJlc3RvcmVGaWxlUmVxdWVzdBIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoE\
-      cGF0aBgCIAEoCVIEcGF0aCIpChNSZXN0b3JlRmlsZVJlc3BvbnNlEhIKBHBhdGgYASABKAlSBHBhdGgiyQEKEUNoZWNrRmlsZXNS\
-      ZXF1ZXN0EjIKBG1vZGUYASABKA4yHi53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QuTW9kZVIEbW9kZRIXCgdmaWxlX2lkGAIgASgM\
-      UgZmaWxlSWQSFgoGcmVwYWlyGAMgASgIUgZyZXBhaXISJQoOcmVtb3ZlX29ycGhhbnMYBCABKAhSDXJlbW92ZU9ycGhhbnMiKAoE\
-      TW9kZRILCgdTSEFMTE9XEAASCQoFUVVJQ0sQARIICgRERUVQEAIiogQKEkNoZWNrRmlsZXNSZXNwb25zZRI4CgZpc3N1ZXMYASAD\
-      KAsyIC53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlLklzc3VlUgZpc3N1ZXMSFAoFZmlsZXMYAiABKARSBWZpbGVzEhgKB3N0cmlw\
-      ZXMYAyABKARSB3N0cmlwZXMSFgoGY2h1bmtzGAQgASgEUgZjaHVua3MSFAoFYnl0ZXMYBSABKARSBWJ5dGVzEhgKB29ycGhhbnMY\
-      BiABKARSB29ycGhhbnMSIQoMbG9zdF9zdHJpcGVzGAcgASgEUgtsb3N0U3RyaXBlcxIQCgNlbmQYCCABKAhSA2VuZBIYCgdzdG9w\
-      cGVkGAkgASgJUgdzdG9wcGVkGooCCgVJc3N1ZRISCgRraW5kGAEgASgJUgRraW5kEhoKCHNldmVyaXR5GAIgASgJUghzZXZlcml0\
-      eRIXCgdmaWxlX2lkGAMgASgMUgZmaWxlSWQSEgoEcGF0aBgEIAEoCVIEcGF0aBIhCgxzdHJpcGVfaW5kZXgYBSABKARSC3N0cmlw\
-      ZUluZGV4Eh8KC2NodW5rX2luZGV4GAYgASgNUgpjaHVua0luZGV4EiAKC2Rlc2NyaXB0aW9uGAcgASgJUgtkZXNjcmlwdGlvbhId\
-      CgpjYW5fcmVwYWlyGAggASgIUgljYW5SZXBhaXISHwoLaXNfcmVwYWlyZWQYCSABKAhSCmlzUmVwYWlyZWQidgoQU3RvcmVGaWxl\
-      UmVxdWVzdBISCgRwYXRoGAEgASgJUgRwYXRoEhIKBG1vZGUYAiABKA1SBG1vZGUSJgoGcG9saWN5GAMgASgLMg4ud29ybWZzLlBv\
-      bGljeVIGcG9saWN5EhIKBGRhdGEYBCABKAxSBGRhdGEiVgoRU3RvcmVGaWxlUmVzcG9uc2USFwoHZmlsZV9pZBgBIAEoDFIGZmls\
-      ZUlkEhIKBHNpemUYAiABKARSBHNpemUSFAoFY3JjMzIYAyABKAdSBWNyYzMyIjQKE1JldHJpZXZlRmlsZVJlcXVlc3QSHQoDcmVm\
-      GAEgASgLMgsud29ybWZzLlJlZlIDcmVmIioKFFJldHJpZXZlRmlsZVJlc3BvbnNlEhIKBGRhdGEYASABKAxSBGRhdGEiMgoRRGVs\
-      ZXRlRmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lSZXF1ZXN0Eh0KCnNj\
-      b3BlX3BhdGgYASABKAlSCXNjb3BlUGF0aBImCgZwb2xpY3kYAiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiPwoVU3RvcmFn\
-      ZVBvbGljeVJlc3BvbnNlEiYKBnBvbGljeRgBIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2RlSGVhbHRoUmVxdWVz\
-      dBIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQiXgoOQWRkRGlza1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZRISCgRwYXRoGAIg\
-      ASgJUgRwYXRoEiQKDm1pbl9mcmVlX2J5dGVzGAMgASgEUgxtaW5GcmVlQnl0ZXMiPQoRUmV0aXJlRGlza1JlcXVlc3QSEgoEbmFt\
-      ZRgBIAEoCVIEbmFtZRIUCgVmb3JjZRgCIAEoCFIFZm9yY2UiuQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlza0lk\
-      EhIKBHBhdGgYAiABKAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMYAyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEoBFIJ\
-      ZnJlZUJ5dGVzEhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVlcnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFtZSL7\
-      AQoKTm9kZVN0YXR1cxIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRlGAMg\
-      ASgJUgVzdGF0ZRIpCglsYXN0X3NlZW4YBCABKAsyDC53b3JtZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVydHRN\
-      cxIfCgthcHBsaWVkX3NlcRgGIAEoBFIKYXBwbGllZFNlcRIoCgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVkaXNr\
-      cxIYCgd2ZXJzaW9uGAggASgJUgd2ZXJzaW9uIuIBChVDbHVzdGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVybRIW\
-      CgZtYXN0ZXIYAiABKAlSBm1hc3RlchIoCgVub2RlcxgDIAMoCzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdyYWRl\
-      ZF9zdHJpcGVzGAQgASgEUg9kZWdyYWRlZFN0cmlwZXMSIQoMbG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5yZXBh\
-      aXJfYmFja2xvZxgGIAEoBFINcmVwYWlyQmFja2xvZyKIAQoRTGlzdE5vZGVzUmVzcG9uc2USNAoFbm9kZXMYASADKAsyHi53b3Jt\
-      ZnMuTGlzdE5vZGVzUmVzcG9uc2UuTm9kZVIFbm9kZXMaPQoETm9kZRIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSHAoJYWRkcmVz\
-      c2VzGAIgAygJUglhZGRyZXNzZXMihgEKE0hlYWx0aENoZWNrUmVzcG9uc2USOgoGc3RhdHVzGAEgASgOMiIud29ybWZzLkhlYWx0\
-      aENoZWNrUmVzcG9uc2UuU3RhdHVzUgZzdGF0dXMiMwoGU3RhdHVzEgsKB1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NF\
-      UlZJTkcQAiLeAQoJTWV0YUV2ZW50EhAKA3NlcRgBIAEoBFIDc2VxEioKBGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50Lktp\
-      bmRSBGtpbmQSEAoDaW5vGAMgASgEUgNpbm8SFgoGcGFyZW50GAQgASgEUgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2Vu\
-      ZXJhdGlvbhISCgRuYW1lGAYgASgMUgRuYW1lIjUKBEtpbmQSDwoLVU5TUEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIH\
-      CgNBTEwQAzKnFwoNV29ybUZTU2VydmljZRI1CgZMb29rdXASFS53b3JtZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVz\
-      cG9uc2USNwoHR2V0QXR0chIWLndvcm1mcy5HZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIW\
-      Lndvcm1mcy5TZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVS\
-      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa2RpchIULndvcm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJl\
-      c3BvbnNlEi0KBVJtZGlyEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVu\
-      bGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGUmVuYW1lEhUud29ybWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkS\
-      NwoHU3ltbGluaxIWLndvcm1mcy5TeW1saW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3Jt\
-      ZnMuUmVhZExpbmtSZXF1ZXN0Ghgud29ybWZzLlJlYWRMaW5rUmVzcG9uc2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoU\
-      Lndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtub2QSFC53b3JtZnMuTWtub2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8\
-      CgdSZWFkRGlyEhYud29ybWZzLlJlYWREaXJSZXF1ZXN0Ghcud29ybWZzLlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQu\
-      d29ybWZzLlhhdHRyUmVxdWVzdBoYLndvcm1mcy5HZXRYYXR0clJlc3BvbnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVx\
-      dWVzdBoNLndvcm1mcy5FbXB0eRI8CglMaXN0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJl\
-      c3BvbnNlEjIKC1JlbW92ZVhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3Jt\
-      ZnMuRW1wdHkaFi53b3JtZnMuU3RhdEZzUmVzcG9uc2USNwoGQ3JlYXRlEhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMu\
-      Q3JlYXRlUmVzcG9uc2USMQoET3BlbhITLndvcm1mcy5PcGVuUmVxdWVzdBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBIT\
-      Lndvcm1mcy5SZWFkUmVxdWVzdBoULndvcm1mcy5SZWFkUmVzcG9uc2UwARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3Qa\
-      FS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0\
-      dHJSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIV\
-      Lndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVl\
-      c3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJp\
-      cGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2Uo\
-      ARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2NrEhMu\
-      d29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVz\
-      dBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3Bv\
-      bnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNl\
-      EiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZp\
-      bGVzUmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEkIKCVN0b3JlRmlsZRIYLndvcm1mcy5TdG9yZUZpbGVSZXF1\
-      ZXN0Ghkud29ybWZzLlN0b3JlRmlsZVJlc3BvbnNlKAESSwoMUmV0cmlldmVGaWxlEhsud29ybWZzLlJldHJpZXZlRmlsZVJlcXVl\
-      c3QaHC53b3JtZnMuUmV0cmlldmVGaWxlUmVzcG9uc2UwARI2CgpEZWxldGVGaWxlEhkud29ybWZzLkRlbGV0ZUZpbGVSZXF1ZXN0\
-      Gg0ud29ybWZzLkVtcHR5EkUKEExpc3REZWxldGVkRmlsZXMSDS53b3JtZnMuRW1wdHkaIC53b3JtZnMuTGlzdERlbGV0ZWRGaWxl\
-      c1Jlc3BvbnNlMAESRgoLUmVzdG9yZUZpbGUSGi53b3JtZnMuUmVzdG9yZUZpbGVSZXF1ZXN0Ghsud29ybWZzLlJlc3RvcmVGaWxl\
-      UmVzcG9uc2USRQoKQ2hlY2tGaWxlcxIZLndvcm1mcy5DaGVja0ZpbGVzUmVxdWVzdBoaLndvcm1mcy5DaGVja0ZpbGVzUmVzcG9u\
-      c2UwARIwCgdBZGREaXNrEhYud29ybWZzLkFkZERpc2tSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EkUKClJldGlyZURpc2sSGS53b3Jt\
-      ZnMuUmV0aXJlRGlza1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESTwoQU2V0U3RvcmFnZVBvbGljeRIcLndv\
-      cm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9uc2USTwoQR2V0U3RvcmFnZVBvbGlj\
-      eRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVzcG9uc2USQAoQR2V0Q2x1c3Rl\
-      clN0YXR1cxINLndvcm1mcy5FbXB0eRodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2USSQoNR2V0Tm9kZUhlYWx0aBIZLndv\
-      cm1mcy5Ob2RlSGVhbHRoUmVxdWVzdBodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2USNQoJTGlzdE5vZGVzEg0ud29ybWZz\
-      LkVtcHR5Ghkud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlEjkKC0hlYWx0aENoZWNrEg0ud29ybWZzLkVtcHR5Ghsud29ybWZzLkhl\
-      YWx0aENoZWNrUmVzcG9uc2USMQoLV2F0Y2hFdmVudHMSDS53b3JtZnMuRW1wdHkaES53b3JtZnMuTWV0YUV2ZW50MAFiBnByb3Rv\
-      Mw==
+      ZRIYCgdwcm9jZXNzGAogASgNUgdwcm9jZXNzIiwKBE1vZGUSDwoLVU5TUEVDSUZJRUQQABIICgRSRUFEEAESCQoFV1JJVEUQAiKF\
+      AQoLTG9ja1JlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmEiQKBGxvY2sYAiABKAsyEC53b3JtZnMuTG9ja0lu\
+      Zm9SBGxvY2sSFwoHd2FpdF9tcxgDIAEoDVIGd2FpdE1zEhgKB3JlY2xhaW0YBCABKAhSB3JlY2xhaW0iegoMTG9ja1Jlc3BvbnNl\
+      EiQKBGxvY2sYASABKAsyEC53b3JtZnMuTG9ja0luZm9SBGxvY2sSGAoHZ3JhbnRlZBgCIAEoCFIHZ3JhbnRlZBIqCgdibG9ja2Vy\
+      GAMgASgLMhAud29ybWZzLkxvY2tJbmZvUgdibG9ja2VyIkgKEk9wZW5TZXNzaW9uUmVxdWVzdBIaCghwcmV2aW91cxgBIAEoCVII\
+      cHJldmlvdXMSFgoGY2xpZW50GAIgASgJUgZjbGllbnQi0gEKE09wZW5TZXNzaW9uUmVzcG9uc2USGAoHc2Vzc2lvbhgBIAEoCVIH\
+      c2Vzc2lvbhIVCgZ0dGxfbXMYAiABKA1SBXR0bE1zEhQKBWVwb2NoGAMgASgEUgVlcG9jaBIiCgR1c2VyGAUgASgLMg4ud29ybWZz\
+      LkNhbGxlclIEdXNlchISCgRyb2xlGAYgASgJUgRyb2xlEhwKCW5hbWVzcGFjZRgHIAEoDFIJbmFtZXNwYWNlEh4KA25vdxgIIAEo\
+      CzIMLndvcm1mcy5UaW1lUgNub3ciXwoQTGlzdEZpbGVzUmVxdWVzdBIWCgZwcmVmaXgYASABKAlSBnByZWZpeBIWCgZjdXJzb3IY\
+      AiABKAxSBmN1cnNvchIbCglwYWdlX3NpemUYAyABKA1SCHBhZ2VTaXplItMBCghGaWxlSW5mbxIXCgdmaWxlX2lkGAEgASgMUgZm\
+      aWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgEUgRzaXplEiEKDHN0cmlwZV9jb3VudBgEIAEoBFILc3RyaXBl\
+      Q291bnQSHwoLY2h1bmtfY291bnQYBSABKARSCmNodW5rQ291bnQSJgoHY3JlYXRlZBgGIAEoCzIMLndvcm1mcy5UaW1lUgdjcmVh\
+      dGVkEhoKCGNoZWNrc3VtGAcgASgHUghjaGVja3N1bSJuChFMaXN0RmlsZXNSZXNwb25zZRImCgVmaWxlcxgBIAMoCzIQLndvcm1m\
+      cy5GaWxlSW5mb1IFZmlsZXMSHwoLbmV4dF9jdXJzb3IYAiABKAxSCm5leHRDdXJzb3ISEAoDZW5kGAMgASgIUgNlbmQiyAEKGExp\
+      c3REZWxldGVkRmlsZXNSZXNwb25zZRI7CgVmaWxlcxgBIAMoCzIlLndvcm1mcy5MaXN0RGVsZXRlZEZpbGVzUmVzcG9uc2UuRmls\
+      ZVIFZmlsZXMabwoERmlsZRIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgE\
+      UgRzaXplEiYKB2RlbGV0ZWQYBCABKAsyDC53b3JtZnMuVGltZVIHZGVsZXRlZCJBChJSZXN0b3JlRmlsZVJlcXVlc3QSFwoHZmls\
+      ZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBhdGgiKQoTUmVzdG9yZUZpbGVSZXNwb25zZRISCgRwYXRoGAEgASgJ\
+      UgRwYXRoIskBChFDaGVja0ZpbGVzUmVxdWVzdBIyCgRtb2RlGAEgASgOMh4ud29ybWZzLkNoZWNrRmlsZXNSZXF1ZXN0Lk1vZGVS\
+      BG1vZGUSFwoHZmlsZV9pZBgCIAEoDFIGZmlsZUlkEhYKBnJlcGFpchgDIAEoCFIGcmVwYWlyEiUKDnJlbW92ZV9vcnBoYW5zGAQg\
+      ASgIUg1yZW1vdmVPcnBoYW5zIigKBE1vZGUSCwoHU0hBTExPVxAAEgkKBVFVSUNLEAESCAoEREVFUBACIqIEChJDaGVja0ZpbGVz\
+      UmVzcG9uc2USOAoGaXNzdWVzGAEgAygLMiAud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZS5Jc3N1ZVIGaXNzdWVzEhQKBWZpbGVz\
+      GAIgASgEUgVmaWxlcxIYCgdzdHJpcGVzGAMgASgEUgdzdHJpcGVzEhYKBmNodW5rcxgEIAEoBFIGY2h1bmtzEhQKBWJ5dGVzGAUg\
+      ASgEUgVieXRlcxIYCgdvcnBoYW5zGAYgASgEUgdvcnBoYW5zEiEKDGxvc3Rfc3RyaXBlcxgHIAEoBFILbG9zdFN0cmlwZXMSEAoD\
+      ZW5kGAggASgIUgNlbmQSGAoHc3RvcHBlZBgJIAEoCVIHc3RvcHBlZBqKAgoFSXNzdWUSEgoEa2luZBgBIAEoCVIEa2luZBIaCghz\
+      ZXZlcml0eRgCIAEoCVIIc2V2ZXJpdHkSFwoHZmlsZV9pZBgDIAEoDFIGZmlsZUlkEhIKBHBhdGgYBCABKAlSBHBhdGgSIQoMc3Ry\
+      aXBlX2luZGV4GAUgASgEUgtzdHJpcGVJbmRleBIfCgtjaHVua19pbmRleBgGIAEoDVIKY2h1bmtJbmRleBIgCgtkZXNjcmlwdGlv\
+      bhgHIAEoCVILZGVzY3JpcHRpb24SHQoKY2FuX3JlcGFpchgIIAEoCFIJY2FuUmVwYWlyEh8KC2lzX3JlcGFpcmVkGAkgASgIUgpp\
+      c1JlcGFpcmVkInYKEFN0b3JlRmlsZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIEcGF0aBISCgRtb2RlGAIgASgNUgRtb2RlEiYKBnBv\
+      bGljeRgDIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeRISCgRkYXRhGAQgASgMUgRkYXRhIlYKEVN0b3JlRmlsZVJlc3BvbnNl\
+      EhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRzaXplGAIgASgEUgRzaXplEhQKBWNyYzMyGAMgASgHUgVjcmMzMiI0ChNSZXRy\
+      aWV2ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiIqChRSZXRyaWV2ZUZpbGVSZXNwb25zZRISCgRk\
+      YXRhGAEgASgMUgRkYXRhIjIKEURlbGV0ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiJdChRTdG9y\
+      YWdlUG9saWN5UmVxdWVzdBIdCgpzY29wZV9wYXRoGAEgASgJUglzY29wZVBhdGgSJgoGcG9saWN5GAIgASgLMg4ud29ybWZzLlBv\
+      bGljeVIGcG9saWN5Ij8KFVN0b3JhZ2VQb2xpY3lSZXNwb25zZRImCgZwb2xpY3kYASABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xp\
+      Y3kiLAoRTm9kZUhlYWx0aFJlcXVlc3QSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkIl4KDkFkZERpc2tSZXF1ZXN0EhIKBG5hbWUY\
+      ASABKAlSBG5hbWUSEgoEcGF0aBgCIAEoCVIEcGF0aBIkCg5taW5fZnJlZV9ieXRlcxgDIAEoBFIMbWluRnJlZUJ5dGVzIj0KEVJl\
+      dGlyZURpc2tSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSFAoFZm9yY2UYAiABKAhSBWZvcmNlIrkBCgpEaXNrU3RhdHVzEhcK\
+      B2Rpc2tfaWQYASABKAlSBmRpc2tJZBISCgRwYXRoGAIgASgJUgRwYXRoEh8KC3RvdGFsX2J5dGVzGAMgASgEUgp0b3RhbEJ5dGVz\
+      Eh0KCmZyZWVfYnl0ZXMYBCABKARSCWZyZWVCeXRlcxIUCgVzdGF0ZRgFIAEoCVIFc3RhdGUSFAoFZXJyb3IYBiABKAlSBWVycm9y\
+      EhIKBG5hbWUYByABKAlSBG5hbWUi+wEKCk5vZGVTdGF0dXMSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3BlZXJfaWQYAiAB\
+      KAlSBnBlZXJJZBIUCgVzdGF0ZRgDIAEoCVIFc3RhdGUSKQoJbGFzdF9zZWVuGAQgASgLMgwud29ybWZzLlRpbWVSCGxhc3RTZWVu\
+      EhUKBnJ0dF9tcxgFIAEoDVIFcnR0TXMSHwoLYXBwbGllZF9zZXEYBiABKARSCmFwcGxpZWRTZXESKAoFZGlza3MYByADKAsyEi53\
+      b3JtZnMuRGlza1N0YXR1c1IFZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiLiAQoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNl\
+      EhIKBHRlcm0YASABKARSBHRlcm0SFgoGbWFzdGVyGAIgASgJUgZtYXN0ZXISKAoFbm9kZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0\
+      YXR1c1IFbm9kZXMSKQoQZGVncmFkZWRfc3RyaXBlcxgEIAEoBFIPZGVncmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEo\
+      BFILbG9zdFN0cmlwZXMSJQoOcmVwYWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2tsb2ciiAEKEUxpc3ROb2Rlc1Jlc3BvbnNl\
+      EjQKBW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlLk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgB\
+      IAEoCVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2VzIoYBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1\
+      cxgBIAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1c1IGc3RhdHVzIjMKBlN0YXR1cxILCgdVTktOT1dOEAAS\
+      CwoHU0VSVklORxABEg8KC05PVF9TRVJWSU5HEAIi3gEKCU1ldGFFdmVudBIQCgNzZXEYASABKARSA3NlcRIqCgRraW5kGAIgASgO\
+      MhYud29ybWZzLk1ldGFFdmVudC5LaW5kUgRraW5kEhAKA2lubxgDIAEoBFIDaW5vEhYKBnBhcmVudBgEIAEoBFIGcGFyZW50Eh4K\
+      CmdlbmVyYXRpb24YBSABKARSCmdlbmVyYXRpb24SEgoEbmFtZRgGIAEoDFIEbmFtZSI1CgRLaW5kEg8KC1VOU1BFQ0lGSUVEEAAS\
+      CQoFSU5PREUQARIICgROQU1FEAISBwoDQUxMEAMypxcKDVdvcm1GU1NlcnZpY2USNQoGTG9va3VwEhUud29ybWZzLkxvb2t1cFJl\
+      cXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcKB0dldEF0dHISFi53b3JtZnMuR2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0\
+      clJlc3BvbnNlEjcKB1NldEF0dHISFi53b3JtZnMuU2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjkKCFRydW5j\
+      YXRlEhcud29ybWZzLlRydW5jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtkaXISFC53b3JtZnMuTWtkaXJS\
+      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRItCgVSbWRpchIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5\
+      Ei4KBlVubGluaxIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlJlbmFtZRIVLndvcm1mcy5SZW5hbWVS\
+      ZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjcKB1N5bWxpbmsSFi53b3JtZnMuU3ltbGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3Bv\
+      bnNlEj0KCFJlYWRMaW5rEhcud29ybWZzLlJlYWRMaW5rUmVxdWVzdBoYLndvcm1mcy5SZWFkTGlua1Jlc3BvbnNlEjEKBExpbmsS\
+      Ey53b3JtZnMuTGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rbm9kEhQud29ybWZzLk1rbm9kUmVxdWVzdBoU\
+      Lndvcm1mcy5BdHRyUmVzcG9uc2USPAoHUmVhZERpchIWLndvcm1mcy5SZWFkRGlyUmVxdWVzdBoXLndvcm1mcy5SZWFkRGlyUmVz\
+      cG9uc2UwARI6CghHZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGC53b3JtZnMuR2V0WGF0dHJSZXNwb25zZRIvCghTZXRY\
+      YXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSPAoJTGlzdFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVz\
+      dBoZLndvcm1mcy5MaXN0WGF0dHJSZXNwb25zZRIyCgtSZW1vdmVYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMu\
+      RW1wdHkSLwoGU3RhdEZzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlN0YXRGc1Jlc3BvbnNlEjcKBkNyZWF0ZRIVLndvcm1mcy5D\
+      cmVhdGVSZXF1ZXN0GhYud29ybWZzLkNyZWF0ZVJlc3BvbnNlEjEKBE9wZW4SEy53b3JtZnMuT3BlblJlcXVlc3QaFC53b3JtZnMu\
+      T3BlblJlc3BvbnNlEjMKBFJlYWQSEy53b3JtZnMuUmVhZFJlcXVlc3QaFC53b3JtZnMuUmVhZFJlc3BvbnNlMAESNgoFV3JpdGUS\
+      FC53b3JtZnMuV3JpdGVSZXF1ZXN0GhUud29ybWZzLldyaXRlUmVzcG9uc2UoARI7CglGYWxsb2NhdGUSGC53b3JtZnMuRmFsbG9j\
+      YXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNAoFRmx1c2gSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5B\
+      dHRyUmVzcG9uc2USNAoFRnN5bmMSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNgoHUmVsZWFz\
+      ZRIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CgpSZWFkU3RyaXBlEhUud29ybWZzLlN0cmlw\
+      ZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UwARI+CgtXcml0ZVN0cmlwZRIVLndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYu\
+      d29ybWZzLlN0cmlwZVJlc3BvbnNlKAESOAoLQWNxdWlyZUxvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jl\
+      c3BvbnNlEjYKCVJlbmV3TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USOAoLUmVsZWFzZUxv\
+      Y2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjUKCFRlc3RMb2NrEhMud29ybWZzLkxvY2tSZXF1\
+      ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRJGCgtPcGVuU2Vzc2lvbhIaLndvcm1mcy5PcGVuU2Vzc2lvblJlcXVlc3QaGy53b3Jt\
+      ZnMuT3BlblNlc3Npb25SZXNwb25zZRIsCgxDbG9zZVNlc3Npb24SDS53b3JtZnMuRW1wdHkaDS53b3JtZnMuRW1wdHkSQgoJTGlz\
+      dEZpbGVzEhgud29ybWZzLkxpc3RGaWxlc1JlcXVlc3QaGS53b3JtZnMuTGlzdEZpbGVzUmVzcG9uc2UwARJCCglTdG9yZUZpbGUS\
+      GC53b3JtZnMuU3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25zZSgBEksKDFJldHJpZXZlRmlsZRIbLndv\
+      cm1mcy5SZXRyaWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3BvbnNlMAESNgoKRGVsZXRlRmlsZRIZLndv\
+      cm1mcy5EZWxldGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRlZEZpbGVzEg0ud29ybWZzLkVtcHR5GiAu\
+      d29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhoud29ybWZzLlJlc3RvcmVGaWxlUmVxdWVz\
+      dBobLndvcm1mcy5SZXN0b3JlRmlsZVJlc3BvbnNlEkUKCkNoZWNrRmlsZXMSGS53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QaGi53\
+      b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESMAoHQWRkRGlzaxIWLndvcm1mcy5BZGREaXNrUmVxdWVzdBoNLndvcm1mcy5FbXB0\
+      eRJFCgpSZXRpcmVEaXNrEhkud29ybWZzLlJldGlyZURpc2tSZXF1ZXN0Ghoud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZTABEk8K\
+      EFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3Bv\
+      bnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGlj\
+      eVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNl\
+      EkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNl\
+      EjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZRI5CgtIZWFsdGhDaGVjaxINLndv\
+      cm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRzEg0ud29ybWZzLkVtcHR5GhEud29y\
+      bWZzLk1ldGFFdmVudDABYgZwcm90bzM=
       """
 
   /// The service's methods.

@@ -99,6 +99,11 @@ enum NamespaceMigrations {
           disk_id BLOB NOT NULL,
           PRIMARY KEY (number)
         ) STRICT, WITHOUT ROWID;
+
+        CREATE TABLE lock_holders (
+          client BLOB NOT NULL,
+          PRIMARY KEY (client)
+        ) STRICT, WITHOUT ROWID;
         """#),
   ]
 

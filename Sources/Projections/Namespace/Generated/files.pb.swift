@@ -174,6 +174,22 @@ public struct Varve_Files_V1_AttributesSet: Protobuf.Message {
   ])
 }
 
+/// A file or directory was read, for the first time since its last change or in a day.
+public struct Varve_Files_V1_Accessed: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var inode: UInt64 = 0
+
+  public var accessedNs: Int64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.Accessed", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.inode)),
+    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.accessedNs)),
+  ])
+}
+
 /// A stripe of a file: a range of its content, encoded into chunks.
 public struct Varve_Files_V1_Stripe: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -589,5 +605,28 @@ public struct Varve_Files_V1_DiskNumbered: Protobuf.Message {
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.DiskNumbered", [
     .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.number)),
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._diskID)),
+  ])
+}
+
+/// A client on another machine has begun to use locks, or has gone. After a restart the node waits for such clients to reclaim
+/// their locks before it grants others.
+public struct Varve_Files_V1_LockHolderChanged: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// 16 bytes.
+  public var client: ByteBuffer {
+    get { self._client ?? ByteBuffer() }
+    set { self._client = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var isPresent: Bool = false
+
+  private var _client: ByteBuffer?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.LockHolderChanged", [
+    .plain(1, .bytes, MemoryLayout<Self>.offset(of: \._client)),
+    .plain(2, .bool, MemoryLayout<Self>.offset(of: \.isPresent)),
   ])
 }

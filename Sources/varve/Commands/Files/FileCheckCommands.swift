@@ -81,7 +81,7 @@ struct FileRecoverCommand: DataCommand {
       defer { progress.stop() }
       return try await MetadataRecovery(service).run { progress.advance(to: $0) }
     }
-    try console.print("\(report.files) files recovered, \(report.unnamedFiles) of them in /lost+found\n")
+    try console.print("\(report.files) files recovered, \(report.unnamedFiles) of them in /lost+found")
     if report.lostStripes > 0 {
       throw CommandFailure(
         .lost, "\(report.lostStripes) stripes have too few chunks", hint: "varve files verify names the files")
@@ -144,7 +144,7 @@ struct FileCheckRun: ArgumentGroup {
     } else {
       try console.print(
         "\(last.files) files with \(last.stripes) stripes checked: "
-          + (found == 0 ? "no issues\n" : "\(found) issues, \(found - unrepaired) repaired\n"))
+          + (found == 0 ? "no issues" : "\(found) issues, \(found - unrepaired) repaired"))
     }
     if last.lostStripes > 0 {
       throw CommandFailure(
@@ -174,7 +174,7 @@ struct FileCheckRun: ArgumentGroup {
     let place =
       issue.path.isEmpty ? "" : "\(TerminalText.sanitized(issue.path)), stripe \(issue.stripeIndex): "
     try console.print(
-      "\(issue.severity) \(issue.kind)\(issue.isRepaired ? ", repaired" : ""): \(place)\(issue.description_p)\n"
+      "\(issue.severity) \(issue.kind)\(issue.isRepaired ? ", repaired" : ""): \(place)\(issue.description_p)"
     )
   }
 }

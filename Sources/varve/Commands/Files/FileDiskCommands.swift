@@ -75,7 +75,7 @@ struct FileDiskAddCommand: DataCommand {
     (request.name, request.minFreeBytes) = (name, UInt64(minFreeBytes))
     request.path = options.node == nil ? try FilePath(absolute: path).string : path
     try await options.connect(console) { [request] client in _ = try await client.addDisk(request) }
-    if !options.isJSON { try console.print("disk \(name) added\n") }
+    if !options.isJSON { try console.print("disk \(name) added") }
   }
 }
 
@@ -111,6 +111,6 @@ struct FileDiskRetireCommand: DataCommand {
     }
     progress.stop()
     if options.isJSON { return }
-    try console.print("disk \(name) retired: \(last.stripes) chunks moved, \(last.lostStripes) given up\n")
+    try console.print("disk \(name) retired: \(last.stripes) chunks moved, \(last.lostStripes) given up")
   }
 }
