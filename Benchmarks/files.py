@@ -216,9 +216,12 @@ class Bench:
                 shutil.rmtree(mount.directory, ignore_errors=True)
             mount.stop()
 
-    def load(self, mount, command, path, *arguments):
+    def load(self, mount, command, path, *arguments, attempts=3):
         """Runs files.c with a path in the mount, and returns its figures."""
         done = subprocess.run([self.load_program, command, f"{mount.directory}/{path}", *map(str, arguments)], capture_output=True, text=True)
+        # While its master makes volumes, `weed mount` may close a connection that other uploads use.
+        if done.returncode and mount.name == "weed" and command == "write" and attempts > 1:
+            return self.load(mount, command, path, *arguments, attempts=attempts - 1)
         if done.returncode:
             fail(f"{mount.name}: {done.stderr.strip() or done.returncode}\n{mount.log_tails()}")
         return [float(figure) for figure in done.stdout.split()]

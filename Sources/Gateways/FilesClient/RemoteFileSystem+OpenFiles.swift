@@ -247,17 +247,12 @@ extension RemoteFileSystem {
     _ method: GRPCMethod<Wormfs_HandleRequest, Wormfs_AttrResponse> = Wormfs_WormFSService.Methods.flush
   ) async throws(FileOperationError) {
     let writes = file.doneWrites
-    do throws(FileOperationError) {
-      try await perform { attempt throws(CallError) in
-        var request = Wormfs_HandleRequest()
-        request.handle = try await self.files.handle(of: file, in: attempt.session)
-        request.brief = true
-        _ = try await attempt.session.call(method, request)
-      }
-    } catch {
-      // Nothing is lost if only the caller was interrupted.
-      if error.number != .interrupted { file.drop { writes.contains($0) } }
-      throw error
+    // After an error they are kept, so that a later flush cannot succeed without them.
+    try await perform { attempt throws(CallError) in
+      var request = Wormfs_HandleRequest()
+      request.handle = try await self.files.handle(of: file, in: attempt.session)
+      request.brief = true
+      _ = try await attempt.session.call(method, request)
     }
     file.drop { writes.contains($0) }
   }
