@@ -65,6 +65,7 @@ public struct HTTPStatus: Hashable, Sendable {
     case 421: "Misdirected Request"
     case 422: "Unprocessable Content"
     case 423: "Locked"
+    case 424: "Failed Dependency"
     case 425: "Too Early"
     case 426: "Upgrade Required"
     case 428: "Precondition Required"

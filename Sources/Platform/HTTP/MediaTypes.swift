@@ -1,21 +1,20 @@
-import Core
-import HTTP
+package import Core
 
 /// Media types by file extension. The table is SeaweedFS's, spelling included, and does not depend on the
 /// machine.
-enum MediaTypes {
+package enum MediaTypes {
   /// The type of unknown contents.
-  static let unknown = "application/octet-stream"
+  package static let unknown = "application/octet-stream"
 
   /// The type for an extension, which includes its dot; nil for an unknown one.
-  static func type(of fileExtension: String) -> String? {
+  package static func type(of fileExtension: String) -> String? {
     if let type = table[fileExtension] { return type }
     let lowercased = fileExtension.lowercased()
     return lowercased == fileExtension ? nil : table[lowercased]
   }
 
   /// The type for a file name; nil for an unknown extension.
-  static func type(ofFileNamed name: ByteBuffer) -> String? {
+  package static func type(ofFileNamed name: ByteBuffer) -> String? {
     name.withReadableBytes { bytes in
       guard let dot = bytes.lastIndex(of: UInt8(ascii: ".")), !bytes[dot...].contains(UInt8(ascii: "/"))
       else { return nil }
@@ -24,7 +23,7 @@ enum MediaTypes {
   }
 
   /// The extension of `name` with its dot; empty without one.
-  static func fileExtension(of name: String) -> Substring {
+  package static func fileExtension(of name: String) -> Substring {
     for index in name.utf8.indices.reversed() {
       switch name.utf8[index] {
       case UInt8(ascii: "."): return name[index...]
@@ -116,72 +115,4 @@ enum MediaTypes {
     ("video/x-ms-wmv", "wmv"),
     ("video/x-msvideo", "avi"),
   ]
-}
-
-/// The parsed Content-Type of an upload.
-///
-/// As in SeaweedFS a malformed field is an error, although hardly anything depends on its parameters.
-struct MediaTypeField {
-  /// The field as sent; empty when missing.
-  let text: String
-  /// Type and subtype in lowercase.
-  private(set) var essence = ""
-  /// The boundary of a multipart form.
-  private(set) var boundary: String?
-
-  /// True for a body of URL-encoded parameters.
-  var isQuery: Bool { essence == "application/x-www-form-urlencoded" }
-  /// True for a multipart form. A body without Content-Type is taken for one.
-  var isForm: Bool { essence.hasSuffix("form-data") || text.isEmpty }
-
-  init(of fields: HTTPFields) throws(RequestError) {
-    // The usual value of clients that do not know the type is recognized without creating a string.
-    let isUnknown = fields.withValue(of: "content-type") { $0.elementsEqual(MediaTypes.unknown.utf8) }
-    if isUnknown == true { self = .unknown } else { try self.init(fields["content-type"]) }
-  }
-
-  private static let unknown = MediaTypeField(unknownAs: MediaTypes.unknown)
-
-  private init(unknownAs type: String) { (text, essence) = (type, type) }
-
-  init(_ text: String?) throws(RequestError) {
-    self.text = text ?? ""
-    if self.text.isEmpty || parseCommonForm() { return }
-    var scanner = FieldScanner(self.text)
-    scanner.skipBlanks()
-    guard var type = scanner.token() else { throw RequestError("mime: no media type") }
-    if scanner.take("/") {
-      guard let subtype = scanner.token() else { throw RequestError("mime: expected token after slash") }
-      type += "/\(subtype)"
-    }
-    essence = type.lowercasedASCII
-    scanner.skipBlanks()
-    if scanner.isAtEnd { return }
-    guard scanner.next == UInt8(ascii: ";") else {
-      throw RequestError("mime: unexpected content after media subtype")
-    }
-    guard let parameters = scanner.parameters(escapesAnything: false), scanner.isAtEnd else {
-      throw RequestError("mime: invalid media parameter")
-    }
-    for (index, parameter) in parameters.enumerated() {
-      if parameters[..<index].contains(where: { $0.name == parameter.name }) {
-        throw RequestError("mime: duplicate parameter name")
-      }
-      if parameter.name == "boundary" { boundary = parameter.value }
-    }
-  }
-
-  /// Parses the value that SeaweedFS's own clients send: a form whose boundary is a plain token.
-  private mutating func parseCommonForm() -> Bool {
-    let (prefix, bytes) = ("multipart/form-data; boundary=" as StaticString, text.utf8)
-    let count = prefix.utf8CodeUnitCount
-    guard bytes.count > count, bytes.starts(with: UnsafeBufferPointer(start: prefix.utf8Start, count: count))
-    else {
-      return false
-    }
-    let value = bytes.dropFirst(count)
-    guard value.allSatisfy(HTTPByte.isToken) else { return false }
-    (essence, boundary) = ("multipart/form-data", String(Substring(value)))
-    return true
-  }
 }
