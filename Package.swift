@@ -76,6 +76,7 @@ let systemLibraries: [Target] = [
   system("CLz4", pkgConfig: "liblz4", debian: "liblz4-dev"),
   system("CSnappy", pkgConfig: "snappy", debian: "libsnappy-dev"),
   system("CZstd", pkgConfig: "libzstd", debian: "libzstd-dev"),
+  system("CExpat", pkgConfig: "expat", debian: "libexpat1-dev"),
   system("CZlib", pkgConfig: "zlib", debian: "zlib1g-dev"),
   system("CRdkafka", pkgConfig: "rdkafka", debian: "librdkafka-dev"),
   system("CPcre2", pkgConfig: "libpcre2-8", debian: "libpcre2-dev"),
@@ -207,6 +208,12 @@ let gateways: [Target] = [
       "HTTPServer", "Log", "Namespace", "Observability", "Projections", "Protobuf", "Runtime", "TLS",
     ]),
   library(
+    "FilesHTTP", in: "Gateways",
+    [
+      "CExpat", "Core", "Crypto", "Files", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace",
+      "Observability", "Runtime",
+    ]),
+  library(
     "Mount", in: "Gateways",
     ["CFuse", "Core", "Files", "FilesProtocol", "Namespace", "Observability", "Runtime"]),
   library("SyncProtocol", in: "Gateways", ["CBOR", "Core", "Crypto", "JSON", "Protobuf", "Sync"]),
@@ -224,8 +231,8 @@ let node: [Target] = [
     dependencies: [
       "AdminGateway", "BangumiWorkers", "Canal", "Catalogue", "CatalogueGateway", "Chunks", "CommandLine",
       "Configuration", "Cluster", "Core",
-      "Crypto", "Database", "Files", "FilesClient", "FilesGateway", "FilesProtocol", "GRPC", "HTTP",
-      "HTTPClient", "HTTPServer", "JSON", "KafkaBridge",
+      "Crypto", "Database", "Files", "FilesClient", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC",
+      "HTTP", "HTTPClient", "HTTPServer", "JSON", "KafkaBridge",
       "KafkaClient",
       "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture",
       "Namespace", "Needles",
@@ -292,6 +299,7 @@ let suites: [Target] = [
       "GRPC",
       "HTTPServer", "InteropPrograms", "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
     ]),
+  tests("FilesHTTPTests", ["Core", "FilesHTTP", "HTTP", "Runtime"]),
   tests("FilesTests", ["Core", "Files", "FilesTesting", "InteropPrograms", "Runtime"]),
   tests(
     "GRPCTests",
@@ -449,7 +457,7 @@ let suites: [Target] = [
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
     "CBOR", "Canal", "Catalogue", "CommandLine", "Configuration", "Core", "Crypto", "Files", "FilesTesting",
-    "HTTP",
+    "FilesHTTP", "HTTP",
     "Images", "JSON", "KafkaProtocol", "Log", "MySQL", "MySQLCapture", "Needles", "Observability", "Protobuf",
     "Redis",
     "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "WebSocket",

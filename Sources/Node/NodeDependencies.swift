@@ -29,6 +29,7 @@ package struct NodeDependencies: Sendable {
   package let workers: [BangumiWorkerService]
   package let catalogue: CatalogueNodeService
   package let files: FilesNodeService
+  package let filesHTTP: FilesHTTPService
   package let admin: HTTPService
   private let loops: EventLoopService
   /// The contexts of the listeners with TLS.
@@ -84,7 +85,9 @@ package struct NodeDependencies: Sendable {
       "kafka", configuration.kafka.tls, applicationProtocols: [], logger: logs.logger("tls"),
       metrics: metrics,
       time: time)
-    tls = [adminTLS, grpcTLS, syncTLS, catalogueTLS, kafkaTLS].compactMap { $0 }
+    let filesTLS = try ListenerTLS(
+      "files.http", configuration.files.http, logger: logs.logger("tls"), metrics: metrics, time: time)
+    tls = [adminTLS, grpcTLS, syncTLS, catalogueTLS, kafkaTLS, filesTLS].compactMap { $0 }
     sync = SyncNodeService(
       configuration.sync, try configuration.sync.http.server(name: "sync", tls: syncTLS),
       data: FilePath(configuration.data), isGateway: configuration.follow.node != nil,
@@ -134,6 +137,10 @@ package struct NodeDependencies: Sendable {
       configuration.files, data: FilePath(configuration.data), projections: projections, on: group,
       metrics: metrics, health: health, logger: logs.logger("files"),
       time: time)
+    filesHTTP = FilesHTTPService(
+      configuration.files, try configuration.files.http.server(name: "files.http", tls: filesTLS),
+      data: FilePath(configuration.data), files: files, on: group, metrics: metrics,
+      logger: logs.logger("files"), time: time)
     let responder = AdminResponder(
       health: health, metrics: metrics,
       version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: time,
@@ -149,7 +156,7 @@ package struct NodeDependencies: Sendable {
     limits.stopWithin = shutdownDeadline
     var services: [any Service] = [loops, log, projections, sync, canal]
     services += workers
-    services += [catalogue, files, grpc, kafka, bridges, admin] as [any Service]
+    services += [catalogue, files, filesHTTP, grpc, kafka, bridges, admin] as [any Service]
     let node = try Node(services: services, logs: logs, health: health, limits: limits)
     for listener in tls {
       node.onReload("certificates of \(listener.name)") { [pool = group.pool] in

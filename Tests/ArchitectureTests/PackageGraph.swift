@@ -106,7 +106,7 @@ enum ImportRules {
   /// The gateways that may import each protocol's messages.
   static let protocolUsers: [String: Set<String>] = [
     "KafkaProtocol": ["KafkaGateway"], "VolumeProtocol": ["VolumeGateway"], "SyncProtocol": ["SyncGateway"],
-    "FilesProtocol": ["FilesGateway", "FilesClient", "Mount"],
+    "FilesProtocol": ["FilesGateway", "FilesClient", "FilesHTTP", "Mount"],
   ]
 
   /// The reason why an import is forbidden; nil when it is allowed.

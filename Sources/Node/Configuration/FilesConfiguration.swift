@@ -22,6 +22,8 @@ package struct FilesConfiguration: ConfigurationSection {
   package var mounts: [String] = []
   package var addresses: [ListenAddress] = [.local]
   package var identities: String?
+  package var http = ListenerConfiguration.files
+  package var uploadsKept = Duration.seconds(86_400)
   package var threads = 8
   package var diskCheckInterval = Duration.seconds(30)
   package var diskFailuresMaximum = 3
@@ -71,6 +73,10 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key(
       "identities", \.identities, .directory,
       "Directory with a file USER.psk for each user of the API. Default: identities in the data directory.")
+    section.section("http", \.http, "The files over HTTP and WebDAV, for the users of the API.")
+    section.key(
+      "keep_uploads", \.uploadsKept, .duration(.seconds(1) ... .seconds(31_536_000)),
+      "Time for which an interrupted upload over HTTP can be resumed.")
     section.key("threads", \.threads, .integer(1...256), "Threads that read and write chunks.")
     section.key(
       "disk_check_interval", \.diskCheckInterval, .duration(.milliseconds(100) ... .seconds(86_400)),

@@ -24,7 +24,7 @@ public struct Permissions: OptionSet, Sendable {
   }
 
   /// Throws EACCES if the caller may not change a directory, and EPERM if its sticky bit protects an inode in it.
-  static func checkRemoval(
+  public static func checkRemoval(
     of attributes: FileAttributes, from directory: FileAttributes, by caller: Caller
   ) throws(FileOperationError) {
     try check(.write, of: directory, for: caller)

@@ -1,0 +1,138 @@
+import Core
+import Files
+import FilesProtocol
+import HTTP
+import Namespace
+import Runtime
+
+/// A request of an authenticated user, with the checks that all methods share.
+struct FileRequest: Sendable {
+  /// A name in a directory, which need not exist.
+  struct Entry {
+    let path: ResourcePath
+    let directory: FileAttributes
+    let existing: FileAttributes?
+  }
+
+  static let fileMode: UInt32 = 0o644
+  static let directoryMode: UInt32 = 0o755
+
+  let head: HTTPRequestHead
+  let path: ResourcePath
+  let user: FileUser
+  let server: FilesHTTPHandler
+  let ifHeader: IfHeader
+
+  init(_ head: HTTPRequestHead, path: ResourcePath, user: FileUser, server: FilesHTTPHandler)
+    throws(HTTPError)
+  {
+    (self.head, self.path, self.user, self.server) = (head, path, user, server)
+    let values = head.fields.values(of: "if")
+    ifHeader = try IfHeader(parsing: values.isEmpty ? nil : values.joined(separator: " "))
+  }
+
+  var files: any FileOperations { server.files }
+  var caller: Caller { Caller(user: user.user, group: user.group) }
+
+  /// The value of Depth; nil for infinity, which is the default.
+  func depth(allowing allowed: [Int]) throws(HTTPError) -> Int? {
+    guard let text = head.fields["depth"], text.lowercasedASCII != "infinity" else { return nil }
+    guard let depth = allowed.first(where: { "\($0)" == text }) else {
+      throw .badRequest(code: "invalid_depth", "\(head.method) does not allow this Depth")
+    }
+    return depth
+  }
+
+  // MARK: Paths
+
+  /// Symbolic links are not followed, so that no path leads around a lock.
+  func find(_ path: ResourcePath) async throws -> FileAttributes? {
+    if path.isRoot { return try await files.attributes(of: .root) }
+    if path.isStaging { throw HTTPError.forbidden("the name is reserved for uploads") }
+    var found: FileAttributes?
+    for name in path.names {
+      found = try await files.find(name, in: found?.inode ?? .root, as: caller)
+      if found == nil { break }
+    }
+    return found
+  }
+
+  /// The file or directory of the request.
+  func resource() async throws -> FileAttributes {
+    guard let found = try await find(path) else { throw HTTPError.notFound() }
+    guard found.isServed else { throw HTTPError.forbidden("neither a file nor a directory") }
+    return found
+  }
+
+  /// - Throws: 409 without the parent directory, or 404 if the entry `mustExist`.
+  func entry(at path: ResourcePath, mustExist: Bool = false) async throws -> Entry {
+    if path.isRoot || path.isStaging { throw HTTPError.forbidden("the path cannot be changed") }
+    guard let directory = try await find(path.parent), directory.isDirectory else {
+      throw mustExist ? HTTPError.notFound() : HTTPError.conflict("the parent directory does not exist")
+    }
+    let existing = try await files.find(path.name, in: directory.inode, as: caller)
+    return Entry(path: path, directory: directory, existing: existing)
+  }
+
+  /// False for entries that no URL reaches.
+  func isListed(_ name: ByteBuffer) -> Bool {
+    String(validating: name) != nil && !(path.isRoot && name == StagingDirectory.name)
+  }
+
+  // MARK: Checks
+
+  /// Checks the permission to create, replace or remove an entry, before the first step of doing so.
+  func checkChange(of entry: Entry) throws(FileOperationError) {
+    guard let existing = entry.existing else {
+      return try Permissions.check(.write, of: entry.directory, for: caller)
+    }
+    try Permissions.checkRemoval(of: existing, from: entry.directory, by: caller)
+  }
+
+  /// Evaluates If and the conditions of RFC 9110. Returns false for 304.
+  @discardableResult
+  func checkConditions(_ resource: FileAttributes?) async throws -> Bool {
+    let now = server.time.wall
+    let result = HTTPConditions(head, resource?.validators(at: now), now: now.seconds)
+    if result == .failed { throw HTTPError.preconditionFailed }
+    var holds = ifHeader.lists.isEmpty
+    for list in ifHeader.lists where !holds { holds = try await evaluate(list, resource) }
+    if !holds { throw HTTPError.preconditionFailed }
+    return result == .hold
+  }
+
+  private func evaluate(_ list: IfHeader.List, _ resource: FileAttributes?) async throws -> Bool {
+    var (subject, tag): (ResourcePath?, EntityTag?) = (path, resource?.entityTag)
+    if let reference = list.resource {
+      subject = try ResourcePath(reference: reference, authority: head.authority)
+      // A resource that the user cannot reach has no state (RFC 4918 section 10.4.4).
+      tag = if let subject { try? await find(subject)?.entityTag } else { nil }
+    }
+    let tokens = subject.map { locks(on: $0).map(\.token) } ?? []
+    return list.conditions.allSatisfy { condition in
+      switch condition.subject {
+      case .token(let token): tokens.contains(token) != condition.isNegated
+      case .entityTag(let other): (tag?.matchesStrongly(other) == true) != condition.isNegated
+      }
+    }
+  }
+
+  func locks(on path: ResourcePath) -> [WriteLock] {
+    let now = server.time.monotonic
+    return server.locks.withLock { $0.covering(path, at: now) }
+  }
+
+  /// Throws 423 unless the request has the tokens that a change of `path` needs.
+  ///
+  /// - Parameter changesName: true if the name is created or removed, which changes its parent and all below it.
+  func checkLocks(_ path: ResourcePath, changesName: Bool) throws(HTTPError) {
+    let (now, tokens) = (server.time.monotonic, ifHeader.tokens)
+    let missing = server.locks.withLock { locks in
+      let affected = changesName ? [path, path.parent] + locks.roots(in: path) : [path]
+      return affected.map { locks.covering($0, at: now) }.first { covering in
+        !covering.isEmpty && !covering.contains { $0.user == user.name && tokens.contains($0.token) }
+      }
+    }
+    if let lock = missing?.first { throw HTTPError(423, condition: "lock-token-submitted", href: lock.href) }
+  }
+}

@@ -1,0 +1,236 @@
+import Core
+import Files
+import FilesProtocol
+import HTTP
+import HTTPServer
+import Namespace
+import Runtime
+
+/// The members of a tree for which an operation failed.
+private struct Failures {
+  /// Further ones are counted, but not reported.
+  static let reportedMaximum = 100
+
+  private(set) var count = 0
+  private var responses: [XMLNode] = []
+
+  mutating func add(_ error: any Error, at path: ResourcePath, isDirectory: Bool) throws {
+    let status = HTTPError(mapping: error).status
+    // A failure of the server ends the request, and is logged.
+    if status.category == 5 { throw error }
+    count += 1
+    if count > Self.reportedMaximum { return }
+    responses.append(.response(path.href(isDirectory: isDirectory), [.status(status)]))
+  }
+
+  /// Nil without a failure.
+  var response: HTTPResponse? { count == 0 ? nil : HTTPResponse(207, xml: .dav("multistatus", responses)) }
+}
+
+/// MKCOL, DELETE, COPY and MOVE.
+extension FileRequest {
+  func makeCollection(_ exchange: inout Exchange) async throws -> HTTPResponse {
+    if try await exchange.nextChunk() != nil {
+      throw HTTPError(415, code: "unsupported_media_type", "MKCOL takes no body")
+    }
+    return try await server.paths.holding(path) {
+      if try await find(path) != nil { throw FilesHTTPHandler.notAllowed(head.method) }
+      let entry = try await entry(at: path)
+      try await checkConditions(nil)
+      try checkLocks(path, changesName: true)
+      _ = try await files.create(
+        NewNode(.directory, mode: Self.directoryMode), as: path.name, in: entry.directory.inode, as: caller)
+      return HTTPResponse(201)
+    }
+  }
+
+  // MARK: Removing
+
+  func delete() async throws -> HTTPResponse {
+    try await server.paths.holding(path) {
+      let (entry, resource) = try await removableEntry()
+      var failures = Failures()
+      try await remove(resource, at: path, from: entry.directory.inode, &failures)
+      return failures.response ?? HTTPResponse(204)
+    }
+  }
+
+  /// The entry of the request, if it may be deleted or moved now.
+  private func removableEntry() async throws -> (Entry, FileAttributes) {
+    let entry = try await entry(at: path, mustExist: true)
+    guard let resource = entry.existing else { throw HTTPError.notFound() }
+    if resource.isDirectory { _ = try depth(allowing: []) }
+    try checkChange(of: entry)
+    try await checkConditions(resource)
+    try checkLocks(path, changesName: true)
+    return (entry, resource)
+  }
+
+  /// Removes a tree with its locks. Directories above a member that stays are not failures of their own.
+  private func remove(
+    _ resource: FileAttributes, at path: ResourcePath, from directory: InodeNumber, _ failures: inout Failures
+  ) async throws {
+    if !resource.isDirectory {
+      try await files.unlink(path.name, in: directory, as: caller)
+    } else {
+      // An empty directory need not be readable.
+      do throws(FileOperationError) {
+        try await files.removeDirectory(path.name, in: directory, as: caller)
+      } catch {
+        if error.number != .notEmpty { throw error }
+        let before = failures.count
+        try await forEachMember(of: resource, at: path, &failures) { member, failures in
+          try await remove(
+            member.attributes, at: path.appending(member.name), from: resource.inode, &failures)
+        }
+        if failures.count > before { return }
+        try await files.removeDirectory(path.name, in: directory, as: caller)
+      }
+    }
+    server.locks.withLock { $0.removeAll(at: path) }
+  }
+
+  private func forEachMember(
+    of directory: FileAttributes, at path: ResourcePath, _ failures: inout Failures,
+    _ body: (FilesProtocol.DirectoryEntry, inout Failures) async throws -> Void
+  ) async throws {
+    if path.names.count > ResourcePath.depthMaximum { throw FileOperationError(.nameTooLong) }
+    try Permissions.check([.read, .execute], of: directory, for: caller)
+    try await files.forEachEntry(of: directory.inode, as: caller) { member in
+      do { try await body(member, &failures) } catch {
+        try failures.add(error, at: path.appending(member.name), isDirectory: member.attributes.isDirectory)
+      }
+    }
+  }
+
+  // MARK: Destinations
+
+  private func destination() throws(HTTPError) -> ResourcePath {
+    guard let reference = head.fields["destination"] else {
+      throw .badRequest(code: "no_destination", "\(head.method) needs a Destination")
+    }
+    guard let destination = try ResourcePath(reference: reference, authority: head.authority) else {
+      throw HTTPError(502, code: "foreign_destination", "the destination is on another server")
+    }
+    if path.contains(destination) || destination.contains(path) {
+      throw .forbidden("the source and the destination overlap")
+    }
+    return destination
+  }
+
+  /// The entry of the destination, if it may be created or replaced now.
+  private func replaceableEntry(at destination: ResourcePath) async throws -> Entry {
+    let overwrite = head.fields["overwrite"]?.lowercasedASCII ?? "t"
+    guard overwrite == "t" || overwrite == "f" else {
+      throw HTTPError.badRequest(code: "invalid_overwrite", "Overwrite is T or F")
+    }
+    let entry = try await entry(at: destination)
+    if entry.existing != nil && overwrite == "f" { throw HTTPError.preconditionFailed }
+    try checkChange(of: entry)
+    try checkLocks(destination, changesName: entry.existing?.kind != .file)
+    return entry
+  }
+
+  /// Removes the destination, unless a rename can replace it in one step.
+  private func clear(_ target: Entry, for source: FileAttributes, _ failures: inout Failures) async throws {
+    guard let old = target.existing, old.isDirectory || source.isDirectory else { return }
+    try await remove(old, at: target.path, from: target.directory.inode, &failures)
+  }
+
+  // MARK: Moving
+
+  func move() async throws -> HTTPResponse {
+    let destination = try destination()
+    return try await server.paths.holding(path, destination) {
+      let (source, resource) = try await removableEntry()
+      let target = try await replaceableEntry(at: destination)
+      // The rename would fail after the destination is gone.
+      if resource.isDirectory && source.directory.inode != target.directory.inode {
+        try Permissions.check(.write, of: resource, for: caller)
+      }
+      var failures = Failures()
+      try await clear(target, for: resource, &failures)
+      if let response = failures.response { return response }
+      if target.existing?.inode == resource.inode {
+        // A rename leaves both names of one file.
+        try await files.unlink(path.name, in: source.directory.inode, as: caller)
+      } else {
+        try await files.rename(
+          path.name, in: source.directory.inode, to: destination.name, in: target.directory.inode,
+          target.existing == nil ? .keep : .replace, as: caller)
+      }
+      server.locks.withLock { locks in
+        for root in locks.roots(in: path) { locks.removeAll(at: root) }
+      }
+      return HTTPResponse(target.existing == nil ? 201 : 204)
+    }
+  }
+
+  // MARK: Copying
+
+  func copy() async throws -> HTTPResponse {
+    let (destination, isShallow) = (try destination(), try depth(allowing: [0]) == 0)
+    return try await server.paths.holding(destination) {
+      let source = try await resource()
+      try Permissions.check(source.isDirectory ? [.read, .execute] : .read, of: source, for: caller)
+      try await checkConditions(source)
+      let target = try await replaceableEntry(at: destination)
+      var failures = Failures()
+      try await clear(target, for: source, &failures)
+      if let response = failures.response { return response }
+      if source.isDirectory {
+        try await copy(
+          source, to: destination, in: target.directory.inode, isShallow: isShallow, &failures)
+        try await files.syncDirectory(target.directory.inode)
+      } else {
+        let file = try await files.open(source.inode, .read, as: caller)
+        try await files.closing(file) {
+          try await stage(for: target) {
+            try await copyContent(of: file, to: $0)
+          } then: { staged, inode in
+            let access = newAccess(in: target.directory, mode: source.mode & 0o777)
+            _ = try await publish(staged, inode, as: target, access, attributesOf: source.inode)
+          }
+        }
+      }
+      return failures.response ?? HTTPResponse(target.existing == nil ? 201 : 204)
+    }
+  }
+
+  /// Copies a tree to a new name. Its files are written in place, like those of cp(1).
+  private func copy(
+    _ source: FileAttributes, to path: ResourcePath, in directory: InodeNumber, isShallow: Bool = false,
+    _ failures: inout Failures
+  ) async throws {
+    var node = NewNode(source.kind, mode: source.mode & 0o777)
+    switch source.kind {
+    case .file:
+      let file = try await files.open(source.inode, .read, as: caller)
+      try await files.closing(file) {
+        let copy = try await files.createAndOpen(
+          node, as: path.name, in: directory, [.write, .exclusive], as: caller)
+        try await files.closing(copy) { try await copyContent(of: file, to: copy) }
+        try await copyAttributes(of: source.inode, to: copy.attributes.inode)
+      }
+    case .directory:
+      try Permissions.check(.read, of: source, for: caller)
+      node.mode |= 0o700
+      let inode = try await files.create(node, as: path.name, in: directory, as: caller).inode
+      try await copyAttributes(of: source.inode, to: inode)
+      if isShallow { return }
+      try await forEachMember(of: source, at: path, &failures) { member, failures in
+        try await copy(member.attributes, to: path.appending(member.name), in: inode, &failures)
+      }
+    case .symbolicLink:
+      node.target = try await files.target(ofLink: source.inode)
+      _ = try await files.create(node, as: path.name, in: directory, as: caller)
+    case .pipe, .socket, .characterDevice, .blockDevice: throw FileOperationError(.notSupported)
+    }
+  }
+
+  private func copyContent(of source: OpenedFile, to copy: OpenedFile) async throws {
+    try await files.read(0..<Int64(source.attributes.size), of: source) { bytes, offset in
+      try await files.write(bytes, to: copy.handle, at: offset)
+    }
+  }
+}

@@ -1,0 +1,109 @@
+import Core
+import Files
+import FilesProtocol
+import HTTP
+import HTTPServer
+import Namespace
+import Runtime
+
+/// LOCK and UNLOCK.
+extension FileRequest {
+  func lock(_ body: XMLNode?) async throws -> HTTPResponse {
+    guard let body else { return try await refreshLock() }
+    let isExclusive = body["lockscope"]?["exclusive"] != nil
+    guard body.name == .dav("lockinfo"), body["locktype"]?["write"] != nil,
+      isExclusive || body["lockscope"]?["shared"] != nil,
+      body["owner"]?.document.count ?? 0 <= WriteLocks.ownerBytesMaximum
+    else {
+      throw HTTPError.badRequest(
+        code: "invalid_lockinfo", "not a request for a write lock with a short owner")
+    }
+    let isDeep = try depth(allowing: [0]) == nil
+    return try await server.paths.holding(path) {
+      let existing = try await find(path)
+      var unmapped: Entry?
+      if let existing {
+        guard existing.isServed else { throw HTTPError.forbidden("neither a file nor a directory") }
+        try Permissions.check(.write, of: existing, for: caller)
+        try await checkConditions(existing)
+      } else {
+        unmapped = try await writableEntry()
+      }
+      var random = SystemRandomNumberGenerator()
+      let now = server.time.monotonic
+      let lock = WriteLock(
+        token: "urn:uuid:\(UUID(version4: &random))", root: path, isDirectory: existing?.isDirectory == true,
+        isExclusive: isExclusive, isDeep: isDeep, user: user.name, owner: body["owner"],
+        expiry: now.advanced(by: timeout))
+      try server.locks.withLock { locks throws(HTTPError) in try locks.add(lock, at: now) }
+      if let unmapped {
+        do throws(FileOperationError) {
+          _ = try await files.create(
+            NewNode(.file, mode: Self.fileMode), as: path.name, in: unmapped.directory.inode, as: caller)
+        } catch {
+          server.locks.withLock { $0.remove(lock) }
+          throw error
+        }
+      }
+      var response = HTTPResponse(
+        unmapped == nil ? 200 : 201, xml: .dav("prop", [discovery([lock], at: now)]))
+      response.fields.append("Lock-Token", "<\(lock.token)>")
+      return response
+    }
+  }
+
+  private func refreshLock() async throws -> HTTPResponse {
+    let tokens = ifHeader.tokens
+    if tokens.isEmpty {
+      throw HTTPError.badRequest(code: "no_lock_token", "a refresh needs a lock token in If")
+    }
+    try await checkConditions(try await find(path))
+    guard var lock = locks(on: path).first(where: { $0.user == user.name && tokens.contains($0.token) })
+    else {
+      throw HTTPError(412, condition: "lock-token-matches-request-uri")
+    }
+    let now = server.time.monotonic
+    lock.expiry = now.advanced(by: timeout)
+    server.locks.withLock { $0.refresh(lock) }
+    return HTTPResponse(200, xml: .dav("prop", [discovery([lock], at: now)]))
+  }
+
+  func unlock() async throws -> HTTPResponse {
+    guard let token = head.fields["lock-token"] else {
+      throw HTTPError.badRequest(code: "no_lock_token", "UNLOCK needs a Lock-Token")
+    }
+    guard let lock = locks(on: path).first(where: { "<\($0.token)>" == token }) else {
+      throw HTTPError(409, condition: "lock-token-matches-request-uri")
+    }
+    guard lock.user == user.name || user.role == .admin else {
+      throw HTTPError.forbidden("the lock belongs to another user")
+    }
+    server.locks.withLock { $0.remove(lock) }
+    return HTTPResponse(204)
+  }
+
+  /// The first value of Timeout, up to the maximum. Servers may choose any, so that a malformed one is no error.
+  private var timeout: Duration {
+    let first = head.fields["timeout"]?.lowercasedASCII.prefix { $0 != "," && $0 != " " } ?? ""
+    let seconds = first.hasPrefix("second-") ? Int(first.dropFirst(7)) : nil
+    return .seconds(max(1, min(seconds ?? .max, WriteLocks.secondsMaximum)))
+  }
+
+  /// The property `lockdiscovery`.
+  func discovery(_ locks: [WriteLock], at now: MonotonicInstant) -> XMLNode {
+    let active = locks.map { lock in
+      var parts = Self.lockKind(isExclusive: lock.isExclusive)
+      parts.append(.dav("depth", text: lock.isDeep ? "infinity" : "0"))
+      if let owner = lock.owner { parts.append(owner) }
+      parts.append(.dav("timeout", text: "Second-\(max(lock.expiry, now).since(now).components.seconds)"))
+      parts.append(.dav("locktoken", [.dav("href", text: lock.token)]))
+      parts.append(.dav("lockroot", [.dav("href", text: lock.href)]))
+      return XMLNode.dav("activelock", parts)
+    }
+    return .dav("lockdiscovery", active)
+  }
+
+  static func lockKind(isExclusive: Bool) -> [XMLNode] {
+    [.dav("lockscope", [.dav(isExclusive ? "exclusive" : "shared")]), .dav("locktype", [.dav("write")])]
+  }
+}

@@ -1,0 +1,3 @@
+// Expat: the parser of XML with namespaces, for WebDAV.
+#pragma once
+#include <expat.h>
