@@ -70,6 +70,7 @@ class Node:
 
     def __init__(self, program, folder):
         self.program, self.folder, self.process, self.port, self.api = program, folder, None, None, None
+        self.disks = "files.disks={%s}" % ", ".join(f"{name}: {{path: {folder}/{name}, min_free: 0}}" for name in "abc")
         os.makedirs(f"{folder}/data/identities")
         for name, lines in USERS.items():
             with open(f"{folder}/data/identities/{name}.psk", "w", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
@@ -77,9 +78,8 @@ class Node:
 
     def start(self, *extra):
         self.port, self.api = free_port(), f"127.0.0.1:{free_port()}"
-        disks = ", ".join(f"{name}: {{path: {self.folder}/{name}, min_free: 0}}" for name in "abc")
         settings = [
-            f"admin.listen=unix:{self.folder}/admin", f"files.disks={{{disks}}}", "files.data_chunks=2", "files.parity_chunks=1",
+            f"admin.listen=unix:{self.folder}/admin", self.disks, "files.data_chunks=2", "files.parity_chunks=1",
             f"files.listen={self.api}", f"files.http.listen=127.0.0.1:{self.port}",
             f"files.file_size_maximum={FILE_BYTES_MAXIMUM}", "files.http.timeouts.head=300s", "files.http.timeouts.body=300s", *extra]
         command = [self.program, "serve", "--data", f"{self.folder}/data", *(word for text in settings for word in ("--set", text))]
@@ -459,6 +459,21 @@ def hostile(node):
     node.request(405, "TRACE", "/h")
 
 
+def recovery(node):
+    """Chunks record where a file was uploaded to, not the staging directory."""
+    node.request(201, "PUT", "/whole", "whole")
+    upload = node.create_upload("/parts", 2)
+    for offset in range(2):
+        node.request(204, "PATCH", upload, "p", {**PART, "Upload-Offset": offset})
+    node.stop()
+    data = f"{node.folder}/data"
+    os.rename(data, f"{node.folder}/lost")
+    shutil.copytree(f"{node.folder}/lost/identities", f"{data}/identities")
+    run(node.program, "files", "recover", "--data", data, "--set", node.disks, "--set", "files.data_chunks=2", "--set", "files.parity_chunks=1")
+    node.start()
+    equal((node.get("/whole", "ann"), node.get("/parts", "ann"), node.staged()), (b"whole", b"pp", []))
+
+
 def tls_and_expiry(node):
     node.create_upload("/abandoned", 10)
     assert node.staged()
@@ -481,7 +496,7 @@ def tls_and_expiry(node):
     wait_for("the expiry of uploads", lambda: not node.staged())
 
 
-CHECKS = [litmus, rclone, downloads, replacing, listings, properties, locks, uploads, access, mounted, hostile, tls_and_expiry]
+CHECKS = [litmus, rclone, downloads, replacing, listings, properties, locks, uploads, access, mounted, hostile, recovery, tls_and_expiry]
 
 
 def main():

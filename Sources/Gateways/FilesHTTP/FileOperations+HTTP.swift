@@ -12,6 +12,14 @@ enum Batch {
   static let responseBytes = 32 << 10
 }
 
+/// Runs `body` to its end, although HTTP/2 cancels the task of a request when its stream is reset.
+func uncancelled(_ body: @escaping @Sendable () async throws -> Void) async -> Result<Void, any Error> {
+  guard let loop = EventLoop.current else { preconditionFailure("requests run on an event loop") }
+  return await suspend { waiter in
+    loop.spawn { waiter.resume(returning: await Result { try await body() }) }
+  }
+}
+
 extension FileOperations {
   /// Nil if there is no such name.
   func find(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller) async throws -> FileAttributes?
@@ -33,8 +41,10 @@ extension FileOperations {
   /// Closes `file` after `body`.
   func closing<Output>(_ file: OpenedFile, after body: () async throws -> Output) async throws -> Output {
     let result = await Result { try await body() }
-    try await close(file.handle)
-    return try result.get()
+    let closed = await uncancelled { try await self.close(file.handle) }
+    let output = try result.get()
+    try closed.get()
+    return output
   }
 
   func forEachEntry(

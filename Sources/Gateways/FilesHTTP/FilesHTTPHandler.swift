@@ -64,6 +64,8 @@ public final class FilesHTTPHandler: HTTPHandler {
     do {
       if let response = try await route(&exchange) { try await exchange.respond(response) }
     } catch {
+      // Operations of a cancelled request fail, which is not a fault of the server.
+      if Task.isCancelled { throw .connectionLost(.cancelled) }
       var failure = HTTPError(mapping: error)
       failure.fields.append(fields)
       throw failure

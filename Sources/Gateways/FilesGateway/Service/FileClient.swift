@@ -212,7 +212,9 @@ public final class FileClient: FileOperations {
     } catch {
       if error.number != .exists || mode.contains(.exclusive) { throw error }
       let existing = try await lookUp(name, in: directory, as: caller)
-      return try await open(existing.inode, mode, as: caller)
+      let opened = try await open(existing.inode, mode, as: caller)
+      if let path = node.path { try handle(opened.handle).file.state.withLock { $0.path = path } }
+      return opened
     }
     inode.folder = folder
     let opened = try await opened(inode, mode, isNew: true, as: caller)

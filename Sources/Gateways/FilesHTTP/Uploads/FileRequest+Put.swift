@@ -16,7 +16,8 @@ extension FileRequest {
     }
     let maximum = server.configuration.fileBytesMaximum
     try checkBody(exchange.bodyLength, maximum: maximum)
-    return try await stage(for: try await writableEntry()) { file in
+    let entry = try await writableEntry()
+    return try await stage(for: entry, access(of: entry)) { file in
       try await receive(&exchange, at: 0, end: maximum) { bytes, offset in
         try await files.write(bytes, to: file.handle, at: offset)
       }
@@ -71,17 +72,16 @@ extension FileRequest {
 
   /// Fills a file in the staging directory and makes it durable, before `finish` gives it its name.
   func stage<Output>(
-    for entry: Entry, _ fill: (OpenedFile) async throws -> Void,
+    for entry: Entry, _ access: FileAccess, _ fill: (OpenedFile) async throws -> Void,
     then finish: (StagedFile, InodeNumber) async throws -> Output
   ) async throws -> Output {
-    let (staged, inode) = try await server.staging.createFile(for: entry)
+    let (staged, file) = try await server.staging.createFile(for: entry, access)
     do {
-      let file = try await files.open(inode, .write, as: .root)
       try await files.closing(file) {
         try await fill(file)
         try await files.sync(file.handle)
       }
-      return try await finish(staged, inode)
+      return try await finish(staged, file.attributes.inode)
     } catch {
       await server.staging.abandon(staged)
       throw error
@@ -92,25 +92,28 @@ extension FileRequest {
   func replaceContent(with staged: StagedFile, _ inode: InodeNumber) async throws -> HTTPResponse {
     // The checks before the transfer only spared the client from sending in vain.
     let entry = try await writableEntry()
-    var access = newAccess(in: entry.directory, mode: Self.fileMode)
-    if let old = entry.existing {
-      access = AttributeChange(mode: old.mode & 0o777, user: old.user, group: old.group)
-    }
-    let file = try await publish(staged, inode, as: entry, access, attributesOf: entry.existing?.inode)
+    let file = try await publish(
+      staged, inode, as: entry, access(of: entry), attributesOf: entry.existing?.inode)
     var response = HTTPResponse(entry.existing == nil ? 201 : 204)
     if let tag = file.entityTag { response.fields.append("ETag", tag.description) }
     return response
   }
 
+  /// The access of the file that PUT replaces, or that of a new one.
+  func access(of entry: Entry) -> FileAccess {
+    guard let old = entry.existing else { return newAccess(in: entry.directory, mode: Self.fileMode) }
+    return FileAccess(user: old.user, group: old.group, mode: old.mode & 0o777)
+  }
+
   /// The owner and group that the user's new file in `directory` gets.
-  func newAccess(in directory: FileAttributes, mode: UInt32) -> AttributeChange {
-    AttributeChange(
-      mode: mode, user: user.user, group: directory.mode & 0o2000 != 0 ? directory.group : user.group)
+  func newAccess(in directory: FileAttributes, mode: UInt32) -> FileAccess {
+    FileAccess(
+      user: user.user, group: directory.mode & 0o2000 != 0 ? directory.group : user.group, mode: mode)
   }
 
   /// Renames a staged file to `entry`, durably. It acts as root: the caller has checked the permissions.
   func publish(
-    _ staged: StagedFile, _ inode: InodeNumber, as entry: Entry, _ access: AttributeChange,
+    _ staged: StagedFile, _ inode: InodeNumber, as entry: Entry, _ access: FileAccess,
     attributesOf model: InodeNumber?
   ) async throws -> FileAttributes {
     let policy = StagingDirectory.policyAttribute
@@ -123,9 +126,8 @@ extension FileRequest {
     if !keepsPolicy, try await files.extendedAttributes(of: inode).contains(policy) {
       try await files.removeExtendedAttribute(policy, of: inode, as: .root)
     }
-    var change = access
     // Last-Modified must not be earlier than that of a file that was stored during the transfer.
-    change.modified = .now
+    let change = AttributeChange(mode: access.mode, user: access.user, group: access.group, modified: .now)
     let file = try await files.setAttributes(change, of: inode, through: nil, as: .root)
     try await files.rename(
       staged.contentName, in: staged.directory, to: entry.path.name, in: entry.directory.inode,

@@ -78,8 +78,10 @@ extension FileRequest {
       destination = try path.appending(checking: name)
     }
     let upload = Upload(length: length, to: destination, metadata: metadata, for: self)
-    let (staged, _) = try await staging.createFile(for: try await request(of: upload).writableEntry())
+    let entry = try await request(of: upload).writableEntry()
+    let (staged, file) = try await staging.createFile(for: entry, access(of: entry))
     do {
+      try await files.close(file.handle)
       let record = try await files.create(
         NewNode(.file, mode: 0o600), as: staged.recordName, in: staged.directory, as: .root)
       try await files.setExtendedAttribute(
@@ -156,12 +158,16 @@ extension FileRequest {
     }
     let start = try number("Upload-Offset")
     let mismatch = HTTPError(409, code: "offset_mismatch", "Upload-Offset is not the end of the upload")
-    let first = try await withState(of: staged) { $0 }
-    let length = first.upload.length
-    if first.content?.size ?? length != start { throw mismatch }
-    try checkBody(exchange.bodyLength, maximum: length - min(start, length))
-    guard let inode = first.content?.inode else { return }
-    let file = try await files.open(inode, .write, as: .root)
+    let bodyLength = exchange.bodyLength
+    let (length, file) = try await withState(of: staged) { state -> (UInt64, OpenedFile?) in
+      let length = state.upload.length
+      if state.content?.size ?? length != start { throw mismatch }
+      try checkBody(bodyLength, maximum: length - min(start, length))
+      if state.content == nil { return (length, nil) }
+      let file = try await staging.reopen(staged, for: try request(of: state.upload).path)
+      return (length, file)
+    }
+    guard let file else { return }
     try await files.closing(file) {
       try await receive(&exchange, at: start, end: length) { bytes, offset in
         if bytes.isEmpty { return }
@@ -170,6 +176,8 @@ extension FileRequest {
           try await files.write(bytes, to: file.handle, at: offset)
         }
       }
+      // Failures of the disks are reported to handles that were open then.
+      try await files.sync(file.handle)
     }
   }
 

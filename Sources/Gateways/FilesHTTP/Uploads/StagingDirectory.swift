@@ -40,20 +40,43 @@ struct StagingDirectory: Sendable {
     }
   }
 
-  /// Creates an empty file with the storage policy of its destination.
-  func createFile(for entry: FileRequest.Entry) async throws -> (StagedFile, InodeNumber) {
+  /// Creates a file with the storage policy of its destination, and opens it for writing.
+  func createFile(for entry: FileRequest.Entry, _ access: FileAccess) async throws -> (StagedFile, OpenedFile)
+  {
     var random = SystemRandomNumberGenerator()
     let staged = StagedFile(id: UUID(version4: &random), directory: try await findOrCreate())
-    let file = try await files.create(
-      NewNode(.file, mode: 0o600), as: staged.contentName, in: staged.directory, as: .root)
-    let model = entry.existing?.kind == .file ? entry.existing : nil
-    if let policy = try await files.findAttribute(Self.policyAttribute, of: (model ?? entry.directory).inode),
-      try await policy != files.findAttribute(Self.policyAttribute, of: file.inode)
-    {
-      try await files.setExtendedAttribute(
-        Self.policyAttribute, to: policy, .createOrReplace, of: file.inode, as: .root)
+    let owner = Caller(user: access.user, group: access.group, needsCheck: false)
+    let file = try await files.createAndOpen(
+      Self.node(for: entry.path, mode: access.mode), as: staged.contentName, in: staged.directory,
+      [.write, .exclusive], as: owner)
+    do {
+      let (model, inode) = (entry.existing?.kind == .file ? entry.existing : nil, file.attributes.inode)
+      if let policy = try await files.findAttribute(
+        Self.policyAttribute, of: (model ?? entry.directory).inode),
+        try await policy != files.findAttribute(Self.policyAttribute, of: inode)
+      {
+        try await files.setExtendedAttribute(
+          Self.policyAttribute, to: policy, .createOrReplace, of: inode, as: .root)
+      }
+    } catch {
+      try await uncancelled { try await files.close(file.handle) }.get()
+      throw error
     }
-    return (staged, file.inode)
+    return (staged, file)
+  }
+
+  /// Opens an existing file for writing. The caller holds the mutex of its path.
+  func reopen(_ staged: StagedFile, for destination: ResourcePath) async throws -> OpenedFile {
+    try await files.createAndOpen(
+      Self.node(for: destination, mode: 0o600), as: staged.contentName, in: staged.directory, .write,
+      as: .root)
+  }
+
+  /// Chunks record the destination, so that a recovery from them does not put files here, where they would expire.
+  private static func node(for destination: ResourcePath, mode: UInt32) -> NewNode {
+    var node = NewNode(.file, mode: mode)
+    node.path = destination.names.map { "/" + $0.lossyText }.joined()
+    return node
   }
 
   func remove(_ staged: StagedFile) async throws {
@@ -66,7 +89,7 @@ struct StagingDirectory: Sendable {
 
   /// Removes a file after another error, which is the one to report. The next expiry tries again.
   func abandon(_ staged: StagedFile) async {
-    do { try await remove(staged) } catch {
+    if case .failure(let error) = await uncancelled({ try await remove(staged) }) {
       logger.warning("removing an unfinished upload failed", ["cause": .error(error)])
     }
   }
@@ -94,6 +117,13 @@ struct StagingDirectory: Sendable {
       if !Task.isCancelled { logger.warning("removing expired uploads failed", ["cause": .error(error)]) }
     }
   }
+}
+
+/// The owner and permissions of a file.
+struct FileAccess: Sendable {
+  let user: UInt32
+  let group: UInt32
+  let mode: UInt32
 }
 
 /// A file in the staging directory.

@@ -184,11 +184,11 @@ extension FileRequest {
         try await files.syncDirectory(target.directory.inode)
       } else {
         let file = try await files.open(source.inode, .read, as: caller)
+        let access = newAccess(in: target.directory, mode: source.mode & 0o777)
         try await files.closing(file) {
-          try await stage(for: target) {
+          try await stage(for: target, access) {
             try await copyContent(of: file, to: $0)
           } then: { staged, inode in
-            let access = newAccess(in: target.directory, mode: source.mode & 0o777)
             _ = try await publish(staged, inode, as: target, access, attributesOf: source.inode)
           }
         }
