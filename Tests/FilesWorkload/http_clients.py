@@ -376,6 +376,7 @@ def mounted(node):
     mount = f"{node.folder}/mount"
     os.mkdir(mount)
     node.stop()
+    run(node.program, "cluster", "policy", "set", "/shared", "-k", "1", "-m", "1", "--stripe", "64KiB", "--data", f"{node.folder}/data")
     node.start(f"files.mounts=[{mount}]")
     try:
         owners(node, mount)
@@ -396,6 +397,7 @@ def owners(node, mount):
     node.request(201, "PUT", "/ann/file", "ann's", user="ann")
     node.request(201, "PUT", "/shared/file", "ann's", user="ann")
     equal([status("/ann/file"), status("/shared/file")], [(1000, 1000, 0o644), (1000, 50, 0o644)])
+    equal(os.getxattr(f"{mount}/shared/file", "user.wormfs.policy"), b"1+1/65536")
     equal(node.get("/ann/file", "reader"), b"ann's")
     for method in ["PUT", "POST", "DELETE", "MKCOL", "COPY", "MOVE", "PROPPATCH", "LOCK", "UNLOCK"]:
         node.request(403, method, "/ann/file", None, {"Destination": "/ann/new"}, "reader")
