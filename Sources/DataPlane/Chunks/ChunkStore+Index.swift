@@ -9,7 +9,9 @@ extension ChunkStore {
     return try await perform { [files] () throws(ChunkError) in
       func exists(_ folder: String) throws(ChunkError) -> Bool {
         for root in roots {
-          do throws(FileError) { if try files.exists(root / folder) { return true } } catch { throw .file(error) }
+          do throws(FileError) { if try files.exists(root / folder) { return true } } catch {
+            throw .file(error)
+          }
         }
         return used.contains(folder)
       }

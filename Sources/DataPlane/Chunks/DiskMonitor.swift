@@ -154,7 +154,8 @@ public struct DiskMonitor: Sendable {
     disks[index].consecutiveFailures = 0
     switch disks[index].state {
     case .online, .validating: return nil
-    case .suspect, .offline: return change(index, to: disks[index].needsValidation ? .validating : .online, nil)
+    case .suspect, .offline:
+      return change(index, to: disks[index].needsValidation ? .validating : .online, nil)
     }
   }
 

@@ -25,6 +25,12 @@ public struct StripeCoding: Hashable, Sendable {
     return StripeCoding(1, 0, stripeBytes)
   }
 
+  /// The coding for a stripe with so many bytes. Up to a block of a disk they are not divided: fewer files take no more
+  /// space, and survive the loss of as many disks.
+  public func reduced(for contentBytes: Int) -> StripeCoding {
+    contentBytes <= 4096 && contentBytes < stripeBytes ? StripeCoding(1, parityChunks, stripeBytes) : self
+  }
+
   private init(_ dataChunks: Int, _ parityChunks: Int, _ stripeBytes: Int) {
     self.dataChunks = dataChunks
     self.parityChunks = parityChunks

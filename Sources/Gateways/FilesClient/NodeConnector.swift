@@ -225,7 +225,8 @@ final class NodeConnector: Sendable {
       try await recover(session, previous)
       var reclaimed = Wormfs_LockRequest()
       reclaimed.reclaim = true
-      _ = try await session.call(Wormfs_WormFSService.Methods.renewLock, reclaimed, timeout: Limit.callTimeout)
+      _ = try await session.call(
+        Wormfs_WormFSService.Methods.renewLock, reclaimed, timeout: Limit.callTimeout)
       let isOpen = state.withLock { state in
         guard case .connecting = state.stage else { return false }
         state.stage = .connected(session)

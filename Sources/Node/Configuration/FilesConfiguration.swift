@@ -146,6 +146,7 @@ package struct ScrubConfiguration: ConfigurationSection {
       "quick_interval", \.quickInterval, .duration(.seconds(1) ... .seconds(31_536_000)),
       "Time between passes that check that all chunk files exist.")
     section.key("rate", \.rate, .bytes(1024...1 << 40), "Chunks read in a second.")
-    section.key("stripes_per_second", \.stripesPerSecond, .integer(1...1_000_000), "Stripes checked in a second.")
+    section.key(
+      "stripes_per_second", \.stripesPerSecond, .integer(1...1_000_000), "Stripes checked in a second.")
   }
 }

@@ -83,7 +83,8 @@ struct FileDisks {
     guard known.isEmpty || configuration.adoptsDisks && hasMarker else { return }
     do throws(FileOperationError) {
       try await registry.add(
-        NewDisk(name: name, path: path.string, minFreeBytes: disk.minFreeBytes), adopts: configuration.adoptsDisks)
+        NewDisk(name: name, path: path.string, minFreeBytes: disk.minFreeBytes),
+        adopts: configuration.adoptsDisks)
     } catch {
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(error.reason ?? "\(error)")",

@@ -14,7 +14,8 @@ extension NamespaceDomain {
     case .created(let event): try projector.create(event)
     case .attributesSet(let event): try projector.setAttributes(event)
     case .accessed(let event):
-      try tables.write("UPDATE inodes SET accessed_ns = ?2 WHERE inode = ?1", InodeNumber(event.inode), event.accessedNs)
+      try tables.write(
+        "UPDATE inodes SET accessed_ns = ?2 WHERE inode = ?1", InodeNumber(event.inode), event.accessedNs)
     case .written(let event): try projector.write(event)
     case .stripesMoved(let event): for stripe in event.stripes { try projector.put(stripe, of: event.inode) }
     case .linked(let event):

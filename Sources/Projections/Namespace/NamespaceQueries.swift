@@ -206,7 +206,9 @@ public struct NamespaceQueries {
   }
 
   public func scrubCursor() async throws(DatabaseError) -> ScrubCursor {
-    try await tables.first("SELECT scrub_inode, scrub_stripe, scrub_began_ms FROM file_system WHERE single = 1") {
+    try await tables.first(
+      "SELECT scrub_inode, scrub_stripe, scrub_began_ms FROM file_system WHERE single = 1"
+    ) {
       row throws(DatabaseError) in
       ScrubCursor(
         last: StripeID(inode: try row.take(), index: UInt64(clamping: try row.take(Int64.self))),

@@ -43,7 +43,8 @@ final class FileSession: Sendable {
   private let ending = AsyncMutex()
 
   init(
-    _ number: UInt64, user: String, client: UUID, reclaimsLocks: Bool, _ files: any FileOperations, handlesMaximum: Int,
+    _ number: UInt64, user: String, client: UUID, reclaimsLocks: Bool, _ files: any FileOperations,
+    handlesMaximum: Int,
     now: MonotonicInstant, logger: Logger
   ) {
     self.number = number

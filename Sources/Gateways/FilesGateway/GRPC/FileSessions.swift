@@ -73,7 +73,8 @@ final class FileSessions: Sendable {
   /// - Parameter name: the client's own name for itself; empty if it has none.
   private func makeSession(_ user: String, client name: String = "", _ loop: EventLoop) -> FileSession {
     var random = SystemRandomNumberGenerator()
-    let client = name.isEmpty ? UUID(version4: &random) : UUID(version5: UUID(high: 0, low: 0), name: "\(user)/\(name)")
+    let client =
+      name.isEmpty ? UUID(version4: &random) : UUID(version5: UUID(high: 0, low: 0), name: "\(user)/\(name)")
     return FileSession(
       random.next(), user: user, client: client, reclaimsLocks: !name.isEmpty, makeClient(client),
       handlesMaximum: configuration.openFilesMaximum, now: loop.now, logger: logger)

@@ -90,7 +90,9 @@ extension FilesRPCService {
   ) async throws(GRPCStatus) {
     let output = CheckOutput(responses, on: call.loop)
     let report = try await respond(to: call, .administration) { _ throws(FileOperationError) in
-      try await administration.retireDisk(named: request.name, isForced: request.force) { await output.show($0) }
+      try await administration.retireDisk(named: request.name, isForced: request.force) {
+        await output.show($0)
+      }
     }
     try await output.finish(report)
   }

@@ -74,8 +74,11 @@ public struct DiskRegistry: Sendable {
     for known in try await disks() {
       guard let disk = current.first(where: { $0.id == known.name }) else { continue }
       let (total, free) = (Int(clamping: disk.totalBytes), Int(clamping: disk.availableBytes))
-      let state: Cluster.DiskState = disk.state == .online ? .online : disk.state == .offline ? .offline : .suspect
-      if state == known.state && total == known.totalBytes && abs(free - known.freeBytes) <= total / 100 { continue }
+      let state: Cluster.DiskState =
+        disk.state == .online ? .online : disk.state == .offline ? .offline : .suspect
+      if state == known.state && total == known.totalBytes && abs(free - known.freeBytes) <= total / 100 {
+        continue
+      }
       try await submit(
         .updateDisk(
           node, known.id,

@@ -141,7 +141,8 @@ public final class FileClient: FileOperations {
     _ node: NewNode, folder: String, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller
   ) async throws(FileOperationError) -> FileAttributes {
     let inode = NewInode(
-      node.kind, mode: node.mode, device: node.device, target: node.target, folder: folder, fileID: node.fileID)
+      node.kind, mode: node.mode, device: node.device, target: node.target, folder: folder,
+      fileID: node.fileID)
     let attributes = try await service.change(.create(inode, name: name, in: directory, caller))
     publish(.name(name, in: directory), .inode(directory))
     return attributes
@@ -227,7 +228,9 @@ public final class FileClient: FileOperations {
   {
     let stored = try await service.inode(inode)
     // A deleted file is used through the handles that were opened before.
-    if stored.attributes.links == 0 && service.openFile(inode) == nil && !mode.contains(.reopen) { throw FileOperationError(.stale) }
+    if stored.attributes.links == 0 && service.openFile(inode) == nil && !mode.contains(.reopen) {
+      throw FileOperationError(.stale)
+    }
     switch stored.attributes.kind {
     case .file: break
     case .directory:
@@ -266,7 +269,8 @@ public final class FileClient: FileOperations {
     let handle = state.withLock { state in
       let handle = FileHandle(rawValue: state.next)
       state.next += 1
-      state.handles[handle] = Handle(file: file, mode: mode, isRoot: caller.user == 0, syncFailures: service.syncFailures)
+      state.handles[handle] = Handle(
+        file: file, mode: mode, isRoot: caller.user == 0, syncFailures: service.syncFailures)
       state.counts[file.inode, default: 0] += 1
       return handle
     }
@@ -305,7 +309,8 @@ public final class FileClient: FileOperations {
     do {
       await file.mutex.lock()
       defer { file.mutex.unlock() }
-      try await service.write(bytes, to: file, at: found.mode.contains(.append) ? file.attributes.size : offset)
+      try await service.write(
+        bytes, to: file, at: found.mode.contains(.append) ? file.attributes.size : offset)
     }
     publish(.inode(file.inode))
     try await service.limitBuffers(after: file)

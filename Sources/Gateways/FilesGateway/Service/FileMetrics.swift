@@ -22,7 +22,8 @@ extension FileService {
   public func addMetrics(to registry: MetricRegistry) {
     typealias Reading = @Sendable (FileService) -> Int
     func counter(_ name: String, _ help: String, _ read: @escaping Reading) {
-      registry.counter("varve_files_\(name)_total", help: help) { [weak self] in self.map { Double(read($0)) } }
+      registry.counter("varve_files_\(name)_total", help: help) { [weak self] in self.map { Double(read($0)) }
+      }
     }
     func gauge(_ name: String, _ help: String, _ read: @escaping Reading) {
       registry.gauge("varve_files_\(name)", help: help) { [weak self] in self.map { Double(read($0)) } }
@@ -32,7 +33,9 @@ extension FileService {
         chunks.disks.map { ([$0.id], Double(read($0))) }
       }
     }
-    counter("written_bytes", "Content written to chunks.") { $0.counters.writtenBytes.load(ordering: .relaxed) }
+    counter("written_bytes", "Content written to chunks.") {
+      $0.counters.writtenBytes.load(ordering: .relaxed)
+    }
     counter("read_bytes", "Content read from chunks.") { $0.counters.readBytes.load(ordering: .relaxed) }
     counter("cache_hits", "Reads of a cached stripe.") { $0.counters.cacheHits.load(ordering: .relaxed) }
     counter("degraded_reads", "Stripes reconstructed for a read.") {
@@ -42,7 +45,9 @@ extension FileService {
       $0.counters.degradedWrites.load(ordering: .relaxed)
     }
     counter("repaired_stripes", "Stripes repaired.") { $0.counters.repairedStripes.load(ordering: .relaxed) }
-    counter("scrubbed_bytes", "Chunks read by the scrubber.") { $0.counters.scrubbedBytes.load(ordering: .relaxed) }
+    counter("scrubbed_bytes", "Chunks read by the scrubber.") {
+      $0.counters.scrubbedBytes.load(ordering: .relaxed)
+    }
     counter("sync_failures", "Syncs in which more disks failed than there is parity.") { $0.syncFailures }
     gauge("degraded_stripes", "Stripes with missing chunks in the last scrub.") {
       $0.counters.degradedStripes.load(ordering: .relaxed)

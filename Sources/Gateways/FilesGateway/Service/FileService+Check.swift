@@ -34,7 +34,9 @@ extension FileService {
     var (last, only) = (StripeID.start, InodeNumber?.none)
     if let id = options.file {
       let file = try await read { queries throws(DatabaseError) in try await queries.inode(withID: id) }
-      guard let inode = file?.attributes.inode else { throw FileOperationError(.notFound, "there is no file \(id)") }
+      guard let inode = file?.attributes.inode else {
+        throw FileOperationError(.notFound, "there is no file \(id)")
+      }
       (last, only) = (StripeID(inode: InodeNumber(inode.rawValue - 1), index: .max), inode)
     }
     for issue in try await diskIssues(repairs: options.repairs) { await add(issue) }
@@ -84,8 +86,11 @@ extension FileService {
       }
   }
 
-  func damage(of stripe: StoredStripe, _ depth: CheckDepth) async throws(FileOperationError) -> [ChunkDamage] {
-    do throws(ChunkError) { return try await chunks.check(stripe, depth) } catch { throw FileOperationError(error) }
+  func damage(of stripe: StoredStripe, _ depth: CheckDepth) async throws(FileOperationError) -> [ChunkDamage]
+  {
+    do throws(ChunkError) { return try await chunks.check(stripe, depth) } catch {
+      throw FileOperationError(error)
+    }
   }
 
   /// Examines a stripe, and repairs it if that is wanted.
@@ -129,7 +134,8 @@ extension FileService {
     if let unreadable {
       issues.append(FileIssue(kind: .unrecoverableStripe, severity: .critical, description: unreadable))
     } else if isCrowded {
-      var issue = FileIssue(kind: .invalidChunkPlacement, severity: .minor, description: "chunks share a disk")
+      var issue = FileIssue(
+        kind: .invalidChunkPlacement, severity: .minor, description: "chunks share a disk")
       do throws(FileOperationError) {
         if repairs { try await spread(listed.id) }
         issue.isRepaired = repairs
@@ -142,7 +148,9 @@ extension FileService {
     let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
     return issues.map { issue in
       var issue = issue
-      (issue.inode, issue.file, issue.path, issue.stripe) = (inode, listed.file.attributes.fileID, path, stripe.index)
+      (issue.inode, issue.file, issue.path, issue.stripe) = (
+        inode, listed.file.attributes.fileID, path, stripe.index
+      )
       return issue
     }
   }

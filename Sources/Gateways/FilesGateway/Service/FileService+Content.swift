@@ -92,7 +92,8 @@ extension FileService {
         state.hasFreshNames && state.stored[index] == nil && (state.committed[index] ?? nil) == nil
       return NewStripe(
         fileID: file.fileID, folder: state.folder, index: index, version: isFirst ? 1 : version,
-        offset: index * UInt64(state.coding.stripeBytes), coding: state.coding,
+        offset: index * UInt64(state.coding.stripeBytes),
+        coding: state.folder.hasSuffix(".") ? state.coding.reduced(for: buffer.count) : state.coding,
         description: FileDescription(
           path: path, fileBytes: state.attributes.size,
           owner: .init(
@@ -122,7 +123,9 @@ extension FileService {
   }
 
   /// Writes chunks. If the disks are full, deleted files give way.
-  private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe) async throws(ChunkError) -> StoredStripe {
+  private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe) async throws(ChunkError)
+    -> StoredStripe
+  {
     let stored: StoredStripe
     do throws(ChunkError) { stored = try await chunks.write(buffer.pieces, of: stripe) } catch {
       guard case .placement = error, chunks.disks.contains(where: \.isFull) else { throw error }

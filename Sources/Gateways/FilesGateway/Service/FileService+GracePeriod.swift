@@ -58,7 +58,8 @@ extension FileService {
       return change == .gone && holders.recorded.remove(client) != nil
     }
     guard isRemoved else { return }
-    do throws(FileOperationError) { _ = try await submit(.recordLockHolder(client, isPresent: false)) } catch {
+    do throws(FileOperationError) { _ = try await submit(.recordLockHolder(client, isPresent: false)) } catch
+    {
       logger.warning("removing a lock holder failed", ["cause": .error(error)])
     }
   }

@@ -63,7 +63,9 @@ extension FileService {
   }
 
   func syncLog() async throws(FileOperationError) {
-    do throws(LogError) { try await namespace.sync() } catch { throw FileOperationError(.inputOutput, "\(error)") }
+    do throws(LogError) { try await namespace.sync() } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
   }
 
   var syncFailures: Int { counters.syncFailures.load(ordering: .relaxed) }

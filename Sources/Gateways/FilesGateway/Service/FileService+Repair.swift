@@ -113,7 +113,8 @@ extension FileService {
       if try await stripe(id)?.stripe != listed.stripe { return nil }
       throw FileOperationError(error)
     }
-    do throws(FileOperationError) { _ = try await submit(.moveStripes([FileStripe(after)], id.inode)) } catch {
+    do throws(FileOperationError) { _ = try await submit(.moveStripes([FileStripe(after)], id.inode)) } catch
+    {
       if error.number != .stale { throw error }
       garbage.add([after])
       return nil

@@ -53,7 +53,9 @@ extension FileService {
         for entry in try await feed.next() {
           position = entry.position
           guard case .written(let event) = entry.event else { continue }
-          let replaced = Dictionary(event.replaced.map { ($0.index, FileStripe(stored: $0)) }) { first, _ in first }
+          let replaced = Dictionary(event.replaced.map { ($0.index, FileStripe(stored: $0)) }) { first, _ in
+            first
+          }
           for stripe in event.stripes {
             writes[InodeNumber(event.inode), default: [:]][stripe.index, default: []].append(
               Write(replaced: replaced[stripe.index], formerSize: event.formerSize))

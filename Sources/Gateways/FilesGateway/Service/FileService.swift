@@ -166,7 +166,9 @@ public final class FileService: Sendable {
     // Otherwise each read of a file from the future would be an event.
     guard configuration.recordsAccessTimes, isDue, attributes.modified <= now else { return }
     openFile(attributes.inode)?.state.withLock { $0.attributes.accessed = now }
-    do throws(FileOperationError) { _ = try await submit(.access(attributes.inode, at: now.nanoseconds)) } catch {
+    do throws(FileOperationError) {
+      _ = try await submit(.access(attributes.inode, at: now.nanoseconds))
+    } catch {
       // Reading goes on without the log.
       logger.debug("recording an access failed", ["cause": .error(error)])
     }
@@ -187,7 +189,8 @@ public final class FileService: Sendable {
       let coding = coding ?? state.policies.standard.with(stripeBytes: inode.stripeBytes)
       // Another client may have opened a new file first, and even closed it.
       let isNew = isNew && state.closed.new[number] == nil && state.closed.old[number] == nil
-      let file = state.files[number] ?? OpenFile(inode.attributes, coding: coding, folder: folder, isNew: isNew)
+      let file =
+        state.files[number] ?? OpenFile(inode.attributes, coding: coding, folder: folder, isNew: isNew)
       state.files[number] = file
       file.state.withLock { file in
         file.handles += 1

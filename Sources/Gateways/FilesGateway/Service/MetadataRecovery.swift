@@ -72,8 +72,11 @@ public struct MetadataRecovery {
   }
 
   /// Returns the number of stripes that are lost. They are stored without chunks, so that reads fail instead of returning zeros.
-  private func addStripes(of file: RecoveredFile, to inode: InodeNumber) async throws(FileOperationError) -> Int {
-    let first = file.stripes.first.map { $0.shardBytes * $0.dataChunks } ?? service.policies.standard.stripeBytes
+  private func addStripes(of file: RecoveredFile, to inode: InodeNumber) async throws(FileOperationError)
+    -> Int
+  {
+    let first =
+      file.stripes.first.map { $0.shardBytes * $0.dataChunks } ?? service.policies.standard.stripeBytes
     let stripeBytes = min(max(1, file.description.stripeBytes ?? UInt64(first)), 1 << 30)
     let size = min(file.fileBytes, UInt64(Int64.max))
     func fits(_ stripe: StoredStripe) -> Bool {
@@ -89,10 +92,13 @@ public struct MetadataRecovery {
           checksum: 0, disks: [0, 0])
       }
     let present = Set(try await service.stripes(of: inode, from: 0).map(\.index))
-    var missing = (file.stripes.filter(fits).map(FileStripe.init) + lost).filter { !present.contains($0.index) }[...]
+    var missing = (file.stripes.filter(fits).map(FileStripe.init) + lost).filter {
+      !present.contains($0.index)
+    }[...]
     while !missing.isEmpty {
       let change = ContentChange(
-        inode, size: size, stripeBytes: Int(stripeBytes), stripes: Array(missing.prefix(FileService.stripesPerEvent)),
+        inode, size: size, stripeBytes: Int(stripeBytes),
+        stripes: Array(missing.prefix(FileService.stripesPerEvent)),
         modified: (file.description.modified ?? file.modified).nanoseconds)
       _ = try await service.submit(.write(change))
       missing = missing.dropFirst(change.stripes.count)
@@ -110,12 +116,15 @@ public struct MetadataRecovery {
         try await queries.lookUp(target.name, in: target.directory)?.attributes
       }
       if let other {
-        guard other.kind == .file, other.modified < file.description.modified ?? file.modified else { return 1 }
+        guard other.kind == .file, other.modified < file.description.modified ?? file.modified else {
+          return 1
+        }
         try await files.rename(
           target.name, in: target.directory, to: ByteBuffer("\(other.fileID)"), in: source.directory, .keep,
           as: .root)
       }
-      try await files.rename(source.name, in: source.directory, to: target.name, in: target.directory, .keep, as: .root)
+      try await files.rename(
+        source.name, in: source.directory, to: target.name, in: target.directory, .keep, as: .root)
       return other == nil ? 0 : 1
     } catch {
       if error.number == .inputOutput { throw error }

@@ -120,7 +120,10 @@ public struct Scrubber: Sendable {
     if degraded + lost > 0 {
       service.logger.warning(
         "scrub found damage",
-        ["repaired": .int(repaired), "degraded": .int(degraded), "lost": .int(lost), "hint": "varve files verify"])
+        [
+          "repaired": .int(repaired), "degraded": .int(degraded), "lost": .int(lost),
+          "hint": "varve files verify",
+        ])
     } else if depth == .deep || repaired > 0 {
       service.logger.info("scrub finished", ["depth": .string(depth.rawValue), "repaired": .int(repaired)])
     }

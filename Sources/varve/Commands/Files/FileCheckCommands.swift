@@ -84,7 +84,8 @@ struct FileRecoverCommand: DataCommand {
     try console.print("\(report.files) files recovered, \(report.unnamedFiles) of them in /lost+found")
     if report.lostStripes > 0 {
       throw CommandFailure(
-        .lost, "\(report.lostStripes) stripes have too few chunks", hint: "varve files verify names the files")
+        .lost, "\(report.lostStripes) stripes have too few chunks", hint: "varve files verify names the files"
+      )
     }
   }
 }

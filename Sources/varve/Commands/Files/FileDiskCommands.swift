@@ -12,7 +12,8 @@ enum FileDiskCommands {
   static let node = CommandNode.group(
     "disk", "List, add and retire the disks of the file system.", purpose: "They work while the node runs.",
     [
-      .command(FileDiskListCommand.self), .command(FileDiskAddCommand.self), .command(FileDiskRetireCommand.self),
+      .command(FileDiskListCommand.self), .command(FileDiskAddCommand.self),
+      .command(FileDiskRetireCommand.self),
     ])
 }
 
@@ -28,10 +29,12 @@ struct FileDiskListCommand: DataCommand {
     let disks = try await options.connect(console) { client in
       try await client.getClusterStatus(Wormfs_Empty()).nodes.flatMap(\.disks)
     }
-    var table = TextTable(.text("NAME"), .text("STATE"), .number("SIZE"), .number("FREE"), .text("PATH"), .text("ERROR"))
+    var table = TextTable(
+      .text("NAME"), .text("STATE"), .number("SIZE"), .number("FREE"), .text("PATH"), .text("ERROR"))
     for disk in disks {
       table.append(
-        disk.name, disk.state, FileSize.text(disk.totalBytes), FileSize.text(disk.freeBytes), disk.path, disk.error)
+        disk.name, disk.state, FileSize.text(disk.totalBytes), FileSize.text(disk.freeBytes), disk.path,
+        disk.error)
       guard options.isJSON else { continue }
       try console.printJSON { writer in
         writer.beginObject()
@@ -93,7 +96,8 @@ struct FileDiskRetireCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.flag(
-      "force", \.isForced, "Give up the chunks that cannot be moved. Stripes without spare parity are lost then.")
+      "force", \.isForced,
+      "Give up the chunks that cannot be moved. Stripes without spare parity are lost then.")
     arguments.argument("NAME", \.name, .clusterName, "Name of the disk.")
   }
 
