@@ -11,11 +11,8 @@ export PREFIX DESTDIR
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
 
-run: varve ## build varve and start a node on DATA (default ./data), with a port for Kafka clients and Bangumi's API
-	varve="$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve"; \
-	[ -e $(DATA) ] || "$$varve" catalogue import docs/examples/catalogue.sql --data $(DATA) && \
-	exec "$$varve" serve --data $(DATA) --set kafka.listen=127.0.0.1:9092 --set kafka.required=false \
-	  --set bangumi.http.listen=127.0.0.1:3000 --set bangumi.required=false
+run: varve ## build varve and start a node on DATA (default ./data), with a port for Kafka clients, Bangumi's API and files in DATA/mnt
+	@ops/run "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" $(DATA)
 
 varve: ## build varve
 	@ops/setup --run-only

@@ -1,3 +1,5 @@
+import Glibc
+
 /// Options of a mount, and limits of the kernel's caches.
 public struct MountOptions: Hashable, Sendable {
   /// The first column of `df` and of /proc/mounts.
@@ -5,7 +7,7 @@ public struct MountOptions: Hashable, Sendable {
   public var isReadOnly = false
   /// Lets all users access the files, as their permissions say; otherwise only the user who mounted. Other users than root
   /// need `user_allow_other` in /etc/fuse.conf.
-  public var allowsOthers = true
+  public var allowsOthers = geteuid() == 0
   /// The kernel's own options: `nosuid`, `noexec`, `noatime` and others.
   public var kernelOptions: [String] = []
 

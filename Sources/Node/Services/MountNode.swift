@@ -17,6 +17,8 @@ package struct MountNode: Sendable {
     package var options = MountOptions()
     /// Waits for a lost node for any time, instead of 30 seconds.
     package var isHard = false
+    /// Prints a line when the directory is ready, and leaves the caller's session: for the helper of mount(8).
+    package var detaches = false
 
     package init(nodes: [HostPort], directory: String, user: String, key: SecretBytes) {
       self.nodes = nodes
@@ -71,6 +73,11 @@ private final class MountService: Service {
       let mount = try await Mount(
         at: configuration.directory, of: remote, options: configuration.options, on: group, logger: logger)
       running.withLock { $0 = (remote, mount) }
+      if configuration.detaches {
+        // Not earlier: the kernel would hold up another process group that enters an automount point.
+        setsid()
+        if write(STDOUT_FILENO, "ready\n", 6) < 0 { logger.warning("the caller has not waited for the mount") }
+      }
     } catch {
       await remote.close()
       throw error

@@ -28,7 +28,7 @@ struct MountCommand: Command {
     arguments.group(\.options)
     arguments.repeatedOption(
       "option", short: "o", \.mountOptions, .string(bytes: 1...4096),
-      "Options of the mount, separated by commas: ro, hard, attr_timeout=SECONDS, and those of fuse(8).")
+      "Options of the mount, separated by commas: ro, hard, identity=USER, key_file=PATH, attr_timeout=SECONDS, and those of fuse(8).")
     arguments.argument(
       "NODES", \.nodes, .string(bytes: 1...4096), "Nodes as host:port, separated by commas.")
     arguments.argument("DIRECTORY", \.directory, .directory, "Directory to mount in.")
@@ -42,12 +42,21 @@ struct MountCommand: Command {
         throw CommandFailure(.usage, "\(text) is no host:port")
       }
     }
+    let words = mountOptions.flatMap { $0.split(separator: ",") }
+    func value(of name: String) -> String? {
+      words.last { $0.hasPrefix("\(name)=") }.map { String($0.dropFirst(name.count + 1)) }
+    }
+    var options = options
+    options.user = value(of: "identity") ?? options.user
+    options.keyFile = value(of: "key_file") ?? options.keyFile
     var configuration = MountNode.Configuration(
       nodes: addresses, directory: directory, user: options.user, key: try options.key(node))
     configuration.options.source = nodes
-    for option in mountOptions.flatMap({ $0.split(separator: ",") }) {
+    for option in words where !option.hasPrefix("identity=") && !option.hasPrefix("key_file=") {
       if option == "hard" {
         configuration.isHard = true
+      } else if option == "detach" {
+        configuration.detaches = true
       } else if try !configuration.options.apply(option) {
         configuration.options.kernelOptions.append(String(option))
       }
