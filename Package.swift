@@ -456,10 +456,10 @@ let suites: [Target] = [
     "websocket-probe", "WebSocketProbe",
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
-    "CBOR", "Canal", "Catalogue", "CommandLine", "Configuration", "Core", "Crypto", "Files", "FilesTesting",
-    "FilesHTTP", "HTTP",
-    "Images", "JSON", "KafkaProtocol", "Log", "MySQL", "MySQLCapture", "Needles", "Observability", "Protobuf",
-    "Redis",
+    "CBOR", "Canal", "Catalogue", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
+    "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP",
+    "Images", "JSON", "KafkaProtocol", "Log", "MySQL", "MySQLCapture", "Needles", "Node", "Observability",
+    "Protobuf", "Redis",
     "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "WebSocket",
   ]),
 ]

@@ -19,6 +19,8 @@ let allTargets: [FuzzTarget] = [
   dumpFuzz,
   cborCodableFuzz,
   cborFuzz,
+  chunkFileFuzz,
+  chunkIndexFuzz,
   chunkManifestFuzz,
   commandLineFuzz,
   configurationEnvironmentFuzz,
@@ -27,9 +29,11 @@ let allTargets: [FuzzTarget] = [
   cookiesFuzz,
   debeziumChangeFuzz,
   didKeyFuzz,
+  diskMarkerFuzz,
   ecdsaSignatureFuzz,
   erasureVolumeFuzz,
   exportLineFuzz,
+  fileUserFuzz,
   filesHTTPFieldsFuzz,
   hexFuzz,
   http1ChunkedFuzz,
@@ -83,6 +87,7 @@ let allTargets: [FuzzTarget] = [
   webSocketFramesFuzz,
   webSocketHandshakeFuzz,
   wikiTextFuzz,
+  wormFSConfigurationFuzz,
   xmlFuzz,
 ]
 

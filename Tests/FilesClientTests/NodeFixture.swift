@@ -217,6 +217,14 @@ struct TestAdministration: FileAdministration {
     }
   }
 
+  func discard(_ inode: InodeNumber) async throws(FileOperationError) { try await remove(inode, as: .root) }
+
+  func uploads() -> [InodeNumber] { [] }
+
+  func isReachable(_ inode: InodeNumber, by caller: Caller) -> Bool { true }
+
+  func totals() -> NamespaceTotals { .zero }
+
   /// The model keeps no deleted files, and has no chunks to check.
   func deletedFiles(after count: Int, maximum: Int) async throws(FileOperationError) -> [DeletedFileSummary] {
     []

@@ -13,6 +13,13 @@ public protocol FileAdministration: Sendable {
     async throws(FileOperationError) -> [FileSummary]
   /// Removes all names of a file.
   func remove(_ inode: InodeNumber, as caller: Caller) async throws(FileOperationError)
+  /// Removes a closed file so that it cannot be restored.
+  func discard(_ inode: InodeNumber) async throws(FileOperationError)
+  /// Returns the files whose upload has not ended.
+  func uploads() async throws(FileOperationError) -> [InodeNumber]
+  /// True if the caller may search all directories on a path to an inode.
+  func isReachable(_ inode: InodeNumber, by caller: Caller) async throws(FileOperationError) -> Bool
+  func totals() async throws(FileOperationError) -> NamespaceTotals
 
   /// Returns deleted files that can be restored, the oldest first.
   ///
@@ -68,31 +75,6 @@ public protocol FileAdministration: Sendable {
 public enum LockHolderChange: Sendable {
   case reclaimed
   case gone
-}
-
-/// A file in a list of all files.
-public struct FileSummary: Hashable, Sendable {
-  public var path: String
-  public var fileID: UUID
-  public var size: UInt64
-  public var stripes: UInt64
-  public var chunks: UInt64
-  public var created: Timestamp
-  /// The CRC32 of the whole content, if it is known.
-  public var checksum: UInt32?
-
-  public init(
-    path: String, fileID: UUID, size: UInt64, stripes: UInt64, chunks: UInt64, created: Timestamp,
-    checksum: UInt32? = nil
-  ) {
-    self.path = path
-    self.fileID = fileID
-    self.size = size
-    self.stripes = stripes
-    self.chunks = chunks
-    self.created = created
-    self.checksum = checksum
-  }
 }
 
 /// A deleted file that can be restored.

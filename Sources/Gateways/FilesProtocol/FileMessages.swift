@@ -315,3 +315,16 @@ public enum FileSessionMetadata {
   public static let name = "wormfs-session"
   public static let ended = "ended"
 }
+
+extension Wormfs_FileInfo {
+  public init(_ file: FileSummary) {
+    self.init()
+    fileID = file.fileID.bytes
+    path = file.path
+    size = file.size
+    stripeCount = file.stripes
+    chunkCount = file.chunks
+    created = Wormfs_Time(file.created)
+    checksum = file.checksum ?? 0
+  }
+}

@@ -1,6 +1,6 @@
 import Chunks
 package import Configuration
-import FilesGateway
+package import FilesGateway
 import Runtime
 
 /// The file system: erasure-coded files over the disks of this node.
@@ -22,6 +22,7 @@ package struct FilesConfiguration: ConfigurationSection {
   package var mounts: [String] = []
   package var addresses: [ListenAddress] = [.local]
   package var identities: String?
+  package var api = FilesRPCService.Configuration()
   package var http = ListenerConfiguration.files
   package var uploadsKept = Duration.seconds(86_400)
   package var threads = 8
@@ -73,6 +74,12 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key(
       "identities", \.identities, .directory,
       "Directory with a file USER.psk for each user of the API. Default: identities in the data directory.")
+    section.key(
+      "open_files_maximum", \.api.userOpenFilesMaximum, .integer(1...1 << 30),
+      "Open files of a user of the API, over all sessions and connections.")
+    section.key(
+      "sessions_maximum", \.api.sessionsMaximum, .integer(1...1_000_000),
+      "Sessions of a user of the API. A connection that opens none counts as one.")
     section.section("http", \.http, "The files over HTTP and WebDAV, for the users of the API.")
     section.key(
       "keep_uploads", \.uploadsKept, .duration(.seconds(1) ... .seconds(31_536_000)),

@@ -204,20 +204,26 @@ package struct ConfigurationOptions: ArgumentGroup {
       "Set a configuration key; `varve config schema` lists them.")
   }
 
-  /// Loads the configuration, and prints a warning for each deprecated key.
+  /// Loads the configuration, and prints a warning for each deprecated or ignored key.
   package func load(_ console: Console) throws -> LoadedConfiguration<NodeConfiguration> {
-    let loaded = try load(console.environment)
+    let loaded = try load(console.environment) { try console.note("varve: warning: \($0)") }
     for warning in loaded.warnings { try console.note("varve: warning: \(warning)") }
     return loaded
   }
 
-  package func load(_ environment: [String: String]) throws -> LoadedConfiguration<NodeConfiguration> {
+  package func load(_ environment: [String: String], warn: (String) throws -> Void = { _ in }) throws
+    -> LoadedConfiguration<NodeConfiguration>
+  {
     var flags = settings.map { ConfigurationFlag(setting: $0) }
     if let data { flags.append(ConfigurationFlag("--data", key: "data", value: data)) }
     let keys = Set(flags.map(\.key))
     flags += defaults.filter { !keys.contains($0.key) }
     do {
-      let file = try file.map { try ConfigurationFile.read($0) }
+      var file = try file.map { try ConfigurationFile.read($0) }
+      if let original = file, let translation = try WormFSConfiguration.translate(original) {
+        file = translation.file
+        for warning in translation.warnings { try warn("\(original.path): \(warning)") }
+      }
       return try NodeConfiguration.schema.load(file: file, environment: environment, flags: flags)
     } catch let error as ConfigurationError {
       throw CommandFailure(

@@ -124,8 +124,10 @@ package final class FilesNodeService: Service {
     if addresses.isEmpty { return nil }
     let identities = configuration.identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
     try FileIdentities.createLocal(in: identities)
+    var settings = FilesServer.Configuration(addresses: addresses, identities: identities)
+    settings.service = configuration.api
     let server = FilesServer(
-      FilesServer.Configuration(addresses: addresses, identities: identities), on: group,
+      settings, on: group,
       administration: administrator, time: time, metrics: metrics, logger: logger
     ) { service.connect(as: $0) }
     try await server.start()

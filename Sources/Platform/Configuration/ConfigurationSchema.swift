@@ -12,6 +12,7 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
 
   private let schema: SectionSchema<Root>
   private let reservedEnvironment: Set<String>
+  private let ignoresUnknownKeys: Bool
   private let byEnvironment: [String: Target]
   private let byName: [String: Target]
 
@@ -27,8 +28,10 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
   /// - Parameters:
   ///   - environmentPrefix: the prefix of all environment variables.
   ///   - reservedEnvironment: variables with that prefix that are not keys.
+  ///   - ignoresUnknownKeys: makes them warnings, for the files of other programs.
   public init(
-    _ root: Root.Type, environmentPrefix: String = "VARVE_", reservedEnvironment: Set<String> = []
+    _ root: Root.Type, environmentPrefix: String = "VARVE_", reservedEnvironment: Set<String> = [],
+    ignoresUnknownKeys: Bool = false
   ) {
     let schema = SectionSchema<Root>()
     precondition(
@@ -48,6 +51,7 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
     self.schema = schema
     self.environmentPrefix = environmentPrefix
     self.reservedEnvironment = reservedEnvironment
+    self.ignoresUnknownKeys = ignoresUnknownKeys
     self.byEnvironment = byEnvironment
     self.byName = byName
     keys = schema.keys.map { key in
@@ -99,6 +103,10 @@ public struct ConfigurationSchema<Root: ConfigurationSection>: Sendable {
     ]
     var value = Root()
     let sources = schema.assign(layers, prefix: "", at: .default, to: &value, &context)
+    if ignoresUnknownKeys {
+      context.warnings += context.issues.filter { $0.kind == .unknownKey }
+      context.issues.removeAll { $0.kind == .unknownKey }
+    }
     guard context.issues.isEmpty else { throw .invalid(Self.ordered(context.issues)) }
     let entries = keys.enumerated().map { index, description in
       LoadedConfiguration<Root>.Entry(

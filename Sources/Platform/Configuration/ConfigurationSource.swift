@@ -59,6 +59,15 @@ public struct ConfigurationFile: Sendable {
     ConfigurationFile(path: path, bytes: try bytes(of: path, maximum: ConfigurationLimits.fileBytesMaximum))
   }
 
+  /// The keys at the top of the document; none if it is no mapping.
+  public var keys: [String] {
+    guard case .mapping(let entries)? = YAMLReader.read(bytes, locate: { _, _ in .default }).root?.content
+    else {
+      return []
+    }
+    return entries.map(\.key)
+  }
+
   static func readSecret(_ path: String) throws(ConfigurationError) -> [UInt8] {
     try bytes(of: path, maximum: ConfigurationLimits.secretFileBytesMaximum)
   }

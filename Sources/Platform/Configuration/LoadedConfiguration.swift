@@ -13,7 +13,7 @@ public struct LoadedConfiguration<Root: ConfigurationSection>: Sendable {
   public let value: Root
   /// In the order of declaration.
   public let entries: [Entry]
-  /// Deprecated keys that are set.
+  /// Deprecated and ignored keys that are set.
   public let warnings: [ConfigurationIssue]
 
   /// One line per key, with aligned sources: `server.port = 9000  # file varve.yaml:12:9`.
@@ -38,7 +38,9 @@ public struct LoadedConfiguration<Root: ConfigurationSection>: Sendable {
         text += "\(String(repeating: "  ", count: depth))\(parts[depth]):\n"
       }
       open = Array(parts.dropLast())
-      let isComment = entry.value == .absent || entry.value.hasSecret
+      // Some lists may be unset, and not empty.
+      let isUnset = entry.value == .absent || entry.value == .list([]) && entry.source == .default
+      let isComment = isUnset || entry.value.hasSecret
       text += String(repeating: "  ", count: parts.count - 1) + (isComment ? "# " : "")
       text += "\(parts[parts.count - 1]): \(entry.value.yaml)  # \(entry.source)\n"
     }

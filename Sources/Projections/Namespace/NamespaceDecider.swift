@@ -137,6 +137,11 @@ struct NamespaceDecider {
     if directory.links == 0 { throw refuse(.notFound) }
     if node.kind == .symbolicLink && node.target.isEmpty { throw refuse(.notFound, "the target is empty") }
     if node.target.count > NamespaceLimits.targetBytesMaximum { throw refuse(.nameTooLong) }
+    if let id = node.fileID,
+      let other = try await read({ queries throws(DatabaseError) in try await queries.inode(withID: id) })
+    {
+      throw refuse(.exists, "\(other.attributes.links == 0 ? "a deleted" : "another") file has the id \(id)")
+    }
     var event = Varve_Files_V1_InodeCreated()
     event.inode = try await nextNumber().rawValue
     let id = node.fileID ?? context.newIdentifier()

@@ -109,6 +109,21 @@ public struct NamespaceQueries {
     }
   }
 
+  /// Returns the files that have their `FileName.upload`. It reads all names.
+  public func uploads() async throws(DatabaseError) -> [FileAttributes] {
+    let entries = try await tables.rows(
+      "SELECT name, inode FROM entries WHERE name > ?1 AND name < ?2", ByteBuffer(".upload-"),
+      ByteBuffer(".upload.")
+    ) { row throws(DatabaseError) in (try row.take(ByteBuffer.self), try row.take(InodeNumber.self)) }
+    var files: [FileAttributes] = []
+    for (name, number) in entries {
+      if let file = try await inode(number)?.attributes, name == FileName.upload(of: file.fileID) {
+        files.append(file)
+      }
+    }
+    return files
+  }
+
   func hasEntries(_ directory: InodeNumber) async throws(DatabaseError) -> Bool {
     try await tables.hasRow("SELECT 1 FROM entries WHERE directory = ?1 LIMIT 1", directory)
   }
@@ -230,7 +245,10 @@ public struct NamespaceQueries {
     ) { row throws(DatabaseError) in (try row.take(Int.self), try row.take(Int.self), try row.take(Int.self))
     }
     let stripes = try await tables.first(
-      "SELECT COUNT(*), CAST(coalesce(SUM(data_chunks + parity_chunks), 0) AS INTEGER) FROM stripes"
+      """
+      SELECT COUNT(*), CAST(coalesce(SUM(s.data_chunks + s.parity_chunks), 0) AS INTEGER)
+      FROM stripes s JOIN inodes i ON i.inode = s.inode WHERE i.links > 0
+      """
     ) { row throws(DatabaseError) in (try row.take(Int.self), try row.take(Int.self)) }
     return NamespaceTotals(
       files: files?.0 ?? 0, bytes: files?.1 ?? 0, storedBytes: files?.2 ?? 0, stripes: stripes?.0 ?? 0,
@@ -365,9 +383,13 @@ public struct DeletedFile: Hashable, Sendable {
 
 /// Totals of the file system.
 public struct NamespaceTotals: Hashable, Sendable {
-  public var files: Int
-  public var bytes: Int
-  public var storedBytes: Int
-  public var stripes: Int
-  public var chunks: Int
+  public var files = 0
+  public var bytes = 0
+  public var storedBytes = 0
+  public var stripes = 0
+  public var chunks = 0
+}
+
+extension NamespaceTotals {
+  public static let zero = NamespaceTotals()
 }

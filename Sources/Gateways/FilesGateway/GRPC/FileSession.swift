@@ -19,6 +19,8 @@ final class FileSession: Sendable {
 
   private struct State {
     var handles: [UInt64: OpenHandle] = [:]
+    /// The number of handles of each file.
+    var counts: [InodeNumber: Int] = [:]
     /// Calls that open a file.
     var opening = 0
     var hasEnded = false
@@ -33,6 +35,8 @@ final class FileSession: Sendable {
   /// True if `client` stays the same in later sessions.
   let reclaimsLocks: Bool
   let files: any FileOperations
+  /// Shared by the sessions of the user.
+  let quota: OpenFileQuota
   let requests = RequestLog()
   /// The namespace of the ids of files that numbered requests create.
   let namespace: UUID
@@ -44,8 +48,7 @@ final class FileSession: Sendable {
 
   init(
     _ number: UInt64, user: String, client: UUID, reclaimsLocks: Bool, _ files: any FileOperations,
-    handlesMaximum: Int,
-    now: MonotonicInstant, logger: Logger
+    handlesMaximum: Int, quota: OpenFileQuota, now: MonotonicInstant, logger: Logger
   ) {
     self.number = number
     self.user = user
@@ -53,6 +56,7 @@ final class FileSession: Sendable {
     self.reclaimsLocks = reclaimsLocks
     self.files = files
     self.handlesMaximum = handlesMaximum
+    self.quota = quota
     self.logger = logger
     var random = SystemRandomNumberGenerator()
     namespace = UUID(version4: &random)
@@ -80,7 +84,7 @@ final class FileSession: Sendable {
     await ending.lock()
     defer { ending.unlock() }
     let handles = state.withLock { state in
-      defer { state.handles = [:] }
+      defer { (state.handles, state.counts) = ([:], [:]) }
       state.hasEnded = true
       return state.handles.values
     }
@@ -88,6 +92,7 @@ final class FileSession: Sendable {
   }
 
   private func close(_ open: OpenHandle) async {
+    quota.giveBack()
     do throws(FileOperationError) {
       try await files.close(open.handle)
     } catch {
@@ -108,16 +113,22 @@ final class FileSession: Sendable {
       guard state.handles.count + state.opening < handlesMaximum else {
         throw FileOperationError(.tooManyOpenFiles, "a client may have \(handlesMaximum) open files")
       }
+      try quota.take()
       state.opening += 1
     }
     defer { state.withLock { $0.opening -= 1 } }
-    let file = try await body()
+    let file: OpenedFile
+    do throws(FileOperationError) { file = try await body() } catch {
+      quota.giveBack()
+      throw error
+    }
     let open = OpenHandle(
       handle: file.handle, inode: file.attributes.inode, isAppending: mode.contains(.append))
     // A client that has cancelled the call does not learn of the handle.
     let isKept = state.withLock { state in
       if state.hasEnded || Task.isCancelled { return false }
       state.handles[file.handle.rawValue] = open
+      state.counts[open.inode, default: 0] += 1
       return true
     }
     guard isKept else {
@@ -130,14 +141,39 @@ final class FileSession: Sendable {
   /// nil for a file that is not open.
   func handle(_ number: UInt64) -> OpenHandle? { state.withLock { $0.handles[number] } }
 
+  func hasOpen(_ inode: InodeNumber) -> Bool { state.withLock { $0.counts[inode] != nil } }
+
   func close(_ number: UInt64) async throws(FileOperationError) {
-    guard let open = state.withLock({ $0.handles.removeValue(forKey: number) }) else {
-      throw FileOperationError(.stale)
+    let open = try state.withLock { (state) throws(FileOperationError) in
+      guard let open = state.handles.removeValue(forKey: number) else { throw FileOperationError(.stale) }
+      let count = state.counts[open.inode, default: 1] - 1
+      state.counts[open.inode] = count == 0 ? nil : count
+      return open
     }
+    quota.giveBack()
     try await files.close(open.handle)
   }
 
   static let ended = FileOperationError(.stale, "the session has ended")
+}
+
+/// The count of a user's open files, with those that StoreFile and RetrieveFile have open.
+final class OpenFileQuota: Sendable {
+  private let maximum: Int
+  private let count = LockedValue(0)
+
+  init(maximum: Int) { self.maximum = maximum }
+
+  func take() throws(FileOperationError) {
+    try count.withLock { (count) throws(FileOperationError) in
+      if count >= maximum {
+        throw FileOperationError(.tooManyOpenFiles, "a user may have \(maximum) open files")
+      }
+      count += 1
+    }
+  }
+
+  func giveBack() { count.withLock { $0 -= 1 } }
 }
 
 /// The handle of an open file as clients see it.

@@ -15,7 +15,9 @@ final class FileSessions: Sendable {
   private struct State {
     var named: [UInt64: FileSession] = [:]
     var byConnection: [ObjectIdentifier: FileSession] = [:]
+    /// The sessions of each user, of both kinds.
     var counts: [String: Int] = [:]
+    var quotas: [String: OpenFileQuota] = [:]
     var isExpiring = false
   }
 
@@ -57,39 +59,51 @@ final class FileSessions: Sendable {
   }
 
   /// The session of a connection, which ends with it.
-  func session(of connection: HTTPServerConnection, user: String, on loop: EventLoop) -> FileSession {
+  func session(of connection: HTTPServerConnection, user: String, on loop: EventLoop)
+    throws(FileOperationError) -> FileSession
+  {
     let id = ObjectIdentifier(connection)
     if let session = state.withLock({ $0.byConnection[id] }) { return session }
-    let session = makeSession(user, loop)
+    let session = try makeSession(user, loop)
     // Another call of the connection cannot have made one: both run on its event loop.
     state.withLock { $0.byConnection[id] = session }
     connection.onClose {
-      self.state.withLock { $0.byConnection[id] = nil }
+      self.state.withLock { state in
+        state.byConnection[id] = nil
+        state.counts[user, default: 1] -= 1
+      }
       loop.spawn { await session.end() }
     }
     return session
   }
 
   /// - Parameter name: the client's own name for itself; empty if it has none.
-  private func makeSession(_ user: String, client name: String = "", _ loop: EventLoop) -> FileSession {
-    var random = SystemRandomNumberGenerator()
-    let client =
-      name.isEmpty ? UUID(version4: &random) : UUID(version5: UUID(high: 0, low: 0), name: "\(user)/\(name)")
-    return FileSession(
-      random.next(), user: user, client: client, reclaimsLocks: !name.isEmpty, makeClient(client),
-      handlesMaximum: configuration.openFilesMaximum, now: loop.now, logger: logger)
-  }
-
-  // MARK: Named sessions
-
-  func open(for user: String, client: String, on loop: EventLoop) throws(FileOperationError) -> FileSession {
-    let session = makeSession(user, client: client, loop)
-    let startsExpiry = try state.withLock { (state) throws(FileOperationError) in
+  private func makeSession(
+    _ user: String, client name: String = "", _ loop: EventLoop
+  ) throws(FileOperationError) -> FileSession {
+    let quota = try state.withLock { (state) throws(FileOperationError) in
       guard state.counts[user, default: 0] < configuration.sessionsMaximum else {
         throw FileOperationError(
           .tooManyOpenFiles, "a user may have \(configuration.sessionsMaximum) sessions")
       }
       state.counts[user, default: 0] += 1
+      let quota = state.quotas[user] ?? OpenFileQuota(maximum: configuration.userOpenFilesMaximum)
+      state.quotas[user] = quota
+      return quota
+    }
+    var random = SystemRandomNumberGenerator()
+    let client =
+      name.isEmpty ? UUID(version4: &random) : UUID(version5: UUID(high: 0, low: 0), name: "\(user)/\(name)")
+    return FileSession(
+      random.next(), user: user, client: client, reclaimsLocks: !name.isEmpty, makeClient(client),
+      handlesMaximum: configuration.openFilesMaximum, quota: quota, now: loop.now, logger: logger)
+  }
+
+  // MARK: Named sessions
+
+  func open(for user: String, client: String, on loop: EventLoop) throws(FileOperationError) -> FileSession {
+    let session = try makeSession(user, client: client, loop)
+    let startsExpiry = state.withLock { state in
       state.named[session.number] = session
       defer { state.isExpiring = true }
       return !state.isExpiring
@@ -113,9 +127,9 @@ final class FileSessions: Sendable {
   private func end(_ session: FileSession) async {
     await session.end()
     state.withLock { state in
-      guard state.named.removeValue(forKey: session.number) != nil else { return }
-      let count = state.counts[session.user, default: 1] - 1
-      state.counts[session.user] = count == 0 ? nil : count
+      if state.named.removeValue(forKey: session.number) != nil {
+        state.counts[session.user, default: 1] -= 1
+      }
     }
   }
 

@@ -22,7 +22,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     try await respond(to: call) { client throws(FileOperationError) in
       let caller = try client.caller(of: request)
       return Wormfs_AttrResponse(
-        try await client.files.lookUp(request.name, in: InodeNumber(request.parent), as: caller))
+        try await client.files.lookUp(
+          request.name, in: try await self.inode(request.parent, client), as: caller))
     }
   }
 
@@ -75,7 +76,7 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
       return Wormfs_AttrResponse(
         try await client.files.create(
           NewNode(.directory, mode: request.mode, fileID: client.fileID(for: request)), as: request.name,
-          in: InodeNumber(request.parent),
+          in: try await self.inode(request.parent, client),
           as: caller))
     }
   }
@@ -89,7 +90,7 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
         try await client.files.create(
           NewNode(.symbolicLink, mode: 0o777, target: request.target, fileID: client.fileID(for: request)),
           as: request.name,
-          in: InodeNumber(request.parent), as: caller))
+          in: try await self.inode(request.parent, client), as: caller))
     }
   }
 
@@ -101,12 +102,16 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
       guard let kind, kind != .directory, kind != .symbolicLink else {
         throw FileOperationError(.invalid, "Mknod creates files, pipes, sockets and devices")
       }
+      // A mount without nodev would give access to the devices of its machine.
+      if (kind == .characterDevice || kind == .blockDevice) && client.user.role != .admin {
+        throw FileOperationError(.notPermitted, "creating a device needs the role admin")
+      }
       let caller = try client.caller(of: request)
       return Wormfs_AttrResponse(
         try await client.files.create(
           NewNode(kind, mode: request.mode, device: request.rdev, fileID: client.fileID(for: request)),
           as: request.name,
-          in: InodeNumber(request.parent), as: caller))
+          in: try await self.inode(request.parent, client), as: caller))
     }
   }
 
@@ -117,7 +122,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
       let caller = try client.caller(of: request)
       let inode = try await self.inode(of: request.ref, client, as: caller, followsLast: false)
       return Wormfs_AttrResponse(
-        try await client.files.link(inode, as: request.name, in: InodeNumber(request.parent), as: caller))
+        try await client.files.link(
+          inode, as: request.name, in: try await self.inode(request.parent, client), as: caller))
     }
   }
 
@@ -126,7 +132,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
   ) async throws(GRPCStatus) -> Wormfs_Empty {
     try await respondOnce(to: call, request) { client throws(FileOperationError) in
       let caller = try client.caller(of: request)
-      try await client.files.unlink(request.name, in: InodeNumber(request.parent), as: caller)
+      try await client.files.unlink(
+        request.name, in: try await self.inode(request.parent, client), as: caller)
       return Wormfs_Empty()
     }
   }
@@ -136,7 +143,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
   ) async throws(GRPCStatus) -> Wormfs_Empty {
     try await respondOnce(to: call, request) { client throws(FileOperationError) in
       let caller = try client.caller(of: request)
-      try await client.files.removeDirectory(request.name, in: InodeNumber(request.parent), as: caller)
+      try await client.files.removeDirectory(
+        request.name, in: try await self.inode(request.parent, client), as: caller)
       return Wormfs_Empty()
     }
   }
@@ -150,8 +158,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
       }
       let caller = try client.caller(of: request)
       try await client.files.rename(
-        request.oldName, in: InodeNumber(request.oldParent), to: request.newName,
-        in: InodeNumber(request.newParent), mode, as: caller)
+        request.oldName, in: try await self.inode(request.oldParent, client), to: request.newName,
+        in: try await self.inode(request.newParent, client), mode, as: caller)
       return Wormfs_Empty()
     }
   }
@@ -189,7 +197,7 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     while !isDone {
       let entries = try await attempt(call) { () throws(FileOperationError) in
         try await client.files.entries(
-          of: InodeNumber(request.ino), after: cookie, maximum: maximum, as: caller)
+          of: try await self.inode(request.ino, client), after: cookie, maximum: maximum, as: caller)
       }
       var response = Wormfs_ReadDirResponse()
       response.entries = entries.map { Wormfs_ReadDirResponse.Entry($0, withAttributes: request.withAttrs) }
@@ -206,9 +214,14 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     _ request: Wormfs_XattrRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_GetXattrResponse {
     try await respond(to: call) { client throws(FileOperationError) in
+      let inode = try await inode(of: request.ref, client)
+      if Self.isHidden(request.name, from: client) { throw FileOperationError(.noData) }
+      if client.user.role != .admin && [UInt8](request.name).starts(with: "user.".utf8) {
+        try Permissions.check(
+          .read, of: try await client.files.attributes(of: inode), for: try client.caller(of: request))
+      }
       var response = Wormfs_GetXattrResponse()
-      response.value = try await client.files.extendedAttribute(
-        request.name, of: try await inode(of: request.ref, client))
+      response.value = try await client.files.extendedAttribute(request.name, of: inode)
       return response
     }
   }
@@ -219,8 +232,14 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     try await respond(to: call) { client throws(FileOperationError) in
       var response = Wormfs_ListXattrResponse()
       response.names = try await client.files.extendedAttributes(of: try await inode(of: request.ref, client))
+        .filter { !Self.isHidden($0, from: client) }
       return response
     }
+  }
+
+  /// As on Linux, only root knows of the scope `trusted`.
+  private static func isHidden(_ name: ByteBuffer, from client: Client) -> Bool {
+    client.user.role != .admin && client.user.user != 0 && [UInt8](name).starts(with: "trusted.".utf8)
   }
 
   public func setXattr(
@@ -262,6 +281,18 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
   /// The interval at which a watch checks whether the server is shutting down.
   private static let drainCheckInterval = Duration.milliseconds(250)
 
+  /// Replaces the change of a name that the user cannot list by one of its directory.
+  private func visible(_ change: FileSystemChange, to client: Client) async -> FileSystemChange {
+    guard client.user.role != .admin, case .name(_, let directory) = change else { return change }
+    do throws(FileOperationError) {
+      let attributes = try await client.files.attributes(of: try await inode(directory.rawValue, client))
+      try Permissions.check(.read, of: attributes, for: try client.caller(nil))
+      return change
+    } catch {
+      return .inode(directory)
+    }
+  }
+
   public func watchEvents(
     _ request: Wormfs_Empty, _ responses: GRPCResponseWriter<Wormfs_MetaEvent>, _ call: GRPCCall
   ) async throws(GRPCStatus) {
@@ -272,7 +303,7 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
         await Result { () async throws(GRPCStatus) in
           try await self.attempt(call) { () throws(FileOperationError) in
             try await client.files.watch { change in
-              do throws(GRPCStatus) { try await sender.send(change) } catch {
+              do throws(GRPCStatus) { try await sender.send(await self.visible(change, to: client)) } catch {
                 // The client has disconnected, which cancels the call.
               }
             }

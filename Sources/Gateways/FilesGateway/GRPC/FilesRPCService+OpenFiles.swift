@@ -18,7 +18,7 @@ extension FilesRPCService {
       let opened = try await client.session.open(mode) { () throws(FileOperationError) in
         try await client.files.createAndOpen(
           NewNode(.file, mode: request.mode, fileID: client.fileID(for: request)), as: request.name,
-          in: InodeNumber(request.parent), mode, as: caller)
+          in: try await self.inode(request.parent, client), mode, as: caller)
       }
       var response = Wormfs_CreateResponse()
       response.attr = Wormfs_Attr(opened.file.attributes)
@@ -35,7 +35,12 @@ extension FilesRPCService {
     let access = mode.isDisjoint(with: [.write, .truncate]) ? Access.reading : .changing
     return try await respondOnce(to: call, request, access) { client throws(FileOperationError) in
       var caller = try client.caller(of: request)
-      let inode = try await self.inode(of: request.ref, client, as: caller)
+      let inode: InodeNumber
+      if request.reopens, case .ino(let number) = request.ref.target {
+        inode = InodeNumber(number)
+      } else {
+        inode = try await self.inode(of: request.ref, client, as: caller)
+      }
       if request.openFlags & Self.directoryFlag != 0 {
         let kind = try await client.files.attributes(of: inode).kind
         if kind != .directory { throw FileOperationError(.notDirectory) }
@@ -45,6 +50,8 @@ extension FilesRPCService {
         let file = try await client.files.open(inode, .reopen, as: caller)
         try await client.files.close(file.handle)
         if file.attributes.user == caller.user { caller.needsCheck = false }
+        // Others still need a path to it.
+        if caller.needsCheck { _ = try await self.inode(inode.rawValue, client) }
       }
       let opened = try await client.session.open(mode) { () throws(FileOperationError) in
         try await client.files.open(inode, request.reopens ? mode.union(.reopen) : mode, as: caller)
@@ -234,7 +241,7 @@ extension FilesRPCService {
   ) async throws(GRPCStatus) -> Wormfs_AttrResponse {
     try await respond(to: call) { client throws(FileOperationError) in
       if request.handle.isEmpty {
-        let directory = InodeNumber(request.ino)
+        let directory = try await self.inode(request.ino, client)
         try await client.files.syncDirectory(directory)
         return try await response(of: directory, client, isBrief: request.brief)
       }

@@ -8,9 +8,6 @@ import Runtime
 
 /// Files as a whole, and their stripes.
 extension FilesRPCService {
-  /// The extended attribute that sets the storage policy of an empty file: `k+m/stripe size`.
-  private static let policyAttribute = ByteBuffer("user.wormfs.policy")
-
   public func storeFile(
     _ requests: GRPCRequestStream<Wormfs_StoreFileRequest>, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_StoreFileResponse {
@@ -19,30 +16,36 @@ extension FilesRPCService {
     guard let first = try await iterator.next() else {
       throw GRPCStatus(.invalidArgument, "StoreFile needs a request with the path")
     }
-    let upload = try await attempt(call) { () throws(FileOperationError) in
-      try await Upload.begin(first, client, policyAttribute: Self.policyAttribute)
-    }
+    try await attempt(call) { () throws(FileOperationError) in try client.session.quota.take() }
+    defer { client.session.quota.giveBack() }
+    var upload = try await attempt(call) { () throws(FileOperationError) in try Upload(first, client) }
     var (data, checksum, size) = (first.data, CRC32(), UInt64(0))
     do throws(GRPCStatus) {
+      let handle = try await attempt(call) { () throws(FileOperationError) in try await upload.begin() }
       while true {
         data.withReadableBytes { checksum.update($0) }
         if !data.isEmpty {
           try await attempt(call) { () throws(FileOperationError) in
-            try await client.files.write(data, to: upload.file.handle, at: size)
+            try await client.files.write(data, to: handle, at: size)
           }
         }
         size += UInt64(data.count)
         guard let next = try await iterator.next() else { break }
         data = next.data
       }
-      try await attempt(call) { () throws(FileOperationError) in try await upload.finish() }
+      try await attempt(call) { () throws(FileOperationError) in
+        if first.hasSize && first.size != size || first.hasCrc32 && first.crc32 != checksum.value {
+          throw FileOperationError(.invalid, "the content does not have the expected size and CRC32")
+        }
+        try await upload.finish()
+      }
     } catch {
       // The call may be cancelled, which would end the removal too.
-      call.loop.spawn { await upload.abandon(self.logger) }
+      await call.loop.spawn { [upload] in await upload.abandon(self.administration, self.logger) }.value
       throw error
     }
     var response = Wormfs_StoreFileResponse()
-    response.fileID = upload.file.attributes.fileID.bytes
+    response.fileID = upload.fileID.bytes
     response.size = size
     response.crc32 = checksum.value
     return response
@@ -53,6 +56,8 @@ extension FilesRPCService {
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
     let client = try client(of: call, .reading)
+    try await attempt(call) { () throws(FileOperationError) in try client.session.quota.take() }
+    defer { client.session.quota.giveBack() }
     let file = try await attempt(call) { () throws(FileOperationError) in
       let caller = try client.caller(nil)
       return try await client.files.open(
@@ -111,6 +116,18 @@ extension FilesRPCService {
       response.end = files.isEmpty
       try await responses.send(response)
       if files.isEmpty { return }
+    }
+  }
+
+  public func getTotals(
+    _ request: Wormfs_Empty, _ call: GRPCCall
+  ) async throws(GRPCStatus) -> Wormfs_TotalsResponse {
+    try await respond(to: call, .administration) { _ throws(FileOperationError) in
+      let totals = try await administration.totals()
+      var response = Wormfs_TotalsResponse()
+      (response.files, response.bytes) = (UInt64(totals.files), UInt64(totals.bytes))
+      (response.stripes, response.chunks) = (UInt64(totals.stripes), UInt64(totals.chunks))
+      return response
     }
   }
 
@@ -176,78 +193,11 @@ extension FilesRPCService {
   }
 }
 
-/// A file that is written under a temporary name, so that readers see all of it or none.
-private struct Upload: Sendable {
-  let files: any FileOperations
-  let caller: Caller
-  let directory: InodeNumber
-  let name: ByteBuffer
-  let temporary: ByteBuffer
-  let file: OpenedFile
-
-  static func begin(
-    _ request: Wormfs_StoreFileRequest, _ client: FilesRPCService.Client, policyAttribute: ByteBuffer
-  ) async throws(FileOperationError) -> Upload {
-    let (files, caller) = (client.files, try client.caller(nil))
-    let entry = try await PathResolver(files: files, caller: caller).entry(
-      at: request.path, createsDirectories: true)
-    var random = SystemRandomNumberGenerator()
-    let temporary = ByteBuffer(".upload-\(UUID(version4: &random))")
-    let node = NewNode(.file, mode: request.mode == 0 ? 0o644 : request.mode, path: request.path)
-    let file = try await files.createAndOpen(
-      node, as: temporary, in: entry.directory, [.write, .exclusive], as: caller)
-    let upload = Upload(
-      files: files, caller: caller, directory: entry.directory, name: entry.name, temporary: temporary,
-      file: file)
-    if request.hasPolicy {
-      let policy = request.policy
-      try await files.setExtendedAttribute(
-        policyAttribute,
-        to: ByteBuffer("\(policy.dataShards)+\(policy.parityShards)/\(policy.stripeSize)"), .createOrReplace,
-        of: file.attributes.inode, as: caller)
-    }
-    return upload
-  }
-
-  func finish() async throws(FileOperationError) {
-    try await files.sync(file.handle)
-    try await files.close(file.handle)
-    try await files.rename(temporary, in: directory, to: name, in: directory, .replace, as: caller)
-  }
-
-  /// Removes the temporary file.
-  func abandon(_ logger: Logger) async {
-    do throws(FileOperationError) { try await files.close(file.handle) } catch {
-      logger.debug("closing an unfinished upload failed", ["cause": .error(error)])
-    }
-    do throws(FileOperationError) {
-      try await files.unlink(temporary, in: directory, as: caller)
-    } catch {
-      logger.warning(
-        "removing an unfinished upload failed",
-        ["name": .text(temporary), "directory": .describing(directory), "cause": .error(error)])
-    }
-  }
-}
-
 extension Wormfs_StripeResponse {
   fileprivate init(_ stripe: FileStripeContent, index: UInt64) {
     self.init()
     stripeIndex = index
     generation = stripe.generation
     stripeSize = UInt64(stripe.stripeBytes)
-  }
-}
-
-extension Wormfs_FileInfo {
-  fileprivate init(_ file: FileSummary) {
-    self.init()
-    fileID = file.fileID.bytes
-    path = file.path
-    size = file.size
-    stripeCount = file.stripes
-    chunkCount = file.chunks
-    created = Wormfs_Time(file.created)
-    checksum = file.checksum ?? 0
   }
 }

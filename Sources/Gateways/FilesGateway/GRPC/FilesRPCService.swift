@@ -16,7 +16,9 @@ public final class FilesRPCService: Sendable {
     public var lifetime = Duration.seconds(10)
     /// Open files of a client.
     public var openFilesMaximum = 65_536
-    /// Sessions of a user.
+    /// Open files of all clients of a user.
+    public var userOpenFilesMaximum = 262_144
+    /// Sessions of a user, with those of connections that have opened none.
     public var sessionsMaximum = 1000
 
     public init() {}
@@ -49,6 +51,7 @@ public final class FilesRPCService: Sendable {
   let logger: Logger
   /// Distinguishes this run of the node from others.
   let epoch: UInt64
+  private let refusals: LogThrottle
   /// Held while data is appended to a file, by a remainder of the inode's number.
   private let appendMutexes = (0..<64).map { _ in AsyncMutex() }
 
@@ -68,6 +71,7 @@ public final class FilesRPCService: Sendable {
     sessions = FileSessions(configuration, administration: administration, logger: logger, files)
     var random = SystemRandomNumberGenerator()
     epoch = random.next()
+    refusals = LogThrottle(every: .seconds(1), time: time)
   }
 
   func appendMutex(of inode: InodeNumber) -> AsyncMutex {
@@ -117,6 +121,15 @@ public final class FilesRPCService: Sendable {
 
   private func fail(_ call: GRPCCall, _ error: FileOperationError) throws(GRPCStatus) -> GRPCStatus {
     try call.trailingMetadata.append(FileOperationError.trailer, String(error.number.rawValue))
+    switch error.number {
+    case .accessDenied, .notPermitted, .readOnly, .tooManyOpenFiles, .invalid:
+      let user = call.connection?.security?.preSharedKeyIdentity ?? ""
+      refusals.log(
+        "call refused",
+        ["user": .string(user), "method": .string(call.path.method), "cause": .string(error.status.message)],
+        to: logger)
+    default: break
+    }
     return error.status
   }
 
@@ -127,7 +140,12 @@ public final class FilesRPCService: Sendable {
       throw try fail(call, FileOperationError(.accessDenied, "the call has no connection"))
     }
     guard let name = call.metadata.text(FileSessionMetadata.name) else {
-      return Client(user: user, session: sessions.session(of: connection, user: user.name, on: call.loop))
+      do throws(FileOperationError) {
+        return Client(
+          user: user, session: try sessions.session(of: connection, user: user.name, on: call.loop))
+      } catch {
+        throw try fail(call, error)
+      }
     }
     guard let session = sessions.session(named: name, of: user.name) else {
       try call.trailingMetadata.append(FileSessionMetadata.name, FileSessionMetadata.ended)
@@ -151,13 +169,22 @@ public final class FilesRPCService: Sendable {
       }
     case .administration:
       if user.role != .admin {
-        logger.warning(
-          "administrative call refused", ["user": .string(name), "method": .string(call.path.method)])
         throw try fail(
           call, FileOperationError(.notPermitted, "\(call.path.method) needs the role admin"))
       }
     }
     return user
+  }
+}
+
+extension LogThrottle {
+  /// Logs a warning, or a debug line after a recent one, so that clients cannot fill the log.
+  func log(_ message: String, _ fields: LoggingFields, to logger: Logger) {
+    if let logger = logger.limited(by: self) {
+      logger.warning(message, fields)
+    } else {
+      logger.debug(message, fields)
+    }
   }
 }
 
@@ -197,7 +224,6 @@ extension FilesRPCService {
     }
     guard handle.session == client.session.number else {
       guard sessions.contains(handle.session) else { throw FileOperationError(.stale) }
-      logger.warning("handle of another client refused", ["user": .string(client.user.name)])
       throw FileOperationError(.accessDenied, "the handle belongs to another client")
     }
     guard let open = client.session.handle(handle.file) else { throw FileOperationError(.stale) }

@@ -4,6 +4,7 @@ public import FilesProtocol
 import GRPC
 import HTTP
 import HTTPServer
+import Namespace
 public import Observability
 public import Runtime
 import TLS
@@ -68,6 +69,11 @@ public final class FilesServer: Service {
       () throws(FileError) in
       try IdentityDirectory(path, time: time, logger: logger)
     }
+    // The node has crashed during these.
+    for inode in try await administration.uploads() {
+      try await administration.discard(inode)
+      logger.info("unfinished upload removed", ["inode": .describing(inode)])
+    }
     let service = FilesRPCService(
       configuration.service, identities: identities, administration: administration, time: time,
       logger: logger, files: files)
@@ -88,10 +94,19 @@ public final class FilesServer: Service {
     tls.applicationProtocols = ["h2"]
     tls.minimumVersion = .v1_3
     tls.resumesSessions = false
-    tls.preSharedKeys = { identities.key(of: $0) }
+    let refusals = LogThrottle(every: .seconds(1), time: time)
+    tls.preSharedKeys = { [logger] name in
+      let key = identities.key(of: name)
+      if key == nil {
+        refusals.log("unknown user refused", ["user": .string(String(name.prefix(255)))], to: logger)
+      }
+      return key
+    }
     var http = HTTPServer.Configuration(name: name, addresses: configuration.addresses)
     http.tls = try TLSServerContext(tls, time: time)
     http.onHTTP2Connection = { identities.track($0) }
+    // Open files may belong to a connection.
+    http.requestsPerConnectionMaximum = .max
     var limits = HTTP2Limits()
     limits.concurrentStreamsMaximum = configuration.callsMaximum
     // Several parts of content may be on their way.

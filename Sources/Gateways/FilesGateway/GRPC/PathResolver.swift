@@ -6,6 +6,8 @@ import Namespace
 
 /// Finds inodes by path, as POSIX describes: with the caller's permissions, through symbolic links.
 struct PathResolver {
+  typealias Entry = (directory: InodeNumber, name: ByteBuffer)
+
   static let pathBytesMaximum = 4095
   static let linksMaximum = 40
 
@@ -25,10 +27,12 @@ struct PathResolver {
 
   /// The directory and the name of a path whose last part need not exist.
   ///
-  /// - Parameter createsDirectories: creates those that are missing, with the mode 0755.
+  /// - Parameters:
+  ///   - createsDirectories: creates those that are missing, with the mode 0755.
+  ///   - created: called for each of them.
   func entry(
-    at path: String, createsDirectories: Bool = false
-  ) async throws(FileOperationError) -> (directory: InodeNumber, name: ByteBuffer) {
+    at path: String, createsDirectories: Bool = false, created: (Entry) -> Void = { _ in }
+  ) async throws(FileOperationError) -> Entry {
     var names = try Self.names(of: path)
     guard let last = names.popLast() else { throw FileOperationError(.isDirectory, "the path is the root") }
     var walk = Walk(names)
@@ -37,7 +41,7 @@ struct PathResolver {
         try await step(name, &walk, follows: true)
       } catch {
         guard createsDirectories && error.number == .notFound else { throw error }
-        try await createDirectory(name, &walk)
+        try await createDirectory(name, &walk, created)
       }
     }
     return (walk.current, last)
@@ -72,11 +76,14 @@ struct PathResolver {
     walk.remaining += names.reversed()
   }
 
-  private func createDirectory(_ name: ByteBuffer, _ walk: inout Walk) async throws(FileOperationError) {
+  private func createDirectory(_ name: ByteBuffer, _ walk: inout Walk, _ created: (Entry) -> Void)
+    async throws(FileOperationError)
+  {
     do throws(FileOperationError) {
-      let directory = NewNode(.directory, mode: 0o755)
-      walk.directories.append(
-        try await files.create(directory, as: name, in: walk.current, as: caller).inode)
+      let new = try await files.create(
+        NewNode(.directory, mode: 0o755), as: name, in: walk.current, as: caller)
+      created((walk.current, name))
+      walk.directories.append(new.inode)
     } catch {
       // Another client was first.
       if error.number != .exists { throw error }
@@ -108,12 +115,21 @@ extension ErrorNumber {
 }
 
 extension FilesRPCService {
+  /// The inode with a number. Numbers are easy to guess, so the user needs a path to it, or has it open.
+  func inode(_ number: UInt64, _ client: Client) async throws(FileOperationError) -> InodeNumber {
+    let inode = InodeNumber(number)
+    if client.user.role == .admin || client.session.hasOpen(inode) { return inode }
+    if try await administration.isReachable(inode, by: try client.caller(nil)) { return inode }
+    if try await client.files.attributes(of: inode).links == 0 { throw FileOperationError(.stale) }
+    throw FileOperationError(.accessDenied, "a directory on the way to the file cannot be searched")
+  }
+
   /// The inode that a request refers to.
   func inode(
     of ref: Wormfs_Ref, _ client: Client, as requested: Caller? = nil, followsLast: Bool = true
   ) async throws(FileOperationError) -> InodeNumber {
     switch ref.target {
-    case .ino(let number): return InodeNumber(number)
+    case .ino(let number): return try await inode(number, client)
     case .path(let path):
       let caller = if let requested { requested } else { try client.caller(nil) }
       return try await PathResolver(files: client.files, caller: caller).inode(
@@ -122,7 +138,7 @@ extension FilesRPCService {
       guard let id = UUID(bytes: bytes.readable) else {
         throw FileOperationError(.invalid, "a file id has 16 bytes, not \(bytes.count)")
       }
-      return try await administration.inode(of: id)
+      return try await inode(try await administration.inode(of: id).rawValue, client)
     case .handle(let bytes): return try handle(bytes, of: client).inode
     case nil: throw FileOperationError(.invalid, "the request names no file")
     }

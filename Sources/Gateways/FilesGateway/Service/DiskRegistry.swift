@@ -46,6 +46,15 @@ public struct DiskRegistry: Sendable {
     do throws(InvalidValue) { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
     try await pool.perform(whenFull: .wait, refusal: { FileOperationError(.interrupted, "\($0)") }) {
       () throws(FileOperationError) in
+      // On a disk they would be orphans, which are removed.
+      let isInUse: Bool
+      do throws(FileError) { isInUse = try WormFSDirectory(FilePath(disk.path)).isInUse() } catch {
+        throw FileOperationError(.inputOutput, "\(error)")
+      }
+      if isInUse {
+        throw FileOperationError(
+          .notEmpty, "\(disk.path) has chunks of WormFS: choose another directory, and import them")
+      }
       do throws(DiskMarkerError) {
         try marker.initialize(FilePath(disk.path), adopts: adopts, in: LocalFileSystem())
       } catch {

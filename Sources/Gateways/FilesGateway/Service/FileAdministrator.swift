@@ -48,10 +48,7 @@ public struct FileAdministrator: FileAdministration {
     withPrefix prefix: String, after path: String?, maximum: Int
   ) async throws(FileOperationError) -> [FileSummary] {
     try await service.read(isBrief: false) { queries throws(DatabaseError) in
-      var listing = FileListing(queries: queries, prefix: prefix, maximum: maximum)
-      let last = path?.utf8.split(separator: UInt8(ascii: "/")).map { ByteBuffer($0) } ?? []
-      try await listing.list(.root, path: "", after: last[...])
-      return listing.files
+      try await queries.files(withPrefix: prefix, after: path, maximum: maximum)
     }
   }
 
@@ -62,6 +59,27 @@ public struct FileAdministrator: FileAdministration {
     if names.isEmpty { throw FileOperationError(.notFound) }
     let files = service.connect(as: Self.client)
     for name in names { try await files.unlink(name.name, in: name.directory, as: caller) }
+  }
+
+  public func discard(_ inode: InodeNumber) async throws(FileOperationError) {
+    try await remove(inode, as: .root)
+    try await service.removeDeleted([inode])
+  }
+
+  public func uploads() async throws(FileOperationError) -> [InodeNumber] {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.uploads().map(\.inode)
+    }
+  }
+
+  public func isReachable(_ inode: InodeNumber, by caller: Caller) async throws(FileOperationError) -> Bool {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.isReachable(inode, by: caller)
+    }
+  }
+
+  public func totals() async throws(FileOperationError) -> NamespaceTotals {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in try await queries.totals() }
   }
 
   public func deletedFiles(
@@ -289,64 +307,5 @@ public struct FileAdministrator: FileAdministration {
 
   public func nodes() async throws(FileOperationError) -> [FileServiceNode] {
     [FileServiceNode(id: node, addresses: addresses)]
-  }
-}
-
-/// Lists files in the order of their paths, part by part.
-private struct FileListing {
-  let queries: NamespaceQueries
-  let prefix: String
-  let maximum: Int
-  private(set) var files: [FileSummary] = []
-
-  init(queries: NamespaceQueries, prefix: String, maximum: Int) {
-    self.queries = queries
-    self.prefix = prefix
-    self.maximum = maximum
-  }
-
-  /// Adds the files below a directory.
-  ///
-  /// - Parameter last: the rest of the last path that the caller has.
-  mutating func list(
-    _ directory: InodeNumber, path: String, after last: ArraySlice<ByteBuffer>
-  ) async throws(DatabaseError) {
-    var name = ByteBuffer()
-    if let first = last.first {
-      // A directory on the way to the last path may have more.
-      if last.count > 1, let inode = try await queries.lookUp(first, in: directory),
-        inode.attributes.kind == .directory
-      {
-        try await list(inode.attributes.inode, path: "\(path)/\(Self.text(first))", after: last.dropFirst())
-      }
-      name = first
-    }
-    while files.count < maximum {
-      let page = min(1000, maximum - files.count)
-      let entries = try await queries.sortedEntries(of: directory, after: name, maximum: page)
-      for entry in entries where files.count < maximum {
-        try await add(entry, "\(path)/\(Self.text(entry.name))")
-      }
-      guard entries.count == page, let next = entries.last?.name else { return }
-      name = next
-    }
-  }
-
-  private mutating func add(_ entry: ListedEntry, _ path: String) async throws(DatabaseError) {
-    let attributes = entry.inode.attributes
-    if attributes.kind == .directory {
-      if path.hasPrefix(prefix) || prefix.hasPrefix(path + "/") {
-        try await list(attributes.inode, path: path, after: [])
-      }
-    } else if path.hasPrefix(prefix) {
-      files.append(
-        FileSummary(
-          path: path, fileID: attributes.fileID, size: attributes.size, stripes: UInt64(entry.stripes),
-          chunks: UInt64(entry.chunks), created: attributes.created))
-    }
-  }
-
-  private static func text(_ name: ByteBuffer) -> String {
-    name.withReadableBytes { String(decoding: $0, as: UTF8.self) }
   }
 }

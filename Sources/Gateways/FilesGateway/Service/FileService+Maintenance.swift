@@ -135,18 +135,20 @@ extension FileService {
         }
         let closed = files.filter { openFile($0.inode) == nil }
         if closed.isEmpty { return }
-        var stripes: [InodeNumber: [StoredStripe]] = [:]
-        for file in closed where file.kind == .file {
-          stripes[file.inode] = try await content(of: file.inode)
-        }
-        // Files that were restored meanwhile keep their chunks.
-        for removed in try await submit(.removeDeleted(closed.map(\.inode))).removed {
-          garbage.add(stripes[InodeNumber(removed)] ?? [])
-        }
+        try await removeDeleted(closed.map(\.inode))
       }
     } catch {
       if Task.isCancelled { return }
       logger.error("removing deleted files failed", ["cause": .describing(error)])
+    }
+  }
+
+  func removeDeleted(_ inodes: [InodeNumber]) async throws(FileOperationError) {
+    var stripes: [InodeNumber: [StoredStripe]] = [:]
+    for inode in inodes { stripes[inode] = try await content(of: inode) }
+    // Files that were restored meanwhile keep their chunks.
+    for removed in try await submit(.removeDeleted(inodes)).removed {
+      garbage.add(stripes[InodeNumber(removed)] ?? [])
     }
   }
 

@@ -1719,6 +1719,28 @@ public struct Wormfs_ListFilesResponse: Protobuf.Message {
   ])
 }
 
+/// Deleted files are not counted.
+public struct Wormfs_TotalsResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var files: UInt64 = 0
+
+  public var bytes: UInt64 = 0
+
+  public var stripes: UInt64 = 0
+
+  public var chunks: UInt64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.TotalsResponse", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.files)),
+    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.bytes)),
+    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.stripes)),
+    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.chunks)),
+  ])
+}
+
 /// The message `wormfs.ListDeletedFilesResponse`.
 public struct Wormfs_ListDeletedFilesResponse: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -1964,8 +1986,44 @@ public struct Wormfs_StoreFileRequest: Protobuf.Message {
     set { self._data = newValue.isEmpty ? nil : newValue }
   }
 
+  /// Fails with EEXIST if the path exists.
+  public var exclusive: Bool = false
+
+  /// Empty for a new id. Needs the role admin, and fails with EEXIST if a file has it, also a deleted one.
+  public var fileID: ByteBuffer {
+    get { self._fileID ?? ByteBuffer() }
+    set { self._fileID = newValue.isEmpty ? nil : newValue }
+  }
+
+  /// Without it, the time of the last write.
+  public var mtime: Wormfs_Time {
+    get { self._mtime ?? Wormfs_Time() }
+    set { self._mtime = newValue }
+  }
+  public var hasMtime: Bool { self._mtime != nil }
+  public mutating func clearMtime() { self._mtime = nil }
+
+  /// Fails with EINVAL if the data has another size or CRC32.
+  public var size: UInt64 {
+    get { self._size ?? 0 }
+    set { self._size = newValue }
+  }
+  public var hasSize: Bool { self._size != nil }
+  public mutating func clearSize() { self._size = nil }
+
+  public var crc32: UInt32 {
+    get { self._crc32 ?? 0 }
+    set { self._crc32 = newValue }
+  }
+  public var hasCrc32: Bool { self._crc32 != nil }
+  public mutating func clearCrc32() { self._crc32 = nil }
+
   private var _policy: Wormfs_Policy?
   private var _data: ByteBuffer?
+  private var _fileID: ByteBuffer?
+  private var _mtime: Wormfs_Time?
+  private var _size: UInt64?
+  private var _crc32: UInt32?
 
   public init() {}
 
@@ -1974,6 +2032,11 @@ public struct Wormfs_StoreFileRequest: Protobuf.Message {
     .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.mode)),
     .optional(3, Wormfs_Policy.self, MemoryLayout<Self>.offset(of: \._policy)),
     .plain(4, .bytes, MemoryLayout<Self>.offset(of: \._data)),
+    .plain(5, .bool, MemoryLayout<Self>.offset(of: \.exclusive)),
+    .plain(6, .bytes, MemoryLayout<Self>.offset(of: \._fileID)),
+    .optional(7, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._mtime)),
+    .optional(8, .uint64, MemoryLayout<Self>.offset(of: \._size)),
+    .optional(9, .fixed32, MemoryLayout<Self>.offset(of: \._crc32)),
   ])
 }
 
@@ -2409,7 +2472,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CsxiChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CpNlChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIo8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2497,87 +2560,91 @@ public enum Wormfs_WormFSService {
       aWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgEUgRzaXplEiEKDHN0cmlwZV9jb3VudBgEIAEoBFILc3RyaXBl\
       Q291bnQSHwoLY2h1bmtfY291bnQYBSABKARSCmNodW5rQ291bnQSJgoHY3JlYXRlZBgGIAEoCzIMLndvcm1mcy5UaW1lUgdjcmVh\
       dGVkEhoKCGNoZWNrc3VtGAcgASgHUghjaGVja3N1bSJuChFMaXN0RmlsZXNSZXNwb25zZRImCgVmaWxlcxgBIAMoCzIQLndvcm1m\
-      cy5GaWxlSW5mb1IFZmlsZXMSHwoLbmV4dF9jdXJzb3IYAiABKAxSCm5leHRDdXJzb3ISEAoDZW5kGAMgASgIUgNlbmQiyAEKGExp\
-      c3REZWxldGVkRmlsZXNSZXNwb25zZRI7CgVmaWxlcxgBIAMoCzIlLndvcm1mcy5MaXN0RGVsZXRlZEZpbGVzUmVzcG9uc2UuRmls\
-      ZVIFZmlsZXMabwoERmlsZRIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgE\
-      UgRzaXplEiYKB2RlbGV0ZWQYBCABKAsyDC53b3JtZnMuVGltZVIHZGVsZXRlZCJBChJSZXN0b3JlRmlsZVJlcXVlc3QSFwoHZmls\
-      ZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBhdGgiKQoTUmVzdG9yZUZpbGVSZXNwb25zZRISCgRwYXRoGAEgASgJ\
-      UgRwYXRoIskBChFDaGVja0ZpbGVzUmVxdWVzdBIyCgRtb2RlGAEgASgOMh4ud29ybWZzLkNoZWNrRmlsZXNSZXF1ZXN0Lk1vZGVS\
-      BG1vZGUSFwoHZmlsZV9pZBgCIAEoDFIGZmlsZUlkEhYKBnJlcGFpchgDIAEoCFIGcmVwYWlyEiUKDnJlbW92ZV9vcnBoYW5zGAQg\
-      ASgIUg1yZW1vdmVPcnBoYW5zIigKBE1vZGUSCwoHU0hBTExPVxAAEgkKBVFVSUNLEAESCAoEREVFUBACIqIEChJDaGVja0ZpbGVz\
-      UmVzcG9uc2USOAoGaXNzdWVzGAEgAygLMiAud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZS5Jc3N1ZVIGaXNzdWVzEhQKBWZpbGVz\
-      GAIgASgEUgVmaWxlcxIYCgdzdHJpcGVzGAMgASgEUgdzdHJpcGVzEhYKBmNodW5rcxgEIAEoBFIGY2h1bmtzEhQKBWJ5dGVzGAUg\
-      ASgEUgVieXRlcxIYCgdvcnBoYW5zGAYgASgEUgdvcnBoYW5zEiEKDGxvc3Rfc3RyaXBlcxgHIAEoBFILbG9zdFN0cmlwZXMSEAoD\
-      ZW5kGAggASgIUgNlbmQSGAoHc3RvcHBlZBgJIAEoCVIHc3RvcHBlZBqKAgoFSXNzdWUSEgoEa2luZBgBIAEoCVIEa2luZBIaCghz\
-      ZXZlcml0eRgCIAEoCVIIc2V2ZXJpdHkSFwoHZmlsZV9pZBgDIAEoDFIGZmlsZUlkEhIKBHBhdGgYBCABKAlSBHBhdGgSIQoMc3Ry\
-      aXBlX2luZGV4GAUgASgEUgtzdHJpcGVJbmRleBIfCgtjaHVua19pbmRleBgGIAEoDVIKY2h1bmtJbmRleBIgCgtkZXNjcmlwdGlv\
-      bhgHIAEoCVILZGVzY3JpcHRpb24SHQoKY2FuX3JlcGFpchgIIAEoCFIJY2FuUmVwYWlyEh8KC2lzX3JlcGFpcmVkGAkgASgIUgpp\
-      c1JlcGFpcmVkInYKEFN0b3JlRmlsZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIEcGF0aBISCgRtb2RlGAIgASgNUgRtb2RlEiYKBnBv\
-      bGljeRgDIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeRISCgRkYXRhGAQgASgMUgRkYXRhIlYKEVN0b3JlRmlsZVJlc3BvbnNl\
-      EhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRzaXplGAIgASgEUgRzaXplEhQKBWNyYzMyGAMgASgHUgVjcmMzMiI0ChNSZXRy\
-      aWV2ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiIqChRSZXRyaWV2ZUZpbGVSZXNwb25zZRISCgRk\
-      YXRhGAEgASgMUgRkYXRhIjIKEURlbGV0ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiJdChRTdG9y\
-      YWdlUG9saWN5UmVxdWVzdBIdCgpzY29wZV9wYXRoGAEgASgJUglzY29wZVBhdGgSJgoGcG9saWN5GAIgASgLMg4ud29ybWZzLlBv\
-      bGljeVIGcG9saWN5Ij8KFVN0b3JhZ2VQb2xpY3lSZXNwb25zZRImCgZwb2xpY3kYASABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xp\
-      Y3kiLAoRTm9kZUhlYWx0aFJlcXVlc3QSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkIl4KDkFkZERpc2tSZXF1ZXN0EhIKBG5hbWUY\
-      ASABKAlSBG5hbWUSEgoEcGF0aBgCIAEoCVIEcGF0aBIkCg5taW5fZnJlZV9ieXRlcxgDIAEoBFIMbWluRnJlZUJ5dGVzIj0KEVJl\
-      dGlyZURpc2tSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSFAoFZm9yY2UYAiABKAhSBWZvcmNlIrkBCgpEaXNrU3RhdHVzEhcK\
-      B2Rpc2tfaWQYASABKAlSBmRpc2tJZBISCgRwYXRoGAIgASgJUgRwYXRoEh8KC3RvdGFsX2J5dGVzGAMgASgEUgp0b3RhbEJ5dGVz\
-      Eh0KCmZyZWVfYnl0ZXMYBCABKARSCWZyZWVCeXRlcxIUCgVzdGF0ZRgFIAEoCVIFc3RhdGUSFAoFZXJyb3IYBiABKAlSBWVycm9y\
-      EhIKBG5hbWUYByABKAlSBG5hbWUi+wEKCk5vZGVTdGF0dXMSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3BlZXJfaWQYAiAB\
-      KAlSBnBlZXJJZBIUCgVzdGF0ZRgDIAEoCVIFc3RhdGUSKQoJbGFzdF9zZWVuGAQgASgLMgwud29ybWZzLlRpbWVSCGxhc3RTZWVu\
-      EhUKBnJ0dF9tcxgFIAEoDVIFcnR0TXMSHwoLYXBwbGllZF9zZXEYBiABKARSCmFwcGxpZWRTZXESKAoFZGlza3MYByADKAsyEi53\
-      b3JtZnMuRGlza1N0YXR1c1IFZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiLiAQoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNl\
-      EhIKBHRlcm0YASABKARSBHRlcm0SFgoGbWFzdGVyGAIgASgJUgZtYXN0ZXISKAoFbm9kZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0\
-      YXR1c1IFbm9kZXMSKQoQZGVncmFkZWRfc3RyaXBlcxgEIAEoBFIPZGVncmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEo\
-      BFILbG9zdFN0cmlwZXMSJQoOcmVwYWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2tsb2ciiAEKEUxpc3ROb2Rlc1Jlc3BvbnNl\
-      EjQKBW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlLk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgB\
-      IAEoCVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2VzIoYBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1\
-      cxgBIAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1c1IGc3RhdHVzIjMKBlN0YXR1cxILCgdVTktOT1dOEAAS\
-      CwoHU0VSVklORxABEg8KC05PVF9TRVJWSU5HEAIi3gEKCU1ldGFFdmVudBIQCgNzZXEYASABKARSA3NlcRIqCgRraW5kGAIgASgO\
-      MhYud29ybWZzLk1ldGFFdmVudC5LaW5kUgRraW5kEhAKA2lubxgDIAEoBFIDaW5vEhYKBnBhcmVudBgEIAEoBFIGcGFyZW50Eh4K\
-      CmdlbmVyYXRpb24YBSABKARSCmdlbmVyYXRpb24SEgoEbmFtZRgGIAEoDFIEbmFtZSI1CgRLaW5kEg8KC1VOU1BFQ0lGSUVEEAAS\
-      CQoFSU5PREUQARIICgROQU1FEAISBwoDQUxMEAMypxcKDVdvcm1GU1NlcnZpY2USNQoGTG9va3VwEhUud29ybWZzLkxvb2t1cFJl\
-      cXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcKB0dldEF0dHISFi53b3JtZnMuR2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0\
-      clJlc3BvbnNlEjcKB1NldEF0dHISFi53b3JtZnMuU2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjkKCFRydW5j\
-      YXRlEhcud29ybWZzLlRydW5jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtkaXISFC53b3JtZnMuTWtkaXJS\
-      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRItCgVSbWRpchIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5\
-      Ei4KBlVubGluaxIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlJlbmFtZRIVLndvcm1mcy5SZW5hbWVS\
-      ZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjcKB1N5bWxpbmsSFi53b3JtZnMuU3ltbGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3Bv\
-      bnNlEj0KCFJlYWRMaW5rEhcud29ybWZzLlJlYWRMaW5rUmVxdWVzdBoYLndvcm1mcy5SZWFkTGlua1Jlc3BvbnNlEjEKBExpbmsS\
-      Ey53b3JtZnMuTGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rbm9kEhQud29ybWZzLk1rbm9kUmVxdWVzdBoU\
-      Lndvcm1mcy5BdHRyUmVzcG9uc2USPAoHUmVhZERpchIWLndvcm1mcy5SZWFkRGlyUmVxdWVzdBoXLndvcm1mcy5SZWFkRGlyUmVz\
-      cG9uc2UwARI6CghHZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGC53b3JtZnMuR2V0WGF0dHJSZXNwb25zZRIvCghTZXRY\
-      YXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSPAoJTGlzdFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVz\
-      dBoZLndvcm1mcy5MaXN0WGF0dHJSZXNwb25zZRIyCgtSZW1vdmVYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMu\
-      RW1wdHkSLwoGU3RhdEZzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlN0YXRGc1Jlc3BvbnNlEjcKBkNyZWF0ZRIVLndvcm1mcy5D\
-      cmVhdGVSZXF1ZXN0GhYud29ybWZzLkNyZWF0ZVJlc3BvbnNlEjEKBE9wZW4SEy53b3JtZnMuT3BlblJlcXVlc3QaFC53b3JtZnMu\
-      T3BlblJlc3BvbnNlEjMKBFJlYWQSEy53b3JtZnMuUmVhZFJlcXVlc3QaFC53b3JtZnMuUmVhZFJlc3BvbnNlMAESNgoFV3JpdGUS\
-      FC53b3JtZnMuV3JpdGVSZXF1ZXN0GhUud29ybWZzLldyaXRlUmVzcG9uc2UoARI7CglGYWxsb2NhdGUSGC53b3JtZnMuRmFsbG9j\
-      YXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNAoFRmx1c2gSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5B\
-      dHRyUmVzcG9uc2USNAoFRnN5bmMSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNgoHUmVsZWFz\
-      ZRIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CgpSZWFkU3RyaXBlEhUud29ybWZzLlN0cmlw\
-      ZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UwARI+CgtXcml0ZVN0cmlwZRIVLndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYu\
-      d29ybWZzLlN0cmlwZVJlc3BvbnNlKAESOAoLQWNxdWlyZUxvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jl\
-      c3BvbnNlEjYKCVJlbmV3TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USOAoLUmVsZWFzZUxv\
-      Y2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjUKCFRlc3RMb2NrEhMud29ybWZzLkxvY2tSZXF1\
-      ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRJGCgtPcGVuU2Vzc2lvbhIaLndvcm1mcy5PcGVuU2Vzc2lvblJlcXVlc3QaGy53b3Jt\
-      ZnMuT3BlblNlc3Npb25SZXNwb25zZRIsCgxDbG9zZVNlc3Npb24SDS53b3JtZnMuRW1wdHkaDS53b3JtZnMuRW1wdHkSQgoJTGlz\
-      dEZpbGVzEhgud29ybWZzLkxpc3RGaWxlc1JlcXVlc3QaGS53b3JtZnMuTGlzdEZpbGVzUmVzcG9uc2UwARJCCglTdG9yZUZpbGUS\
-      GC53b3JtZnMuU3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25zZSgBEksKDFJldHJpZXZlRmlsZRIbLndv\
-      cm1mcy5SZXRyaWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3BvbnNlMAESNgoKRGVsZXRlRmlsZRIZLndv\
-      cm1mcy5EZWxldGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRlZEZpbGVzEg0ud29ybWZzLkVtcHR5GiAu\
-      d29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhoud29ybWZzLlJlc3RvcmVGaWxlUmVxdWVz\
-      dBobLndvcm1mcy5SZXN0b3JlRmlsZVJlc3BvbnNlEkUKCkNoZWNrRmlsZXMSGS53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QaGi53\
-      b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESMAoHQWRkRGlzaxIWLndvcm1mcy5BZGREaXNrUmVxdWVzdBoNLndvcm1mcy5FbXB0\
-      eRJFCgpSZXRpcmVEaXNrEhkud29ybWZzLlJldGlyZURpc2tSZXF1ZXN0Ghoud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZTABEk8K\
-      EFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3Bv\
-      bnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGlj\
-      eVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNl\
-      EkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNl\
-      EjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZRI5CgtIZWFsdGhDaGVjaxINLndv\
-      cm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRzEg0ud29ybWZzLkVtcHR5GhEud29y\
-      bWZzLk1ldGFFdmVudDABYgZwcm90bzM=
+      cy5GaWxlSW5mb1IFZmlsZXMSHwoLbmV4dF9jdXJzb3IYAiABKAxSCm5leHRDdXJzb3ISEAoDZW5kGAMgASgIUgNlbmQibgoOVG90\
+      YWxzUmVzcG9uc2USFAoFZmlsZXMYASABKARSBWZpbGVzEhQKBWJ5dGVzGAIgASgEUgVieXRlcxIYCgdzdHJpcGVzGAMgASgEUgdz\
+      dHJpcGVzEhYKBmNodW5rcxgEIAEoBFIGY2h1bmtzIsgBChhMaXN0RGVsZXRlZEZpbGVzUmVzcG9uc2USOwoFZmlsZXMYASADKAsy\
+      JS53b3JtZnMuTGlzdERlbGV0ZWRGaWxlc1Jlc3BvbnNlLkZpbGVSBWZpbGVzGm8KBEZpbGUSFwoHZmlsZV9pZBgBIAEoDFIGZmls\
+      ZUlkEhIKBHBhdGgYAiABKAlSBHBhdGgSEgoEc2l6ZRgDIAEoBFIEc2l6ZRImCgdkZWxldGVkGAQgASgLMgwud29ybWZzLlRpbWVS\
+      B2RlbGV0ZWQiQQoSUmVzdG9yZUZpbGVSZXF1ZXN0EhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRwYXRo\
+      IikKE1Jlc3RvcmVGaWxlUmVzcG9uc2USEgoEcGF0aBgBIAEoCVIEcGF0aCLJAQoRQ2hlY2tGaWxlc1JlcXVlc3QSMgoEbW9kZRgB\
+      IAEoDjIeLndvcm1mcy5DaGVja0ZpbGVzUmVxdWVzdC5Nb2RlUgRtb2RlEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIWCgZyZXBh\
+      aXIYAyABKAhSBnJlcGFpchIlCg5yZW1vdmVfb3JwaGFucxgEIAEoCFINcmVtb3ZlT3JwaGFucyIoCgRNb2RlEgsKB1NIQUxMT1cQ\
+      ABIJCgVRVUlDSxABEggKBERFRVAQAiKiBAoSQ2hlY2tGaWxlc1Jlc3BvbnNlEjgKBmlzc3VlcxgBIAMoCzIgLndvcm1mcy5DaGVj\
+      a0ZpbGVzUmVzcG9uc2UuSXNzdWVSBmlzc3VlcxIUCgVmaWxlcxgCIAEoBFIFZmlsZXMSGAoHc3RyaXBlcxgDIAEoBFIHc3RyaXBl\
+      cxIWCgZjaHVua3MYBCABKARSBmNodW5rcxIUCgVieXRlcxgFIAEoBFIFYnl0ZXMSGAoHb3JwaGFucxgGIAEoBFIHb3JwaGFucxIh\
+      Cgxsb3N0X3N0cmlwZXMYByABKARSC2xvc3RTdHJpcGVzEhAKA2VuZBgIIAEoCFIDZW5kEhgKB3N0b3BwZWQYCSABKAlSB3N0b3Bw\
+      ZWQaigIKBUlzc3VlEhIKBGtpbmQYASABKAlSBGtpbmQSGgoIc2V2ZXJpdHkYAiABKAlSCHNldmVyaXR5EhcKB2ZpbGVfaWQYAyAB\
+      KAxSBmZpbGVJZBISCgRwYXRoGAQgASgJUgRwYXRoEiEKDHN0cmlwZV9pbmRleBgFIAEoBFILc3RyaXBlSW5kZXgSHwoLY2h1bmtf\
+      aW5kZXgYBiABKA1SCmNodW5rSW5kZXgSIAoLZGVzY3JpcHRpb24YByABKAlSC2Rlc2NyaXB0aW9uEh0KCmNhbl9yZXBhaXIYCCAB\
+      KAhSCWNhblJlcGFpchIfCgtpc19yZXBhaXJlZBgJIAEoCFIKaXNSZXBhaXJlZCKYAgoQU3RvcmVGaWxlUmVxdWVzdBISCgRwYXRo\
+      GAEgASgJUgRwYXRoEhIKBG1vZGUYAiABKA1SBG1vZGUSJgoGcG9saWN5GAMgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5EhIK\
+      BGRhdGEYBCABKAxSBGRhdGESHAoJZXhjbHVzaXZlGAUgASgIUglleGNsdXNpdmUSFwoHZmlsZV9pZBgGIAEoDFIGZmlsZUlkEiIK\
+      BW10aW1lGAcgASgLMgwud29ybWZzLlRpbWVSBW10aW1lEhcKBHNpemUYCCABKARIAFIEc2l6ZYgBARIZCgVjcmMzMhgJIAEoB0gB\
+      UgVjcmMzMogBAUIHCgVfc2l6ZUIICgZfY3JjMzIiVgoRU3RvcmVGaWxlUmVzcG9uc2USFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlk\
+      EhIKBHNpemUYAiABKARSBHNpemUSFAoFY3JjMzIYAyABKAdSBWNyYzMyIjQKE1JldHJpZXZlRmlsZVJlcXVlc3QSHQoDcmVmGAEg\
+      ASgLMgsud29ybWZzLlJlZlIDcmVmIioKFFJldHJpZXZlRmlsZVJlc3BvbnNlEhIKBGRhdGEYASABKAxSBGRhdGEiMgoRRGVsZXRl\
+      RmlsZVJlcXVlc3QSHQoDcmVmGAEgASgLMgsud29ybWZzLlJlZlIDcmVmIl0KFFN0b3JhZ2VQb2xpY3lSZXF1ZXN0Eh0KCnNjb3Bl\
+      X3BhdGgYASABKAlSCXNjb3BlUGF0aBImCgZwb2xpY3kYAiABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiPwoVU3RvcmFnZVBv\
+      bGljeVJlc3BvbnNlEiYKBnBvbGljeRgBIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSIsChFOb2RlSGVhbHRoUmVxdWVzdBIX\
+      Cgdub2RlX2lkGAEgASgJUgZub2RlSWQiXgoOQWRkRGlza1JlcXVlc3QSEgoEbmFtZRgBIAEoCVIEbmFtZRISCgRwYXRoGAIgASgJ\
+      UgRwYXRoEiQKDm1pbl9mcmVlX2J5dGVzGAMgASgEUgxtaW5GcmVlQnl0ZXMiPQoRUmV0aXJlRGlza1JlcXVlc3QSEgoEbmFtZRgB\
+      IAEoCVIEbmFtZRIUCgVmb3JjZRgCIAEoCFIFZm9yY2UiuQEKCkRpc2tTdGF0dXMSFwoHZGlza19pZBgBIAEoCVIGZGlza0lkEhIK\
+      BHBhdGgYAiABKAlSBHBhdGgSHwoLdG90YWxfYnl0ZXMYAyABKARSCnRvdGFsQnl0ZXMSHQoKZnJlZV9ieXRlcxgEIAEoBFIJZnJl\
+      ZUJ5dGVzEhQKBXN0YXRlGAUgASgJUgVzdGF0ZRIUCgVlcnJvchgGIAEoCVIFZXJyb3ISEgoEbmFtZRgHIAEoCVIEbmFtZSL7AQoK\
+      Tm9kZVN0YXR1cxIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSFwoHcGVlcl9pZBgCIAEoCVIGcGVlcklkEhQKBXN0YXRlGAMgASgJ\
+      UgVzdGF0ZRIpCglsYXN0X3NlZW4YBCABKAsyDC53b3JtZnMuVGltZVIIbGFzdFNlZW4SFQoGcnR0X21zGAUgASgNUgVydHRNcxIf\
+      CgthcHBsaWVkX3NlcRgGIAEoBFIKYXBwbGllZFNlcRIoCgVkaXNrcxgHIAMoCzISLndvcm1mcy5EaXNrU3RhdHVzUgVkaXNrcxIY\
+      Cgd2ZXJzaW9uGAggASgJUgd2ZXJzaW9uIuIBChVDbHVzdGVyU3RhdHVzUmVzcG9uc2USEgoEdGVybRgBIAEoBFIEdGVybRIWCgZt\
+      YXN0ZXIYAiABKAlSBm1hc3RlchIoCgVub2RlcxgDIAMoCzISLndvcm1mcy5Ob2RlU3RhdHVzUgVub2RlcxIpChBkZWdyYWRlZF9z\
+      dHJpcGVzGAQgASgEUg9kZWdyYWRlZFN0cmlwZXMSIQoMbG9zdF9zdHJpcGVzGAUgASgEUgtsb3N0U3RyaXBlcxIlCg5yZXBhaXJf\
+      YmFja2xvZxgGIAEoBFINcmVwYWlyQmFja2xvZyKIAQoRTGlzdE5vZGVzUmVzcG9uc2USNAoFbm9kZXMYASADKAsyHi53b3JtZnMu\
+      TGlzdE5vZGVzUmVzcG9uc2UuTm9kZVIFbm9kZXMaPQoETm9kZRIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSHAoJYWRkcmVzc2Vz\
+      GAIgAygJUglhZGRyZXNzZXMihgEKE0hlYWx0aENoZWNrUmVzcG9uc2USOgoGc3RhdHVzGAEgASgOMiIud29ybWZzLkhlYWx0aENo\
+      ZWNrUmVzcG9uc2UuU3RhdHVzUgZzdGF0dXMiMwoGU3RhdHVzEgsKB1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NFUlZJ\
+      TkcQAiLeAQoJTWV0YUV2ZW50EhAKA3NlcRgBIAEoBFIDc2VxEioKBGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50LktpbmRS\
+      BGtpbmQSEAoDaW5vGAMgASgEUgNpbm8SFgoGcGFyZW50GAQgASgEUgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2VuZXJh\
+      dGlvbhISCgRuYW1lGAYgASgMUgRuYW1lIjUKBEtpbmQSDwoLVU5TUEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIHCgNB\
+      TEwQAzLbFwoNV29ybUZTU2VydmljZRI1CgZMb29rdXASFS53b3JtZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9u\
+      c2USNwoHR2V0QXR0chIWLndvcm1mcy5HZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIWLndv\
+      cm1mcy5TZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVSZXF1\
+      ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa2RpchIULndvcm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3Bv\
+      bnNlEi0KBVJtZGlyEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVubGlu\
+      a1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGUmVuYW1lEhUud29ybWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSNwoH\
+      U3ltbGluaxIWLndvcm1mcy5TeW1saW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3JtZnMu\
+      UmVhZExpbmtSZXF1ZXN0Ghgud29ybWZzLlJlYWRMaW5rUmVzcG9uc2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoULndv\
+      cm1mcy5BdHRyUmVzcG9uc2USMwoFTWtub2QSFC53b3JtZnMuTWtub2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8CgdS\
+      ZWFkRGlyEhYud29ybWZzLlJlYWREaXJSZXF1ZXN0Ghcud29ybWZzLlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQud29y\
+      bWZzLlhhdHRyUmVxdWVzdBoYLndvcm1mcy5HZXRYYXR0clJlc3BvbnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVz\
+      dBoNLndvcm1mcy5FbXB0eRI8CglMaXN0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJlc3Bv\
+      bnNlEjIKC1JlbW92ZVhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3JtZnMu\
+      RW1wdHkaFi53b3JtZnMuU3RhdEZzUmVzcG9uc2USNwoGQ3JlYXRlEhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMuQ3Jl\
+      YXRlUmVzcG9uc2USMQoET3BlbhITLndvcm1mcy5PcGVuUmVxdWVzdBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBITLndv\
+      cm1mcy5SZWFkUmVxdWVzdBoULndvcm1mcy5SZWFkUmVzcG9uc2UwARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53\
+      b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJS\
+      ZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIVLndv\
+      cm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVlc3Qa\
+      FC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVS\
+      ZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UoARI4\
+      CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2NrEhMud29y\
+      bWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoU\
+      Lndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNl\
+      EkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNlEiwK\
+      DENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVz\
+      UmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEjIKCUdldFRvdGFscxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5U\
+      b3RhbHNSZXNwb25zZRJCCglTdG9yZUZpbGUSGC53b3JtZnMuU3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNw\
+      b25zZSgBEksKDFJldHJpZXZlRmlsZRIbLndvcm1mcy5SZXRyaWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJl\
+      c3BvbnNlMAESNgoKRGVsZXRlRmlsZRIZLndvcm1mcy5EZWxldGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVs\
+      ZXRlZEZpbGVzEg0ud29ybWZzLkVtcHR5GiAud29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxl\
+      Ehoud29ybWZzLlJlc3RvcmVGaWxlUmVxdWVzdBobLndvcm1mcy5SZXN0b3JlRmlsZVJlc3BvbnNlEkUKCkNoZWNrRmlsZXMSGS53\
+      b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESMAoHQWRkRGlzaxIWLndvcm1mcy5B\
+      ZGREaXNrUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFCgpSZXRpcmVEaXNrEhkud29ybWZzLlJldGlyZURpc2tSZXF1ZXN0Ghoud29y\
+      bWZzLkNoZWNrRmlsZXNSZXNwb25zZTABEk8KEFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3Qa\
+      HS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJl\
+      cXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53\
+      b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53\
+      b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNS\
+      ZXNwb25zZRI5CgtIZWFsdGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNo\
+      RXZlbnRzEg0ud29ybWZzLkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90bzM=
       """
 
   /// The service's methods.
@@ -2726,7 +2793,12 @@ public enum Wormfs_WormFSService {
     public static let listFiles = GRPC.GRPCMethod<Wormfs_ListFilesRequest, Wormfs_ListFilesResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "ListFiles"), .serverStreaming)
 
-    /// Creates or replaces a file. The first request has the path, and may have data.
+    /// Returns the number and the size of all files. Needs the role admin.
+    public static let getTotals = GRPC.GRPCMethod<Wormfs_Empty, Wormfs_TotalsResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "GetTotals"), .unary)
+
+    /// Creates or replaces a file. The first request has all fields, the others only data. After the response the file survives a
+    /// power failure; a failed call leaves nothing behind.
     public static let storeFile = GRPC.GRPCMethod<Wormfs_StoreFileRequest, Wormfs_StoreFileResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "StoreFile"), .clientStreaming)
 
@@ -2896,6 +2968,9 @@ public enum Wormfs_WormFSService {
         },
         .serverStreaming(Methods.listFiles) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.listFiles(request, responses, call)
+        },
+        .unary(Methods.getTotals) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.getTotals(request, call)
         },
         .clientStreaming(Methods.storeFile) { requests, call throws(GRPC.GRPCStatus) in
           try await provider.storeFile(requests, call)
@@ -3135,7 +3210,13 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
     _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus)
 
-  /// Creates or replaces a file. The first request has the path, and may have data.
+  /// Returns the number and the size of all files. Needs the role admin.
+  func getTotals(
+    _ request: Wormfs_Empty, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_TotalsResponse
+
+  /// Creates or replaces a file. The first request has all fields, the others only data. After the response the file survives a
+  /// power failure; a failed call leaves nothing behind.
   func storeFile(
     _ requests: GRPC.GRPCRequestStream<Wormfs_StoreFileRequest>, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_StoreFileResponse
@@ -3478,7 +3559,15 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.listFiles, request, options)
   }
 
-  /// Creates or replaces a file. The first request has the path, and may have data.
+  /// Returns the number and the size of all files. Needs the role admin.
+  public func getTotals(
+    _ request: Wormfs_Empty, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_TotalsResponse {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.getTotals, request, options)
+  }
+
+  /// Creates or replaces a file. The first request has all fields, the others only data. After the response the file survives a
+  /// power failure; a failed call leaves nothing behind.
   public func storeFile(
     _ options: GRPC.GRPCCallOptions = .init(),
     _ body: (GRPC.GRPCRequestWriter<Wormfs_StoreFileRequest>) async throws(GRPC.GRPCStatus) -> Void

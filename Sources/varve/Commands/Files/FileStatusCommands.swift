@@ -1,43 +1,99 @@
 import CommandLine
 import Configuration
 import Core
+import Database
+import Files
 import FilesProtocol
 import GRPC
 import JSON
+import Log
+import Namespace
+import Node
+import Projections
 import Runtime
 
 struct FileListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List files by path.",
-    examples: [CommandExample("varve files list --prefix /videos/", "List the files under a directory.")],
+    purpose: "--as-of replays the event log of the data directory, also beside a running node.",
+    examples: [
+      CommandExample("varve files list --prefix /videos/", "List the files under a directory."),
+      CommandExample("varve files list --as-of 2h", "List the files of two hours ago."),
+    ],
     exitCodes: ExitCodes.projections)
 
   var options = FilesOptions()
   var prefix = ""
+  var end: ReadBound?
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("prefix", \.prefix, .string(bytes: 0...4095), "Beginning of the paths.")
+    arguments.option(
+      "as-of", \.end, .readBound, "List the files before this time, or offset of the topic files.")
+    arguments.rule("--as-of excludes --node") { $0.end == nil || $0.options.node == nil }
   }
 
   func execute(_ console: Console) async throws {
     var isFirst = true
-    try await options.connect(console) { client in
-      var request = Wormfs_ListFilesRequest()
-      (request.prefix, request.pageSize) = (prefix, 1000)
-      for try await response in try await client.listFiles(request) {
-        for file in response.files {
-          if isFirst && !options.isJSON { try console.print(Self.head) }
-          isFirst = false
-          try print(file, console)
-        }
+    func show(_ files: [Wormfs_FileInfo]) throws {
+      for file in files {
+        if isFirst && !options.isJSON { try console.print(Self.head) }
+        isFirst = false
+        try print(file, console)
       }
     }
-    if isFirst && !options.isJSON { try console.print("No files stored.\n") }
+    if let end {
+      try await list(before: end.replayEnd(now: SystemTime().wall), console, show)
+    } else {
+      try await options.connect(console) { client in
+        var request = Wormfs_ListFilesRequest()
+        (request.prefix, request.pageSize) = (prefix, 1000)
+        for try await response in try await client.listFiles(request) { try show(response.files) }
+      }
+    }
+    if isFirst && !options.isJSON { try console.print("No files stored.") }
+  }
+
+  /// Replays the namespace into a temporary database, and lists its files.
+  private func list(
+    before end: ReplayEnd, _ console: Console, _ show: ([Wormfs_FileInfo]) throws -> Void
+  ) async throws {
+    let (node, files) = (try options.configuration.load(console).value, LocalFileSystem())
+    let directory = try files.createTemporaryDirectory(
+      in: FilePath(console.environment["TMPDIR"] ?? "/tmp"), prefix: "varve-files-")
+    let path = directory / "files.sqlite"
+    try await withCleanup {
+      try await TemporaryEventLoop.with { loop in
+        try await DomainEvents.read(node, pool: loop.pool) { source in
+          let progress = ReplayProgressLine("replaying", console)
+          defer { progress.stop() }
+          _ = try await Replay(NamespaceDomain(), from: source).build(path, to: end, on: loop) {
+            progress.show($0)
+          }
+        }
+        let store = try await Store.openSQLite(path.string, on: loop)
+        try await withCleanup {
+          var page: [FileSummary] = []
+          repeat {
+            let last = page.last?.path
+            page = try await store.read { tables throws(DatabaseError) in
+              try await NamespaceQueries(tables).files(withPrefix: prefix, after: last, maximum: 1000)
+            }
+            try show(page.map { Wormfs_FileInfo($0) })
+          } while !page.isEmpty
+        } cleanup: {
+          try await store.close()
+        }
+      }
+    } cleanup: {
+      try files.removeTree(directory)
+    }
   }
 
   private static let head =
-    row("File ID", "Path", "Size", "Stripes", "Chunks") + String(repeating: "-", count: 120) + "\n"
+    "Stored files:\n" + row("File ID", "Path", "Size", "Stripes", "Chunks") + "\n"
+    + String(repeating: "-", count: 120)
 
   private static func row(_ id: String, _ path: String, _ size: String, _ stripes: String, _ chunks: String)
     -> String
@@ -45,7 +101,7 @@ struct FileListCommand: DataCommand {
     let cells = zip([id, path, size, stripes, chunks], [36, 50, 12, 8, 10]).map { text, width in
       text + String(repeating: " ", count: max(0, width - text.count))
     }
-    return cells.joined(separator: " ") + "\n"
+    return cells.joined(separator: " ")
   }
 
   private func print(_ file: Wormfs_FileInfo, _ console: Console) throws {
@@ -69,6 +125,21 @@ struct FileListCommand: DataCommand {
   }
 }
 
+struct FileHealthCommand: DataCommand {
+  static let about = CommandDescription(
+    "health-check", "Print OK if the file system responds.", exitCodes: ExitCodes.projections)
+
+  var options = FilesOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+
+  func execute(_ console: Console) async throws {
+    let status = try await options.connect(console) { try await $0.healthCheck(Wormfs_Empty()).status }
+    if status != .serving { throw CommandFailure(.unavailable, "the node is shutting down") }
+    try console.print(options.isJSON ? "{\"status\":\"OK\"}" : "OK")
+  }
+}
+
 struct FileStatsCommand: DataCommand {
   static let about = CommandDescription(
     "stats", "Show the number of files, their space, and the state of the disks.",
@@ -79,19 +150,23 @@ struct FileStatsCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let (space, status, policy) = try await options.connect(console) { client in
+    let (space, status, policy, totals) = try await options.connect(console) { client in
       var root = Wormfs_StoragePolicyRequest()
       root.scopePath = "/"
       return (
         try await client.statFs(Wormfs_Empty()), try await client.getClusterStatus(Wormfs_Empty()),
-        try await client.getStoragePolicy(root).policy
+        try await client.getStoragePolicy(root).policy, try await client.getTotals(Wormfs_Empty())
       )
     }
     let coding = "\(policy.dataShards)+\(policy.parityShards) (data+parity shards)"
     if options.isJSON {
       return try console.printJSON { writer in
         writer.beginObject()
-        writer.member("files", space.files - space.ffree)
+        writer.member("node_id", status.master)
+        writer.member("files", totals.files)
+        writer.member("stripes", totals.stripes)
+        writer.member("chunks", totals.chunks)
+        writer.member("bytes", totals.bytes)
         writer.member("free_bytes", space.bavail * UInt64(space.bsize))
         writer.member("total_bytes", space.blocks * UInt64(space.bsize))
         writer.member("data_shards", policy.dataShards)
@@ -101,12 +176,17 @@ struct FileStatsCommand: DataCommand {
         writer.endObject()
       }
     }
-    var text = ""
-    for node in status.nodes { text += "Node ID: \(node.nodeID)\n" }
-    text += "Total files: \(space.files - space.ffree)\n"
-    text += "Available space: \(FileSize.text(space.bavail * UInt64(space.bsize)))\n"
-    text += "Erasure coding: \(coding)\nStripe size: \(FileSize.text(policy.stripeSize))\n"
-    text += "Stripes to repair: \(status.repairBacklog)\n"
-    try console.print(text)
+    try console.print(
+      """
+      Storage Node Statistics:
+        Node ID: \(status.master)
+        Total files: \(totals.files)
+        Total chunks: \(totals.chunks)
+        Total size: \(FileSize.text(totals.bytes))
+        Available space: \(FileSize.text(space.bavail * UInt64(space.bsize)))
+        Erasure coding: \(coding)
+        Stripe size: \(FileSize.text(policy.stripeSize))
+        Stripes to repair: \(status.repairBacklog)
+      """)
   }
 }

@@ -18,30 +18,38 @@ struct FileStoreCommand: DataCommand {
   var source = ""
   var path = ""
   var replaces = false
+  var rejectsEmpty = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.requiredOption("file", short: "f", \.source, .path, "File to store.")
     arguments.requiredOption("path", short: "p", \.path, .string(bytes: 1...4095), "Path in the file system.")
     arguments.flag("replace", \.replaces, "Replace a file that has the path.")
+    arguments.flag("reject-empty", \.rejectsEmpty, "Refuse an empty file, as WormFS does.")
+    arguments.rule("--path must begin with /") { $0.path.hasPrefix("/") }
   }
 
   func execute(_ console: Console) async throws {
+    guard try LocalFileSystem().exists(FilePath(source)) else {
+      throw CommandFailure(.data, "there is no file \(source)")
+    }
     let file = try LocalFileSystem().open(FilePath(source), .read)
     let bytes = try file.status().bytes
+    // A pipe has no size, and would be stored as an empty file.
+    if try file.status().kind != .file { throw CommandFailure(.data, "\(source) is no regular file") }
+    if bytes == 0 && rejectsEmpty { throw CommandFailure(.data, "\(source) is empty") }
     let progress = ProgressReporter(ProgressState("storing", unit: .bytes, total: bytes), console: console)
     let stored = try await options.connect(console) { client in
-      if !replaces { try await checkIsFree(client) }
-      return try await client.storeFile { requests throws(GRPCStatus) in
+      try await client.storeFile { requests throws(GRPCStatus) in
         var request = Wormfs_StoreFileRequest()
-        request.path = path
+        (request.path, request.exclusive, request.size) = (path, !replaces, UInt64(bytes))
         var offset = 0
         repeat {
           request.data = try Self.read(file, at: offset, of: bytes)
           try await requests.send(request)
           offset += request.data.count
           progress.advance(to: offset)
-          request.path = ""
+          request = Wormfs_StoreFileRequest()
         } while offset < bytes
       }
     }
@@ -57,18 +65,8 @@ struct FileStoreCommand: DataCommand {
         writer.endObject()
       }
     } else {
-      try console.print("File stored successfully!\nFile ID: \(id)\nVirtual path: \"\(path)\"\n")
+      try console.print("File stored successfully!\nFile ID: \(id)\nVirtual path: \"\(path)\"")
     }
-  }
-
-  private func checkIsFree(_ client: Wormfs_WormFSServiceClient) async throws {
-    var request = Wormfs_GetAttrRequest()
-    request.ref.target = .path(path)
-    do throws(GRPCStatus) { _ = try await client.getAttr(request) } catch {
-      if error.code == .notFound { return }
-      throw error
-    }
-    throw CommandFailure(.data, "\(path) exists", hint: "replace it with --replace")
   }
 
   private static func read(_ file: File, at offset: Int, of bytes: Int) throws(GRPCStatus) -> ByteBuffer {
@@ -133,7 +131,8 @@ struct FileRetrieveCommand: DataCommand {
       try files.remove(path)
       throw error
     }
-    if !options.isJSON { try console.print("File retrieved successfully!\nOutput file: \"\(output)\"\n") }
+    try files.syncDirectory(target.parent)
+    if !options.isJSON { try console.print("File retrieved successfully!\nOutput file: \"\(output)\"") }
   }
 }
 
@@ -159,7 +158,7 @@ struct FileDeleteCommand: DataCommand {
       request.ref = try Wormfs_Ref(naming: file)
       _ = try await client.deleteFile(request)
     }
-    if !options.isJSON { try console.print("File deleted successfully!\n") }
+    if !options.isJSON { try console.print("File deleted successfully!") }
   }
 }
 
@@ -192,7 +191,7 @@ struct FileRestoreCommand: DataCommand {
       (request.fileID, request.path) = (id.bytes, path)
       return try await client.restoreFile(request).path
     }
-    try console.print("restored: \(TerminalText.sanitized(restored))\n")
+    try console.print("restored: \(TerminalText.sanitized(restored))")
   }
 
   private func list(_ console: Console) async throws {
@@ -229,9 +228,10 @@ extension Wormfs_Ref {
 enum FileSize {
   static func text(_ bytes: UInt64) -> String {
     if bytes < 1024 { return "\(bytes) B" }
-    var (tenths, unit) = (bytes * 10 / 1024, 0)
+    var (size, unit) = (Double(bytes) / 1024, 0)
     let units = ["KB", "MB", "GB", "TB"]
-    while tenths >= 10240 && unit < units.count - 1 { (tenths, unit) = (tenths / 1024, unit + 1) }
+    while size >= 1024 && unit < units.count - 1 { (size, unit) = (size / 1024, unit + 1) }
+    let tenths = UInt64((size * 10).rounded(.toNearestOrEven))
     return "\(tenths / 10).\(tenths % 10) \(units[unit])"
   }
 }

@@ -7,6 +7,7 @@ import FilesProtocol
 import GRPC
 import HTTP
 import Log
+import Namespace
 import Node
 import Observability
 import Runtime
@@ -108,6 +109,11 @@ struct FilesOptions: ArgumentGroup {
   }
 }
 
+extension GRPCStatus {
+  /// EFBIG, which shares its code with errors that pass, such as a full disk.
+  var isFileTooBig: Bool { message == FileOperationError(.fileTooBig).status.message }
+}
+
 extension CommandFailure {
   /// The failure of a call to the API.
   init(_ status: GRPCStatus, _ node: HostPort) {
@@ -116,7 +122,7 @@ extension CommandFailure {
       case .notFound, .alreadyExists, .invalidArgument, .failedPrecondition, .outOfRange: .data
       case .permissionDenied, .unauthenticated: .permission
       case .unavailable, .deadlineExceeded: .unavailable
-      case .aborted, .resourceExhausted: .temporary
+      case .aborted, .resourceExhausted: status.isFileTooBig ? .data : .temporary
       default: .inputOutput
       }
     let hint = code == .unavailable ? "is a node running at \(node)? See files.listen" : nil

@@ -1,0 +1,49 @@
+import Chunks
+import Configuration
+import Core
+import FilesProtocol
+import Node
+
+/// A header has no checksum in version 1, so it is also parsed without the data, whose checksum the fuzzer rarely finds.
+let chunkFileFuzz = FuzzTarget(name: "chunk-file") { bytes in
+  let file = ByteBuffer(copying: bytes)
+  guard var header = try? ChunkHeader(parsing: file.readable) else { return }
+  if let chunk = try? ChunkFile(parsing: file) {
+    law((try? ChunkFile(parsing: chunk.encoded()))?.data == chunk.data, "a chunk keeps its data")
+  }
+  if header.description.path?.utf8.count ?? 0 > FileDescription.pathBytesMaximum {
+    header.description.path = nil
+  }
+  var encoded = ByteBuffer()
+  header.append(to: &encoded)
+  law((try? ChunkHeader(parsing: encoded.readable)) == header, "a header survives a round trip")
+}
+
+let chunkIndexFuzz = FuzzTarget(name: "chunk-index") { bytes in
+  guard let index = try? ChunkIndex(parsing: ByteBuffer(copying: bytes)) else { return }
+  law((try? ChunkIndex(parsing: index.encoded())) == index, "an index survives a round trip")
+}
+
+let diskMarkerFuzz = FuzzTarget(name: "disk-marker") { bytes in
+  guard let marker = try? DiskMarker(parsing: ByteBuffer(copying: bytes)) else { return }
+  law((try? DiskMarker(parsing: marker.encoded())) == marker, "a marker survives a round trip")
+}
+
+let fileUserFuzz = FuzzTarget(name: "file-user") { bytes in
+  guard let user = try? FileUser(name: "a", parsing: ByteBuffer(copying: bytes)) else { return }
+  let key = String(decoding: bytes.prefix { $0 != 10 && $0 != 13 }, as: UTF8.self)
+  let text =
+    "\(key)\nuid=\(user.user)\ngid=\(user.group)\nrole=\(user.role)\n\(user.isDisabled ? "disabled" : "")"
+  law((try? FileUser(name: "a", parsing: ByteBuffer(text))) == user, "a user survives a round trip")
+}
+
+/// Errors name WormFS's keys, so the translation has none.
+let wormFSConfigurationFuzz = FuzzTarget(name: "wormfs-configuration") { bytes in
+  let file = ConfigurationFile(path: "storage_node.yaml", bytes: Array(bytes))
+  guard let translation = try? WormFSConfiguration.translate(file) else { return }
+  do throws(ConfigurationError) {
+    law(try NodeConfiguration.schema.load(file: translation.file).value.files.isEnabled, "there is a disk")
+  } catch {
+    law(false, "the translation is invalid: \(error)")
+  }
+}

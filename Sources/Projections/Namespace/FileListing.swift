@@ -1,0 +1,122 @@
+public import Core
+public import Database
+public import Runtime
+
+/// A file in a list of all files.
+public struct FileSummary: Hashable, Sendable {
+  public var path: String
+  public var fileID: UUID
+  public var size: UInt64
+  public var stripes: UInt64
+  public var chunks: UInt64
+  public var created: Timestamp
+  /// The CRC32 of the whole content, if it is known.
+  public var checksum: UInt32?
+
+  public init(
+    path: String, fileID: UUID, size: UInt64, stripes: UInt64, chunks: UInt64, created: Timestamp,
+    checksum: UInt32? = nil
+  ) {
+    self.path = path
+    self.fileID = fileID
+    self.size = size
+    self.stripes = stripes
+    self.chunks = chunks
+    self.created = created
+    self.checksum = checksum
+  }
+}
+
+extension FileName {
+  /// The name of a file until all of its content is stored.
+  public static func upload(of fileID: UUID) -> ByteBuffer { ByteBuffer(".upload-\(fileID)") }
+}
+
+extension NamespaceQueries {
+  /// Returns files whose paths begin with `prefix`, in the order of their paths, without unfinished uploads.
+  ///
+  /// - Parameter path: that of the last file that the caller has; nil for the beginning.
+  public func files(
+    withPrefix prefix: String, after path: String?, maximum: Int
+  ) async throws(DatabaseError) -> [FileSummary] {
+    var listing = FileListing(queries: self, prefix: prefix, maximum: maximum)
+    let last = path?.utf8.split(separator: UInt8(ascii: "/")).map { ByteBuffer($0) } ?? []
+    try await listing.list(.root, path: "", after: last[...])
+    return listing.files
+  }
+
+  /// True if the caller may search all directories on a path to an inode.
+  public func isReachable(_ inode: InodeNumber, by caller: Caller) async throws(DatabaseError) -> Bool {
+    if inode == .root { return true }
+    for directory in Set(try await names(of: inode).map(\.directory)) {
+      var next: InodeNumber? = directory
+      while let number = next, let attributes = try await self.inode(number)?.attributes {
+        do throws(FileOperationError) { try Permissions.check(.execute, of: attributes, for: caller) } catch {
+          break
+        }
+        if number == .root { return true }
+        next = try await name(of: number)?.directory
+      }
+    }
+    return false
+  }
+}
+
+/// Lists files in the order of their paths, part by part.
+private struct FileListing {
+  let queries: NamespaceQueries
+  let prefix: String
+  let maximum: Int
+  private(set) var files: [FileSummary] = []
+
+  init(queries: NamespaceQueries, prefix: String, maximum: Int) {
+    self.queries = queries
+    self.prefix = prefix
+    self.maximum = maximum
+  }
+
+  /// Adds the files below a directory.
+  ///
+  /// - Parameter last: the rest of the last path that the caller has.
+  mutating func list(
+    _ directory: InodeNumber, path: String, after last: ArraySlice<ByteBuffer>
+  ) async throws(DatabaseError) {
+    var name = ByteBuffer()
+    if let first = last.first {
+      // A directory on the way to the last path may have more.
+      if last.count > 1, let inode = try await queries.lookUp(first, in: directory),
+        inode.attributes.kind == .directory
+      {
+        try await list(inode.attributes.inode, path: "\(path)/\(Self.text(first))", after: last.dropFirst())
+      }
+      name = first
+    }
+    while files.count < maximum {
+      let page = min(1000, maximum - files.count)
+      let entries = try await queries.sortedEntries(of: directory, after: name, maximum: page)
+      for entry in entries where files.count < maximum {
+        try await add(entry, "\(path)/\(Self.text(entry.name))")
+      }
+      guard entries.count == page, let next = entries.last?.name else { return }
+      name = next
+    }
+  }
+
+  private mutating func add(_ entry: ListedEntry, _ path: String) async throws(DatabaseError) {
+    let attributes = entry.inode.attributes
+    if attributes.kind == .directory {
+      if path.hasPrefix(prefix) || prefix.hasPrefix(path + "/") {
+        try await list(attributes.inode, path: path, after: [])
+      }
+    } else if path.hasPrefix(prefix) && entry.name != FileName.upload(of: attributes.fileID) {
+      files.append(
+        FileSummary(
+          path: path, fileID: attributes.fileID, size: attributes.size, stripes: UInt64(entry.stripes),
+          chunks: UInt64(entry.chunks), created: attributes.created))
+    }
+  }
+
+  private static func text(_ name: ByteBuffer) -> String {
+    name.withReadableBytes { String(decoding: $0, as: UTF8.self) }
+  }
+}

@@ -1,0 +1,198 @@
+import Chunks
+import CommandLine
+import Configuration
+import Core
+import Files
+import FilesProtocol
+import GRPC
+import JSON
+import Runtime
+
+struct FileImportCommand: DataCommand {
+  static let about = CommandDescription(
+    "import", "Copy the files of WormFS from its storage_root.",
+    purpose: """
+      Files keep their path, id and time, and appear when their size and checksum were right. The directory is \
+      only read. Files that were imported before are skipped, so an interrupted import is simply repeated.
+      """,
+    examples: [
+      CommandExample("varve files import -c storage_node.yaml data/chunks", "Take over the files of WormFS.")
+    ], exitCodes: [.found, .lost] + ExitCodes.projections)
+
+  var options = FilesOptions()
+  var directory = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument("DIRECTORY", \.directory, .directory, "The storage_root of WormFS.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let (root, files) = (FilePath(directory), LocalFileSystem())
+    guard try files.exists(root / "430"), try !files.exists(root / DiskMarker.fileName) else {
+      throw CommandFailure(
+        .data, "\(directory) is no storage_root of WormFS", hint: "it has the directories 001 to 1000")
+    }
+    let source = WormFSDirectory(root)
+    let folders = try source.folders()
+    let progress = ProgressReporter(
+      ProgressState("importing", unit: .items("files"), total: folders.count), console: console)
+    var counts: [FolderImport.Outcome: Int] = [:]
+    var bytes: UInt64 = 0
+    try await options.connect(console) { client in
+      defer { progress.stop() }
+      for folder in folders {
+        for report in try await FolderImport(source: source, client: client).run(folder) {
+          counts[report.outcome, default: 0] += 1
+          if report.outcome == .imported { bytes += report.bytes }
+          try print(report, folder, console)
+        }
+        progress.advance(by: 1)
+      }
+    }
+    let (refused, unreadable) = (counts[.refused] ?? 0, counts[.unreadable] ?? 0)
+    if !options.isJSON {
+      try console.print(
+        "\(counts[.imported] ?? 0) files imported (\(FileSize.text(bytes))), \(counts[.present] ?? 0) present already, "
+          + "\(refused) refused, \(unreadable) unreadable")
+    }
+    if unreadable > 0 { throw CommandFailure(.lost, "\(unreadable) files cannot be read") }
+    if refused > 0 {
+      throw CommandFailure(
+        .found, "\(refused) files were refused", hint: "remove the causes, and import again")
+    }
+  }
+
+  private func print(_ report: FolderImport.Report, _ folder: String, _ console: Console) throws {
+    if options.isJSON {
+      try console.printJSON { writer in
+        writer.beginObject()
+        writer.member("outcome", report.outcome.rawValue)
+        writer.member("folder", folder)
+        writer.member("file_id", report.fileID?.description)
+        writer.member("path", report.path)
+        writer.member("size", report.bytes)
+        writer.member("note", report.note)
+        writer.endObject()
+      }
+    } else if let note = report.note {
+      let name = report.path.map { "\($0) (\(folder))" } ?? folder
+      try console.print(TerminalText.sanitized("\(report.outcome.rawValue): \(name): \(note)"))
+    }
+  }
+}
+
+/// The import of the file in a folder of WormFS.
+private struct FolderImport {
+  enum Outcome: String {
+    case imported, present, refused, unreadable
+  }
+
+  struct Report {
+    var outcome = Outcome.unreadable
+    var fileID: UUID?
+    var path: String?
+    var bytes: UInt64 = 0
+    var note: String?
+  }
+
+  private static let partBytes = 1 << 20
+
+  let source: WormFSDirectory
+  let client: Wormfs_WormFSServiceClient
+
+  /// Throws only what would fail the other files too.
+  func run(_ name: String) async throws(GRPCStatus) -> [Report] {
+    let folder: WormFSDirectory.Folder
+    do throws(FileError) { folder = try source.folder(name) } catch { return [Report(note: "\(error)")] }
+    if folder.index == nil && folder.stripes.isEmpty { return [] }
+    var report = Report(
+      fileID: folder.index?.fileID, path: folder.index.map { Self.absolute($0.path) },
+      bytes: folder.index?.fileBytes ?? 0)
+    do throws(GRPCStatus) {
+      try await copy(folder, &report)
+    } catch {
+      // The node refuses the content of a file that was not read to its end.
+      if report.note == nil {
+        guard
+          [.alreadyExists, .invalidArgument, .failedPrecondition].contains(error.code) || error.isFileTooBig
+        else { throw error }
+        (report.outcome, report.note) = (.refused, error.message)
+      }
+    }
+    // Paths with the same hash share a folder, where the later file has overwritten the earlier one.
+    guard let last = folder.stripes.last, last > 0, report.outcome != .unreadable,
+      let other = try? source.stripe(last, in: folder).fileID, other != report.fileID
+    else { return [report] }
+    return [report, Report(fileID: other, note: "WormFS has overwritten the beginning of file \(other)")]
+  }
+
+  /// WormFS takes any text as a path.
+  private static func absolute(_ path: String) -> String {
+    "/" + path.split(separator: "/").filter { $0 != "." }.joined(separator: "/")
+  }
+
+  private func isPresent(_ id: UUID) async throws(GRPCStatus) -> Bool {
+    var request = Wormfs_GetAttrRequest()
+    request.ref.target = .fileID(id.bytes)
+    do throws(GRPCStatus) { _ = try await client.getAttr(request) } catch {
+      if error.code == .notFound { return false }
+      throw error
+    }
+    return true
+  }
+
+  /// Reads a stripe of the report's file; nil with the cause in the report.
+  private func read(
+    _ index: UInt64, _ folder: WormFSDirectory.Folder, _ report: inout Report
+  ) -> WormFSDirectory.Stripe? {
+    do throws(StripeCodecError) {
+      let stripe = try source.stripe(index, in: folder)
+      if stripe.fileID == report.fileID ?? stripe.fileID { return stripe }
+      report.note = "stripe \(index) belongs to file \(stripe.fileID)"
+    } catch {
+      report.note = "stripe \(index): \(error)"
+    }
+    return nil
+  }
+
+  private func copy(_ folder: WormFSDirectory.Folder, _ report: inout Report) async throws(GRPCStatus) {
+    guard let id = report.fileID ?? read(0, folder, &report)?.fileID else { return }
+    (report.fileID, report.path) = (id, report.path ?? "/lost+found/\(id)")
+    if try await isPresent(id) {
+      report.outcome = .present
+      return
+    }
+    guard let first = read(0, folder, &report) else { return }
+    var request = Wormfs_StoreFileRequest()
+    (request.path, request.fileID) = (report.path ?? "", id.bytes)
+    (request.exclusive, request.crc32) = (true, first.fileChecksum)
+    if let index = folder.index {
+      (request.size, request.mtime) = (index.fileBytes, Wormfs_Time(index.modified))
+    }
+    var damaged = 0
+    let stored = try await client.storeFile { requests throws(GRPCStatus) in
+      try await requests.send(request)
+      var (index, bytes, checksum) = (UInt64(0), UInt64(0), CRC32())
+      let last = folder.stripes.last ?? 0
+      while folder.index.map({ bytes < $0.fileBytes }) ?? (index <= last) {
+        guard let stripe = index == 0 ? first : read(index, folder, &report) else { return }
+        var content = stripe.content
+        content.withReadableBytes { checksum.update($0) }
+        (index, bytes, damaged) = (index + 1, bytes + UInt64(content.count), damaged + stripe.damagedChunks)
+        while !content.isEmpty {
+          var part = Wormfs_StoreFileRequest()
+          part.data = content.split(min(content.count, Self.partBytes))
+          try await requests.send(part)
+        }
+      }
+      if checksum.value != request.crc32 || request.hasSize && bytes != request.size {
+        report.note = "the content does not have the size and checksum that WormFS has noted"
+      }
+    }
+    var notes = folder.index == nil ? ["its \(ChunkIndex.fileName) is missing or malformed"] : []
+    if damaged > 0 { notes.append("\(damaged) chunks were missing or corrupt") }
+    (report.outcome, report.bytes) = (.imported, stored.size)
+    report.note = notes.isEmpty ? nil : notes.joined(separator: "; ")
+  }
+}

@@ -1,0 +1,352 @@
+"""The API of the file system against hostile clients: grpcio, with OpenSSL's s_client for the pre-shared keys.
+
+Usage: hostile.py PROGRAM
+"""
+
+import contextlib
+import errno
+import os
+import queue
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import uuid
+import zlib
+
+import grpc
+from google.protobuf import descriptor_pool, message_factory
+from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
+
+from files_node import PATIENCE, Node, expect, read, wait, write
+
+SERVICE = "wormfs.WormFSService"
+USERS = {"root": "role=admin", "alice": "uid=1000", "bob": "uid=1001", "carol": "uid=1002", "reader": "uid=1003\nrole=readonly"}
+KEYS = {name: os.urandom(32).hex() for name in USERS}
+OPEN_FILES, SESSIONS = 200, 8
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
+
+
+def s_client(node, *options):
+    return ["openssl", "s_client", "-quiet", "-nocommands", "-no_ign_eof", "-alpn", "h2", "-connect", node.address, *options]
+
+
+class Refused(Exception):
+    """The status and the errno of a call."""
+
+
+class Client:
+    """One connection. Methods are called by their names, with the fields of the request; messages are known by reflection."""
+
+    service = None
+
+    def __init__(self, node, user):
+        self.node, self.user = node, user
+        path = f"{node.folder}/{os.urandom(4).hex()}.socket"
+        with socket.socket(socket.AF_UNIX) as listener:
+            listener.bind(path)
+            listener.listen()
+            listener.settimeout(PATIENCE)
+            self.channel = grpc.insecure_channel(f"unix:{path}", [("grpc.default_authority", "localhost")])
+            ready = grpc.channel_ready_future(self.channel)
+            with listener.accept()[0] as connection:
+                self.tunnel = subprocess.Popen(
+                    s_client(node, "-tls1_3", "-psk_identity", user, "-psk", KEYS[user]),
+                    stdin=connection, stdout=connection, stderr=subprocess.DEVNULL)
+        ready.result(PATIENCE)
+        if not Client.service:
+            Client.service = descriptor_pool.DescriptorPool(ProtoReflectionDescriptorDatabase(self.channel)).FindServiceByName(SERVICE)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        self.channel.close()
+        self.tunnel.kill()
+        self.tunnel.wait()
+
+    def stream(self, name, requests, session=None):
+        """On the wire every call is a stream in both directions. A request is a dictionary or bytes."""
+        method = self.service.methods_by_name[name]
+        request, response = map(message_factory.GetMessageClass, (method.input_type, method.output_type))
+        call = self.channel.stream_stream(f"/{SERVICE}/{name}", response_deserializer=response.FromString)
+        encoded = (fields if isinstance(fields, bytes) else request(**fields).SerializeToString() for fields in requests)
+        return call(encoded, timeout=PATIENCE, metadata=[("wormfs-session", session)] if session else [])
+
+    def call(self, name, *requests, session=None):
+        try:
+            return list(self.stream(name, requests, session))[0]
+        except grpc.RpcError as error:
+            raise Refused(error.code().name, int(dict(error.trailing_metadata() or ()).get("wormfs-errno", 0))) from None
+
+    def __getattr__(self, name):
+        return lambda session=None, **fields: self.call(name, fields, session=session)
+
+    def outcome(self, name, *requests, session=None):
+        try:
+            self.call(name, *requests, session=session)
+        except Refused as refusal:
+            return refusal.args
+        return "OK", 0
+
+    def refused(self, number, name, cause=None, session=None, /, **fields):
+        """Expects an errno, and with a cause also the line of the log."""
+        expect(f"{name} {fields} of {self.user}", os.strerror(self.outcome(name, fields, session=session)[1]), os.strerror(number))
+        if cause is not None:
+            logged(self.node, "call refused", user=self.user, method=name, cause=cause)
+
+
+def logged(node, message, count=1, **fields):
+    wait(f"the log line '{message}' {fields}", lambda: len(node.lines(message, **fields)) >= count)
+
+
+def check_handshakes(node):
+    def key(user, digits):
+        return "-psk_identity", user, "-psk", digits
+
+    attempts = {
+        "a wrong key": ("-tls1_3", *key("alice", KEYS["bob"])), "an unknown user": ("-tls1_3", *key("mallory", KEYS["bob"])),
+        "a path as the user": ("-tls1_3", *key("../identities/alice", KEYS["alice"])), "no key": ("-tls1_3",),
+        "TLS 1.2": ("-tls1_2", *key("alice", KEYS["alice"])),
+    }
+    for count, (what, options) in enumerate(attempts.items(), 1):
+        result = subprocess.run(s_client(node, *options, "-ign_eof"), input=PREFACE, capture_output=True, timeout=PATIENCE)
+        expect(f"{what}: {result.stderr}", (result.stdout, b"alert" in result.stderr), (b"", True))
+        logged(node, "TLS handshake failed", count)
+    logged(node, "unknown user refused", user="mallory")
+    host, port = node.address.split(":")
+    with socket.create_connection((host, int(port)), PATIENCE) as plain, contextlib.suppress(ConnectionResetError):
+        plain.sendall(PREFACE)
+        expect("plaintext gets at most an alert", plain.recv(1) in (b"", b"\x15"), True)
+    logged(node, "TLS handshake failed", len(attempts) + 1)
+
+
+def check_messages(node, alice):
+    for message in (b"\x0a\x7f", b"\xff" * 11, b"\x0a\x03\x12\x01\xff", b"\x7b" * 10_000):
+        expect(f"malformed {message[:12]}", alice.outcome("GetAttr", message)[0] in ("INTERNAL", "INVALID_ARGUMENT"), True)
+    logged(node, "gRPC call failed", method="GetAttr")
+    expect("a message of 64 MiB", alice.outcome("GetAttr", bytes(64 << 20))[0], "RESOURCE_EXHAUSTED")
+    # No method ends the node, whatever it gets.
+    largest = b"".join(bytes([field << 3]) + b"\xff" * 9 + b"\x01" for field in range(1, 15))
+    for method in alice.service.methods:
+        if method.name not in ("WatchEvents", "CloseSession", "OpenSession"):
+            for requests in ((), (b"",), (largest,)):
+                with contextlib.suppress(IndexError):
+                    alice.outcome(method.name, *requests)
+    expect("the node serves", alice.HealthCheck().status, 1)
+
+
+def check_paths(alice, home):
+    for path, cause in (("/home/../secret", ". or .."), ("/home/./a", ". or .."), ("/home/a\0b", "NUL")):
+        alice.refused(errno.EINVAL, "GetAttr", cause, ref={"path": path})
+        alice.refused(errno.EINVAL, "StoreFile", cause, path=path)
+    for name in (b"..", b".", b"", b"a/b", b"a\0b"):
+        alice.refused(errno.EINVAL, "Lookup", "a name is", parent=home, name=name)
+        alice.refused(errno.EINVAL, "Mkdir", "a name is", parent=home, name=name)
+    alice.refused(errno.ENAMETOOLONG, "StoreFile", path="/home/" + "a" * 256)
+    alice.refused(errno.ENAMETOOLONG, "GetAttr", ref={"path": "/a" * 2049})
+    alice.Symlink(parent=home, name=b"loop", target=b"loop")
+    alice.refused(errno.ELOOP, "Open", ref={"path": "/home/loop"})
+    alice.Symlink(parent=home, name=b"out", target=b"../../../etc/passwd")
+    alice.refused(errno.ENOENT, "RetrieveFile", ref={"path": "/home/out"})
+
+
+def check_permissions(root, alice, bob, home):
+    alice.StoreFile(path="/home/own", mode=0o600, data=b"secret")
+    own = {"path": "/home/own"}
+    alice.SetXattr(ref=own, name=b"user.note", value=b"secret")
+    root.SetXattr(ref=own, name=b"trusted.note", value=b"secret")
+    bob.refused(errno.EACCES, "RetrieveFile", "", ref=own)
+    bob.refused(errno.EACCES, "Truncate", "", ref=own)
+    bob.refused(errno.EACCES, "GetXattr", "", ref=own, name=b"user.note")
+    bob.refused(errno.EPERM, "SetAttr", "", ref=own, valid=1, attr={"mode": 0o777})
+    bob.refused(errno.EPERM, "StoreFile", "", path="/home/own", data=b"other")
+    bob.refused(errno.EPERM, "DeleteFile", "", ref=own)
+    bob.refused(errno.EACCES, "Open", "", ref=own, reopens=True, caller={"uid": 1001, "gid": 1001, "groups": [0, 1000], "checked": True})
+    alice.refused(errno.ENODATA, "GetXattr", ref=own, name=b"trusted.note")
+    expect("attributes of the owner", (list(alice.ListXattr(ref=own).names), alice.GetXattr(ref=own, name=b"user.note").value), ([b"user.note"], b"secret"))
+
+    for caller in ({"uid": 0, "gid": 0}, {"uid": 1000, "gid": 1001}, {"uid": 1001, "gid": 1000}):
+        bob.refused(errno.EPERM, "Open", "may act only as", ref=own, caller=caller)
+    bob.refused(errno.EPERM, "Create", "may act only as", parent=home, name=b"x", uid=0, mode=0o4755)
+    alice.refused(errno.EPERM, "SetAttr", "", ref=own, valid=2, attr={"uid": 0})
+    for kind in ("BLOCK_DEVICE", "CHARACTER_DEVICE"):
+        alice.refused(errno.EPERM, "Mknod", "a device", parent=home, name=b"sda", mode=0o666, kind=kind, rdev=0x800)
+    alice.Mknod(parent=home, name=b"pipe", mode=0o666, kind="PIPE")
+    root.Mknod(parent=home, name=b"sda", mode=0o600, kind="BLOCK_DEVICE", rdev=0x800)
+
+    # Numbers and ids do not lead past a closed directory.
+    closed = alice.Mkdir(parent=home, name=b"closed", mode=0o700).attr.ino
+    inner = alice.Mkdir(parent=closed, name=b"inner", mode=0o777).attr.ino
+    events = bob.stream("WatchEvents", [{}])
+    next(events)
+    file = alice.Create(parent=inner, name=b"hidden", mode=0o666).attr
+    alice.Mkdir(parent=home, name=b"visible", mode=0o700)
+    expect("the first name that another user sees", next(event.name for event in events if event.name), b"visible")
+    events.cancel()
+    for ref in ({"ino": file.ino}, {"file_id": file.file_id}):
+        bob.refused(errno.EACCES, "Open", "cannot be searched", ref=ref)
+        bob.refused(errno.EACCES, "Open", ref=ref, reopens=True)
+        bob.refused(errno.EACCES, "Link", "cannot be searched", ref=ref, parent=home, name=b"link")
+    bob.refused(errno.EACCES, "ReadDir", "cannot be searched", ino=inner)
+    bob.refused(errno.EACCES, "Unlink", "cannot be searched", parent=inner, name=b"hidden")
+    alice.Unlink(parent=inner, name=b"hidden")
+    expect("a deleted file that is open", alice.GetAttr(ref={"ino": file.ino}).attr.nlink, 0)
+
+
+def check_handles(alice, bob):
+    session = alice.OpenSession().session
+    for name in (None, session):
+        handle = alice.Open(ref={"path": "/home/own"}, open_flags=os.O_RDWR, session=name).handle
+        for method in ("Read", "Write", "Release"):
+            bob.refused(errno.EACCES, method, "another client", handle=handle)
+        bob.refused(errno.EACCES, "Truncate", "another client", ref={"handle": handle})
+    bob.refused(errno.ESTALE, "Read", None, session, handle=handle, length=1)
+    bob.CloseSession(session=bob.OpenSession(previous=session).session)
+    expect("the session of another user stays", alice.Read(handle=handle, length=9, session=session).data, b"secret")
+    alice.CloseSession(session=session)
+    alice.refused(errno.ESTALE, "Read", handle=handle)
+    alice.refused(errno.EBADF, "Read", handle=b"short")
+    alice.refused(errno.EBADF, "Write", handle=alice.Open(ref={"path": "/home/own"}).handle, data=b"x")
+
+
+def check_roles(node, alice):
+    for method in ("ListFiles", "GetTotals", "ListDeletedFiles", "RestoreFile", "CheckFiles", "ReadStripe", "WriteStripe",
+                   "SetStoragePolicy", "GetClusterStatus", "GetNodeHealth"):
+        alice.refused(errno.EPERM, method, "needs the role admin")
+    alice.refused(errno.EPERM, "StoreFile", "needs the role admin", path="/home/id", file_id=uuid.uuid4().bytes)
+    alice.StoreFile(path="/home/public", mode=0o666, data=b"public")
+    public = {"path": "/home/public"}
+    with Client(node, "reader") as reader:
+        for method in ("SetAttr", "Truncate", "Mkdir", "Rmdir", "Unlink", "Rename", "Symlink", "Link", "Mknod", "SetXattr", "RemoveXattr",
+                       "Create", "Write", "Fallocate", "StoreFile", "DeleteFile"):
+            reader.refused(errno.EROFS, method, "readonly")
+        for flags in (os.O_WRONLY, os.O_RDWR, os.O_TRUNC):
+            reader.refused(errno.EROFS, "Open", "readonly", ref=public, open_flags=flags)
+        reader.refused(errno.EROFS, "AcquireLock", "", ref=public, lock={"mode": "WRITE"})
+        expect("reading", reader.RetrieveFile(ref=public).data, b"public")
+
+
+def names(client, directory):
+    return [entry.name for entry in client.ReadDir(ino=directory).entries]
+
+
+def begin_upload(root, directory, **fields):
+    """Returns a call of StoreFile that has created its file, and the queue of its requests."""
+    requests = queue.Queue()
+    requests.put(fields | {"data": bytes(100_000)})
+    call = root.stream("StoreFile", iter(requests.get, None))
+    wait("the upload", lambda: names(root, directory))
+    return call, requests
+
+
+def check_uploads(node, root):
+    directory, file_id = root.Mkdir(parent=1, name=b"uploads", mode=0o755).attr.ino, uuid.uuid4().bytes
+    for fields in ({"size": 2}, {"crc32": 1}, {"policy": {"data_shards": 999}}, {"mtime": {"nsec": 1 << 30}}, {"file_id": b"x"}):
+        root.refused(errno.EINVAL, "StoreFile", "", **{"path": "/uploads/new/file", "data": b"x", "file_id": file_id} | fields)
+    expect("failed uploads leave nothing", names(root, directory), [])
+    call, requests = begin_upload(root, directory, path="/uploads/file", file_id=file_id)
+    expect("an upload is not listed", node.paths("--prefix", "/uploads"), [])
+    root.refused(errno.EEXIST, "StoreFile", path="/other", file_id=file_id)
+    call.cancel()
+    requests.put(None)
+    policy = {"data_shards": 1, "parity_shards": 1, "stripe_size": 4096}
+    again = {"path": "/policy", "file_id": file_id, "policy": policy, "data": bytes(10_000), "crc32": zlib.crc32(bytes(10_000))}
+    wait("the removal of a cancelled upload", lambda: root.outcome("StoreFile", again)[0] == "OK")
+    stored = root.ListFiles(prefix="/policy").files[0]
+    expect("the policy of an upload", (names(root, directory), stored.stripe_count, stored.chunk_count), ([], 3, 6))
+
+    call, requests = begin_upload(root, directory, path="/uploads/file")
+    node.kill()
+    requests.put(None)
+    with Client(node.start(), "root") as root:
+        expect("an upload after a crash", names(root, directory), [])
+
+
+def check_limits(node, bob):
+    public = {"ref": {"path": "/home/public"}}
+    with contextlib.ExitStack() as stack:
+        first, second = (stack.enter_context(Client(node, "carol")) for _ in range(2))
+        sessions = [first.OpenSession().session for _ in range(SESSIONS - 2)]
+        users = [(first, None), (second, None)] + [(first, session) for session in sessions]
+        done = threading.Event()
+
+        def renew():
+            while not done.wait(0.5):
+                for session in sessions:
+                    first.outcome("RenewLock", {}, session=session)
+
+        renewing = threading.Thread(target=renew)
+        renewing.start()
+        stack.callback(renewing.join)
+        stack.callback(done.set)
+        handles = [client.Open(**public, session=session).handle for client, session in users * (OPEN_FILES // SESSIONS)]
+        limit = f"a user may have {OPEN_FILES} open files"
+        for client, session in users:
+            client.refused(errno.EMFILE, "Open", limit, session, **public)
+        first.refused(errno.EMFILE, "RetrieveFile", limit, **public)
+        first.refused(errno.EMFILE, "StoreFile", limit, path="/home/more")
+        first.refused(errno.EMFILE, "AcquireLock", limit, lock={"mode": "READ"}, **public)
+        first.refused(errno.EMFILE, "OpenSession", f"{SESSIONS} sessions")
+        with Client(node, "carol") as third:
+            third.refused(errno.EMFILE, "GetAttr", f"{SESSIONS} sessions", **public)
+        bob.Open(**public)
+
+        def flood(count):
+            """The memory of the node, in KiB, after that many refusals."""
+            for _ in range(count // 100):
+                calls = [second.stream("Open", [public]) for _ in range(100)]
+                expect("refusals", {call.code().name for call in calls}, {"RESOURCE_EXHAUSTED"})
+            return int(read(f"/proc/{node.process.pid}/statm").split()[1]) * 4
+
+        before = flood(500)
+        expect("refusals take no memory", flood(2000) - before < 16_384, True)
+        first.Release(handle=handles[0])
+        second.Open(**public)
+        second.refused(errno.EMFILE, "Open", **public)
+        first.CloseSession(session=sessions[0])
+        first.Open(**public)
+        second.tunnel.kill()
+        for _ in range(2):
+            wait("the session of a closed connection", lambda: first.outcome("OpenSession", {})[0] == "OK")
+
+
+def check_removal(node, bob, alice, identities):
+    alice_file = f"{identities}/alice.psk"
+    os.remove(f"{identities}/bob.psk")
+    write(alice_file, read(alice_file) + b"\ndisabled\n")
+    for client in (bob, alice):
+        logged(node, "closing connection of a removed user", user=client.user)
+        client.tunnel.wait(PATIENCE)
+        expect("a call of a removed user", client.outcome("HealthCheck", {})[0], "UNAVAILABLE")
+        options = "-tls1_3", "-psk_identity", client.user, "-psk", KEYS[client.user], "-ign_eof"
+        expect("a removed user connects", subprocess.run(s_client(node, *options), input=PREFACE, capture_output=True, timeout=PATIENCE).stdout, b"")
+        logged(node, "unknown user refused", user=client.user)
+
+
+def main():
+    settings = ("files.data_chunks=2", "files.parity_chunks=1", f"files.open_files_maximum={OPEN_FILES}", f"files.sessions_maximum={SESSIONS}")
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="varve-"))
+        identities = f"{folder}/identities"
+        for name, lines in USERS.items():
+            os.chmod(write(f"{identities}/{name}.psk", f"{KEYS[name]}\n{lines}"), 0o600)
+        node = stack.enter_context(Node.with_disks(sys.argv[1], folder, 3, "files.identities=identities", *settings)).start()
+        check_handshakes(node)
+        root, alice, bob = (stack.enter_context(Client(node, name)) for name in ("root", "alice", "bob"))
+        home = root.Mkdir(parent=1, name=b"home", mode=0o1777).attr.ino
+        check_messages(node, alice)
+        check_messages(node, root)
+        check_paths(alice, home)
+        check_permissions(root, alice, bob, home)
+        check_handles(alice, bob)
+        check_roles(node, alice)
+        check_limits(node, bob)
+        check_removal(node, bob, alice, identities)
+        check_uploads(node, root)
+    print("files hostile clients: ok")
+
+
+if __name__ == "__main__":
+    main()
