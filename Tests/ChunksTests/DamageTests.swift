@@ -10,6 +10,21 @@ import Testing
 struct DamageTests {
   // MARK: Checks and repair
 
+  @Test func `recovery does not mix two writes of one version`() async throws {
+    let fixture = try await StoreFixture(disks: 3)
+    let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 100)
+    let first = try await fixture.write(content(100, seed: 1), coding)
+    let path = try fixture.path(0, of: first)
+    let leftover = try fixture.files.contents(of: path, bytesMaximum: 1000)
+    await fixture.store.remove([first])
+    let second = try await fixture.write(content(100, seed: 2), coding)
+    try fixture.files.remove(try fixture.path(0, of: second))
+    try fixture.files.replace(atomically: path, with: leftover)
+    let files = try await fixture.store.recoverFiles(inTopDirectory: FolderHash(ofPath: "/a").topDirectory)
+    let stripe = try #require(files.first?.stripes.first)
+    #expect(stripe.checksum == second.checksum && stripe.lostChunks == [0])
+  }
+
   @Test func `each depth of a check finds its damage`() async throws {
     let fixture = try await StoreFixture()
     let stripe = try await fixture.write(content(1000), .fourPlusTwo)

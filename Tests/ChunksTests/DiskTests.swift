@@ -41,6 +41,21 @@ struct DiskTests {
     #expect(disk.usedBytes == 800 && disk.usagePercent == 80 && disk.lastChecked == Self.time)
   }
 
+  @Test func `a disk that was offline takes no writes before a validation, whatever fails in between`() throws
+  {
+    var monitor = try DiskMonitor([Self.disk(1)])
+    let disk = DiskNumber(1)
+    func succeed() -> DiskState? {
+      monitor.checkSucceeded(disk, totalBytes: 9, availableBytes: 9, at: Self.time)?.to
+    }
+    #expect(succeed() == .online)
+    for _ in 0..<3 { _ = monitor.checkFailed(disk, reason: "away", at: Self.time) }
+    #expect(succeed() == .validating)
+    _ = monitor.accessFailed(disk, reason: "a read failed")
+    #expect(monitor.validated(disk, failure: "corrupt") == nil)
+    #expect(succeed() == .validating)
+  }
+
   @Test func `T-DM-08 an unknown disk is an error`() async throws {
     let store = try await StoreFixture(disks: 1).store
     #expect(throws: ChunkError.disk(.notFound(DiskNumber(9)))) { try store.removeDisk(DiskNumber(9)) }

@@ -103,6 +103,7 @@ struct StoreTests {
       await #expect(throws: ChunkError.self, "\(wrong)") { try await fixture.store.read(wrong) }
       await #expect(throws: ChunkError.self, "\(wrong)") { try await fixture.store.check(wrong, .quick) }
       await #expect(throws: ChunkError.self, "\(wrong)") { try await fixture.store.repair(wrong) }
+      await #expect(throws: ChunkError.self, "\(wrong)") { try await fixture.store.read(wrong, range: 0..<1) }
     }
   }
 

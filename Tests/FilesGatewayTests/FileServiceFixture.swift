@@ -58,6 +58,7 @@ final class FileServiceFixture {
       let service = FileService(
         configuration, namespace: namespace, chunks: chunks, on: group, time: SystemTime(), logger: .disabled)
       do {
+        try await service.start()
         let result = try await body(service)
         await service.finish()
         await group.shutdown()
@@ -69,11 +70,13 @@ final class FileServiceFixture {
     }
   }
 
-  /// The number of chunk files on all disks.
-  func chunkFiles() -> Int {
-    (1...disks).reduce(0) { count, number in
+  /// The chunk files on all disks.
+  func chunkPaths() -> [String] {
+    (1...disks).flatMap { number in
       let files = FileManager.default.enumerator(atPath: disk(number))?.compactMap { $0 as? String } ?? []
-      return count + files.count { $0.hasSuffix(".dat") }
+      return files.filter { $0.hasSuffix(".dat") }.map { "\(disk(number))/\($0)" }
     }
   }
+
+  func chunkFiles() -> Int { chunkPaths().count }
 }

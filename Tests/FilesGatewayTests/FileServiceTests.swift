@@ -131,6 +131,15 @@ import Testing
       // Closing the file releases the lock.
       try await first.close(held)
       try await granted
+      // A file has at most 1,000 locks.
+      var next = lock(second)
+      await #expect(throws: FileOperationError(.noLocks)) {
+        for offset in stride(from: UInt64(20), to: 40_000, by: 2) {
+          next.range = offset..<offset + 1
+          try await second.lock(next, of: wanted, waits: false)
+        }
+      }
+      #expect(next.range.lowerBound == 20 + 2 * 999)
       try await second.close(wanted)
     }
   }

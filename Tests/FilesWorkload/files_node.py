@@ -3,7 +3,9 @@
 import glob
 import json
 import os
+import random
 import re
+import socket
 import subprocess
 import time
 
@@ -32,6 +34,17 @@ def wait(what, condition):
     return result
 
 
+def free_port():
+    """A port below those that the kernel assigns, so that it is still free when a node restarts."""
+    while True:
+        with socket.socket() as probe:
+            try:
+                probe.bind(("127.0.0.1", random.randrange(10_000, 30_000)))
+                return probe.getsockname()[1]
+            except OSError:
+                continue
+
+
 def read(path):
     with open(path, "rb") as file:
         return file.read()
@@ -50,7 +63,7 @@ class Node:
     def __init__(self, program, folder, *options):
         os.makedirs(folder, exist_ok=True)
         self.program, self.folder, self.options = os.path.abspath(program), folder, list(options)
-        self.process, self.address = None, None
+        self.process, self.address, self.listen = None, None, "127.0.0.1:0"
 
     @classmethod
     def with_disks(cls, program, folder, disks, *settings):
@@ -65,7 +78,7 @@ class Node:
 
     def start(self):
         write(f"{self.folder}/log", "")
-        settings = ("files.listen=127.0.0.1:0", "admin.listen=127.0.0.1:0", "log.file=log", "log.format=json", "log.level=debug")
+        settings = (f"files.listen={self.listen}", "admin.listen=127.0.0.1:0", "log.file=log", "log.format=json", "log.level=debug")
         self.process = subprocess.Popen(
             [self.program, "serve", "--quiet", *self.options, *(f"--set={setting}" for setting in settings)],
             cwd=self.folder, stdin=subprocess.DEVNULL)

@@ -76,7 +76,9 @@ private final class MountService: Service {
       if configuration.detaches {
         // Not earlier: the kernel would hold up another process group that enters an automount point.
         setsid()
-        if write(STDOUT_FILENO, "ready\n", 6) < 0 { logger.warning("the caller has not waited for the mount") }
+        if write(STDOUT_FILENO, "ready\n", 6) < 0 {
+          logger.warning("the caller has not waited for the mount")
+        }
       }
     } catch {
       await remote.close()

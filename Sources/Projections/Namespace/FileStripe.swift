@@ -113,4 +113,9 @@ public struct ScrubCursor: Hashable, Sendable {
   public var last: StripeID
   /// The beginning of the pass, in milliseconds since 1970.
   public var began: Int64
+
+  public init(last: StripeID, began: Int64) {
+    self.last = last
+    self.began = began
+  }
 }

@@ -431,6 +431,7 @@ public final class FileClient: FileOperations {
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
     let inode = try self.handle(handle).file.inode
     try await service.admit(lock)
+    if service.locks.isFull(inode) { throw FileOperationError(.noLocks) }
     if service.locks.tryLock(lock, of: inode) { return }
     if !waits { throw FileOperationError(.wouldBlock) }
     try await service.locks.lock(lock, of: inode)

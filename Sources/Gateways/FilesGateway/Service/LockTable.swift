@@ -61,6 +61,11 @@ final class LockTable: Sendable {
     state.withLock { $0.files[inode]?.locks.conflict(with: lock) }
   }
 
+  /// True if a file can have no further lock.
+  func isFull(_ inode: InodeNumber) -> Bool {
+    state.withLock { $0.files[inode]?.locks.held.count ?? 0 >= RangeLocks.heldMaximum }
+  }
+
   /// Sets a lock; false if it conflicts with another.
   func tryLock(_ lock: RangeLock, of inode: InodeNumber) -> Bool {
     // A smaller or weaker lock of the same owner may let others proceed.

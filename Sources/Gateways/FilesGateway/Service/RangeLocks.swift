@@ -2,6 +2,9 @@ import FilesProtocol
 
 /// The locks of one file: the rules of fcntl(2) and flock(2), without waiting.
 struct RangeLocks {
+  /// Locks of one file, whose operations take time in proportion to their number.
+  static let heldMaximum = 1000
+
   private(set) var held: [RangeLock] = []
 
   var isEmpty: Bool { held.isEmpty }

@@ -3,7 +3,7 @@ import Core
 import Database
 import Files
 import FilesProtocol
-import Namespace
+public import Namespace
 import Observability
 import Runtime
 import Synchronization
@@ -59,7 +59,8 @@ public struct Scrubber: Sendable {
     }
   }
 
-  private func deepPassIfDue() async throws(FileOperationError) {
+  /// Continues the pass that reads all chunks, or begins one if its time has come.
+  public func deepPassIfDue() async throws(FileOperationError) {
     var cursor = try await service.read { queries throws(DatabaseError) in try await queries.scrubCursor() }
     if cursor.last == .start {
       guard .milliseconds(time.wall.milliseconds - cursor.began) >= policy.interval else { return }

@@ -28,7 +28,8 @@ struct MountCommand: Command {
     arguments.group(\.options)
     arguments.repeatedOption(
       "option", short: "o", \.mountOptions, .string(bytes: 1...4096),
-      "Options of the mount, separated by commas: ro, hard, identity=USER, key_file=PATH, attr_timeout=SECONDS, and those of fuse(8).")
+      "Options of the mount, separated by commas: ro, hard, identity=USER, key_file=PATH, attr_timeout=SECONDS, and those of fuse(8)."
+    )
     arguments.argument(
       "NODES", \.nodes, .string(bytes: 1...4096), "Nodes as host:port, separated by commas.")
     arguments.argument("DIRECTORY", \.directory, .directory, "Directory to mount in.")
