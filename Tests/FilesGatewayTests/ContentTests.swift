@@ -5,6 +5,7 @@ import FilesGateway
 import FilesProtocol
 import Foundation
 import Namespace
+import Projections
 import Runtime
 import Testing
 
@@ -31,6 +32,28 @@ import Testing
     try await fixture.withService { service in
       let found = try await service.connect(as: Self.client).content(of: "file")
       #expect(found == Self.content.slice(from: 0, count: 1500))
+    }
+  }
+
+  @Test("A truncation that fails changes nothing") func failedTruncation() async throws {
+    let fixture = try FileServiceFixture(disks: 3)
+    try await fixture.withService { service in
+      let client = service.connect(as: Self.client)
+      try await client.write(Self.content, as: "file")
+      let inode = try await client.lookUp(ByteBuffer("file"), in: .root, as: .root).inode
+      let handle = try await client.open(inode, [.read, .write], as: .root).handle
+      // The content is in the cache, and no chunk can be written.
+      _ = try await client.read(handle, at: 0, count: 5000)
+      for disk in 1...3 {
+        try FileManager.default.moveItem(atPath: fixture.disk(disk), toPath: fixture.disk(-disk))
+      }
+      await #expect(throws: FileOperationError.self) {
+        try await client.setAttributes(AttributeChange(size: 1500), of: inode, through: handle, as: .root)
+      }
+      for disk in 1...3 {
+        try FileManager.default.moveItem(atPath: fixture.disk(-disk), toPath: fixture.disk(disk))
+      }
+      #expect(try await client.read(handle, at: 0, count: 5000) == Self.content)
     }
   }
 

@@ -179,7 +179,7 @@ def corrupt(path):
 
 def scrubbing(program, folder):
     """Damage that no read meets is repaired. Superseded orphans are removed, those of unknown files only by a command."""
-    with start(program, folder, 4, "files.keep_deleted=0s") as node:
+    with start(program, folder, 4, "files.keep_deleted=0s", "files.lease=1s", "files.checkpoint_interval=200ms") as node:
         write(f"{folder}/mnt/rewritten", b"first")
         write(f"{folder}/mnt/deleted", b"deleted")
         orphans = {path: read(path) for path in node.chunks()}
@@ -193,7 +193,7 @@ def scrubbing(program, folder):
     for path, content in orphans.items():
         os.utime(write(path, content), (1, 1))
     with start(program, folder, 4, *FAST, "files.scrub.interval=1s") as node:
-        wait("the scrub", lambda: node.lines("chunks of unknown files found"))
+        wait("the scrub", lambda: node.lines("chunks found that the log does not know"))
         expect("orphans", sum(map(os.path.exists, orphans)), 2)
         expect_in("verify", node.files("verify"), "no issues")
         expect("reported orphans", node.run("files", "verify", "--deep", code=None).stdout.count("OrphanedChunk"), 2)
@@ -204,28 +204,49 @@ def scrubbing(program, folder):
 def torn_writes(program, folder):
     """After a power failure the log has events whose chunks were lost. Their stripes have the content that they had before."""
     old, new = rng.randbytes(2 * STRIPE), rng.randbytes(3 * STRIPE)
-    # After the first checkpoint, five seconds from the start, no power failure would tear the writes.
-    for attempt in range(10):
-        with start(program, f"{folder}/{attempt}", 3) as node:
-            path = write(f"{node.folder}/mnt/file", old)
-            node.stop()
-            durable, began = set(node.chunks()), time.monotonic()
-            node.start()
-            for content in (rng.randbytes(2 * STRIPE), new):
-                with open(path, "r+b") as file:
-                    file.write(content)
-            write(f"{node.folder}/mnt/new", new)
+    with start(program, folder, 3, "files.checkpoint_interval=1h") as node:
+        path = write(f"{folder}/mnt/file", old)
+        node.stop()
+        durable = set(node.chunks())
+        node.start()
+        for content in (rng.randbytes(2 * STRIPE), new):
+            with open(path, "r+b") as file:
+                file.write(content)
+        write(f"{folder}/mnt/new", new)
+        # The second failure tears what the rollback has written.
+        for rollbacks in (4, 1):
             node.kill()
-            if time.monotonic() - began > 5:
-                continue
             for chunk in set(node.chunks()) - durable:
                 # The first stripe of each file reached the disks.
                 if "chunk_0_" not in chunk:
                     os.truncate(chunk, 0)
-            node.start()
-            expect("log lines", len(node.lines("torn write rolled back")), 4)
-            return finish(node, {"file": new[:STRIPE] + old[STRIPE:], "new": new[:STRIPE]})
-    raise SystemExit("each attempt met a checkpoint")
+            # Nothing is given up while disks are away that may have it.
+            for disk in ("d0", "d1"):
+                os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
+            expect("rollbacks without the disks", node.start().lines("torn write rolled back"), [])
+            node.stop()
+            for disk in ("d0", "d1"):
+                os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
+            expect("rollbacks", len(node.start().lines("torn write rolled back")), rollbacks)
+        finish(node, {"file": new[:STRIPE] + old[STRIPE:], "new": new[:STRIPE]})
+
+
+def recovery_without_disks(program, folder):
+    """Stripes whose disks are missing during `recover` are unreadable, not zeros, and a second run adds them."""
+    with start(program, folder, 3) as node:
+        files = {"file": read(write(f"{folder}/mnt/file", rng.randbytes(3 * STRIPE)))}
+        node.stop()
+        shutil.rmtree(f"{folder}/data")
+        for disk in ("d0", "d1"):
+            os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
+        expect_in("recover", node.files("recover", code=4), "3 stripes")
+        node.start().files("verify", code=4)
+        node.stop()
+        for disk in ("d0", "d1"):
+            shutil.rmtree(f"{folder}/{disk}")
+            os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
+        node.files("recover")
+        finish(node.start(), files)
 
 
 def lost_data_directory(program, folder):
@@ -257,7 +278,7 @@ def lost_data_directory(program, folder):
         finish(node, files | {f"lost+found/{name}": replaced})
 
 
-SCENARIOS = [deleted_disk, unmounted_disk, added_and_retired_disks, full_disks, scrubbing, torn_writes, lost_data_directory]
+SCENARIOS = [deleted_disk, unmounted_disk, added_and_retired_disks, full_disks, scrubbing, torn_writes, lost_data_directory, recovery_without_disks]
 
 if __name__ == "__main__":
     if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):

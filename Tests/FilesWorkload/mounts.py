@@ -33,7 +33,7 @@ class Mounts:
             os.mkdir(directory)
         self.node = Node.with_disks(
             options.varve, folder, 5, "files.data_chunks=2", "files.parity_chunks=2", f"files.stripe={STRIPE}",
-            "files.mounts=[own]", "files.disk_check_interval=1s", "files.keep_deleted=30s")
+            "files.mounts=[own]", "files.disk_check_interval=1s", "files.keep_deleted=30s", "files.lease=60s")
         self.node.listen, self.clients = f"127.0.0.1:{free_port()}", []
 
     def __enter__(self):

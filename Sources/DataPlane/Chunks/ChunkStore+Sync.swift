@@ -22,6 +22,7 @@ final class SyncRounds: Sendable {
     var running: Round?
     /// Disks that failed in the last round. The error may have been that of a chunk which belongs to the next.
     var failedBefore: [DiskNumber: String] = [:]
+    var failures = 0
     /// A descriptor of each disk's root and its device. It stays open, since it reports the errors since it was opened.
     var roots: [DiskNumber: (file: File, device: UInt64)] = [:]
   }
@@ -58,6 +59,9 @@ final class SyncRounds: Sendable {
 }
 
 extension ChunkStore {
+  /// The number of syncs after which content may be lost. Only their callers got an error.
+  public var syncFailures: Int { syncs.state.withLock { $0.failures } }
+
   /// Has the next `sync` include the disks of a stripe that an earlier process wrote.
   public func includeInNextSync(_ stripe: StoredStripe) {
     let online = disks.filter { $0.state != .offline }.map(\.number)
@@ -130,6 +134,7 @@ extension ChunkStore {
         state.failedBefore.filter { round.disks.contains($0.key) }, uniquingKeysWith: { first, _ in first })
       state.failedBefore = round.failed
       state.running = nil
+      if failed.count > round.tolerance { state.failures += 1 }
       return (round, failed)
     }
     guard let (round, failed) = finished else { return }

@@ -26,6 +26,8 @@ package struct FilesConfiguration: ConfigurationSection {
   package var http = ListenerConfiguration.files
   package var uploadsKept = Duration.seconds(86_400)
   package var threads = 8
+  package var checkpointInterval = Duration.seconds(5)
+  package var lease = Duration.seconds(10)
   package var diskCheckInterval = Duration.seconds(30)
   package var diskFailuresMaximum = 3
   package var scrub = ScrubConfiguration()
@@ -91,6 +93,12 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key(
       "disk_failures_maximum", \.diskFailuresMaximum, .integer(1...1000),
       "Failed checks in a row with which a disk is offline.")
+    section.key(
+      "checkpoint_interval", \.checkpointInterval, .duration(.milliseconds(100) ... .seconds(3600)),
+      "Time after which written content is stored and made durable without fsync.")
+    section.key(
+      "lease", \.lease, .duration(.seconds(1) ... .seconds(3600)),
+      "Time for which the open files and locks of a client outlast its connection, or a restart of the node.")
     section.section("scrub", \.scrub, "Checks and repairs in the background.")
     section.constraint("a stripe has at most 255 chunks", \.dataChunks, \.parityChunks) {
       $0.dataChunks + $0.parityChunks <= 255
@@ -110,6 +118,7 @@ package struct FilesConfiguration: ConfigurationSection {
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
     service.recordsAccessTimes = recordsAccessTimes
+    (service.writeBackInterval, service.gracePeriod) = (checkpointInterval, lease)
     (service.scrub.interval, service.scrub.quickInterval) = (scrub.interval, scrub.quickInterval)
     (service.scrub.bytesPerSecond, service.scrub.stripesPerSecond) = (scrub.rate, scrub.stripesPerSecond)
     return service

@@ -126,6 +126,7 @@ package final class FilesNodeService: Service {
     try FileIdentities.createLocal(in: identities)
     var settings = FilesServer.Configuration(addresses: addresses, identities: identities)
     settings.service = configuration.api
+    settings.service.lifetime = configuration.lease
     let server = FilesServer(
       settings, on: group,
       administration: administrator, time: time, metrics: metrics, logger: logger

@@ -50,8 +50,8 @@ extension FilesRPCService {
         let file = try await client.files.open(inode, .reopen, as: caller)
         try await client.files.close(file.handle)
         if file.attributes.user == caller.user { caller.needsCheck = false }
-        // Others still need a path to it.
-        if caller.needsCheck { _ = try await self.inode(inode.rawValue, client) }
+        // Only the owner's deleted files need no path.
+        if caller.needsCheck || file.attributes.links > 0 { _ = try await self.inode(inode.rawValue, client) }
       }
       let opened = try await client.session.open(mode) { () throws(FileOperationError) in
         try await client.files.open(inode, request.reopens ? mode.union(.reopen) : mode, as: caller)

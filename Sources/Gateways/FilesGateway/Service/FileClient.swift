@@ -270,7 +270,7 @@ public final class FileClient: FileOperations {
       let handle = FileHandle(rawValue: state.next)
       state.next += 1
       state.handles[handle] = Handle(
-        file: file, mode: mode, isRoot: caller.user == 0, syncFailures: service.syncFailures)
+        file: file, mode: mode, isRoot: caller.user == 0, syncFailures: service.chunks.syncFailures)
       state.counts[file.inode, default: 0] += 1
       return handle
     }
@@ -336,7 +336,7 @@ public final class FileClient: FileOperations {
     await service.writeIndex(of: found.file)
     try await service.sync()
     // The disks report a failure once, perhaps to another caller.
-    let failures = service.syncFailures
+    let failures = service.chunks.syncFailures
     if failures == found.syncFailures { return }
     state.withLock { $0.handles[handle]?.syncFailures = failures }
     throw FileOperationError(.inputOutput, "disks have failed to store chunks since the file was opened")

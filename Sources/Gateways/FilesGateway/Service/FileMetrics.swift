@@ -12,7 +12,6 @@ final class FileCounters: Sendable {
   let degradedWrites = Atomic(0)
   let repairedStripes = Atomic(0)
   let scrubbedBytes = Atomic(0)
-  let syncFailures = Atomic(0)
   /// As of the scrubber's last pass.
   let degradedStripes = Atomic(0)
   let lostStripes = Atomic(0)
@@ -48,7 +47,9 @@ extension FileService {
     counter("scrubbed_bytes", "Chunks read by the scrubber.") {
       $0.counters.scrubbedBytes.load(ordering: .relaxed)
     }
-    counter("sync_failures", "Syncs in which more disks failed than there is parity.") { $0.syncFailures }
+    counter("sync_failures", "Syncs in which more disks failed than there is parity.") {
+      $0.chunks.syncFailures
+    }
     gauge("degraded_stripes", "Stripes with missing chunks in the last scrub.") {
       $0.counters.degradedStripes.load(ordering: .relaxed)
     }

@@ -159,7 +159,7 @@ extension FileService {
 
   enum OrphanRemoval {
     case none
-    /// Older versions and copies of stripes. Others may be all that is left of files that the log has lost.
+    /// Older versions and copies of readable stripes. Others may be all that is left of writes that the log has lost.
     case superseded
     case all
   }
@@ -178,17 +178,8 @@ extension FileService {
         let batch: [FoundChunk]?
         do throws(ChunkError) { batch = try await scan.next() } catch { throw FileOperationError(error) }
         guard let batch else { break }
-        var orphans: [(chunk: FoundChunk, isRemoved: Bool)] = []
         for chunk in batch where chunk.modified.nanoseconds < latest {
-          guard let isSuperseded = try await isSuperseded(chunk) else { continue }
-          orphans.append((chunk, removal == .all || removal == .superseded && isSuperseded))
-        }
-        // A power failure must not bring back an event that refers to them.
-        if orphans.contains(where: \.isRemoved) { try await sync() }
-        for (chunk, isRemoved) in orphans {
-          do throws(ChunkError) { if isRemoved { try await chunks.remove(chunk) } } catch {
-            throw FileOperationError(error)
-          }
+          guard let isRemoved = try await examine(chunk, removing: removal) else { continue }
           var issue = FileIssue(
             kind: .orphanedChunk, severity: .warning, description: "\(chunk.path) on disk \(disk.id)")
           issue.isRepaired = isRemoved
@@ -199,25 +190,39 @@ extension FileService {
     }
   }
 
-  /// True if the tables have a stripe in place of the chunk's, false if they don't know its file or version; nil if the chunk
-  /// is in use.
-  private func isSuperseded(_ chunk: FoundChunk) async throws(FileOperationError) -> Bool? {
+  /// Returns nil for a chunk that is in use, and otherwise whether it was removed.
+  private func examine(_ chunk: FoundChunk, removing removal: OrphanRemoval) async throws(FileOperationError)
+    -> Bool?
+  {
     // A chunk with a damaged header is reported with its stripe, if it has one.
     guard case .success(let header) = chunk.header else { return nil }
-    let (file, listed) = try await read { queries throws(DatabaseError) -> (StoredInode?, ListedStripe?) in
-      guard let file = try await queries.inode(withID: header.fileID) else { return (nil, nil) }
-      let listed = try await queries.stripe(StripeID(inode: file.attributes.inode, index: chunk.name.stripe))
-      return (file, listed)
+    let file = try await read { queries throws(DatabaseError) in
+      try await queries.inode(withID: header.fileID)
     }
-    guard let file else { return false }
-    if openFile(file.attributes.inode)?.state.withLock({ $0.isModified }) == true { return nil }
-    guard let stripe = listed?.stripe, stripe.version >= chunk.name.version else {
-      return chunk.modified < file.attributes.changed
+    let id = StripeID(inode: file?.attributes.inode ?? InodeNumber(0), index: chunk.name.stripe)
+    if openFile(id.inode)?.state.withLock({ $0.isModified }) == true { return nil }
+    // A repair may write a chunk of this name.
+    let mutex = relocationMutex(of: id)
+    await mutex.lock()
+    defer { mutex.unlock() }
+    var isRemoved = removal == .all
+    if let listed = try await stripe(id), listed.stripe.version >= chunk.name.version {
+      let disks = listed.stripe.disks
+      if listed.stripe.version == chunk.name.version && disks.indices.contains(chunk.name.chunk)
+        && disks[chunk.name.chunk] == chunk.disk.rawValue
+      {
+        return nil
+      }
+      if removal == .superseded {
+        let damage = try await damage(of: location(of: listed.stripe, in: listed.file), .shallow)
+        isRemoved = damage.count <= listed.stripe.parityChunks
+      }
     }
-    let isUsed =
-      stripe.version == chunk.name.version && stripe.disks.indices.contains(chunk.name.chunk)
-      && stripe.disks[chunk.name.chunk] == chunk.disk.rawValue
-    return isUsed ? nil : true
+    guard isRemoved else { return false }
+    // A power failure must not bring back an event that refers to it.
+    try await sync()
+    do throws(ChunkError) { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
+    return true
   }
 }
 

@@ -84,7 +84,13 @@ extension FileService {
   }
 
   private func store(_ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile) async {
-    let version = newVersion()
+    let version: UInt64
+    do throws(FileOperationError) {
+      version = newVersion(after: try await committedStripe(index, of: file)?.version ?? 0)
+    } catch {
+      buffered.add(buffer.count, ordering: .relaxed)
+      return file.finishEncoding(index, .failure(error))
+    }
     let path = await path(of: file)
     let stripe = file.state.withLock { state in
       // The first chunks have the plain names of WormFS.
@@ -192,7 +198,11 @@ extension FileService {
       if let old = try await committedStripe(index, of: file) { replaced.append(old) }
     }
     if let first = change.removedFrom { replaced += try await stripes(of: file.inode, from: first) }
-    let attributes = try await self.change(.write(change))
+    let attributes: FileAttributes
+    do throws(FileOperationError) { attributes = try await self.change(.write(change)) } catch {
+      if error.number == .inputOutput { file.state.withLock { $0.isCommitUncertain = true } }
+      throw error
+    }
     file.state.withLock { state in
       if attributes.generation > state.attributes.generation { state.attributes = attributes }
       (state.isModified, state.dropsPrivileges) = (false, false)
@@ -228,21 +238,28 @@ extension FileService {
 
   /// Makes a range read as zeros. Stripes within it are removed.
   private func empty(_ range: Range<UInt64>, of file: OpenFile) async throws(FileOperationError) {
-    await file.awaitEncoding()
+    try await commitLocked(file)
     let (size, stripeBytes) = file.state.withLock { ($0.attributes.size, UInt64($0.coding.stripeBytes)) }
-    let range = range.clamped(to: 0..<size)
-    var position = range.lowerBound
-    while position < range.upperBound {
-      let (index, start) = (position / stripeBytes, position % stripeBytes)
-      let end = min(range.upperBound, (index + 1) * stripeBytes)
-      if start == 0 && (end == size || end == (index + 1) * stripeBytes) {
-        removeContent(of: index, in: file)
-      } else if file.state.withLock({ $0.buffers[index] != nil }) {
-        try await write(zeros(Int(end - position)), to: file, at: position)
-      } else if let stripe = try await stripe(index, of: file), stripe.contentBytes > start {
-        try await write(zeros(Int(end - position)), to: file, at: position)
+    let (inode, range) = (file.inode, range.clamped(to: 0..<size))
+    var next = range.lowerBound / stripeBytes
+    while true {
+      let first = next
+      let stripes = try await read { queries throws(DatabaseError) in
+        try await queries.stripes(of: inode, from: first, maximum: Self.stripesPerEvent)
       }
-      position = end
+      for stripe in stripes {
+        let content = stripe.index * stripeBytes..<stripe.index * stripeBytes + UInt64(stripe.contentBytes)
+        if content.lowerBound >= range.upperBound { return }
+        let part = content.clamped(to: range)
+        if part == content {
+          removeContent(of: stripe.index, in: file)
+        } else if content.overlaps(range) {
+          try await write(zeros(part.count), to: file, at: part.lowerBound)
+        }
+        next = stripe.index + 1
+      }
+      if stripes.count < Self.stripesPerEvent { return }
+      try await commitLocked(file)
     }
   }
 
@@ -272,38 +289,54 @@ extension FileService {
     }
   }
 
-  /// Changes the size of a file.
+  /// Changes the size of a file. If that fails, the file is as it was.
   func resize(_ file: OpenFile, to size: UInt64) async throws(FileOperationError) {
     if size > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
-    let (current, stripeBytes) = file.state.withLock { ($0.attributes.size, UInt64($0.coding.stripeBytes)) }
-    if size < current {
+    await file.awaitEncoding()
+    let (former, stripeBytes) = file.state.withLock { ($0.attributes.size, UInt64($0.coding.stripeBytes)) }
+    let (index, length) = (size < former ? size / stripeBytes : .max, Int(size % stripeBytes))
+    var cut = Tail()
+    if size < former {
       file.state.withLock { $0.hasFreshNames = false }
-      await file.awaitEncoding()
-      let (index, length) = (size / stripeBytes, Int(size % stripeBytes))
       if length > 0 {
         // The cut stripe gets a new version without the bytes behind the end.
         try await prepare(index, of: file, for: 0..<0)
+        cut.buffers[index] = file.state.withLock { $0.buffers[index] }
+        cut.buffers[index]?.truncate(to: length)
       }
-      let dropped = file.state.withLock { state -> [FileStripe] in
-        for (other, buffer) in state.buffers where other > index || (other == index && length == 0) {
-          buffered.subtract(buffer.count, ordering: .relaxed)
-          state.buffers[other] = nil
-        }
-        if let buffer = state.buffers[index] {
-          buffered.subtract(max(0, buffer.count - length), ordering: .relaxed)
-          state.buffers[index]?.truncate(to: length)
-        }
-        let dropped = state.stored.filter { $0.key >= index }
-        state.stored = state.stored.filter { $0.key < index }
-        return Array(dropped.values)
-      }
-      garbage.add(dropped.map { file.location(of: $0) })
     }
+    let dropped = exchange(from: index, of: file, for: cut)
     let now = time.wall
     file.state.withLock { $0.attributes.modified = now }
-    try await commitLocked(file, truncatingTo: size)
+    do throws(FileOperationError) { try await commitLocked(file, truncatingTo: size) } catch {
+      await file.awaitEncoding()
+      _ = exchange(from: index, of: file, for: dropped)
+      file.state.withLock { $0.attributes.size = former }
+      throw error
+    }
+    garbage.add(dropped.stored.values.map { file.location(of: $0) })
+  }
+
+  /// The uncommitted content of a file from some stripe on.
+  private struct Tail {
+    var buffers: [UInt64: StripeBuffer] = [:]
+    var stored: [UInt64: FileStripe] = [:]
+
+    var bufferedBytes: Int { buffers.values.reduce(0) { $0 + $1.count } }
+  }
+
+  private func exchange(from index: UInt64, of file: OpenFile, for new: Tail) -> Tail {
+    let old = file.state.withLock { state in
+      let old = Tail(
+        buffers: state.buffers.filter { $0.key >= index }, stored: state.stored.filter { $0.key >= index })
+      state.buffers = state.buffers.filter { $0.key < index }.merging(new.buffers) { $1 }
+      state.stored = state.stored.filter { $0.key < index }.merging(new.stored) { $1 }
+      return old
+    }
+    buffered.add(new.bufferedBytes - old.bufferedBytes, ordering: .relaxed)
+    return old
   }
 
   /// Commits what was written to files that stay open.

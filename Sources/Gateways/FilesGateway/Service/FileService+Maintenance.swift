@@ -13,12 +13,14 @@ import Synchronization
 /// Work in the background: the service stores content of open files, makes it durable, and removes deleted files and chunks
 /// that nothing refers to.
 extension FileService {
-  /// Works until the task is cancelled.
+  /// Works until the task is cancelled. Deleted files outlast the grace period, since returning clients may have them open.
   public func maintain() async {
     await withDiscardingTaskGroup { group in
-      group.addTask { await self.endGracePeriod() }
-      group.addTask { await self.periodically { await self.writeBackAll() } }
-      group.addTask { await self.periodically { await self.removeUnused() } }
+      group.addTask {
+        await self.endGracePeriod()
+        await self.periodically { await self.removeUnused() }
+      }
+      group.addTask { await self.periodically { await self.finish() } }
       group.addTask { await self.periodically { await self.repairQueued() } }
     }
   }
@@ -43,11 +45,9 @@ extension FileService {
     if isFull { await chunks.checkDisks() }
   }
 
-  /// Commits everything that was written. Call it before the node ends.
+  /// Commits everything that was written, and makes it durable. Call it before the node ends.
   public func finish() async {
     await writeBackAll()
-    await reclaiming.lock()
-    defer { reclaiming.unlock() }
     await checkpoint()
   }
 
@@ -55,10 +55,7 @@ extension FileService {
 
   /// Makes everything that was committed survive a power failure.
   func sync() async throws(FileOperationError) {
-    do throws(ChunkError) { try await chunks.sync() } catch {
-      counters.syncFailures.add(1, ordering: .relaxed)
-      throw FileOperationError(error)
-    }
+    do throws(ChunkError) { try await chunks.sync() } catch { throw FileOperationError(error) }
     try await syncLog()
   }
 
@@ -68,17 +65,25 @@ extension FileService {
     }
   }
 
-  var syncFailures: Int { counters.syncFailures.load(ordering: .relaxed) }
-
   /// Syncs the disks and the log, records that, and removes the chunks that a power failure can no longer bring back.
   private func checkpoint() async {
+    await checkpointing.lock()
+    defer { checkpointing.unlock() }
     let stripes = garbage.takeAll()
     guard hasUnsyncedContent.exchange(false, ordering: .acquiringAndReleasing) || !stripes.isEmpty,
       let end = namespace.positions.first?.next
     else { return }
     do throws(FileOperationError) {
       try await sync()
-      _ = try await submit(.recordSync(offset: end.value))
+      // After a failed sync the replaced chunks may be the only ones that survive. They are left to the scrubber, and the
+      // next start examines what was written.
+      let failures = chunks.syncFailures
+      if knownSyncFailures.exchange(failures, ordering: .relaxed) != failures {
+        return hasUnverifiedWrites.store(true, ordering: .relaxed)
+      }
+      if !hasUnverifiedWrites.load(ordering: .relaxed) {
+        _ = try await submit(.recordSync(offset: end.value))
+      }
     } catch {
       if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
       hasUnsyncedContent.store(true, ordering: .releasing)

@@ -49,6 +49,10 @@ extension FileService {
     try await read { queries throws(DatabaseError) in try await queries.stripe(id) }
   }
 
+  func relocationMutex(of id: StripeID) -> AsyncMutex {
+    relocating[Int(id.hashValue.magnitude % UInt(relocating.count))]
+  }
+
   // MARK: Repair
 
   /// Repairs the stripes in which reads have found damage.
@@ -99,7 +103,7 @@ extension FileService {
   private func relocate(
     _ id: StripeID, _ change: (StoredStripe) async throws(ChunkError) -> StoredStripe
   ) async throws(FileOperationError) -> StoredStripe? {
-    let mutex = relocating[Int(id.hashValue.magnitude % UInt(relocating.count))]
+    let mutex = relocationMutex(of: id)
     await mutex.lock()
     defer { mutex.unlock() }
     guard let listed = try await stripe(id) else { return nil }

@@ -26,18 +26,35 @@ extension FileService {
     for (inode, stripes) in try await unsyncedWrites().sorted(by: { $0.key < $1.key }) {
       // In descending order, since a torn stripe at the end shortens the file.
       for (index, writes) in stripes.sorted(by: { $0.key > $1.key }) {
-        guard let listed = try await stripe(StripeID(inode: inode, index: index)) else { continue }
-        let damage = try await damage(of: location(of: listed.stripe, in: listed.file), .shallow)
-        // After a crash of the process the chunks may be in the page cache only.
-        chunks.includeInNextSync(location(of: listed.stripe, in: listed.file))
-        hasUnsyncedContent.store(true, ordering: .releasing)
-        if damage.count(where: { $0.kind != .diskOffline }) > listed.stripe.parityChunks {
-          try await rollBack(listed, writes)
-        } else if !damage.isEmpty {
-          repairs.add(listed.id)
+        do throws(FileOperationError) {
+          try await examine(StripeID(inode: inode, index: index), writes)
+        } catch {
+          hasUnverifiedWrites.store(true, ordering: .relaxed)
+          logger.error(
+            "a write may be torn; the next start examines it again",
+            ["inode": .describing(inode), "stripe": .describing(index), "cause": .error(error)])
         }
       }
     }
+  }
+
+  private func examine(_ id: StripeID, _ writes: [Write]) async throws(FileOperationError) {
+    // A stripe that the recovery of metadata has found lost stays unreadable.
+    guard let listed = try await stripe(id), !listed.stripe.isPlaceholder else { return }
+    let location = location(of: listed.stripe, in: listed.file)
+    // After a crash of the process the chunks may be in the page cache only.
+    chunks.includeInNextSync(location)
+    hasUnsyncedContent.store(true, ordering: .releasing)
+    let damage = try await damage(of: location, .shallow)
+    if try isTorn(listed.stripe, damage) { return try await rollBack(listed, writes) }
+    if !damage.isEmpty { repairs.add(id) }
+  }
+
+  /// Throws if that depends on disks that are away.
+  private func isTorn(_ stripe: FileStripe, _ damage: [ChunkDamage]) throws(FileOperationError) -> Bool {
+    if damage.count <= stripe.parityChunks { return false }
+    if damage.count(where: { $0.kind != .diskOffline }) > stripe.parityChunks { return true }
+    throw FileOperationError(.inputOutput, "disks are offline")
   }
 
   private func unsyncedWrites() async throws(FileOperationError) -> [InodeNumber: [UInt64: [Write]]] {
@@ -75,29 +92,32 @@ extension FileService {
     for write in writes.reversed() {
       formerSize = write.formerSize
       guard let replaced = write.replaced else { break }
-      do throws(ChunkError) {
-        content = try await chunks.read(location(of: replaced, in: listed.file)).content
-        break
-      } catch {
-        // It is torn too, unless it has chunks on disks that are away. Then nothing is given up.
-        guard case .tooFewChunks(_, _, let damage) = error,
-          damage.count(where: { $0.kind != .diskOffline }) > replaced.parityChunks
-        else { return logger.error("rolling back a torn write failed", ["cause": .error(error)]) }
+      let location = location(of: replaced, in: listed.file)
+      if try isTorn(replaced, try await damage(of: location, .shallow)) { continue }
+      do throws(ChunkError) { content = try await chunks.read(location).content } catch {
+        throw FileOperationError(error)
       }
+      break
     }
     let start = index * UInt64(listed.file.stripeBytes)
     content.truncate(to: min(content.count, Int(size - min(size, start))))
     let isLast = size <= start + UInt64(listed.file.stripeBytes)
     let file = try await open(listed.file, writes: true)
-    do {
-      await file.mutex.lock()
-      defer { file.mutex.unlock() }
+    let end = min(size, max(formerSize, start + UInt64(content.count)))
+    await file.mutex.lock()
+    if content.isEmpty {
       removeContent(of: index, in: file)
-      try await write(content, to: file, at: start)
-      let end = min(size, max(formerSize, start + UInt64(content.count)))
+    } else {
+      // It replaces the torn stripe, so that the older versions are found again if this one is torn too.
+      file.state.withLock { [content] in ($0.buffers[index], $0.isModified) = (StripeBuffer(content), true) }
+      buffered.add(content.count, ordering: .relaxed)
+    }
+    let result = await Result { () async throws(FileOperationError) in
       try await commitLocked(file, truncatingTo: isLast ? end : nil)
     }
+    file.mutex.unlock()
     try await close(file)
+    try result.get()
     logger.warning(
       "torn write rolled back", ["inode": .describing(listed.id.inode), "stripe": .describing(index)])
   }

@@ -62,6 +62,9 @@ public final class FileService: Sendable {
   let counters = FileCounters()
   /// True if content was committed since the last checkpoint.
   let hasUnsyncedContent = Atomic(false)
+  /// True if chunks may be torn that could not be examined. Checkpoints are not recorded then.
+  let hasUnverifiedWrites = Atomic(false)
+  let knownSyncFailures = Atomic(0)
   /// The bytes in the buffers of all files.
   let buffered = Atomic(0)
   let encoding: AsyncSemaphore
@@ -69,6 +72,7 @@ public final class FileService: Sendable {
   private let commands = AsyncSemaphore(permits: 512)
   let writeBack = AsyncMutex()
   let reclaiming = AsyncMutex()
+  let checkpointing = AsyncMutex()
   /// Held from the choice of a new file's folder until the file is open.
   let choosingFolder = AsyncMutex()
   /// Held while chunks of a stripe are repaired or moved, by a remainder of its hash value.
@@ -245,7 +249,7 @@ public final class FileService: Sendable {
         }
         buffered.subtract(file.buffers.values.reduce(0) { $0 + $1.count }, ordering: .relaxed)
         defer { (file.buffers, file.stored, file.isModified) = ([:], [:], false) }
-        return Array(file.stored.values)
+        return file.isCommitUncertain ? [] : Array(file.stored.values)
       }
     }
     garbage.add(uncommitted.map { file.location(of: $0) })
@@ -254,11 +258,11 @@ public final class FileService: Sendable {
 
   func openFile(_ inode: InodeNumber) -> OpenFile? { state.withLock { $0.files[inode] } }
 
-  /// A version of a stripe that no earlier one had.
-  func newVersion() -> UInt64 {
+  /// A version of a stripe that no earlier one had, even if the clock was set back.
+  func newVersion(after former: UInt64) -> UInt64 {
     let now = UInt64(clamping: time.wall.nanoseconds / 1000)
     return state.withLock { state in
-      state.lastVersion = max(state.lastVersion + 1, now)
+      state.lastVersion = max(state.lastVersion + 1, former + 1, now)
       return state.lastVersion
     }
   }

@@ -5,6 +5,7 @@ import Files
 import FilesProtocol
 public import Namespace
 import Runtime
+import Synchronization
 
 /// Rebuilds names, attributes and stripes from the headers of chunks, for files that the log does not have.
 ///
@@ -40,6 +41,7 @@ public struct MetadataRecovery {
       for file in found { try await recover(file, &report) }
       progress(number)
     }
+    service.hasUnsyncedContent.store(true, ordering: .releasing)
     await service.finish()
     try await service.sync()
     return report
@@ -51,12 +53,30 @@ public struct MetadataRecovery {
       let path = try await queries.path(of: inode.attributes.inode)
       return (inode, path)
     }
-    if let known, known.1 != Self.unnamedPath(file.fileID) { return }
+    if let known, known.1 != Self.unnamedPath(file.fileID) {
+      return try await replacePlaceholders(of: known.0, file)
+    }
     let inode: InodeNumber
     if let known { inode = known.0.attributes.inode } else { inode = try await create(file) }
     report.files += 1
     report.lostStripes += try await addStripes(of: file, to: inode)
     report.unnamedFiles += try await name(file)
+  }
+
+  /// Adds the stripes that an earlier recovery has found lost, because disks were missing.
+  private func replacePlaceholders(of known: StoredInode, _ file: RecoveredFile)
+    async throws(FileOperationError)
+  {
+    let attributes = known.attributes
+    let lost = Set(
+      try await service.stripes(of: attributes.inode, from: 0).filter(\.isPlaceholder).map(\.index))
+    for stripe in file.stripes where lost.contains(stripe.index) {
+      let change = ContentChange(
+        attributes.inode, size: attributes.size, stripeBytes: known.stripeBytes,
+        stripes: [FileStripe(stripe)],
+        modified: attributes.modified.nanoseconds)
+      _ = try await service.submit(.write(change))
+    }
   }
 
   private static func unnamedPath(_ file: UUID) -> String { "/lost+found/\(file)" }
@@ -88,10 +108,15 @@ public struct MetadataRecovery {
       .map { index in
         let bytes = Int(min(stripeBytes, size - index * stripeBytes))
         return FileStripe(
-          index: index, version: 1, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1, parityChunks: 1,
+          index: index, version: 0, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1, parityChunks: 1,
           checksum: 0, disks: [0, 0])
       }
-    let present = Set(try await service.stripes(of: inode, from: 0).map(\.index))
+    let lostIndexes = Set(lost.map(\.index))
+    let present = Set(
+      try await service.stripes(of: inode, from: 0).filter {
+        !$0.isPlaceholder || lostIndexes.contains($0.index)
+      }
+      .map(\.index))
     var missing = (file.stripes.filter(fits).map(FileStripe.init) + lost).filter {
       !present.contains($0.index)
     }[...]
@@ -132,4 +157,9 @@ public struct MetadataRecovery {
       return 1
     }
   }
+}
+
+extension FileStripe {
+  /// True for a stripe of which the recovery has found too few chunks.
+  var isPlaceholder: Bool { version == 0 }
 }

@@ -32,6 +32,8 @@ final class OpenFile: Sendable {
     /// True while no stripe of the file was ever written and replaced, so that the names of its first chunks are free.
     var hasFreshNames: Bool
     var commits = 0
+    /// True if a commit has failed whose event may reach the log all the same.
+    var isCommitUncertain = false
     /// The path for the headers of chunks; nil until it is needed.
     var path: String?
     /// The error of storing chunks in the background, which the next commit reports.

@@ -81,8 +81,11 @@ public struct Scrubber: Sendable {
     if removed > 0 { service.logger.info("orphans removed", ["chunks": .int(removed)]) }
     if kept > 0 {
       service.logger.warning(
-        "chunks of unknown files found",
-        ["chunks": .int(kept), "hint": "varve files recover restores them, repair --orphans removes them"])
+        "chunks found that the log does not know",
+        [
+          "chunks": .int(kept),
+          "hint": "varve files recover restores lost files, repair --orphans removes the chunks",
+        ])
     }
     cursor.last = .start
     _ = try await service.submit(.recordScrub(cursor))

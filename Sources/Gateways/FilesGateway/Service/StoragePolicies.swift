@@ -29,8 +29,8 @@ extension StripeCoding {
   /// The extended attribute with the policy of a file or directory, such as `4+2/1048576`.
   static let attribute = ByteBuffer("user.wormfs.policy")
 
-  /// The limit for a policy that users set, since a stripe is held in memory.
-  private static let stripeBytesMaximum = 64 << 20
+  /// The limits of a policy that users set: a stripe is held in memory, and has files of its own.
+  private static let stripeSizes = 4096...64 << 20
 
   /// Reads the format of `description`; nil for other texts and invalid values.
   init?(parsing text: ByteBuffer) {
@@ -38,7 +38,7 @@ extension StripeCoding {
     let parts = text.split(separator: "/", omittingEmptySubsequences: false)
     let chunks = parts[0].split(separator: "+", omittingEmptySubsequences: false).map { Int($0) }
     guard parts.count == 2, chunks.count == 2, let data = chunks[0], let parity = chunks[1],
-      let stripe = Int(parts[1]), stripe <= Self.stripeBytesMaximum
+      let stripe = Int(parts[1]), Self.stripeSizes.contains(stripe)
     else { return nil }
     do throws(InvalidStripeCoding) {
       try self.init(dataChunks: data, parityChunks: parity, stripeBytes: stripe)
