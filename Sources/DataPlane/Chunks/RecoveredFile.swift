@@ -38,7 +38,11 @@ public struct RecoveredFile: Sendable {
     return files.map { key, chunks in
       let stripes = Dictionary(grouping: chunks) { $0.chunk.name.stripe }
       let recovered = stripes.map { ($0.key, StoredStripe(newestOf: $0.value)) }
-      let newest = chunks.max { $0.chunk.modified < $1.chunk.modified }
+      // The times of chunk files are coarse, and a repair renews them.
+      func age(_ chunk: FoundChunk, _ header: ChunkHeader) -> (Timestamp, UInt64) {
+        (header.description.modified ?? chunk.modified, header.description.fileBytes ?? 0)
+      }
+      let newest = chunks.max { age($0.chunk, $0.header) < age($1.chunk, $1.header) }
       return RecoveredFile(
         fileID: key.fileID, folder: key.folder, description: newest?.header.description ?? FileDescription(),
         modified: newest?.chunk.modified ?? Timestamp(nanoseconds: 0),
