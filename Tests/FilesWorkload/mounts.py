@@ -97,6 +97,18 @@ def coherence(mounts):
         database.close()
 
 
+def policies(mounts):
+    """New files have the policy of their directory."""
+    name, directory = "user.wormfs.policy", f"{mounts.remote[0]}/policy"
+    os.mkdir(directory)
+    os.setxattr(directory, name, b"3+2/8192")
+    write(f"{directory}/below/file", bytes(16384))
+    os.removexattr(directory, name)
+    expect("the inherited policy", os.getxattr(directory, name), f"2+2/{STRIPE}".encode())
+    [file] = mounts.node.objects("list", "--prefix=/policy/")
+    expect("stripes and chunks", (file["stripes"], file["chunks"]), (2, 10))
+
+
 def hold_files(directory, connection):
     """In a process of its own: a process that starts the node would flush them first."""
     with open(f"{directory}/locked", "w+b", 0) as locked, tempfile.TemporaryFile(dir=directory, buffering=0) as deleted:
@@ -177,7 +189,7 @@ def crashes(mounts):
         print(f"{kills} kills", flush=True)
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (posix, coherence, restart, helper, programs, crashes)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (posix, coherence, policies, restart, helper, programs, crashes)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)

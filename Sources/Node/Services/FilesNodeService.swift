@@ -73,18 +73,19 @@ package final class FilesNodeService: Service {
     await chunks.checkDisks()
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: 0, group: 0))
     let service = FileService(
-      try configuration.service(), namespace: namespace, chunks: chunks, on: group, time: time, logger: logger
+      try configuration.service(), namespace: namespace, cluster: cluster, chunks: chunks, on: group,
+      time: time, logger: logger
     )
     let administrator = FileAdministrator(
       service, disks: registry, addresses: configuration.addresses.map { "\($0)" })
-    try await administrator.updatePolicies()
+    try await service.updatePolicies()
     try await service.start()
     service.addMetrics(to: metrics)
     warnOfMissingDisks(chunks.disks, for: service.policies.standard)
     let tasks = [
       group.next().spawn { await service.maintain() },
       group.next().spawn { await chunks.monitorDisks() },
-      group.next().spawn { await self.followCluster(administrator, registry, chunks) },
+      group.next().spawn { await self.followCluster(service, registry, chunks) },
     ]
     var mounts: [Mount] = []
     var server: FilesServer?
@@ -137,12 +138,12 @@ package final class FilesNodeService: Service {
 
   /// Applies changes of the cluster's policies to new stripes, and reports the state of the disks to it.
   private func followCluster(
-    _ administrator: FileAdministrator, _ registry: DiskRegistry, _ chunks: ChunkStore
+    _ service: FileService, _ registry: DiskRegistry, _ chunks: ChunkStore
   ) async {
     while true {
       do throws(CancellationError) { try await time.sleep(for: .seconds(1)) } catch { return }
       do throws(FileOperationError) {
-        try await administrator.updatePolicies()
+        try await service.updatePolicies()
         try await registry.report(chunks.disks)
       } catch {
         if !Task.isCancelled { logger.warning("updating the cluster failed", ["cause": .describing(error)]) }

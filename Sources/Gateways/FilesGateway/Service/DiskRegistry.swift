@@ -28,12 +28,8 @@ public struct DiskRegistry: Sendable {
   }
 
   public func disks(includingRetired: Bool = false) async throws(FileOperationError) -> [ClusterDisk] {
-    do throws(QueryError) {
-      return try await cluster.read { tables throws(DatabaseError) in
-        try await ClusterQueries(tables).disks(of: node, includingRetired: includingRetired)
-      }
-    } catch {
-      throw FileOperationError(.inputOutput, "\(error)")
+    try await cluster.query { queries throws(DatabaseError) in
+      try await queries.disks(of: node, includingRetired: includingRetired)
     }
   }
 

@@ -237,18 +237,8 @@ public struct FileAdministrator: FileAdministration {
 
   // MARK: Cluster
 
-  private func query<Output: Sendable>(
-    _ body: @escaping @Sendable (ClusterQueries) async throws(DatabaseError) -> Output
-  ) async throws(FileOperationError) -> Output {
-    do throws(QueryError) {
-      return try await cluster.read { tables throws(DatabaseError) in try await body(ClusterQueries(tables)) }
-    } catch {
-      throw FileOperationError(.inputOutput, "\(error)")
-    }
-  }
-
   public func policy(of path: ScopePath) async throws(FileOperationError) -> EffectivePolicy {
-    let policy = try await query { queries throws(DatabaseError) in
+    let policy = try await cluster.query { queries throws(DatabaseError) in
       try await queries.effectivePolicy(for: path)
     }
     guard let policy else { throw FileOperationError(.notFound, "there is no cluster") }
@@ -256,41 +246,13 @@ public struct FileAdministrator: FileAdministration {
   }
 
   public func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {
-    do throws(CommandError<ClusterError>) {
-      try await cluster.submit(coding.map { .setPolicy(path, $0) } ?? .removePolicy(path))
-    } catch {
-      throw FileOperationError(.invalid, "\(error)")
-    }
-    try await updatePolicies()
-  }
-
-  /// Applies the policies of the cluster to new stripes.
-  public func updatePolicies() async throws(FileOperationError) {
-    let all = try await query { queries throws(DatabaseError) in try await queries.policies() }
-    var policies = service.policies
-    policies.scopes = [:]
-    for policy in all {
-      let coding: StripeCoding
-      do throws(InvalidStripeCoding) {
-        coding = try StripeCoding(
-          dataChunks: policy.coding.dataShards, parityChunks: policy.coding.parityShards,
-          stripeBytes: policy.coding.stripeBytes)
-      } catch {
-        throw FileOperationError(.invalid, "the policy of \(policy.path) cannot be used: \(error)")
-      }
-      if policy.path == .root {
-        policies.standard = coding
-      } else {
-        policies.scopes[policy.path.text] = coding
-      }
-    }
-    if policies != service.policies { service.policies = policies }
+    try await service.setPolicy(coding, of: path)
   }
 
   public func clusterStatus() async throws(FileOperationError) -> FileClusterStatus {
     await service.chunks.checkDisks()
     try await disks.report(service.chunks.disks)
-    let found = try await query { queries throws(DatabaseError) in
+    let found = try await cluster.query { queries throws(DatabaseError) in
       (try await queries.nodes(), try await queries.disks())
     }
     let now = service.time.wall

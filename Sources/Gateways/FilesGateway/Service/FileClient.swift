@@ -388,7 +388,17 @@ public final class FileClient: FileOperations {
     _ name: ByteBuffer, to value: ByteBuffer, _ mode: ExtendedAttributeMode, of inode: InodeNumber,
     as caller: Caller
   ) async throws(FileOperationError) {
-    if name == StripeCoding.attribute { try await checkPolicy(value, of: inode) }
+    if name == StripeCoding.attribute {
+      guard let coding = StripeCoding(parsing: value) else {
+        throw FileOperationError(
+          .invalid, "a policy has the form 4+2/1048576: data and parity chunks, bytes of a stripe")
+      }
+      if try await setPolicy(coding, ofDirectory: inode, as: caller) { return }
+      // The policy of a file is fixed by its first stripe, since it says where the others begin.
+      if try await attributes(of: inode).size > 0 {
+        throw FileOperationError(.notEmpty, "the file has content")
+      }
+    }
     if name == Self.capability { service.openFile(inode)?.state.withLock { $0.hasFreshNames = false } }
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
     _ = try await existing(inode)
@@ -399,22 +409,22 @@ public final class FileClient: FileOperations {
     publish(.inode(inode))
   }
 
-  /// The policy of a file is fixed by its first stripe, since it says where the others begin.
-  private func checkPolicy(_ value: ByteBuffer, of inode: InodeNumber) async throws(FileOperationError) {
-    guard StripeCoding(parsing: value) != nil else {
-      throw FileOperationError(
-        .invalid, "a policy has the form 4+2/1048576: data and parity chunks, bytes of a stripe")
+  /// Returns false if the inode is no directory.
+  private func setPolicy(
+    _ coding: StripeCoding?, ofDirectory inode: InodeNumber, as caller: Caller
+  ) async throws(FileOperationError) -> Bool {
+    guard try await existing(inode).kind == .directory else { return false }
+    if caller.user != 0 {
+      throw FileOperationError(.notPermitted, "only root sets the policies of directories")
     }
-    let attributes = try await attributes(of: inode)
-    if attributes.kind != .file {
-      throw FileOperationError(.notSupported, "set policies of directories by their path")
-    }
-    if attributes.size > 0 { throw FileOperationError(.notEmpty, "the file has content") }
+    try await service.setPolicy(coding, ofDirectory: inode)
+    return true
   }
 
   public func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
+    if name == StripeCoding.attribute, try await setPolicy(nil, ofDirectory: inode, as: caller) { return }
     _ = try await existing(inode)
     _ = try await service.submit(.removeExtendedAttribute(name: name, inode, caller))
     publish(.inode(inode))

@@ -1,4 +1,5 @@
 public import Chunks
+public import Cluster
 public import Core
 import Database
 import Files
@@ -78,14 +79,18 @@ public final class FileService: Sendable {
   /// Held while chunks of a stripe are repaired or moved, by a remainder of its hash value.
   let relocating = (0..<256).map { _ in AsyncMutex() }
   let state: LockedValue<State>
+  /// Has the policies of directories; nil in a file system without a cluster.
+  let cluster: DomainService<ClusterDomain>?
 
   /// - Parameter namespace: its root directory exists.
   public init(
-    _ configuration: Configuration, namespace: DomainService<NamespaceDomain>, chunks: ChunkStore,
+    _ configuration: Configuration, namespace: DomainService<NamespaceDomain>,
+    cluster: DomainService<ClusterDomain>? = nil, chunks: ChunkStore,
     on group: EventLoopGroup, time: any TimeSource, logger: Logger
   ) {
     self.configuration = configuration
     self.namespace = namespace
+    self.cluster = cluster
     self.chunks = chunks
     self.group = group
     self.time = time
