@@ -254,6 +254,8 @@ async def members_and_keys(port, alice, bob):
 async def invitations(port, alice, bob):
     "R19 to R33: a letter reaches its mailbox, and nobody else"
     a, b = await Connection.open(port, alice.token()), await Connection.open(port, bob.token())
+    # Authentication has no response; after this one, the server knows the connection's mailbox.
+    assert (await b.call("invitation.list"))["invitations"] == []
     made = await a.call("invitation.create", mailbox_id=bob.mailbox, payload="come")
     assert made["payload"] == "come" and made["created_at"].endswith("Z"), made
     assert await b.hear("invitation") == {}
