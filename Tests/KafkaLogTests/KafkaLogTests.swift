@@ -19,10 +19,12 @@ import Testing
   ) async throws {
     let plan = AccountPlan(seed: seed)
     let acknowledgements = Acknowledgements()
+    let (starts, started) = AsyncStream.makeStream(of: Void.self)
     try await withThrowingTaskGroup(of: Void.self) { group in
       for (session, node) in ["one", "two"].enumerated() {
         group.addTask {
           try await fixture.withNode(node) { accounts, events in
+            started.yield()
             try await withThrowingTaskGroup(of: Void.self) { callers in
               for index in 0..<Self.callers {
                 let caller = AccountCaller(
@@ -38,8 +40,13 @@ import Testing
           }
         }
       }
-      group.addTask { try await disturb() }
-      try await group.waitForAll()
+      group.addTask {
+        // A node does not start without its cluster.
+        for await _ in starts.prefix(2) {}
+        try await disturb()
+      }
+      // The first error cancels the others.
+      for try await _ in group {}
     }
     let accepted = try await acknowledgements.check(fixture, plan)
     #expect(accepted > Self.commands)
