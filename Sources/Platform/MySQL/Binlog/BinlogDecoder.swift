@@ -84,7 +84,7 @@ public final class BinlogDecoder {
     if isChecked && !Self.isChecksumValid(event) {
       throw .malformed("an event with a wrong checksum at \(position)")
     }
-    if !isNested { advance(header) }
+    if !isNested { try advance(header) }
     timestamp = header.timestamp
     serverID = header.serverID
     let body = event.slice(
@@ -93,8 +93,9 @@ public final class BinlogDecoder {
     return try decode(body, header)
   }
 
-  private func advance(_ header: BinlogEventHeader) {
+  private func advance(_ header: BinlogEventHeader) throws(MySQLError) {
     if header.isArtificial { return }
+    guard position.offset < 1 << 62 else { throw .malformed("a position that no file has: \(position)") }
     eventPosition = position
     // The header has only the lower half of a position beyond 4 GiB.
     var next = position.offset & ~0xffff_ffff | UInt64(header.nextPosition)
