@@ -217,10 +217,12 @@ class KafkaClients {
       var second = new Member("static", seen, "group.instance.id", "second");
       balance(4, first, second);
       var owned = Set.copyOf(second.owned);
+      // The first member may have had all partitions before the second joined.
+      int revoked = first.revoked.get();
       second.leave();
       var restarted = new Member("static", seen, "group.instance.id", "second");
       await(() -> restarted.owned.equals(owned), () -> restarted.owned + " instead of " + owned);
-      equal(first.revoked.get(), 0);
+      equal(first.revoked.get(), revoked);
       restarted.leave();
       admin.removeMembersFromConsumerGroup("static", new RemoveMembersFromConsumerGroupOptions(List.of(new MemberToRemove("second")))).all().get();
       balance(4, first);
