@@ -34,7 +34,6 @@ extension RemoteFileSystem {
       if error.number == .interrupted { restoreLocks(of: file, lock.range, lock.owner) }
       throw error
     }
-    file.set(lock)
   }
 
   private func acquire(_ lock: RangeLock, of file: RemoteFile, waits: Bool) async throws(FileOperationError) {
@@ -44,6 +43,11 @@ extension RemoteFileSystem {
       request.waitMs = waits ? .max : 0
       let response = try await attempt.session.call(Methods.acquireLock, request, waits: waits)
       if !response.granted { throw .failed(FileOperationError(.wouldBlock)) }
+      // The response may be read after the file was restored in the next session, without this lock.
+      await file.reopening.lock()
+      defer { file.reopening.unlock() }
+      guard try file.handle(in: attempt.session) != nil else { throw .sessionEnded }
+      file.set(lock)
     }
   }
 
