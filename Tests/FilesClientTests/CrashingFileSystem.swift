@@ -18,9 +18,10 @@ final class CrashingFileSystem: FileOperations {
   private struct State {
     var undo: [Undo] = []
     var inodes: [FileHandle: InodeNumber] = [:]
+    var isCrashing = false
   }
 
-  private let model: ModelFileSystem
+  let model: ModelFileSystem
   private let state: LockedValue<State>
   /// Held during writes, so that what they replace is known.
   private let writing: AsyncMutex
@@ -40,7 +41,11 @@ final class CrashingFileSystem: FileOperations {
   func anotherClient() -> CrashingFileSystem { CrashingFileSystem(sharing: self) }
 
   /// Loses the writes that were not flushed.
-  func crash() async throws(FileOperationError) {
+  ///
+  /// - Parameter stop: ends the server, which closes all files. That stores nothing.
+  func crash(_ stop: () async -> Void) async throws(FileOperationError) {
+    state.withLock { $0.isCrashing = true }
+    await stop()
     let undo = state.withLock { state in
       defer { state = State() }
       return state.undo.reversed()
@@ -59,7 +64,9 @@ final class CrashingFileSystem: FileOperations {
     }
   }
 
-  private func store(_ inode: InodeNumber?) { state.withLock { $0.undo.removeAll { $0.inode == inode } } }
+  private func store(_ inode: InodeNumber?) {
+    state.withLock { if !$0.isCrashing { $0.undo.removeAll { $0.inode == inode } } }
+  }
 
   private func opened(_ file: OpenedFile) -> OpenedFile {
     state.withLock { $0.inodes[file.handle] = file.attributes.inode }

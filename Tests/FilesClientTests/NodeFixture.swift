@@ -51,7 +51,7 @@ final class NodeFixture: @unchecked Sendable {
     self.settings = settings
   }
 
-  private static func loops(_ name: String) throws -> EventLoopGroup {
+  static func loops(_ name: String) throws -> EventLoopGroup {
     var configuration = EventLoopGroup.Configuration(loops: 2)
     configuration.poolThreads = 2
     configuration.name = name
@@ -97,10 +97,7 @@ final class NodeFixture: @unchecked Sendable {
   }
 
   /// Ends the server as a crash would: open files are gone, and writes since the last flush.
-  func crash() async throws {
-    await stop()
-    try await model.crash()
-  }
+  func crash() async throws { try await model.crash { await stop() } }
 
   var address: HostPort { HostPort(host: "127.0.0.1", port: port.withLock { $0 }) }
 
@@ -137,12 +134,13 @@ final class NodeFixture: @unchecked Sendable {
 
   func client(
     _ user: String = "admin", key: SecretBytes? = nil, to nodes: [HostPort]? = nil,
+    on group: EventLoopGroup? = nil,
     _ configure: (inout RemoteFileSystem.Configuration) -> Void = { _ in }
   ) throws -> RemoteFileSystem {
     var configuration = RemoteFileSystem.Configuration(
       nodes: nodes ?? [address], user: user, key: key ?? Self.key(user))
     configure(&configuration)
-    return try RemoteFileSystem(configuration, on: clients, logger: logger)
+    return try RemoteFileSystem(configuration, on: group ?? clients, logger: logger)
   }
 
   /// Runs `body` with a client.

@@ -16,6 +16,13 @@ public import Runtime
 ///
 /// It keeps no policies: `user.wormfs.policy` is an attribute like others.
 public final class ModelFileSystem: FileOperations {
+  /// The operations before which a test can act or wait.
+  public enum Step: Sendable { case open, write, lock, unlock, close }
+
+  public typealias Hook = @Sendable (Step) async -> Void
+
+  /// Shared with the other clients.
+  public let hook: LockedValue<Hook?>
   private let state: LockedValue<ModelState>
   private let time: any TimeSource
   private let client: Int
@@ -23,11 +30,13 @@ public final class ModelFileSystem: FileOperations {
   public init(time: any TimeSource = SystemTime(), capacity: UInt64 = 1 << 40) {
     self.time = time
     state = LockedValue(ModelState(now: time.wall, capacity: capacity))
+    hook = LockedValue(nil)
     client = 0
   }
 
   private init(sharing other: ModelFileSystem) {
     state = other.state
+    hook = other.hook
     time = other.time
     client = other.state.withLock { state in
       state.clients += 1
@@ -37,6 +46,8 @@ public final class ModelFileSystem: FileOperations {
 
   /// Another client of the same files: `watch` delivers to each what the others change.
   public func anotherClient() -> ModelFileSystem { ModelFileSystem(sharing: self) }
+
+  private func begin(_ step: Step) async { await hook.withLock { $0 }?(step) }
 
   /// Runs an operation under the lock, and resumes afterwards the tasks that it wakes.
   private func perform<Output>(
@@ -269,7 +280,8 @@ extension ModelFileSystem {
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
     -> OpenedFile
   {
-    try perform { state throws(FileOperationError) in
+    await begin(.open)
+    return try perform { state throws(FileOperationError) in
       try state.open(state.inode(inode), mode, as: caller)
     }
   }
@@ -291,6 +303,7 @@ extension ModelFileSystem {
   public func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64)
     async throws(FileOperationError)
   {
+    await begin(.write)
     try perform { state throws(FileOperationError) in
       let opened = try state.opened(handle)
       guard opened.mode.contains(.write) else { throw FileOperationError(.badDescriptor) }
@@ -346,6 +359,7 @@ extension ModelFileSystem {
 
   /// Also releases the locks that were set through the handle.
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
+    await begin(.close)
     try perform { state throws(FileOperationError) in
       let inode = try state.opened(handle).inode
       state.handles[handle] = nil
@@ -428,6 +442,7 @@ extension ModelFileSystem {
 
   /// Throws EINTR when the task is cancelled, and EDEADLK when owners would wait for each other.
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
+    await begin(.lock)
     let serial: UInt64? = try perform { state throws(FileOperationError) in
       let opened = try state.opened(handle)
       if lock.range.isEmpty { throw FileOperationError(.invalid) }
@@ -477,6 +492,7 @@ extension ModelFileSystem {
   public func unlock(_ range: Range<UInt64>, of owner: LockOwner, of handle: FileHandle)
     async throws(FileOperationError)
   {
+    await begin(.unlock)
     try perform { state throws(FileOperationError) in
       let inode = try state.opened(handle).inode
       inode.unlock(range, of: owner)

@@ -77,6 +77,9 @@ class Node:
         self.kill()
 
     def start(self):
+        if os.path.exists(f"{self.folder}/log"):
+            with open(f"{self.folder}/earlier.log", "ab") as earlier:
+                earlier.write(read(f"{self.folder}/log"))
         write(f"{self.folder}/log", "")
         settings = (f"files.listen={self.listen}", "admin.listen=127.0.0.1:0", "log.file=log", "log.format=json", "log.level=debug")
         self.process = subprocess.Popen(

@@ -5,6 +5,7 @@ import fcntl
 import multiprocessing
 import os
 import random
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -167,7 +168,7 @@ def programs(mounts):
     expect("exit code of the programs", workload("programs", mounts.own, *arguments).wait(), 0)
 
 
-def crashes(mounts):
+def crashes(mounts, *arguments):
     """32 processes work through two mounts while the node is killed, and the chunks of one disk are deleted or corrupted."""
     rng, kills, state = random.Random(), 0, f"{mounts.folder}/journal"
     for directory in mounts.remote:
@@ -175,7 +176,7 @@ def crashes(mounts):
     while kills < mounts.options.kills:
         chaos = workload(
             "chaos", *(f"{directory}/crashes" for directory in mounts.remote), "--rounds=1", f"--state={state}", f"--stripe={STRIPE}",
-            f"--write={STRIPE // 2}", f"--patience={PATIENCE}", f"--seconds={4 if mounts.options.short else 20}")
+            f"--write={STRIPE // 2}", f"--patience={PATIENCE}", f"--seconds={4 if mounts.options.short else 20}", *arguments)
         victim, end = f"d{rng.randrange(5)}", time.monotonic() + (4 if mounts.options.short else 20)
         while time.monotonic() < end:
             time.sleep(rng.uniform(0, 1.5))  # lint:allow-sleep: the moment of the kill is random
@@ -189,7 +190,12 @@ def crashes(mounts):
         print(f"{kills} kills", flush=True)
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (posix, coherence, policies, restart, helper, programs, crashes)}
+def locks(mounts):
+    """The same, with processes that do nothing but take locks and append."""
+    crashes(mounts, "--appends")
+
+
+SCENARIOS = {scenario.__name__: scenario for scenario in (posix, coherence, policies, restart, helper, programs, crashes, locks)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
@@ -201,9 +207,15 @@ if __name__ == "__main__":
     if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):
         print("skipped: needs root and /dev/fuse")
         sys.exit()
-    with tempfile.TemporaryDirectory() as temporary, Mounts(options, temporary) as mounts:
-        for name in options.scenarios or SCENARIOS:
-            began = time.monotonic()
-            SCENARIOS[name](mounts)
-            print(f"{name}: ok, {time.monotonic() - began:.1f} s", flush=True)
-        mounts.finish()
+    temporary = tempfile.mkdtemp(prefix="varve-mounts-")
+    try:
+        with Mounts(options, temporary) as mounts:
+            for name in options.scenarios or SCENARIOS:
+                began = time.monotonic()
+                SCENARIOS[name](mounts)
+                print(f"{name}: ok, {time.monotonic() - began:.1f} s", flush=True)
+            mounts.finish()
+    except BaseException:
+        print(f"the disks, the logs and the journal are kept in {temporary}", file=sys.stderr)
+        raise
+    shutil.rmtree(temporary)

@@ -218,7 +218,7 @@ class Worker:
             with open(f"{path}.lock", "ab", 0) as lock:
                 (fcntl.flock if shared % 2 else fcntl.lockf)(lock, fcntl.LOCK_EX)
                 # Opened after the lock was granted, so that it has what others have closed.
-                with open(path, "r+b", 0) as file:
+                with self.exclusion(shared), open(path, "r+b", 0) as file:
                     size = os.fstat(file.fileno()).st_size
                     if size % RECORD.size:
                         raise Failure(f"{path} ends within a record: {size} bytes")
@@ -227,9 +227,21 @@ class Worker:
         if self.attempt(f"append record {number} to shared-{shared}", append):
             self.tree.acknowledged.setdefault(shared, []).append(number)
 
+    @contextlib.contextmanager
+    def exclusion(self, shared):
+        """Fails if another process is here too, which only seldom loses a record. The witness is a lock outside the mount."""
+        with open(f"{self.options.state}/shared-{shared}.lock", "ab", 0) as witness:
+            try:
+                fcntl.flock(witness, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise Failure(f"two processes hold the lock of shared-{shared} at {time.time():.3f}") from None
+            yield
+
     # Rounds
 
     def step(self):
+        if self.options.appends:
+            return self.append()
         files = len(self.tree.files())
         if files < 2:
             return self.create()
@@ -382,6 +394,7 @@ def main():
     parser.add_argument("--patience", type=float, default=60, help="seconds until a call that goes on failing is an error")
     parser.add_argument("--stripe", type=int, default=1 << 20, help="bytes of a stripe")
     parser.add_argument("--write", type=int, default=128 << 10, help="bytes of the largest write")
+    parser.add_argument("--appends", action="store_true", help="only append to the shared files, so that their locks are always held")
     parser.add_argument("--state", help="a folder outside the mount for the journal; an old one is continued")
     options = parser.parse_args()
     if options.stripe % BLOCK or options.write % BLOCK or not 0 < options.write <= options.stripe:

@@ -9,17 +9,14 @@ import Runtime
 /// Keeps a session with one of the nodes: renews it, opens another when it has ended, and goes to the next node when one is away.
 final class NodeConnector: Sendable {
   /// Restores the open files in a new session.
-  ///
-  /// - Parameter previous: the last session, which has ended.
-  typealias Recovery =
-    @Sendable (_ session: NodeSession, _ previous: NodeSession?) async throws(CallError) -> Void
+  typealias Recovery = @Sendable (NodeSession) async throws(CallError) -> Void
 
   private enum Stage {
     /// There is no session.
     case connecting
     case connected(NodeSession)
-    /// The connection was lost, and the session may have ended.
-    case interrupted(NodeSession)
+    /// The session has to be renewed first: it is new, or the connection was lost and it may have ended.
+    case unconfirmed(NodeSession)
     case closed
   }
 
@@ -104,7 +101,7 @@ final class NodeConnector: Sendable {
       switch state.stage {
       case .connected(let session): return session
       case .closed: throw FileOperationError(.inputOutput, "the file system is disconnected")
-      case .connecting, .interrupted:
+      case .connecting, .unconfirmed:
         if state.task == nil { state.task = loop.spawn { await self.run() } }
         return nil
       }
@@ -119,7 +116,7 @@ final class NodeConnector: Sendable {
       case .failed: return false
       case .sessionEnded: state.stage = .connecting
       case .disconnected(let status, _):
-        state.stage = .interrupted(session)
+        state.stage = .unconfirmed(session)
         state.failure = "\(nodes[session.node]): \(status)"
       }
       return true
@@ -153,17 +150,15 @@ final class NodeConnector: Sendable {
 
   private func run() async {
     var (node, delay, last) = (0, Limit.retryDelay.lowerBound, NodeSession?.none)
-    // Also one whose files could not be restored.
-    var lastName = ""
     var interruptedAt: MonotonicInstant?
     while !Task.isCancelled {
       switch state.withLock({ $0.stage }) {
       case .closed: return
       case .connected(let session):
-        (node, last, delay, interruptedAt) = (session.node, session, Limit.retryDelay.lowerBound, nil)
+        (node, delay, interruptedAt) = (session.node, Limit.retryDelay.lowerBound, nil)
         if await changed.wait(until: loop.deadline(in: session.lifetime / 3)) != .timedOut { continue }
         await renew(session)
-      case .interrupted(let session):
+      case .unconfirmed(let session):
         if await renew(session) { continue }
         let since = interruptedAt ?? loop.now
         interruptedAt = since
@@ -173,7 +168,8 @@ final class NodeConnector: Sendable {
         }
         await pause(&delay)
       case .connecting:
-        if await connect(to: node, last, &lastName) { continue }
+        interruptedAt = nil
+        if await connect(to: node, replacing: &last) { continue }
         node = (node + 1) % nodes.count
         await pause(&delay)
       }
@@ -186,19 +182,21 @@ final class NodeConnector: Sendable {
     delay = min(delay * 2, Limit.retryDelay.upperBound)
   }
 
-  /// Renews a session, and returns whether it goes on.
+  /// Renews a session, and returns whether it goes on. The first renewal ends the client's grace period.
   @discardableResult
   private func renew(_ session: NodeSession) async -> Bool {
     do throws(CallError) {
+      var request = Wormfs_LockRequest()
+      request.reclaim = true
       _ = try await session.call(
-        Wormfs_WormFSService.Methods.renewLock, Wormfs_LockRequest(),
-        timeout: min(session.lifetime / 2, Limit.callTimeout))
+        Wormfs_WormFSService.Methods.renewLock, request, timeout: min(session.lifetime / 2, Limit.callTimeout)
+      )
       set(.connected(session), if: session)
       return true
     } catch {
       switch error {
       case .disconnected(let status, _):
-        set(.interrupted(session), if: session, "\(nodes[session.node]): \(status)")
+        set(.unconfirmed(session), if: session, "\(nodes[session.node]): \(status)")
       case .sessionEnded: set(.connecting, if: session, "the session has ended")
       case .failed(let cause): set(.connecting, if: session, "\(nodes[session.node]): \(cause)")
       }
@@ -207,10 +205,12 @@ final class NodeConnector: Sendable {
   }
 
   /// Opens a session and restores the open files.
-  private func connect(to node: Int, _ previous: NodeSession?, _ name: inout String) async -> Bool {
+  private func connect(to node: Int, replacing last: inout NodeSession?) async -> Bool {
+    last?.abandon()
+    let reconnects = last != nil
     do throws(CallError) {
       var request = Wormfs_OpenSessionRequest()
-      (request.previous, request.client) = (name, client)
+      (request.previous, request.client) = (last?.name ?? "", client)
       let asked = loop.now
       let call = try await channels.start(
         Wormfs_WormFSService.Methods.openSession, GRPCCallOptions(timeout: Limit.callTimeout), node: node,
@@ -220,24 +220,12 @@ final class NodeConnector: Sendable {
         try await call.requests.finish()
         return try await call.only()
       }
-      name = response.session
       let session = try NodeSession(response, node: node, channels, asked: asked)
-      try await recover(session, previous)
-      var reclaimed = Wormfs_LockRequest()
-      reclaimed.reclaim = true
-      _ = try await session.call(
-        Wormfs_WormFSService.Methods.renewLock, reclaimed, timeout: Limit.callTimeout)
-      let isOpen = state.withLock { state in
-        guard case .connecting = state.stage else { return false }
-        state.stage = .connected(session)
-        state.failure = nil
-        return true
-      }
-      if isOpen {
-        logger.info("connected", ["node": .string(nodes[node]), "reconnects": .bool(previous != nil)])
-        wakeWaiting()
-      }
-      return isOpen
+      last = session
+      try await recover(session)
+      logger.info("connected", ["node": .string(nodes[node]), "reconnects": .bool(reconnects)])
+      state.withLock { if case .connecting = $0.stage { $0.stage = .unconfirmed(session) } }
+      return true
     } catch {
       let cause = "\(nodes[node]): \(error.reason)"
       state.withLock { $0.failure = cause }
@@ -250,7 +238,7 @@ final class NodeConnector: Sendable {
   private func set(_ stage: Stage, if session: NodeSession, _ failure: String? = nil) {
     let isConnected = state.withLock { state in
       switch state.stage {
-      case .connected(let current), .interrupted(let current):
+      case .connected(let current), .unconfirmed(let current):
         guard current === session else { return false }
       case .connecting, .closed: return false
       }

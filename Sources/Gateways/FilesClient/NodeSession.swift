@@ -25,14 +25,13 @@ final class NodeSession: Sendable {
   let name: String
   /// The time without a call after which the node ends the session.
   let lifetime: Duration
-  /// Distinguishes runs of the node.
-  let epoch: UInt64
   /// The user may act as others.
   let isAdmin: Bool
   private let namespace: UUID
   private let channels: NodeChannels
   private let options: GRPCCallOptions
   private let requests = Atomic<UInt64>(0)
+  private let abandoned = Atomic(false)
   /// The node's clock, and ours at the same time or a little before.
   private let clocks: (node: Timestamp, client: MonotonicInstant)
 
@@ -48,7 +47,6 @@ final class NodeSession: Sendable {
     self.namespace = namespace
     name = response.session
     lifetime = .milliseconds(response.ttlMs)
-    epoch = response.epoch
     isAdmin = response.role == FileUser.Role.admin.rawValue
     clocks = (now, asked)
     var options = GRPCCallOptions()
@@ -59,6 +57,12 @@ final class NodeSession: Sendable {
     }
     self.options = options
   }
+
+  /// True from before the open files are restored in the next session. A response that is read then is of no use: its lock
+  /// or its unflushed write is not restored.
+  var isAbandoned: Bool { abandoned.load(ordering: .acquiring) }
+
+  func abandon() { abandoned.store(true, ordering: .releasing) }
 
   /// A number for a call that is not idempotent.
   func nextRequest() -> UInt64 { requests.wrappingAdd(1, ordering: .relaxed).newValue }

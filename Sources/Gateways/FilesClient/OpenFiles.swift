@@ -17,6 +17,7 @@ final class OpenFiles: Sendable {
   private static let restoringMaximum = 64
 
   let kept: KeptBytes
+  let locks = HeldLocks()
   private let state = LockedValue(State())
 
   init(_ kept: KeptBytes) { self.kept = kept }
@@ -49,74 +50,98 @@ final class OpenFiles: Sendable {
     for file in all where file.inode == inode && file.mode.contains(.append) { file.end = size }
   }
 
-  // MARK: Restoring
-
-  /// Opens all files in a new session, repeats the writes that the node may have lost, and sets the locks again.
-  func restore(
-    in session: NodeSession, after previous: NodeSession?, _ logger: Logger
-  ) async throws(CallError) {
-    let files = all
-    if files.isEmpty { return }
-    let result: Result<Void, CallError> = await withTaskGroup(of: Result<Void, CallError>.self) { group in
-      for (index, file) in files.enumerated() {
-        if index >= Self.restoringMaximum, case .failure(let error)? = await group.next() {
-          group.cancelAll()
-          return .failure(error)
-        }
-        group.addTask {
-          await Result { () async throws(CallError) in
-            do throws(CallError) { _ = try await self.handle(of: file, in: session, after: previous) } catch {
-              // Its next operation fails, and the other files go on.
-              guard case .failed = error else { throw error }
-            }
-          }
-        }
-      }
-      for await result in group {
-        guard case .failure = result else { continue }
-        group.cancelAll()
-        return result
-      }
-      return .success(())
-    }
-    try result.get()
-    logger.info("restored open files", ["count": .int(files.count)])
-  }
-
-  /// The handle of a file in a session, in which it is opened if it is not.
-  func handle(
-    of file: RemoteFile, in session: NodeSession, after previous: NodeSession? = nil
-  ) async throws(CallError) -> ByteBuffer {
+  /// The handle of a file in a session. It is opened there if the response to its first opening came too late for `restore`.
+  func handle(of file: RemoteFile, in session: NodeSession) async throws(CallError) -> ByteBuffer {
     if let handle = try file.handle(in: session) { return handle }
     await file.reopening.lock()
     defer { file.reopening.unlock() }
     if let handle = try file.handle(in: session) { return handle }
-    do throws(CallError) {
-      let handle = try await reopen(file, in: session)
-      try await restoreLocks(of: file, handle, in: session, after: previous)
-      file.attach(handle, in: session)
-      return handle
-    } catch {
-      if case .failed(let cause) = error { file.fail(cause) }
-      throw error
-    }
+    if session.isAbandoned { throw .sessionEnded }
+    let handle = try await open(file, file.mode, in: session)
+    try file.attach(handle, in: session)
+    return handle
   }
 
-  private func reopen(_ file: RemoteFile, in session: NodeSession) async throws(CallError) -> ByteBuffer {
-    let writes = file.writes
-    guard !writes.isEmpty else { return try await open(file, file.mode, in: session) }
+  // MARK: Restoring
+
+  /// Opens all files in a new session, reclaims their locks, and repeats the writes that the node may have lost.
+  func restore(in session: NodeSession, _ logger: Logger) async throws(CallError) {
+    let (files, held) = (all.filter { !$0.hasFailed }, locks.all)
+    if files.isEmpty { return }
+    let unopened = try await failures(of: files) { file throws(CallError) in
+      try file.attach(try await self.open(file, file.mode, in: session), in: session)
+    }
+    for (file, cause) in unopened { file.fail(cause) }
+    let lost = try await failures(of: held) { entry throws(CallError) in
+      var request = Wormfs_LockRequest(entry.lock, handle: try await self.handle(of: entry.file, in: session))
+      request.reclaim = true
+      let response = try await session.call(Wormfs_WormFSService.Methods.acquireLock, request)
+      if !response.granted { throw .failed(FileOperationError(.wouldBlock)) }
+    }
+    if let (entry, _) = lost.first {
+      logger.error(
+        "locks were lost; files that are locked or open for writing fail until they are opened again",
+        ["locks": .int(lost.count), "inode": .describing(entry.file.inode)])
+      let locked = Set(held.map(\.file.inode))
+      return try await fence(
+        files.filter { $0.mode.contains(.write) || locked.contains($0.inode) }, in: session)
+    }
+    let unwritten = try await failures(of: files.filter(\.hasWrites)) { file throws(CallError) in
+      try await self.repeatWrites(of: file, in: session)
+    }
+    for (file, cause) in unwritten { file.lose(cause) }
+    logger.info("restored open files", ["count": .int(files.count)])
+  }
+
+  /// Makes files unusable after the loss of a lock. It may have protected any of them, and another client may have written since.
+  private func fence(_ files: [RemoteFile], in session: NodeSession) async throws(CallError) {
+    var handles: [ByteBuffer] = []
+    for file in files {
+      if !file.hasFailed, let handle = try file.handle(in: session) { handles.append(handle) }
+      file.fail(FileOperationError(.inputOutput, "the client has lost a lock"))
+      locks.removeAll(of: file)
+    }
+    // The node forgets a handle even if it reports an error.
+    _ = try await failures(of: handles) { handle throws(CallError) in try await session.release(handle) }
+  }
+
+  /// Runs `body` for several items at a time, and returns those for which the node reports an error.
+  ///
+  /// - Throws: if the node is lost. Calls are not cancelled then, because that would look like an error of their files.
+  private func failures<Item: Sendable>(
+    of items: [Item], _ body: @escaping @Sendable (Item) async throws(CallError) -> Void
+  ) async throws(CallError) -> [(Item, FileOperationError)] {
+    var (failures, loss) = ([(Item, FileOperationError)](), CallError?.none)
+    await withTaskGroup(of: (Item, CallError?).self) { group in
+      var (waiting, running) = (items[...], 0)
+      while true {
+        while loss == nil, running < Self.restoringMaximum, let item = waiting.popFirst() {
+          running += 1
+          group.addTask {
+            do throws(CallError) { try await body(item) } catch { return (item, error) }
+            return (item, nil)
+          }
+        }
+        guard let (item, error) = await group.next() else { return }
+        running -= 1
+        if case .failed(let cause) = error { failures.append((item, cause)) } else { loss = loss ?? error }
+      }
+    }
+    if let loss { throw loss }
+    return failures
+  }
+
+  private func repeatWrites(of file: RemoteFile, in session: NodeSession) async throws(CallError) {
+    guard file.mode.contains(.append) else {
+      return try await `repeat`(file.writes, through: try await handle(of: file, in: session), in: session)
+    }
     // Through a handle for appending, they would be written to the end.
     let handle = try await open(file, file.mode.subtracting(.append), in: session)
-    do throws(CallError) { try await `repeat`(writes, through: handle, in: session) } catch {
-      guard case .failed(let cause) = error else { throw error }
-      file.lose(cause)
+    let result = await Result { () async throws(CallError) in
+      try await `repeat`(file.writes, through: handle, in: session)
     }
-    guard file.mode.contains(.append) else { return handle }
-    var request = Wormfs_HandleRequest()
-    request.handle = handle
-    request.brief = true
-    _ = try await session.call(Wormfs_WormFSService.Methods.release, request)
-    return try await open(file, file.mode, in: session)
+    try await session.release(handle)
+    try result.get()
   }
 
   private func open(
@@ -154,23 +179,15 @@ final class OpenFiles: Sendable {
       }
     }
   }
+}
 
-  /// Sets the locks again. A file that has lost one cannot be used any more, because others may have changed what it protects.
-  private func restoreLocks(
-    of file: RemoteFile, _ handle: ByteBuffer, in session: NodeSession, after previous: NodeSession?
-  ) async throws(CallError) {
-    let locks = file.locks
-    if locks.isEmpty { return }
-    let lost = CallError.failed(FileOperationError(.inputOutput, "a lock of the file was lost"))
-    // Others may have had the lock since the session ended.
-    if previous?.epoch == session.epoch { throw lost }
-    for lock in locks {
-      var request = Wormfs_LockRequest(lock, handle: handle)
-      request.reclaim = true
-      guard try await session.call(Wormfs_WormFSService.Methods.acquireLock, request).granted else {
-        throw lost
-      }
-    }
+extension NodeSession {
+  /// Closes a file.
+  func release(_ handle: ByteBuffer) async throws(CallError) {
+    var request = Wormfs_HandleRequest()
+    request.handle = handle
+    request.brief = true
+    _ = try await call(Wormfs_WormFSService.Methods.release, request)
   }
 }
 

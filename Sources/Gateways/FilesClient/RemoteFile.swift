@@ -22,7 +22,6 @@ final class RemoteFile: Sendable {
     var handle: ByteBuffer
     var writes: [UInt64: Write] = [:]
     var lastWrite: UInt64 = 0
-    var locks = LockRanges()
     /// The reason for which the file cannot be used any more.
     var failure: FileOperationError?
     /// The error of lost writes, for the next flush.
@@ -35,7 +34,7 @@ final class RemoteFile: Sendable {
   /// Without emptying the file.
   let mode: OpenMode
   let caller: Caller
-  /// Held while the file is opened in another session.
+  /// Held while an operation opens the file in another session.
   let reopening = AsyncMutex()
   private let kept: KeptBytes
   private let state: LockedValue<State>
@@ -64,9 +63,14 @@ final class RemoteFile: Sendable {
     }
   }
 
-  func attach(_ handle: ByteBuffer, in session: NodeSession) {
-    state.withLock { ($0.handle, $0.session) = (handle, session) }
+  func attach(_ handle: ByteBuffer, in session: NodeSession) throws(CallError) {
+    try state.withLock { (state) throws(CallError) in
+      if session.isAbandoned { throw .sessionEnded }
+      (state.handle, state.session) = (handle, session)
+    }
   }
+
+  var hasFailed: Bool { state.withLock { $0.failure != nil } }
 
   /// Makes the file unusable.
   func fail(_ error: FileOperationError) {
@@ -129,20 +133,6 @@ final class RemoteFile: Sendable {
   /// Throws the error of lost writes, once.
   func reportLoss() throws(FileOperationError) {
     if let loss = state.withLock({ $0.loss.take() }) { throw loss }
-  }
-
-  // MARK: Locks
-
-  var locks: [RangeLock] { state.withLock { $0.locks.locks } }
-
-  func set(_ lock: RangeLock) { state.withLock { $0.locks.set(lock) } }
-
-  func unlock(_ range: Range<UInt64>, of owner: LockOwner) {
-    state.withLock { $0.locks.remove(range, of: owner) }
-  }
-
-  func lockParts(of range: Range<UInt64>, _ owner: LockOwner) -> [(range: Range<UInt64>, lock: RangeLock?)] {
-    state.withLock { $0.locks.parts(of: range, owner) }
   }
 }
 

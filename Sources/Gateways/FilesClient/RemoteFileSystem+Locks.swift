@@ -27,6 +27,7 @@ extension RemoteFileSystem {
 
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
     let file = try files.file(handle)
+    if !lock.isExclusive { files.locks.downgrade(to: lock, through: file) }
     do throws(FileOperationError) {
       try await acquire(lock, of: file, waits: waits)
     } catch {
@@ -43,17 +44,13 @@ extension RemoteFileSystem {
       request.waitMs = waits ? .max : 0
       let response = try await attempt.session.call(Methods.acquireLock, request, waits: waits)
       if !response.granted { throw .failed(FileOperationError(.wouldBlock)) }
-      // The response may be read after the file was restored in the next session, without this lock.
-      await file.reopening.lock()
-      defer { file.reopening.unlock() }
-      guard try file.handle(in: attempt.session) != nil else { throw .sessionEnded }
-      file.set(lock)
+      if !self.files.locks.set(lock, through: file, grantedIn: attempt.session) { throw .sessionEnded }
     }
   }
 
   /// Has the node set the locks that the owner had in a range.
   private func restoreLocks(of file: RemoteFile, _ range: Range<UInt64>, _ owner: LockOwner) {
-    let parts = file.lockParts(of: range, owner)
+    let parts = files.locks.parts(of: range, owner, of: file.inode)
     // The caller's task is cancelled.
     group.next().spawn {
       for part in parts {
@@ -76,7 +73,9 @@ extension RemoteFileSystem {
     async throws(FileOperationError)
   {
     let file = try files.file(handle)
-    file.unlock(range, of: owner)
+    // Repeated after a crash of the node, they would overwrite what the next holder has written.
+    for writer in files.writers(of: file.inode) { await storeOrLose(writer) }
+    files.locks.remove(range, of: owner, of: file.inode)
     try await release(range, of: owner, file)
   }
 

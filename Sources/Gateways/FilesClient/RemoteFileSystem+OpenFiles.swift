@@ -37,7 +37,11 @@ extension RemoteFileSystem {
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
     -> OpenedFile
   {
-    try await perform { attempt throws(CallError) in try await self.open(inode, mode, as: caller, attempt) }
+    // Writes that are repeated later must not undo the truncation.
+    if mode.contains(.truncate) { for writer in files.writers(of: inode) { try await store(writer) } }
+    return try await perform { attempt throws(CallError) in
+      try await self.open(inode, mode, as: caller, attempt)
+    }
   }
 
   private func open(
@@ -138,20 +142,23 @@ extension RemoteFileSystem {
 
   private func append(_ bytes: ByteBuffer, to file: RemoteFile) async throws(FileOperationError) {
     let end = file.end
-    let offset = try await perform { attempt throws(CallError) in
-      if !attempt.doubtful.isEmpty, let offset = try await self.appended(bytes, to: file, after: end, attempt)
-      {
-        return offset
-      }
+    try await perform { attempt throws(CallError) in
       var request = Wormfs_WriteRequest()
       request.handle = try await self.files.handle(of: file, in: attempt.session)
       request.data = bytes
       request.brief = true
       request.request = attempt.request
-      return try await attempt.session.call(Methods.write, request).offset
+      let earlier =
+        attempt.doubtful.isEmpty ? nil : try await self.appended(bytes, to: file, after: end, attempt)
+      let offset =
+        if let earlier { earlier } else { try await attempt.session.call(Methods.write, request).offset }
+      let write = file.keep(bytes, at: offset, isDone: true)
+      if attempt.session.isAbandoned {
+        file.drop { $0 == write }
+        throw .disconnected(GRPCStatus(.unavailable, "the session has ended"), mayBeDone: true)
+      }
+      file.end = offset + UInt64(bytes.count)
     }
-    _ = file.keep(bytes, at: offset, isDone: true)
-    file.end = offset + UInt64(bytes.count)
   }
 
   /// The offset at which an earlier try has appended the bytes, in a session that has ended; nil if it has not.
@@ -183,10 +190,7 @@ extension RemoteFileSystem {
     read.offset = offset
     read.length = UInt32(count)
     let content = try await attempt.session.call(Methods.read, read).data
-    var release = Wormfs_HandleRequest()
-    release.handle = handle
-    release.brief = true
-    _ = try await attempt.session.call(Methods.release, release)
+    try await attempt.session.release(handle)
     return content
   }
 
@@ -200,13 +204,7 @@ extension RemoteFileSystem {
     defer { flushing.release() }
     if kept.count + count <= kept.maximum { return }
     await withTaskGroup(of: Void.self) { group in
-      for file in files.all where file.hasWrites {
-        group.addTask {
-          do throws(FileOperationError) { try await self.store(file) } catch {
-            if error.number != .interrupted { file.lose(error) }
-          }
-        }
-      }
+      for file in files.all where file.hasWrites { group.addTask { await self.storeOrLose(file) } }
     }
   }
 
@@ -257,18 +255,23 @@ extension RemoteFileSystem {
     file.drop { writes.contains($0) }
   }
 
+  /// Stores what was written, or leaves the error to the file's next flush.
+  func storeOrLose(_ file: RemoteFile) async {
+    do throws(FileOperationError) { try await store(file) } catch {
+      if error.number != .interrupted { file.lose(error) }
+    }
+  }
+
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
     let file = try files.file(handle)
     var failure: FileOperationError?
     if file.hasWrites {
       do throws(FileOperationError) { try await store(file) } catch { failure = error }
     }
+    files.locks.removeAll(of: file)
     do throws(FileOperationError) {
       try await perform { attempt throws(CallError) in
-        var request = Wormfs_HandleRequest()
-        request.handle = try await self.files.handle(of: file, in: attempt.session)
-        request.brief = true
-        _ = try await attempt.session.call(Methods.release, request)
+        try await attempt.session.release(try await self.files.handle(of: file, in: attempt.session))
       }
     } catch {
       failure = failure ?? error

@@ -84,8 +84,8 @@ public final class RemoteFileSystem: FileOperations {
     self.files = files
     connector = NodeConnector(
       channels, nodes: configuration.nodes.map(\.description), on: group.next(), logger: logger
-    ) { session, previous throws(CallError) in
-      try await files.restore(in: session, after: previous, logger)
+    ) { session throws(CallError) in
+      try await files.restore(in: session, logger)
     }
   }
 

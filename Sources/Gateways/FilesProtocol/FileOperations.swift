@@ -186,7 +186,7 @@ public enum ExtendedAttributeMode: Int, Hashable, Sendable {
 public struct LockOwner: Hashable, Sendable {
   /// The mount or client.
   public var client: UUID
-  /// The kernel's number of the process or open file.
+  /// The client's number of the process or open file.
   public var number: UInt64
   /// Locks of flock(2) and of fcntl(2) do not exclude each other.
   public var isWholeFile: Bool
@@ -207,8 +207,8 @@ public struct RangeLock: Hashable, Sendable {
   public var range: Range<UInt64>
   /// The process that a conflicting lock is reported of.
   public var process: UInt32
-  /// True if the owner had the lock before the node restarted.
-  public var isReclaimed = false
+  /// The lock holder that had the lock before the node restarted; nil for a new lock.
+  public var reclaimer: UUID?
 
   public init(owner: LockOwner, isExclusive: Bool, range: Range<UInt64>, process: UInt32) {
     self.owner = owner

@@ -81,20 +81,12 @@ extension Mount {
         request.succeed()
       }
     }
-    callbacks.release = { request, inode, information in
+    callbacks.release = { request, _, information in
       let request = MountRequest(request)
       guard let information, let file = OpenFile.of(information) else { return request.fail(.badDescriptor) }
-      let owner = LockOwner(
-        client: request.mount.client, number: information.pointee.lock_owner, isWholeFile: true)
       request.execute { request, mount throws(FileOperationError) in
         mount.openFiles.remove(file)
-        if mount.locks.remove(owner, of: file.inode) {
-          await mount.locks.releasing.lock()
-          defer { mount.locks.releasing.unlock() }
-          await mount.logFailure { () throws(FileOperationError) in
-            try await mount.operations.unlock(0..<UInt64.max, of: owner, of: file.handle)
-          }
-        }
+        await mount.releaseLocks(of: file)
         await mount.close(file)
         request.succeed()
       }
@@ -167,7 +159,7 @@ extension Mount {
   }
 
   /// For the steps of closing a file, whose errors the kernel ignores.
-  private func logFailure(_ step: () async throws(FileOperationError) -> Void) async {
+  func logFailure(_ step: () async throws(FileOperationError) -> Void) async {
     do throws(FileOperationError) { try await step() } catch {
       logger.warning("closing a file failed", ["error": .error(error)])
     }

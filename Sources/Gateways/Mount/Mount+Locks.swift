@@ -34,8 +34,8 @@ extension Mount {
     callbacks.flock = { request, _, information, operation in
       let request = MountRequest(request)
       guard let information, let file = OpenFile.of(information) else { return request.fail(.badDescriptor) }
-      let owner = LockOwner(
-        client: request.mount.client, number: information.pointee.lock_owner, isWholeFile: true)
+      // The kernel's number is the address of its open file, which the next one may get before this one is released here.
+      let owner = LockOwner(client: request.mount.client, number: file.handle.rawValue, isWholeFile: true)
       let wanted = RangeLock(
         owner: owner, isExclusive: operation & LOCK_EX != 0, range: 0..<UInt64.max,
         process: UInt32(bitPattern: fuse_req_ctx(request.pointer).pointee.pid))
@@ -56,6 +56,19 @@ extension Mount {
     for loop in group.loops { await loop.run {} }
     await locks.releasing.lock()
     locks.releasing.unlock()
+  }
+
+  /// Releases the locks of a closed file: that of flock(2), and those of fcntl(2) that belong to the open file (F_OFD_SETLK).
+  func releaseLocks(of file: OpenFile) async {
+    if locks.owners(of: file).isEmpty { return }
+    await locks.releasing.lock()
+    defer { locks.releasing.unlock() }
+    for owner in locks.owners(of: file) {
+      await logFailure { () throws(FileOperationError) in
+        try await operations.unlock(0..<UInt64.max, of: owner, of: file.handle)
+      }
+      locks.remove(owner, of: file.inode)
+    }
   }
 
   /// Makes the kernel drop what it has cached of a file that was changed since the last lock: programs that share a file
@@ -80,15 +93,19 @@ extension MountRequest {
   }
 
   fileprivate func lock(_ lock: RangeLock, of file: OpenFile, waits: Bool) {
-    mount.locks.add(lock.owner, of: file.inode)
     let work: Work = { request, mount throws(FileOperationError) in
+      // The owner may be a closed file, whose number the kernel has given to this one.
+      if mount.locks.hasLocked(lock.owner, throughOtherThan: file) { await mount.awaitReleases() }
+      mount.locks.add(lock.owner, of: file)
       do throws(FileOperationError) {
         try await mount.operations.lock(lock, of: file.handle, waits: waits)
       } catch {
-        guard error.number == .wouldBlock && lock.owner.isWholeFile else { throw error }
+        guard error.number == .wouldBlock else { throw error }
         await mount.awaitReleases()
         try await mount.operations.lock(lock, of: file.handle, waits: waits)
       }
+      // Another thread may have closed a descriptor during the wait.
+      mount.locks.add(lock.owner, of: file)
       try await mount.revalidate(file)
       request.succeed()
     }
@@ -119,13 +136,9 @@ extension MountRequest {
 
 /// The locks of a mount that have to be released when files are closed, and the tasks that wait for one.
 final class MountLocks: Sendable {
-  private struct Holder: Hashable {
-    let inode: InodeNumber
-    let owner: LockOwner
-  }
-
   private struct State {
-    var holders: Set<Holder> = []
+    /// The owners that may have locks, with the file through which they set the last.
+    var owners: [InodeNumber: [LockOwner: FileHandle]] = [:]
     var waits: [Int: Task<Void, Never>?] = [:]
     var lastWait = 0
   }
@@ -137,14 +150,25 @@ final class MountLocks: Sendable {
 
   init(waitsMaximum: Int) { self.waitsMaximum = waitsMaximum }
 
-  func add(_ owner: LockOwner, of inode: InodeNumber) {
-    state.withLock { _ = $0.holders.insert(Holder(inode: inode, owner: owner)) }
+  func add(_ owner: LockOwner, of file: OpenFile) {
+    state.withLock { $0.owners[file.inode, default: [:]][owner] = file.handle }
+  }
+
+  func owners(of file: OpenFile) -> [LockOwner] {
+    state.withLock { $0.owners[file.inode]?.filter { $0.value == file.handle }.map(\.key) ?? [] }
+  }
+
+  func hasLocked(_ owner: LockOwner, throughOtherThan file: OpenFile) -> Bool {
+    state.withLock { $0.owners[file.inode]?[owner] ?? file.handle } != file.handle
   }
 
   /// Returns true if the owner may have locks of the inode.
+  @discardableResult
   func remove(_ owner: LockOwner, of inode: InodeNumber) -> Bool {
     state.withLock { state in
-      !state.holders.isEmpty && state.holders.remove(Holder(inode: inode, owner: owner)) != nil
+      guard state.owners[inode]?.removeValue(forKey: owner) != nil else { return false }
+      if state.owners[inode]?.isEmpty == true { state.owners[inode] = nil }
+      return true
     }
   }
 

@@ -32,8 +32,8 @@ final class FileSession: Sendable {
   let user: String
   /// The owner of the locks.
   let client: UUID
-  /// True if `client` stays the same in later sessions.
-  let reclaimsLocks: Bool
+  /// The name under which the client reclaims its locks after a restart of the node; nil if it does not.
+  let lockHolder: UUID?
   let files: any FileOperations
   /// Shared by the sessions of the user.
   let quota: OpenFileQuota
@@ -47,13 +47,13 @@ final class FileSession: Sendable {
   private let ending = AsyncMutex()
 
   init(
-    _ number: UInt64, user: String, client: UUID, reclaimsLocks: Bool, _ files: any FileOperations,
+    _ number: UInt64, user: String, client: UUID, lockHolder: UUID?, _ files: any FileOperations,
     handlesMaximum: Int, quota: OpenFileQuota, now: MonotonicInstant, logger: Logger
   ) {
     self.number = number
     self.user = user
     self.client = client
-    self.reclaimsLocks = reclaimsLocks
+    self.lockHolder = lockHolder
     self.files = files
     self.handlesMaximum = handlesMaximum
     self.quota = quota
@@ -78,6 +78,9 @@ final class FileSession: Sendable {
   func isExpired(_ now: MonotonicInstant, lifetime: Duration) -> Bool {
     MonotonicInstant(nanoseconds: lastCall.load(ordering: .relaxed)).advanced(by: lifetime) <= now
   }
+
+  /// Refuses further calls. The files stay open until `end`.
+  func suspend() { state.withLock { $0.hasEnded = true } }
 
   /// Closes all files, and waits until they are.
   func end() async {

@@ -92,10 +92,10 @@ final class FileSessions: Sendable {
       return quota
     }
     var random = SystemRandomNumberGenerator()
-    let client =
-      name.isEmpty ? UUID(version4: &random) : UUID(version5: UUID(high: 0, low: 0), name: "\(user)/\(name)")
+    let client = UUID(version4: &random)
+    let holder = name.isEmpty ? nil : UUID(version5: UUID(high: 0, low: 0), name: "\(user)/\(name)")
     return FileSession(
-      random.next(), user: user, client: client, reclaimsLocks: !name.isEmpty, makeClient(client),
+      random.next(), user: user, client: client, lockHolder: holder, makeClient(client),
       handlesMaximum: configuration.openFilesMaximum, quota: quota, now: loop.now, logger: logger)
   }
 
@@ -119,9 +119,14 @@ final class FileSessions: Sendable {
 
   /// Ends the session of a client that has gone.
   func remove(_ session: FileSession) async {
+    session.suspend()
+    // Before others get its locks, the log has to say that it cannot reclaim them.
+    if let holder = session.lockHolder,
+      !state.withLock({ $0.named.values.contains { $0.lockHolder == holder && !$0.hasEnded } })
+    {
+      await administration.update(.gone, ofLockHolder: holder)
+    }
     await end(session)
-    if state.withLock({ $0.named.values.contains { $0.client == session.client } }) { return }
-    await administration.update(.gone, ofLockHolder: session.client)
   }
 
   private func end(_ session: FileSession) async {

@@ -25,8 +25,11 @@ extension FilesRPCService {
   ) async throws(GRPCStatus) -> Wormfs_LockResponse {
     try await respond(to: call) { client throws(FileOperationError) in
       var lock = try Self.lock(request, client)
-      lock.isReclaimed = request.reclaim
-      if client.session.reclaimsLocks { try await administration.addLockHolder(client.session.client) }
+      if request.reclaim {
+        lock.reclaimer = client.session.lockHolder ?? client.session.client
+      } else if let holder = client.session.lockHolder {
+        try await administration.addLockHolder(holder)
+      }
       let mode: OpenMode = lock.isExclusive ? [.read, .write] : .read
       let (open, isOwn) = try await openFile(for: request, mode, client)
       do throws(FileOperationError) {
@@ -119,7 +122,9 @@ extension FilesRPCService {
   ) async throws(GRPCStatus) -> Wormfs_LockResponse {
     // Finding the session has renewed it.
     try await respond(to: call) { client throws(FileOperationError) in
-      if request.reclaim { await administration.update(.reclaimed, ofLockHolder: client.session.client) }
+      if request.reclaim, let holder = client.session.lockHolder {
+        await administration.update(.reclaimed, ofLockHolder: holder)
+      }
       var response = Wormfs_LockResponse()
       response.lock = lease(ByteBuffer())
       response.granted = true

@@ -442,9 +442,14 @@ public final class FileClient: FileOperations {
     let inode = try self.handle(handle).file.inode
     try await service.admit(lock)
     if service.locks.isFull(inode) { throw FileOperationError(.noLocks) }
-    if service.locks.tryLock(lock, of: inode) { return }
-    if !waits { throw FileOperationError(.wouldBlock) }
-    try await service.locks.lock(lock, of: inode)
+    if !service.locks.tryLock(lock, of: inode) {
+      if !waits { throw FileOperationError(.wouldBlock) }
+      try await service.locks.lock(lock, of: inode)
+    }
+    if state.withLock({ $0.counts[inode] != nil }) { return }
+    // The file was closed during the wait, say because the session has expired. Nobody would release the lock.
+    service.locks.unlockAll(of: inode) { $0.client == id }
+    throw FileOperationError(.stale)
   }
 
   public func unlock(_ range: Range<UInt64>, of owner: LockOwner, of handle: FileHandle)

@@ -36,8 +36,8 @@ extension FileService {
 
   /// Waits until new locks may be granted, or throws if a client reclaims one too late.
   func admit(_ lock: RangeLock) async throws(FileOperationError) {
-    if lock.isReclaimed {
-      if lockHolders.withLock({ $0.awaited.contains(lock.owner.client) }) { return }
+    if let client = lock.reclaimer {
+      if lockHolders.withLock({ $0.awaited.contains(client) && $0.recorded.contains(client) }) { return }
       throw FileOperationError(.wouldBlock, "the grace period is over")
     }
     while !lockHolders.withLock({ $0.awaited.isEmpty }) {
@@ -47,20 +47,28 @@ extension FileService {
 
   func addLockHolder(_ client: UUID) async throws(FileOperationError) {
     if lockHolders.withLock({ $0.recorded.contains(client) }) { return }
-    _ = try await submit(.recordLockHolder(client, isPresent: true))
-    try await syncLog()
+    await recordingLockHolder.lock()
+    defer { recordingLockHolder.unlock() }
+    if lockHolders.withLock({ $0.recorded.contains(client) }) { return }
+    try await record(client, isPresent: true)
     lockHolders.withLock { _ = $0.recorded.insert(client) }
   }
 
+  /// A client that has gone is awaited until the log says so. Otherwise it could reclaim, after another restart, a lock that others
+  /// have had in between (RFC 8881, 8.4.3).
   func update(_ change: LockHolderChange, ofLockHolder client: UUID) async {
-    let isRemoved = lockHolders.withLock { holders in
-      holders.awaited.remove(client)
-      return change == .gone && holders.recorded.remove(client) != nil
-    }
-    guard isRemoved else { return }
-    do throws(FileOperationError) { _ = try await submit(.recordLockHolder(client, isPresent: false)) } catch
-    {
+    if change == .reclaimed { return lockHolders.withLock { _ = $0.awaited.remove(client) } }
+    await recordingLockHolder.lock()
+    defer { recordingLockHolder.unlock() }
+    defer { lockHolders.withLock { _ = $0.awaited.remove(client) } }
+    guard lockHolders.withLock({ $0.recorded.remove(client) }) != nil else { return }
+    do throws(FileOperationError) { try await record(client, isPresent: false) } catch {
       logger.warning("removing a lock holder failed", ["cause": .error(error)])
     }
+  }
+
+  private func record(_ client: UUID, isPresent: Bool) async throws(FileOperationError) {
+    _ = try await submit(.recordLockHolder(client, isPresent: isPresent))
+    try await syncLog()
   }
 }

@@ -56,6 +56,8 @@ public final class FileService: Sendable {
   let logger: Logger
   let locks = LockTable()
   let lockHolders = LockedValue(LockHolders())
+  /// Held while the log is told of a lock holder, so that it has the changes in their order.
+  let recordingLockHolder = AsyncMutex()
   let changes = ChangeBroadcaster()
   let content: ContentCache
   let garbage: GarbageQueue

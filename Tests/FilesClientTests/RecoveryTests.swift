@@ -1,0 +1,230 @@
+import Core
+import Files
+import FilesClient
+import FilesGateway
+import FilesProtocol
+import FilesTestKit
+import Namespace
+import Runtime
+import Testing
+
+/// Each test forces one order of events around a crash of the node.
+@Suite("Locks and writes across a crash of the node") struct RecoveryTests {
+  /// A client with a file, and a rival that uses the node's files directly.
+  private struct Scene: Sendable {
+    let node: NodeFixture
+    /// The first loop connects, the second is free to be stalled.
+    let group: EventLoopGroup
+    let client: RemoteFileSystem
+    let inode: InodeNumber
+
+    var rival: ModelFileSystem { node.model.model }
+
+    static func with(_ body: (Scene) async throws -> Void) async throws {
+      // The client notices a crash only at its next call.
+      try await NodeFixture.with({ $0.service.lifetime = .seconds(3600) }) { node in
+        let group = try NodeFixture.loops("recovery")
+        let client = try node.client(on: group)
+        let result = await Result {
+          let file = try await client.create(
+            NewNode(.file, mode: 0o644), as: ByteBuffer("a"), in: .root, as: .root)
+          try await body(Scene(node: node, group: group, client: client, inode: file.inode))
+        }
+        await client.close()
+        await group.shutdown()
+        try result.get()
+      }
+    }
+
+    func open(_ mode: OpenMode = [.read, .write]) async throws -> FileHandle {
+      try await client.open(inode, mode, as: .root).handle
+    }
+
+    func restart() async throws {
+      try await node.crash()
+      try await node.start()
+    }
+
+    func reconnect() async throws {
+      _ = try await group.loops[0].run { () throws(FileOperationError) in
+        try await client.attributes(of: inode)
+      }
+    }
+
+    /// Takes a lock for the rival.
+    func take(_ lock: RangeLock) async throws -> FileHandle {
+      let handle = try await rival.open(inode, [.read, .write], as: .root).handle
+      try await rival.lock(lock, of: handle, waits: false)
+      return handle
+    }
+
+    func excludesRival() async throws -> Bool {
+      let handle = try await rival.open(inode, [.read, .write], as: .root).handle
+      return try await rival.conflict(with: RecoveryTests.lock(of: 2), of: handle) != nil
+    }
+
+    func content(of inode: InodeNumber) async throws -> ByteBuffer {
+      try await rival.read(try await rival.open(inode, .read, as: .root).handle, at: 0, count: 100)
+    }
+
+    /// Runs a call whose response the client reads only after it has restored its files in the next session.
+    func withLateResponse(
+      to step: ModelFileSystem.Step, isDone: () async throws -> Bool,
+      _ call: @escaping @Sendable () async throws(FileOperationError) -> Void
+    ) async throws {
+      let (loop, resume, isStalled) = (group.loops[1], ThreadSemaphore(), LockedValue(false))
+      rival.hook.withLock {
+        $0 = { current in
+          guard current == step else { return }
+          rival.hook.withLock { $0 = nil }
+          await withCheckedContinuation { stalled in
+            loop.post { _ in
+              isStalled.withLock { $0 = true }
+              stalled.resume()
+              resume.wait()
+            }
+          }
+        }
+      }
+      async let called: Void = loop.run(call)
+      do {
+        defer { resume.signal() }
+        while try await !(isStalled.withLock({ $0 }) ? isDone() : false) { await Task.yield() }
+        // The node sends the response before it responds to this.
+        for loop in node.group.loops { await loop.run {} }
+        try await reconnect()
+        try await restart()
+        try await reconnect()
+      }
+      try await called
+    }
+  }
+
+  private static func lock(of owner: UInt64, isExclusive: Bool = true) -> RangeLock {
+    RangeLock(
+      owner: LockOwner(client: UUID(high: 0, low: owner), number: owner, isWholeFile: false),
+      isExclusive: isExclusive, range: 0..<100, process: 0)
+  }
+
+  private let own = lock(of: 1)
+
+  @Test func reclaimsLocksAndRepeatsWrites() async throws {
+    try await Scene.with { scene in
+      let handle = try await scene.open()
+      try await scene.client.lock(own, of: handle, waits: false)
+      try await scene.client.write(ByteBuffer("kept"), to: handle, at: 0)
+      try await scene.restart()
+      #expect(try await scene.content(of: scene.inode).isEmpty)
+      try await scene.reconnect()
+      #expect(try await scene.excludesRival())
+      #expect(try await scene.content(of: scene.inode) == ByteBuffer("kept"))
+    }
+  }
+
+  @Test func acquiresAgainAfterALateGrant() async throws {
+    try await Scene.with { scene in
+      let handle = try await scene.open()
+      try await scene.withLateResponse(to: .lock, isDone: scene.excludesRival) {
+        () throws(FileOperationError) in
+        try await scene.client.lock(own, of: handle, waits: true)
+      }
+      #expect(try await scene.excludesRival())
+    }
+  }
+
+  @Test func appendsAgainAfterALateResponse() async throws {
+    try await Scene.with { scene in
+      let handle = try await scene.open([.write, .append])
+      try await scene.withLateResponse(
+        to: .write, isDone: { try await !scene.content(of: scene.inode).isEmpty },
+        { () throws(FileOperationError) in try await scene.client.write(ByteBuffer("line"), to: handle, at: 0)
+        })
+      try await scene.client.sync(handle)
+      #expect(try await scene.content(of: scene.inode) == ByteBuffer("line"))
+    }
+  }
+
+  @Test func forgetsALockThatWasReleasedThroughAnotherHandle() async throws {
+    try await Scene.with { scene in
+      let (first, second) = (try await scene.open(), try await scene.open())
+      try await scene.client.lock(own, of: first, waits: false)
+      try await scene.client.unlock(own.range, of: own.owner, of: second)
+      try await scene.restart()
+      try await scene.reconnect()
+      #expect(try await !scene.excludesRival())
+    }
+  }
+
+  @Test func reclaimsTheWeakerLockDuringADowngrade() async throws {
+    try await Scene.with { scene in
+      let handle = try await scene.open()
+      try await scene.client.lock(own, of: handle, waits: false)
+      let shared = Self.lock(of: 2, isExclusive: false)
+      let probe = try await scene.rival.open(scene.inode, .read, as: .root).handle
+      try await scene.withLateResponse(
+        to: .lock,
+        isDone: {
+          await errorNumber { () throws(FileOperationError) in
+            try await scene.rival.lock(shared, of: probe, waits: false)
+          } == nil
+        },
+        { () throws(FileOperationError) in
+          try await scene.client.lock(Self.lock(of: 1, isExclusive: false), of: handle, waits: false)
+        })
+      try await scene.client.sync(handle)
+    }
+  }
+
+  @Test func doesNotRepeatWritesAfterAnUnlock() async throws {
+    try await Scene.with { scene in
+      let handle = try await scene.open()
+      try await scene.client.lock(own, of: handle, waits: false)
+      try await scene.client.write(ByteBuffer("first"), to: handle, at: 0)
+      try await scene.client.unlock(own.range, of: own.owner, of: handle)
+      try await scene.restart()
+      try await scene.rival.write(ByteBuffer("later"), to: try await scene.take(Self.lock(of: 2)), at: 0)
+      try await scene.client.close(handle)
+      #expect(try await scene.content(of: scene.inode) == ByteBuffer("later"))
+    }
+  }
+
+  @Test func fencesWritersAfterTheLossOfALock() async throws {
+    try await Scene.with { scene in
+      let locked = try await scene.open()
+      let data = try await scene.client.createAndOpen(
+        NewNode(.file, mode: 0o644), as: ByteBuffer("data"), in: .root, .write, as: .root)
+      let reader = try await scene.client.open(data.attributes.inode, .read, as: .root).handle
+      try await scene.client.lock(own, of: locked, waits: false)
+      for handle in [locked, data.handle] {
+        try await scene.client.write(ByteBuffer("stale"), to: handle, at: 0)
+      }
+      try await scene.restart()
+      _ = try await scene.take(Self.lock(of: 2))
+      for handle in [locked, data.handle] {
+        #expect(
+          await errorNumber { () throws(FileOperationError) in try await scene.client.sync(handle) }
+            == .inputOutput)
+      }
+      #expect(try await scene.content(of: scene.inode).isEmpty)
+      #expect(try await scene.client.read(reader, at: 0, count: 10).isEmpty)
+      try await scene.client.sync(try await scene.open())
+    }
+  }
+
+  @Test func survivesACrashWhileFilesAreRestored() async throws {
+    try await Scene.with { scene in
+      var handles: [FileHandle] = []
+      for _ in 0..<200 { handles.append(try await scene.open()) }
+      try await scene.client.lock(own, of: handles[0], waits: false)
+      try await scene.restart()
+      let opened = LockedValue(0)
+      scene.rival.hook.withLock { $0 = { step in if step == .open { opened.withLock { $0 += 1 } } } }
+      async let reconnected: Void = scene.reconnect()
+      while opened.withLock({ $0 }) == 0 { await Task.yield() }
+      try await scene.restart()
+      try await reconnected
+      for handle in handles { try await scene.client.sync(handle) }
+      #expect(try await scene.excludesRival())
+    }
+  }
+}

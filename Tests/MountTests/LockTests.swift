@@ -1,0 +1,52 @@
+import FilesTestKit
+import Glibc
+import Mount
+import Runtime
+import Testing
+
+/// Locks that belong to an open file. close(2) does not wait for their release, and the kernel names their owner by an address that
+/// the next open file gets.
+@Suite(.enabled(if: MountedDirectory.isPossible, MountedDirectory.reason)) struct LockTests {
+  enum Kind: CaseIterable {
+    case wholeFile, openFileDescription
+
+    /// Returns the errno.
+    func lock(_ descriptor: Int32, waits: Bool) -> Int32 {
+      if self == .wholeFile { return error(of: flock(descriptor, waits ? LOCK_EX : LOCK_EX | LOCK_NB)) }
+      var lock = flock(l_type: Int16(F_WRLCK), l_whence: 0, l_start: 0, l_len: 0, l_pid: 0)
+      // F_OFD_SETLKW and F_OFD_SETLK
+      return error(of: fcntl(descriptor, waits ? 38 : 37, &lock))
+    }
+  }
+
+  @Test(arguments: Kind.allCases, [false, true])
+  func aLateReleaseLeavesTheNextLock(_ kind: Kind, waits: Bool) async throws {
+    let (model, closed) = (ModelFileSystem(), ThreadSemaphore())
+    model.hook.withLock {
+      $0 = { step in
+        if step == .close { closed.signal() }
+        guard step == .unlock else { return }
+        // lint:allow-sleep: a slow release gives the next lock time to overtake it
+        do throws(CancellationError) { try await SystemTime().sleep(for: .milliseconds(30)) } catch { return }
+      }
+    }
+    try await MountedDirectory.with(model) { mounted in
+      let results = try await onThread { [path = mounted.path("file")] in
+        let flags = O_CREAT | O_RDWR | O_CLOEXEC
+        let rival = open(path, flags, 0o600)
+        defer { close(rival) }
+        var holder = open(path, flags, 0o600)
+        defer { close(holder) }
+        return [kind.lock(holder, waits: waits)]
+          + (0..<5).flatMap { _ in
+            close(holder)
+            holder = open(path, flags, 0o600)
+            let granted = kind.lock(holder, waits: waits)
+            closed.wait()
+            return [granted, kind.lock(rival, waits: false)]
+          }
+      }
+      #expect(results == [0] + (0..<5).flatMap { _ in [0, EAGAIN] })
+    }
+  }
+}
