@@ -92,8 +92,8 @@ final class NodeFixture: @unchecked Sendable {
     port.withLock { $0 = started.addresses[0].port ?? 0 }
   }
 
-  func stop() async {
-    await server.withLock { $0.take() }?.stop(deadline: SystemTime().monotonic)
+  func stop(deadline: MonotonicInstant = SystemTime().monotonic) async {
+    await server.withLock { $0.take() }?.stop(deadline: deadline)
   }
 
   /// Ends the server as a crash would: open files are gone, and writes since the last flush.

@@ -211,6 +211,21 @@ import Testing
     }
   }
 
+  @Test(.timeLimit(.minutes(5))) func aWaitForALockOutlastsAShutdownWithoutDelayingIt() async throws {
+    try await Scene.with { scene in
+      let (handle, held) = (try await scene.open(), try await scene.take(Self.lock(of: 2)))
+      let isWaiting = LockedValue(false)
+      scene.rival.hook.withLock { $0 = { step in if step == .lock { isWaiting.withLock { $0 = true } } } }
+      async let granted: Void = scene.client.lock(own, of: handle, waits: true)
+      while !isWaiting.withLock({ $0 }) { await Task.yield() }
+      await scene.node.stop(deadline: SystemTime().monotonic.advanced(by: .seconds(600)))
+      try await scene.node.start()
+      try await scene.rival.close(held)
+      try await granted
+      #expect(try await scene.excludesRival())
+    }
+  }
+
   @Test func survivesACrashWhileFilesAreRestored() async throws {
     try await Scene.with { scene in
       var handles: [FileHandle] = []

@@ -24,13 +24,14 @@ def workload(name, *arguments):
 
 
 class Mounts:
-    """A node with five disks at 2+2, its own mount, and two others."""
+    """A node with five disks at 2+2, of which two are tmpfs, its own mount, and two others."""
 
     def __init__(self, options, folder):
         self.options, self.folder = options, folder
         os.chmod(folder, 0o755)
         self.own, *self.remote = (f"{folder}/{name}" for name in ("own", "first", "second"))
-        for directory in (self.own, *self.remote):
+        self.small = [f"{folder}/d3", f"{folder}/d4"]
+        for directory in (self.own, *self.remote, *self.small):
             os.mkdir(directory)
         self.node = Node.with_disks(
             options.varve, folder, 5, "files.data_chunks=2", "files.parity_chunks=2", f"files.stripe={STRIPE}",
@@ -38,6 +39,8 @@ class Mounts:
         self.node.listen, self.clients = f"127.0.0.1:{free_port()}", []
 
     def __enter__(self):
+        for directory in self.small:
+            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", directory], check=True)
         self.node.start()
         for directory in self.remote:
             with open(f"{directory}.log", "wb") as log:
@@ -50,8 +53,14 @@ class Mounts:
             client.kill()
             client.wait()
         self.node.kill()
-        for directory in (self.own, *self.remote):
+        for directory in (self.own, *self.remote, *self.small):
             subprocess.run(["umount", "--lazy", "--quiet", directory])
+
+    def limit(self, is_full):
+        """Takes the free space of two disks, or gives it back."""
+        for directory in self.small:
+            size = shutil.disk_usage(directory).used + (256 << 10) if is_full else "50%"
+            subprocess.run(["mount", "-o", f"remount,size={size}", directory], check=True)
 
     def restart(self):
         self.node.kill()
@@ -169,7 +178,7 @@ def programs(mounts):
 
 
 def crashes(mounts, *arguments):
-    """32 processes work through two mounts while the node is killed, and the chunks of one disk are deleted or corrupted."""
+    """32 processes work through two mounts while the node is killed or stopped, a disk loses chunks or everything, or two are full."""
     rng, kills, state = random.Random(), 0, f"{mounts.folder}/journal"
     for directory in mounts.remote:
         os.makedirs(f"{directory}/crashes", exist_ok=True)
@@ -178,16 +187,26 @@ def crashes(mounts, *arguments):
             "chaos", *(f"{directory}/crashes" for directory in mounts.remote), "--rounds=1", f"--state={state}", f"--stripe={STRIPE}",
             f"--write={STRIPE // 2}", f"--patience={PATIENCE}", f"--seconds={4 if mounts.options.short else 20}", *arguments)
         victim, end = f"d{rng.randrange(5)}", time.monotonic() + (4 if mounts.options.short else 20)
+        harm = rng.choice(["damaged", "damaged", "deleted", "full"])
         while time.monotonic() < end:
             time.sleep(rng.uniform(0, 1.5))  # lint:allow-sleep: the moment of the kill is random
-            mounts.node.kill()
-            kills += 1
-            for path in mounts.node.chunks(victim)[::rng.randrange(5, 50)]:
-                os.truncate(path, 100) if rng.random() < 0.5 else os.unlink(path)
+            if rng.random() < 0.1:
+                mounts.node.stop()
+            else:
+                mounts.node.kill()
+                kills += 1
+            if harm == "damaged":
+                for path in mounts.node.chunks(victim)[::rng.randrange(5, 50)]:
+                    os.truncate(path, 100) if rng.random() < 0.5 else os.unlink(path)
+            elif harm == "deleted":
+                subprocess.run(f"rm -rf {victim}/*", shell=True, cwd=mounts.folder, check=True)
+            else:
+                mounts.limit(is_full=True)
             mounts.node.start()
+        mounts.limit(is_full=False)
         expect("exit code of the processes", chaos.wait(), 0)
         mounts.node.files("repair")
-        print(f"{kills} kills", flush=True)
+        print(f"{kills} kills, disks {harm}", flush=True)
 
 
 def locks(mounts):

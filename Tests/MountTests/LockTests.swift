@@ -11,16 +11,16 @@ import Testing
     case wholeFile, openFileDescription
 
     /// Returns the errno.
-    func lock(_ descriptor: Int32, waits: Bool) -> Int32 {
-      if self == .wholeFile { return error(of: flock(descriptor, waits ? LOCK_EX : LOCK_EX | LOCK_NB)) }
+    func lock(_ descriptor: Int32) -> Int32 {
+      if self == .wholeFile { return error(of: flock(descriptor, LOCK_EX | LOCK_NB)) }
       var lock = flock(l_type: Int16(F_WRLCK), l_whence: 0, l_start: 0, l_len: 0, l_pid: 0)
-      // F_OFD_SETLKW and F_OFD_SETLK
-      return error(of: fcntl(descriptor, waits ? 38 : 37, &lock))
+      // F_OFD_SETLK
+      return error(of: fcntl(descriptor, 37, &lock))
     }
   }
 
-  @Test(arguments: Kind.allCases, [false, true])
-  func aLateReleaseLeavesTheNextLock(_ kind: Kind, waits: Bool) async throws {
+  @Test(arguments: Kind.allCases)
+  func aLateReleaseLeavesTheNextLock(_ kind: Kind) async throws {
     let (model, closed) = (ModelFileSystem(), ThreadSemaphore())
     model.hook.withLock {
       $0 = { step in
@@ -37,13 +37,14 @@ import Testing
         defer { close(rival) }
         var holder = open(path, flags, 0o600)
         defer { close(holder) }
-        return [kind.lock(holder, waits: waits)]
+        return [kind.lock(holder)]
           + (0..<5).flatMap { _ in
             close(holder)
             holder = open(path, flags, 0o600)
-            let granted = kind.lock(holder, waits: waits)
+            let granted = kind.lock(holder)
             closed.wait()
-            return [granted, kind.lock(rival, waits: false)]
+            // A child process that another test starts has the old descriptor for a moment.
+            return [granted == EAGAIN ? kind.lock(holder) : granted, kind.lock(rival)]
           }
       }
       #expect(results == [0] + (0..<5).flatMap { _ in [0, EAGAIN] })

@@ -112,10 +112,13 @@ struct NodeCall<Request: Message, Response: Message>: Sendable {
     do throws(GRPCStatus) { return try await body() } catch {
       let trailers = responses.trailingMetadata
       if trailers.text(FileSessionMetadata.name) != nil { throw .sessionEnded }
-      if trailers.text(FileOperationError.trailer) != nil || !error.isDisconnection {
-        throw .failed(FileOperationError(error, trailers: trailers))
+      let cause = FileOperationError(error, trailers: trailers)
+      let isReported = trailers.text(FileOperationError.trailer) != nil
+      // EINTR is for callers that have cancelled. To a program without a signal the kernel would return errno 512.
+      if isReported ? cause.number == .interrupted && !Task.isCancelled : error.isDisconnection {
+        throw .disconnected(error, mayBeDone: true)
       }
-      throw .disconnected(error, mayBeDone: true)
+      throw .failed(cause)
     }
   }
 
@@ -183,7 +186,7 @@ final class NodeChannels: Sendable {
       let call = try await (waits ? pair.waiting : pair.main).bidirectional(method, options)
       return NodeCall(requests: call.requests, responses: call.responses)
     } catch {
-      if error.code == .cancelled { throw .failed(FileOperationError(.interrupted)) }
+      if error.code == .cancelled && Task.isCancelled { throw .failed(FileOperationError(.interrupted)) }
       throw .disconnected(error, mayBeDone: false)
     }
   }

@@ -148,6 +148,8 @@ public final class RemoteFileSystem: FileOperations {
           }
         }
         connector.report(session, error)
+        // The call has waited at the node, say for a lock, so this is another outage.
+        if loop.now.since(began) > .seconds(1) { deadline = nil }
         last = attempt
       }
       // Another event loop may still have its connection.

@@ -260,8 +260,9 @@ public final class Mount: @unchecked Sendable {
 
   /// Ends the connection to the kernel, unless it has ended, and frees what libfuse has allocated.
   private func close() {
-    var device = pollfd(fd: fuse_session_fd(session), events: 0, revents: 0)
-    if poll(&device, 1, 0) == 0 && geteuid() == 0 && !state.withLock({ $0.isDetached }) {
+    if MountChannel.isConnected(fuse_session_fd(session)) && geteuid() == 0
+      && !state.withLock({ $0.isDetached })
+    {
       // The loops are stopping. Programs would wait forever.
       do throws(MountError) {
         try point.unmount(isForced: true)

@@ -268,12 +268,18 @@ final class MountChannel: @unchecked Sendable {
     let channel = current(of: mounted)
     if let offered = channel?.offered, count == 2, let parts { extendInitialization(parts[1], offered) }
     let written = writev(channel?.descriptor ?? descriptor, parts, count)
-    if written < 0 && errno == ENODEV {
+    if written < 0 && (errno == ENODEV || errno == EINVAL && !isConnected(descriptor)) {
       // The mount has ended. Libfuse need not print it.
       fuse_session_exit(mounted.session)
       errno = ENODEV
     }
     return written
+  }
+
+  /// False after the kernel has ended the connection.
+  static func isConnected(_ descriptor: Int32) -> Bool {
+    var device = pollfd(fd: descriptor, events: 0, revents: 0)
+    return poll(&device, 1, 0) == 0
   }
 
   /// The flags of `struct fuse_init_in`, which is shorter in older kernels.

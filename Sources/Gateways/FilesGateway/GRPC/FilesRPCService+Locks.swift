@@ -47,33 +47,31 @@ extension FilesRPCService {
   }
 
   /// Waits up to `milliseconds` for the lock; without a limit for the largest value.
+  ///
+  /// The wait ends when the node shuts down, since the holder can no longer release the lock.
   private func acquire(
     _ lock: RangeLock, of open: FileSession.OpenHandle, _ milliseconds: UInt32, _ client: Client,
     _ call: GRPCCall
   ) async throws(FileOperationError) {
-    if milliseconds == 0 || milliseconds == .max {
-      return try await client.files.lock(lock, of: open.handle, waits: milliseconds != 0)
-    }
+    // Even a request that does not wait for a holder waits for the end of the grace period.
+    let deadline =
+      [0, .max].contains(milliseconds) ? .never : call.loop.deadline(in: .milliseconds(milliseconds))
     let result = await withTaskGroup(of: Result<Void, FileOperationError>?.self) { group in
       group.addTask {
         await Result { () async throws(FileOperationError) in
-          try await client.files.lock(lock, of: open.handle, waits: true)
+          try await client.files.lock(lock, of: open.handle, waits: milliseconds != 0)
         }
       }
       group.addTask {
-        do throws(CancellationError) { try await call.loop.sleep(for: .milliseconds(milliseconds)) } catch {
-          // The lock was acquired.
-        }
+        await Self.awaitDraining(of: call, until: deadline)
         return nil
       }
       let first = await group.next() ?? nil
       group.cancelAll()
       if let first { return first }
       // Acquired all the same, or ended by the cancellation.
-      guard case .success? = await group.next() ?? nil else {
-        return .failure(FileOperationError(.wouldBlock))
-      }
-      return .success(())
+      if case .success? = await group.next() ?? nil { return .success(()) }
+      return .failure(FileOperationError(call.loop.now >= deadline ? .wouldBlock : .interrupted))
     }
     try result.get()
   }

@@ -278,9 +278,6 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     }
   }
 
-  /// The interval at which a watch checks whether the server is shutting down.
-  private static let drainCheckInterval = Duration.milliseconds(250)
-
   /// Replaces the change of a name that the user cannot list by one of its directory.
   private func visible(_ change: FileSystemChange, to client: Client) async -> FileSystemChange {
     guard client.user.role != .admin, case .name(_, let directory) = change else { return change }
@@ -314,12 +311,9 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
       await call.loop.yield()
       group.addTask { await Result { () async throws(GRPCStatus) in try await sender.send(.all) } }
       group.addTask {
-        do throws(CancellationError) {
-          while !call.isDraining { try await call.loop.sleep(for: Self.drainCheckInterval) }
-          return .failure(GRPCStatus(.unavailable, "the node is shutting down"))
-        } catch {
-          return .failure(GRPCStatus(.cancelled, "the watch was cancelled"))
-        }
+        await Self.awaitDraining(of: call)
+        return .failure(
+          call.isDraining ? Self.shuttingDown : GRPCStatus(.cancelled, "the watch was cancelled"))
       }
       // The first event ends with success, the other tasks only when the call does.
       var outcome: Result<Void, GRPCStatus> = .success(())

@@ -120,6 +120,7 @@ public final class FilesRPCService: Sendable {
   }
 
   private func fail(_ call: GRPCCall, _ error: FileOperationError) throws(GRPCStatus) -> GRPCStatus {
+    if error.number == .interrupted && call.isDraining { return Self.shuttingDown }
     try call.trailingMetadata.append(FileOperationError.trailer, String(error.number.rawValue))
     switch error.number {
     case .accessDenied, .notPermitted, .readOnly, .tooManyOpenFiles, .invalid:
@@ -131,6 +132,18 @@ public final class FilesRPCService: Sendable {
     default: break
     }
     return error.status
+  }
+
+  /// Has the client repeat its call when the node is back.
+  static let shuttingDown = GRPCStatus(.unavailable, "the node is shutting down")
+  private static let drainCheckInterval = Duration.milliseconds(100)
+
+  /// Returns when the node shuts down, at the deadline, or when the task is cancelled.
+  static func awaitDraining(of call: GRPCCall, until deadline: MonotonicInstant = .never) async {
+    while !call.isDraining && call.loop.now < deadline {
+      let next = min(deadline, call.loop.deadline(in: drainCheckInterval))
+      do throws(CancellationError) { try await call.loop.sleep(until: next) } catch { return }
+    }
   }
 
   /// Authenticates the caller, and renews its session.
