@@ -143,20 +143,6 @@ struct FolderTests {
       ])
   }
 
-  @Test func `merged indexes have the later entries and the last verification`() {
-    var (own, other) = (Self.index(chunks: [1, 2]), Self.index(chunks: [1, 3, 4]))
-    var verified = Self.entry(1)
-    verified.lastVerified = Self.now
-    other.add(verified, as: .init(stripe: 0, chunk: 0), now: Self.now)
-    let newer = ChunkIndex.Entry(
-      fileBytes: 9, checksum: 8, fileName: "n", created: Timestamp(nanoseconds: Self.now.nanoseconds + 1))
-    own.add(newer, as: .init(stripe: 0, chunk: 1), now: Self.now)
-    own.merge(other, now: Self.now)
-    #expect(own.entries[.init(stripe: 0, chunk: 0)]?.lastVerified == Self.now)
-    #expect(own.entries[.init(stripe: 0, chunk: 1)] == newer)
-    #expect(own.statistics.chunks == 3 && own.statistics.bytes == 14)
-  }
-
   @Test(arguments: [
     "", "[]", "{}", #"{"file_id": "x", "file_path": "", "file_size": 0}"#,
     #"{"file_id": "00000000-0000-0001-0000-000000000002", "file_path": "", "file_size": -1}"#,
@@ -175,98 +161,99 @@ struct FolderTests {
 
   // MARK: Folders
 
-  private static func folders(_ layout: FolderLayout = .version2) throws -> ChunkFolders {
-    try ChunkFolders("/disk", layout: layout, in: SimulatedFileSystem(), time: ManualTime())
+  /// Each stripe has one chunk on each of two disks, of which the first is examined.
+  private struct Disk {
+    let fixture: StoreFixture
+    let folders: WormFSDirectory
+
+    init() async throws {
+      fixture = try await StoreFixture(disks: 2)
+      folders = WormFSDirectory("/disks/1", in: fixture.files)
+    }
+
+    @discardableResult
+    func store(_ path: String, stripes count: UInt64) async throws -> [StoredStripe] {
+      let coding = try StripeCoding(dataChunks: 1, parityChunks: 1, stripeBytes: 512)
+      var stripes: [StoredStripe] = []
+      for index in 0..<count {
+        stripes.append(try await fixture.write(content(512), coding, index: index, path: path))
+      }
+      try await writeIndex(path, stripes)
+      return stripes
+    }
+
+    func writeIndex(_ path: String, _ stripes: [StoredStripe]) async throws {
+      try await fixture.store.writeIndex(of: stripes[0].fileID, path: path, fileBytes: 0, stripes: stripes)
+    }
+
+    func index(_ folder: String) throws -> ChunkIndex { try #require(try folders.folder(folder).index) }
   }
 
-  @Test func `T-SL-04 T-SL-17 T-SL-10 the life of a folder`() throws {
-    let folders = try Self.folders()
-    let folder = try folders.create(path: "/a", fileID: UUID(high: 1, low: 2))
-    #expect(try folders.exists(folder) && folders.load(folder).entries.isEmpty)
-    var index = try folders.load(folder)
-    let names = ["chunk_0_0.dat", "data.bin", "a b", "x.tmp", "5", "6"]
+  @Test func `T-SL-04 T-SL-17 T-SL-08 T-SL-22 the life of a folder`() async throws {
+    let disk = try await Disk()
+    var stripes = try await disk.store("/a", stripes: 6)
+    let folder = stripes[0].folder
+    let bytes = try disk.fixture.files.status(of: try disk.fixture.path(0, of: stripes[0])).bytes
+    #expect(try disk.index(folder).statistics.chunks == 6 && disk.index(folder).statistics.bytes == 6 * bytes)
+    await disk.fixture.store.remove([stripes.remove(at: 3)])
+    try await disk.writeIndex("/a", stripes)
+    #expect(try disk.index(folder).statistics.chunks == 5)
+    await disk.fixture.store.remove(stripes)
+    #expect(try disk.folders.folders() == [])
+    #expect(try disk.fixture.files.exists(disk.folders.root / FilePath(folder).parent.string))
+  }
+
+  @Test func `T-SL-05 T-SL-21 T-SL-07 T-SL-23 folders and totals of a disk`() async throws {
+    let disk = try await Disk()
+    #expect(try disk.folders.folders() == [])
+    let files: [String: UInt64] = ["/1": 3, "/2": 2, "/3/4": 5]
+    for (path, stripes) in files { try await disk.store(path, stripes: stripes) }
+    #expect(try disk.folders.folders() == files.keys.map { FolderHash(ofPath: $0).folder() }.sorted())
+    let indexes = try disk.folders.folders().map(disk.index)
+    #expect(Dictionary(uniqueKeysWithValues: indexes.map { ($0.path, $0.statistics.chunks) }) == files)
+    #expect(disk.fixture.store.diskStatistics.availableBytes > 0)
+  }
+
+  @Test func `T-SL-10 an index keeps any file names`() throws {
+    var index = Self.index(chunks: [])
+    let names = ["chunk_0_0.dat", "data.bin", "a b", "x.tmp"]
     for (number, name) in names.enumerated() {
       index.add(Self.entry(512, name), as: .init(stripe: 0, chunk: number), now: Self.now)
     }
-    try folders.write(index, to: folder)
-    var read = try folders.load(folder)
-    #expect(read.statistics.chunks == 6 && read.statistics.bytes == 3072)
-    #expect(Set(read.entries.values.map(\.fileName)) == Set(names))
-    read.remove(.init(stripe: 0, chunk: 3), now: Self.now)
-    try folders.write(read, to: folder)
-    #expect(try folders.load(folder).statistics.chunks == 5)
-    try folders.remove(folder)
-    #expect(try !folders.exists(folder))
+    #expect(Set(try ChunkIndex(parsing: index.encoded()).entries.values.map(\.fileName)) == Set(names))
   }
 
-  @Test(arguments: [FolderLayout.version1, .version2])
-  func `T-SL-05 T-SL-21 all folders are listed`(layout: FolderLayout) throws {
-    let folders = try Self.folders(layout)
-    let paths = ["/1", "/2", "/3/4", "/5", "/6"]
-    let created = try paths.map { try folders.create(path: $0, fileID: UUID(high: 1, low: 2)) }
-    #expect(created == paths.map { FolderHash(ofPath: $0, layout: layout).folder() })
-    let listed = try folders.indexes()
-    #expect(Set(listed.keys) == Set(created) && Set(listed.values.map(\.path)) == Set(paths))
+  @Test func `T-SL-09 a missing folder has no index, and its removal is no error`() async throws {
+    let disk = try await Disk()
+    let stripes = try await disk.store("/a", stripes: 1)
+    for _ in 0..<2 { await disk.fixture.store.remove(stripes) }
+    let folder = try disk.folders.folder(stripes[0].folder)
+    #expect(folder.index == nil && folder.stripes.isEmpty)
+    #expect(disk.fixture.store.diskStatistics.online == 2)
   }
 
-  @Test func `T-SL-07 T-SL-23 totals of a disk`() throws {
-    let folders = try Self.folders()
-    var statistics = try folders.statistics()
-    #expect(statistics.folders == 0 && statistics.chunks == 0 && statistics.chunkBytes == 0)
-    for (path, chunks) in [("/1", [512, 512, 512]), ("/2", [768, 768]), ("/3", [512, 512, 512, 512, 256])] {
-      let folder = try folders.create(path: path, fileID: UUID(high: 1, low: 2))
-      try folders.write(Self.index(path, chunks: chunks.map { UInt64($0) }), to: folder)
-    }
-    statistics = try folders.statistics()
-    #expect(statistics.folders == 3 && statistics.chunks == 10 && statistics.chunkBytes == 5376)
-    #expect(statistics.freeBytes > 0)
+  @Test func `T-SL-11 a folder that is written twice stays one`() async throws {
+    let disk = try await Disk()
+    for _ in 0..<2 { try await disk.store("/a", stripes: 1) }
+    #expect(try disk.folders.folders() == ["434/by5eb58eil"])
+    #expect(try disk.index("434/by5eb58eil").statistics.chunks == 1)
   }
 
-  @Test func `T-SL-08 T-SL-22 empty folders are removed, top directories stay`() throws {
+  @Test func `files with equal hashes have different folders`() async throws {
+    let disk = try await Disk()
+    try await disk.store("/a", stripes: 1)
+    #expect(try await disk.fixture.store.unusedFolder(for: "/a", except: []) == "434/by5eb58eil-1")
+    #expect(
+      try await disk.fixture.store.unusedFolder(for: "/a", except: ["434/by5eb58eil-1"]) == "434/by5eb58eil-2"
+    )
+  }
+
+  @Test func `T-SL-12 T-SL-16 the root and the top directories`() async throws {
     let files = SimulatedFileSystem()
-    let folders = try ChunkFolders("/disk", in: files)
-    try files.createDirectories("/disk/001/empty")
-    try files.createDirectories("/disk/002/nested/empty")
-    let used = try folders.create(path: "/a", fileID: .max)
-    #expect(try folders.removeEmpty() == 2)
-    #expect(try folders.names() == [used])
-    #expect(try files.list("/disk").count == 1000)
-    #expect(try folders.removeEmpty() == 0)
-  }
-
-  @Test func `T-SL-09 errors of folders`() throws {
-    let files = SimulatedFileSystem()
-    let folders = try ChunkFolders("/disk", in: files)
-    #expect(throws: ChunkFolderError.folderNotFound("001/0000000000")) { try folders.load("001/0000000000") }
-    #expect(try !folders.exists("001/0000000000"))
-    try folders.remove("001/0000000000")
-    try files.createDirectories("/disk/001/0000000000")
-    #expect(throws: ChunkFolderError.indexNotFound("001/0000000000")) { try folders.load("001/0000000000") }
-  }
-
-  @Test func `T-SL-11 a folder that is created twice keeps its index`() throws {
-    let folders = try Self.folders()
-    let folder = try folders.create(path: "/a", fileID: UUID(high: 1, low: 2))
-    try folders.write(Self.index(chunks: [5]), to: folder)
-    #expect(try folders.create(path: "/a", fileID: UUID(high: 1, low: 2)) == folder)
-    #expect(try folders.load(folder).statistics.chunks == 1)
-  }
-
-  @Test func `files with equal hashes have different folders`() throws {
-    let folders = try Self.folders()
-    let created = try (1...3).map { try folders.create(path: "/a", fileID: UUID(high: 0, low: $0)) }
-    #expect(created == ["434/by5eb58eil", "434/by5eb58eil-1", "434/by5eb58eil-2"])
-    #expect(try folders.create(path: "/a", fileID: UUID(high: 0, low: 2)) == created[1])
-  }
-
-  @Test func `T-SL-12 T-SL-16 the root and the top directories`() throws {
-    let files = SimulatedFileSystem()
-    #expect(throws: ChunkFolderError.invalidRoot("/disk")) {
-      try ChunkFolders("/disk", createsRoot: false, in: files)
-    }
-    let folders = try ChunkFolders("/disk", layout: .version1, in: files)
-    #expect(folders.root == "/disk" && folders.layout == .version1)
-    let names = try files.list("/disk").map(\.name)
+    #expect(try await StoreFixture(disks: 1, files: files, isNew: false).store.diskStatistics.online == 0)
+    #expect(try !files.exists("/disks/1"))
+    _ = try await StoreFixture(disks: 1, files: files)
+    let names = try files.list("/disks/1").filter { $0.kind == .directory }.map(\.name)
     #expect(names.first == "001" && names.contains("010") && names.contains("1000") && names.count == 1000)
   }
 }

@@ -156,14 +156,6 @@ struct StoreTests {
     await fixture.store.remove(stripes)
   }
 
-  @Test func `a folder is removed with everything in it`() async throws {
-    let fixture = try await StoreFixture()
-    let stripe = try await fixture.write(content(10), .fourPlusTwo)
-    _ = try await fixture.write(content(10), .fourPlusTwo, version: 2)
-    try await fixture.store.removeFolder(stripe.folder)
-    for number in 1...6 { #expect(try fixture.files.list(FilePath("/disks/\(number)/434")).isEmpty) }
-  }
-
   @Test func `a folder of another file is refused, and its chunks stay`() async throws {
     let fixture = try await StoreFixture()
     let stripe = try await fixture.write(content(10), .fourPlusTwo)
@@ -201,12 +193,12 @@ struct StoreTests {
       try await fixture.store.writeIndex(
         of: stripes[0].fileID, path: "/b", fileBytes: 3000, stripes: stripes)
       for disk in fixture.store.disks {
-        let folders = try ChunkFolders(disk.configuration.path, in: fixture.files)
         let expected = stripes.flatMap { stripe in
           stripe.disks.indices.filter { stripe.disks[$0] == disk.number }.map { (stripe, $0) }
         }
         if expected.isEmpty { continue }
-        let index = try folders.load(stripes[0].folder)
+        let index = try #require(
+          try WormFSDirectory(disk.configuration.path, in: fixture.files).folder(stripes[0].folder).index)
         #expect(index.path == "/b" && index.fileBytes == 3000 && index.entries.count == expected.count)
         for (stripe, chunk) in expected {
           let entry = try #require(index.entries[.init(stripe: stripe.index, chunk: chunk)])

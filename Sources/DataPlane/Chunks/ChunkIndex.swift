@@ -117,24 +117,6 @@ public struct ChunkIndex: Hashable, Sendable {
     statistics.updated = now
     modified = now
   }
-
-  /// Adds the entries of another index of the same file. Of two entries for a chunk, the later one stays, with the last
-  /// verification of an equal file.
-  public mutating func merge(_ other: ChunkIndex, now: Timestamp) {
-    precondition(other.fileID == fileID, "indexes of different files")
-    for (id, entry) in other.entries {
-      guard var own = entries[id] else {
-        add(entry, as: id, now: now)
-        continue
-      }
-      var newer = entry
-      if entry.created < own.created { swap(&own, &newer) }
-      if own.checksum == newer.checksum, own.fileName == newer.fileName {
-        newer.lastVerified = [own.lastVerified, newer.lastVerified].compactMap(\.self).max()
-      }
-      add(newer, as: id, now: now)
-    }
-  }
 }
 
 extension ChunkIndex {

@@ -70,7 +70,7 @@ struct ChunkFileName: Hashable, Sendable {
   let folder: String
   let name: ChunkName
 
-  var path: String { folder.hasSuffix(".") ? folder + name.text : folder + "/" + name.text }
+  var path: String { FolderHash.isPrefix(folder) ? folder + name.text : folder + "/" + name.text }
 }
 
 extension ChunkStore {

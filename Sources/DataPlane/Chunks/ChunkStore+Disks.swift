@@ -150,7 +150,7 @@ extension ChunkStore {
       found.clear()
       try file.read(exactly: bytes.count, into: &found, at: 0)
       // They are missing after `rm -r *`, which spares the marker.
-      try ChunkFolders.createTopDirectories(root, in: files)
+      try files.createTopDirectories(in: root)
     } catch {
       if !error.isOutOfSpace { throw error }
     }

@@ -69,7 +69,7 @@ extension ChunkStore {
 
 extension FileSystem {
   /// Reads an index; nil if it is missing or malformed, since it can be written again.
-  fileprivate func readIndex(_ path: FilePath) throws(FileError) -> ChunkIndex? {
+  func readIndex(_ path: FilePath) throws(FileError) -> ChunkIndex? {
     let bytes = try FileError.nilIfNotFound { () throws(FileError) in
       try contents(of: path, bytesMaximum: ChunkIndex.fileBytesMaximum)
     }

@@ -81,15 +81,13 @@ extension ChunkStore {
 
   /// Removes the chunks of stripes, and the folders that this empties. Chunks that cannot be removed are orphans, which
   /// `scan` finds.
-  ///
-  /// - Parameter keepsFolder: saves the attempt to remove the folder, when the file has more stripes.
-  public func remove(_ stripes: [StoredStripe], keepsFolder: Bool = false) async {
+  public func remove(_ stripes: [StoredStripe]) async {
     for start in stride(from: 0, to: stripes.count, by: Self.removalsPerJob) {
       let part = stripes[start..<min(stripes.count, start + Self.removalsPerJob)]
       do throws(ChunkError) {
         try await perform { [self] in
           for stripe in part {
-            removeChunks(Array(stripe.disks.indices), of: stripe, keepsFolder: keepsFolder)
+            removeChunks(Array(stripe.disks.indices), of: stripe)
           }
         }
       } catch {
@@ -118,27 +116,18 @@ extension ChunkStore {
     let path = orphan.path
     try await onDisk(orphan.disk) { [files] root throws(FileError) in
       _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(root / path) }
-      if !orphan.folder.hasSuffix(".") { try files.removeIfEmpty(root / orphan.folder) }
+      if !FolderHash.isPrefix(orphan.folder) { try files.removeIfEmpty(root / orphan.folder) }
     }
   }
 
-  /// Removes the folder of a file from all disks, with everything in it.
-  public func removeFolder(_ folder: String) async throws(ChunkError) {
-    for disk in disks where disk.state != .offline {
-      try await onDisk(disk.number) { [files] root throws(FileError) in
-        _ = try FileError.nilIfNotFound { () throws(FileError) in try files.removeTree(root / folder) }
-      }
-    }
-  }
-
-  func removeChunks(_ chunks: [Int], of stripe: StoredStripe, keepsFolder: Bool = false) {
+  func removeChunks(_ chunks: [Int], of stripe: StoredStripe) {
     for chunk in chunks {
       guard let number = stripe.disks[chunk], let disk = state.withLock({ $0.monitor[number] }),
         disk.state != .offline
       else { continue }
       do throws(FileError) {
         try files.remove(path(chunk, of: stripe, on: disk))
-        if stripe.hasOwnFolder, !keepsFolder {
+        if stripe.hasOwnFolder {
           try files.removeIfEmpty(disk.configuration.path / stripe.folder)
         }
       } catch {

@@ -77,7 +77,7 @@ public struct DiskMarker: Hashable, Sendable {
     }
     do throws(FileError) {
       try files.createDirectories(root)
-      try ChunkFolders.createTopDirectories(root, in: files)
+      try files.createTopDirectories(in: root)
       try files.syncDirectory(root)
       try files.replace(atomically: root / Self.fileName, with: encoded())
     } catch {

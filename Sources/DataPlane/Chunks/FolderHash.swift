@@ -1,5 +1,6 @@
 public import Core
 import Crypto
+import Files
 
 /// The version of the function that maps the path of a file to the folder of its chunks.
 public enum FolderLayout: Int, Hashable, Sendable {
@@ -68,6 +69,9 @@ public struct FolderHash: Hashable, Sendable {
     return "\(directoryName(number))/\(name)."
   }
 
+  /// True for a result of `prefix`, false for one of `folder`.
+  public static func isPrefix(_ folder: String) -> Bool { folder.hasSuffix(".") }
+
   /// The name of a directory at the root of a disk: at least three digits.
   static func directoryName(_ number: Int) -> String {
     let digits = String(number)
@@ -79,6 +83,17 @@ public struct FolderHash: Hashable, Sendable {
 
 extension FolderHash: CustomStringConvertible {
   public var description: String { text }
+}
+
+extension FileSystem {
+  /// Creates the 1000 directories of a disk. They are durable when the root is synced.
+  func createTopDirectories(in root: FilePath) throws(FileError) {
+    for number in 1...FolderHash.topDirectories {
+      do { try createDirectory(root / FolderHash.directoryName(number)) } catch {
+        guard error.number == .exists else { throw error }
+      }
+    }
+  }
 }
 
 /// A text that is no `FolderHash`.

@@ -97,7 +97,7 @@ public struct StoredStripe: Hashable, Sendable {
   }
 
   /// False if `folder` is the beginning of file names in a shared directory: see `FolderHash.prefix`.
-  var hasOwnFolder: Bool { !folder.hasSuffix(".") }
+  var hasOwnFolder: Bool { !FolderHash.isPrefix(folder) }
 
   /// False for counts that no stripe has, as may come from damaged metadata.
   var isValid: Bool {

@@ -61,9 +61,7 @@ public struct WormFSDirectory: Sendable {
 
   public func folder(_ name: String) throws(FileError) -> Folder {
     let names = try files.chunkNames(in: name, root).names.map(\.name)
-    let index = try? ChunkIndex(
-      parsing: files.contents(
-        of: root / name / ChunkIndex.fileName, bytesMaximum: ChunkIndex.fileBytesMaximum))
+    let index = try files.readIndex(root / name / ChunkIndex.fileName)
     return Folder(name: name, index: index, chunks: Dictionary(grouping: names, by: \.stripe))
   }
 
