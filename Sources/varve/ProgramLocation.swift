@@ -2,16 +2,8 @@ import CommandLine
 import Files
 import Glibc
 
-/// The paths of the running program and its working directory.
+/// The path of the running program.
 enum ProgramLocation {
-  static func workingDirectory() throws(CommandFailure) -> FilePath {
-    guard let path = getcwd(nil, 0) else {
-      throw CommandFailure(.inputOutput, "the working directory does not exist")
-    }
-    defer { free(path) }
-    return FilePath(String(cString: path))
-  }
-
   /// The command that starts this program from its working directory: its name if that is found on PATH, or else the
   /// shorter of the relative and the absolute path.
   static func command(environment: [String: String]) -> String {

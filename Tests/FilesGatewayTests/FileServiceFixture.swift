@@ -60,7 +60,7 @@ final class FileServiceFixture {
       do {
         try await service.start()
         let result = try await body(service)
-        await service.finish()
+        await service.checkpoint()
         await group.shutdown()
         return result
       } catch {

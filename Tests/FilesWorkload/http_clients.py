@@ -21,7 +21,8 @@ import xml.etree.ElementTree as ElementTree
 
 from tusclient.client import TusClient
 
-POLL_SECONDS = 0.05
+from files_node import free_port, wait
+
 PATIENCE_SECONDS = 300
 FILE_BYTES_MAXIMUM = 8 << 20
 USERS = {"admin": "role=admin", "ann": "uid=1000", "bob": "uid=1001", "reader": "uid=1000\nrole=readonly", "gone": "uid=1002"}
@@ -32,19 +33,6 @@ TUS = {"Tus-Resumable": "1.0.0"}
 PART = {**TUS, "Content-Type": "application/offset+octet-stream"}
 LOCK = "<lockinfo xmlns='DAV:'><lockscope><{}/></lockscope><locktype><write/></locktype><owner>{}</owner></lockinfo>"
 EXCLUSIVE = LOCK.format("exclusive", "test")
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
-
-
-def wait_for(what, condition):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(POLL_SECONDS)
 
 
 def equal(actual, expected):
@@ -85,7 +73,7 @@ class Node:
         command = [self.program, "serve", "--data", f"{self.folder}/data", *(word for text in settings for word in ("--set", text))]
         with open(f"{self.folder}/log", "ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        wait_for("the node", self.is_listening)
+        wait("the node", self.is_listening)
 
     def is_listening(self):
         assert self.process.poll() is None, "the node ended"
@@ -221,7 +209,7 @@ def replacing(node):
     interrupted = node.begin("PUT", "/put", len(CONTENT))
     interrupted.send(CONTENT[:-1])
     interrupted.close()
-    wait_for("the removal of refused and interrupted files", lambda: not any(name.endswith(".data") for name in node.staged()))
+    wait("the removal of refused and interrupted files", lambda: not any(name.endswith(".data") for name in node.staged()))
     equal(node.get("/put"), winner)
     versions = [winner] + [bytes([number]) * 5000 for number in range(8)]
     writer = threading.Thread(target=lambda: [node.request(204, "PUT", "/put", version) for version in versions])
@@ -289,7 +277,7 @@ def locks(node):
     writer.send(b"x")
     equal(writer.getresponse().status, 423)
     node.request(200, "LOCK", "/locked", None, {"If": f"({token})", "Timeout": "Second-1"})
-    wait_for("the end of a lock", lambda: node.request(None, "PUT", "/locked/file", "").status == 201)
+    wait("the end of a lock", lambda: node.request(None, "PUT", "/locked/file", "").status == 201)
     node.request(400, "LOCK", "/other", LOCK.format("shared", "o" * 2048))
 
 
@@ -308,13 +296,13 @@ def uploads(node):
     crashed.close()
     node.start()
     equal(node.get("/acknowledged"), b"durable")
-    wait_for("the removal of an interrupted PUT", lambda: [name for name in node.staged() if name.endswith(".data")] == [f"{upload}.data"])
+    wait("the removal of an interrupted PUT", lambda: [name for name in node.staged() if name.endswith(".data")] == [f"{upload}.data"])
     equal(node.offset(upload), 600_000)
     # A broken connection keeps what it has delivered, and a stalled one does not hold up the next.
     broken = node.begin("PATCH", upload, 1000, {**PART, "Upload-Offset": 600_000})
     broken.send(CONTENT[600_000:600_500])
     broken.close()
-    wait_for("the delivered part", lambda: node.offset(upload) == 600_500)
+    wait("the delivered part", lambda: node.offset(upload) == 600_500)
     stalled = node.begin("PATCH", upload, 1, {**PART, "Upload-Offset": 600_500})
     client.uploader(f"{node.folder}/content", url=node.url(upload), chunk_size=1_200_000).upload()
     stalled.send(b"x")
@@ -366,7 +354,7 @@ def access(node):
     equal((node.names("/root"), node.get("/root/file")), (["file"], b"root's"))
     node.get("/", "gone")
     os.remove(f"{node.folder}/data/identities/gone.psk")
-    wait_for("the refusal of a removed user", lambda: node.request(None, "GET", "/", user="gone").status == 401)
+    wait("the refusal of a removed user", lambda: node.request(None, "GET", "/", user="gone").status == 401)
 
 
 def mounted(node):
@@ -433,7 +421,7 @@ def owners(node, mount):
     os.setxattr(f"{mount}/database", "user.webdav.properties", b"<malformed")
     node.request(204, "PUT", "/database", "content")
     node.properties("/database")
-    wait_for("the new file in the mount", lambda: os.path.getsize(f"{mount}/database") == 7)
+    wait("the new file in the mount", lambda: os.path.getsize(f"{mount}/database") == 7)
     equal(os.getxattr(f"{mount}/database", "user.wormfs.policy"), b"1+2/65536")
 
 
@@ -495,7 +483,7 @@ def tls_and_expiry(node):
         assert file.read() == CONTENT
     node.stop()
     node.start("files.keep_uploads=1s")
-    wait_for("the expiry of uploads", lambda: not node.staged())
+    wait("the expiry of uploads", lambda: not node.staged())
 
 
 CHECKS = [litmus, rclone, downloads, replacing, listings, properties, locks, uploads, access, mounted, hostile, recovery, tls_and_expiry]

@@ -139,3 +139,24 @@ import Testing
     #expect(semaphore.waiting == 0)
   }
 }
+
+@Suite struct KeyedMutexTests {
+  @Test func excludesUsersOfOneKeyOnly() async {
+    let (mutex, counts) = (KeyedMutex<Int>(), LockedValue([0, 0]))
+    await mutex.lock(2)
+    await withDiscardingTaskGroup { group in
+      for number in 0..<200 {
+        group.addTask {
+          await mutex.withLock(number % 2) {
+            let count = counts.withLock { $0[number % 2] }
+            await Task.yield()
+            counts.withLock { $0[number % 2] = count + 1 }
+          }
+        }
+      }
+    }
+    #expect(counts.withLock { $0 } == [100, 100])
+    mutex.unlock(2)
+    #expect(mutex.count == 0)
+  }
+}

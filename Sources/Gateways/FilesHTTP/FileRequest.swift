@@ -106,7 +106,11 @@ struct FileRequest: Sendable {
     if let reference = list.resource {
       subject = try ResourcePath(reference: reference, authority: head.authority)
       // A resource that the user cannot reach has no state (RFC 4918 section 10.4.4).
-      tag = if let subject { try? await find(subject)?.entityTag } else { nil }
+      do {
+        tag = if let subject, !subject.isStaging { try await find(subject)?.entityTag } else { nil }
+      } catch let error as FileOperationError where error.number == .accessDenied {
+        tag = nil
+      }
     }
     let tokens = subject.map { locks(on: $0).map(\.token) } ?? []
     return list.conditions.allSatisfy { condition in

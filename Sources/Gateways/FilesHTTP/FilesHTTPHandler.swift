@@ -32,7 +32,7 @@ public final class FilesHTTPHandler: HTTPHandler {
   let staging: StagingDirectory
   let locks: LockedValue<WriteLocks>
   /// Held from the evaluation of a request's conditions to its change.
-  let paths = PathMutex()
+  let paths = KeyedMutex<ResourcePath>()
   private let users: @Sendable (String) -> FileUser?
 
   /// - Parameter users: returns the user of a name. It is called for each request.

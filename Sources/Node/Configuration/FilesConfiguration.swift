@@ -118,7 +118,7 @@ package struct FilesConfiguration: ConfigurationSection {
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
     service.recordsAccessTimes = recordsAccessTimes
-    (service.writeBackInterval, service.gracePeriod) = (checkpointInterval, lease)
+    (service.checkpointInterval, service.gracePeriod) = (checkpointInterval, lease)
     (service.scrub.interval, service.scrub.quickInterval) = (scrub.interval, scrub.quickInterval)
     (service.scrub.bytesPerSecond, service.scrub.stripesPerSecond) = (scrub.rate, scrub.stripesPerSecond)
     return service

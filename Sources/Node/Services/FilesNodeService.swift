@@ -182,7 +182,7 @@ package final class FilesNodeService: Service {
       await running.server?.stop(deadline: deadline)
       for task in running.tasks { task.cancel() }
       for task in running.tasks { await task.value }
-      await running.service.finish()
+      await running.service.checkpoint()
     }
     await pool?.shutdown()
   }

@@ -55,7 +55,7 @@ struct VolumeCommand: Command {
         }
       }
       let options = try VolumeOptions(
-        arguments, directory: ProgramLocation.workingDirectory(), machine: HostInfo())
+        arguments, directory: FilePath(absolute: "."), machine: HostInfo())
       try await VolumeNode(options, environment: input.environment, files: files).run()
     } catch let error as CommandFailure {
       failure = error

@@ -185,9 +185,8 @@ extension FilesRPCService {
       try await client.session.requests.once(request.request, on: call.loop) {
         () throws(FileOperationError) in
         // Appends of other clients must not come between the write and the question where it ends.
-        let mutex = self.appendMutex(of: open.inode)
-        await mutex.lock()
-        defer { mutex.unlock() }
+        await self.appending.lock(open.inode)
+        defer { self.appending.unlock(open.inode) }
         try await client.files.write(request.data, to: open.handle, at: request.offset)
         let attributes = try await client.files.attributes(of: open.inode)
         var response = Wormfs_WriteResponse()

@@ -53,7 +53,7 @@ public final class FilesRPCService: Sendable {
   let epoch: UInt64
   private let refusals: LogThrottle
   /// Held while data is appended to a file, by a remainder of the inode's number.
-  private let appendMutexes = (0..<64).map { _ in AsyncMutex() }
+  let appending = KeyedMutex<InodeNumber>()
 
   /// - Parameters:
   ///   - files: returns the file system as a new client sees it: `watch` delivers the changes of all others. The client owns the
@@ -72,10 +72,6 @@ public final class FilesRPCService: Sendable {
     var random = SystemRandomNumberGenerator()
     epoch = random.next()
     refusals = LogThrottle(every: .seconds(1), time: time)
-  }
-
-  func appendMutex(of inode: InodeNumber) -> AsyncMutex {
-    appendMutexes[Int(inode.rawValue % UInt64(appendMutexes.count))]
   }
 
   public var service: GRPCService { Wormfs_WormFSService.service(self) }

@@ -60,7 +60,7 @@ public struct DiskRegistry: Sendable {
     }
     while true {
       if let known = try await disks().first(where: { $0.name == disk.name }) { return known }
-      try await submit(.addDisk(node, disk))
+      try await cluster.change(.addDisk(node, disk))
     }
   }
 
@@ -84,18 +84,12 @@ public struct DiskRegistry: Sendable {
       if state == known.state && total == known.totalBytes && abs(free - known.freeBytes) <= total / 100 {
         continue
       }
-      try await submit(
+      try await cluster.change(
         .updateDisk(
           node, known.id,
           .init(
             totalBytes: total, freeBytes: free, state: state,
             error: state == .online ? "" : String((disk.lastError ?? "").prefix(200)))))
-    }
-  }
-
-  func submit(_ command: ClusterCommand) async throws(FileOperationError) {
-    do throws(CommandError<ClusterError>) { try await cluster.submit(command) } catch {
-      throw FileOperationError(.invalid, "\(error)")
     }
   }
 }

@@ -202,9 +202,8 @@ extension FileService {
     let id = StripeID(inode: file?.attributes.inode ?? InodeNumber(0), index: chunk.name.stripe)
     if openFile(id.inode)?.state.withLock({ $0.isModified }) == true { return nil }
     // A repair may write a chunk of this name.
-    let mutex = relocationMutex(of: id)
-    await mutex.lock()
-    defer { mutex.unlock() }
+    await relocating.lock(id)
+    defer { relocating.unlock(id) }
     var isRemoved = removal == .all
     if let listed = try await stripe(id), listed.stripe.version >= chunk.name.version {
       let disks = listed.stripe.disks

@@ -99,7 +99,7 @@ extension FileService {
       return NewStripe(
         fileID: file.fileID, folder: state.folder, index: index, version: isFirst ? 1 : version,
         offset: index * UInt64(state.coding.stripeBytes),
-        coding: state.folder.hasSuffix(".") ? state.coding.reduced(for: buffer.count) : state.coding,
+        coding: FolderHash.isPrefix(state.folder) ? state.coding.reduced(for: buffer.count) : state.coding,
         description: FileDescription(
           path: path, fileBytes: state.attributes.size,
           owner: .init(

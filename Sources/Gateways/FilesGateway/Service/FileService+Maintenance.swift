@@ -20,13 +20,13 @@ extension FileService {
         await self.endGracePeriod()
         await self.periodically { await self.removeUnused() }
       }
-      group.addTask { await self.periodically { await self.finish() } }
+      group.addTask { await self.periodically { await self.checkpoint() } }
       group.addTask { await self.periodically { await self.repairQueued() } }
     }
   }
 
   private func periodically(_ work: () async -> Void) async {
-    while await pause(configuration.writeBackInterval) { await work() }
+    while await pause(configuration.checkpointInterval) { await work() }
   }
 
   /// Sleeps; false if the task is cancelled.
@@ -41,14 +41,14 @@ extension FileService {
     defer { reclaiming.unlock() }
     let isFull = chunks.disks.contains(where: \.isFull)
     await removeDeletedFiles(all: isFull)
-    await checkpoint()
+    await syncCommitted()
     if isFull { await chunks.checkDisks() }
   }
 
   /// Commits everything that was written, and makes it durable. Call it before the node ends.
-  public func finish() async {
+  public func checkpoint() async {
     await writeBackAll()
-    await checkpoint()
+    await syncCommitted()
   }
 
   // MARK: Durability
@@ -66,7 +66,7 @@ extension FileService {
   }
 
   /// Syncs the disks and the log, records that, and removes the chunks that a power failure can no longer bring back.
-  private func checkpoint() async {
+  private func syncCommitted() async {
     await checkpointing.lock()
     defer { checkpointing.unlock() }
     let stripes = garbage.takeAll()
@@ -109,7 +109,7 @@ extension FileService {
   /// Lists the chunks of a new file in its folder, if it has one of its own.
   func writeIndex(of file: OpenFile) async {
     let (path, size, stripes) = file.state.withLock { state in
-      let hasIndex = state.hasFreshNames && !state.folder.hasSuffix(".")
+      let hasIndex = state.hasFreshNames && !FolderHash.isPrefix(state.folder)
       return (state.path, state.attributes.size, hasIndex ? state.committed.values.compactMap(\.self) : [])
     }
     guard let path, !stripes.isEmpty else { return }

@@ -11,11 +11,7 @@ extension FileService {
   /// Sets a policy; nil removes it.
   func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {
     guard let cluster else { throw FileOperationError(.notSupported, "there is no cluster") }
-    do throws(CommandError<ClusterError>) {
-      try await cluster.submit(coding.map { .setPolicy(path, $0) } ?? .removePolicy(path))
-    } catch {
-      throw FileOperationError(.invalid, "\(error)")
-    }
+    try await cluster.change(coding.map { .setPolicy(path, $0) } ?? .removePolicy(path))
     try await updatePolicies()
   }
 
@@ -62,6 +58,14 @@ extension FileService {
 }
 
 extension DomainService<ClusterDomain> {
+  func change(_ command: ClusterCommand) async throws(FileOperationError) {
+    do throws(CommandError<ClusterError>) { try await submit(command) } catch .refused(let error) {
+      throw FileOperationError(.invalid, "\(error)")
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+  }
+
   func query<Output: Sendable>(
     _ body: @escaping @Sendable (ClusterQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {

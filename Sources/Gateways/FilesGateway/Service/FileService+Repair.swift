@@ -49,10 +49,6 @@ extension FileService {
     try await read { queries throws(DatabaseError) in try await queries.stripe(id) }
   }
 
-  func relocationMutex(of id: StripeID) -> AsyncMutex {
-    relocating[Int(id.hashValue.magnitude % UInt(relocating.count))]
-  }
-
   // MARK: Repair
 
   /// Repairs the stripes in which reads have found damage.
@@ -103,9 +99,8 @@ extension FileService {
   private func relocate(
     _ id: StripeID, _ change: (StoredStripe) async throws(ChunkError) -> StoredStripe
   ) async throws(FileOperationError) -> StoredStripe? {
-    let mutex = relocationMutex(of: id)
-    await mutex.lock()
-    defer { mutex.unlock() }
+    await relocating.lock(id)
+    defer { relocating.unlock(id) }
     guard let listed = try await stripe(id) else { return nil }
     let before = location(of: listed.stripe, in: listed.file)
     let after: StoredStripe

@@ -28,8 +28,8 @@ public final class FileService: Sendable {
     public var cachedBytesMaximum = 64 << 20
     /// The time for which deleted files can be restored, unless the disks get full.
     public var deletedFilesKept = Duration.seconds(3600)
-    /// The time after which written content is stored even if its file stays open.
-    public var writeBackInterval = Duration.seconds(5)
+    /// The time after which written content is durable even if its file stays open.
+    public var checkpointInterval = Duration.seconds(5)
     /// The time in which clients may reclaim their locks after a restart.
     public var gracePeriod = Duration.seconds(10)
     public var recordsAccessTimes = true
@@ -78,8 +78,8 @@ public final class FileService: Sendable {
   let checkpointing = AsyncMutex()
   /// Held from the choice of a new file's folder until the file is open.
   let choosingFolder = AsyncMutex()
-  /// Held while chunks of a stripe are repaired or moved, by a remainder of its hash value.
-  let relocating = (0..<256).map { _ in AsyncMutex() }
+  /// Held while chunks of a stripe are repaired or moved.
+  let relocating = KeyedMutex<StripeID>()
   let state: LockedValue<State>
   /// Has the policies of directories; nil in a file system without a cluster.
   let cluster: DomainService<ClusterDomain>?

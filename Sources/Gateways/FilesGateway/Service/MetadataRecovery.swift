@@ -42,7 +42,7 @@ public struct MetadataRecovery {
       progress(number)
     }
     service.hasUnsyncedContent.store(true, ordering: .releasing)
-    await service.finish()
+    await service.checkpoint()
     try await service.sync()
     return report
   }

@@ -22,7 +22,7 @@ extension FileRequest {
         try await files.write(bytes, to: file.handle, at: offset)
       }
     } then: { staged, inode in
-      try await server.paths.holding(path) { try await replaceContent(with: staged, inode) }
+      try await server.paths.withLock(path) { try await replaceContent(with: staged, inode) }
     }
   }
 

@@ -136,7 +136,7 @@ extension FileRequest {
   private func withState<Output>(
     of staged: StagedFile, _ body: (UploadState) async throws -> Output
   ) async throws -> Output {
-    try await server.paths.holding(staged.path) {
+    try await server.paths.withLock(staged.path) {
       guard let record = try await files.find(staged.recordName, in: staged.directory, as: .root),
         let stored = try await files.findAttribute(Upload.attribute, of: record.inode),
         let upload = Upload(parsing: stored), upload.user == PercentEncoding.encode(user.name)
@@ -201,7 +201,7 @@ extension FileRequest {
         _ = try await files.setAttributes(
           AttributeChange(modified: .now), of: state.record.inode, through: nil, as: .root)
         let put = try request(of: upload)
-        _ = try await server.paths.holding(put.path) {
+        _ = try await server.paths.withLock(put.path) {
           try await put.replaceContent(with: staged, content.inode)
         }
       }

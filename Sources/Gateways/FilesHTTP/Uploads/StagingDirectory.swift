@@ -15,7 +15,7 @@ struct StagingDirectory: Sendable {
   static let policyAttribute = ByteBuffer("user.wormfs.policy")
 
   let files: any FileOperations
-  let paths: PathMutex
+  let paths: KeyedMutex<ResourcePath>
   let time: any TimeSource
   let logger: Logger
   let started: Timestamp
@@ -33,7 +33,7 @@ struct StagingDirectory: Sendable {
 
   private func findOrCreate() async throws -> InodeNumber {
     if let inode = try await find() { return inode }
-    return try await paths.holding(ResourcePath().appending(Self.name)) {
+    return try await paths.withLock(ResourcePath().appending(Self.name)) {
       if let inode = try await find() { return inode }
       return try await files.create(NewNode(.directory, mode: 0o700), as: Self.name, in: .root, as: .root)
         .inode
@@ -105,7 +105,7 @@ struct StagingDirectory: Sendable {
       try await files.forEachEntry(of: directory, as: .root) { entry in
         guard let id = UUID(String(entry.name.lossyText.prefix { $0 != "." })) else { return }
         let staged = StagedFile(id: id, directory: directory)
-        try await paths.holding(staged.path) {
+        try await paths.withLock(staged.path) {
           let record = try await files.find(staged.recordName, in: directory, as: .root)
           guard let last = try await files.find(staged.contentName, in: directory, as: .root) ?? record
           else { return }

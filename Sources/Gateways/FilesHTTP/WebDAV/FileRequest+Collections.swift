@@ -33,7 +33,7 @@ extension FileRequest {
     if try await exchange.nextChunk() != nil {
       throw HTTPError(415, code: "unsupported_media_type", "MKCOL takes no body")
     }
-    return try await server.paths.holding(path) {
+    return try await server.paths.withLock(path) {
       if try await find(path) != nil { throw FilesHTTPHandler.notAllowed(head.method) }
       let entry = try await entry(at: path)
       try await checkConditions(nil)
@@ -47,7 +47,7 @@ extension FileRequest {
   // MARK: Removing
 
   func delete() async throws -> HTTPResponse {
-    try await server.paths.holding(path) {
+    try await server.paths.withLock(path) {
       let (entry, resource) = try await removableEntry()
       var failures = Failures()
       try await remove(resource, at: path, from: entry.directory.inode, &failures)
@@ -141,7 +141,7 @@ extension FileRequest {
 
   func move() async throws -> HTTPResponse {
     let destination = try destination()
-    return try await server.paths.holding(path, destination) {
+    return try await server.paths.withLock(path, destination) {
       let (source, resource) = try await removableEntry()
       let target = try await replaceableEntry(at: destination)
       // The rename would fail after the destination is gone.
@@ -170,7 +170,7 @@ extension FileRequest {
 
   func copy() async throws -> HTTPResponse {
     let (destination, isShallow) = (try destination(), try depth(allowing: [0]) == 0)
-    return try await server.paths.holding(destination) {
+    return try await server.paths.withLock(destination) {
       let source = try await resource()
       try Permissions.check(source.isDirectory ? [.read, .execute] : .read, of: source, for: caller)
       try await checkConditions(source)
@@ -232,5 +232,15 @@ extension FileRequest {
     try await files.read(0..<Int64(source.attributes.size), of: source) { bytes, offset in
       try await files.write(bytes, to: copy.handle, at: offset)
     }
+  }
+}
+
+extension KeyedMutex<ResourcePath> {
+  /// Locks two different paths, always in the same order.
+  fileprivate func withLock<Output>(
+    _ one: ResourcePath, _ other: ResourcePath, _ body: () async throws -> Output
+  ) async throws -> Output {
+    let (first, second) = one.href() < other.href() ? (one, other) : (other, one)
+    return try await withLock(first) { try await withLock(second, body) }
   }
 }

@@ -19,7 +19,7 @@ extension FileRequest {
         code: "invalid_lockinfo", "not a request for a write lock with a short owner")
     }
     let isDeep = try depth(allowing: [0]) == nil
-    return try await server.paths.holding(path) {
+    return try await server.paths.withLock(path) {
       let existing = try await find(path)
       var unmapped: Entry?
       if let existing {

@@ -142,7 +142,7 @@ extension FileRequest {
 
   func patchProperties(_ body: XMLNode?) async throws -> HTTPResponse {
     let changes = try Self.changes(in: body)
-    return try await server.paths.holding(path) {
+    return try await server.paths.withLock(path) {
       let resource = try await resource()
       try Permissions.check(.write, of: resource, for: caller)
       try await checkConditions(resource)

@@ -57,6 +57,41 @@ public final class AsyncMutex: Sendable {
   }
 }
 
+/// An `AsyncMutex` for each key. It takes memory only for keys that are in use.
+public final class KeyedMutex<Key: Hashable & Sendable>: Sendable {
+  private let entries = LockedValue<[Key: (mutex: AsyncMutex, users: Int)]>([:])
+
+  public init() {}
+
+  public func lock(_ key: Key) async {
+    let mutex = entries.withLock { entries in
+      let entry = entries[key] ?? (AsyncMutex(), 0)
+      entries[key] = (entry.mutex, entry.users + 1)
+      return entry.mutex
+    }
+    await mutex.lock()
+  }
+
+  public func unlock(_ key: Key) {
+    let mutex = entries.withLock { entries in
+      guard let entry = entries[key] else { preconditionFailure("the key is locked") }
+      entries[key] = entry.users == 1 ? nil : (entry.mutex, entry.users - 1)
+      return entry.mutex
+    }
+    mutex.unlock()
+  }
+
+  public func withLock<Output, Failure: Error>(
+    _ key: Key, _ body: () async throws(Failure) -> Output
+  ) async throws(Failure) -> Output {
+    await lock(key)
+    defer { unlock(key) }
+    return try await body()
+  }
+
+  var count: Int { entries.withLock { $0.count } }
+}
+
 /// A counting FIFO semaphore for tasks of any executor.
 public final class AsyncSemaphore: Sendable {
   private struct State {

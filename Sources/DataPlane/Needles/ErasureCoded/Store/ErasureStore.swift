@@ -26,7 +26,7 @@ public final class ErasureStore: Sendable {
   /// Like `parts`, but with the threads for long background work.
   let lowPriorityParts: VolumeDependencies
   let onChange: @Sendable (ShardChange) -> Void
-  let locks = KeyedMutex()
+  let locks = KeyedMutex<VolumeID>()
   /// The entries of a volume are in the order of their directories.
   private let table = LockedValue<[VolumeID: [MountedShards]]>([:])
 
@@ -292,35 +292,5 @@ extension ErasureStore {
       // The shards are listed even if their description is unreadable.
       return nil
     }
-  }
-}
-
-/// A mutex per volume that may be held across suspension points. Long work on one volume does not block
-/// others.
-final class KeyedMutex: Sendable {
-  private struct Entry {
-    let mutex = AsyncMutex()
-    var useCount = 0
-  }
-
-  private let entries = LockedValue<[VolumeID: Entry]>([:])
-
-  /// Runs `work` while holding the mutex of the volume.
-  func withLock<Output, Failure: Error>(
-    _ id: VolumeID, _ work: () async throws(Failure) -> Output
-  ) async throws(Failure) -> Output {
-    let mutex = entries.withLock { entries in
-      entries[id, default: Entry()].useCount += 1
-      return entries[id]?.mutex ?? AsyncMutex()
-    }
-    await mutex.lock()
-    defer {
-      mutex.unlock()
-      entries.withLock { entries in
-        entries[id]?.useCount -= 1
-        if entries[id]?.useCount == 0 { entries[id] = nil }
-      }
-    }
-    return try await work()
   }
 }
