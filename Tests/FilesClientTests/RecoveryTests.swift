@@ -144,6 +144,20 @@ import Testing
     }
   }
 
+  @Test func appendsAgainBehindWhatTheLastHolderAppended() async throws {
+    try await Scene.with { scene in
+      let handle = try await scene.open([.write, .append])
+      let other = try await scene.rival.open(scene.inode, .write, as: .root).handle
+      try await scene.rival.write(ByteBuffer("line"), to: other, at: 0)
+      try await scene.client.lock(own, of: handle, waits: false)
+      try await scene.withLateResponse(
+        to: .write, isDone: { try await scene.content(of: scene.inode).count == 8 },
+        { () throws(FileOperationError) in try await scene.client.write(ByteBuffer("line"), to: handle, at: 0)
+        })
+      #expect(try await scene.content(of: scene.inode) == ByteBuffer("lineline"))
+    }
+  }
+
   @Test func forgetsALockThatWasReleasedThroughAnotherHandle() async throws {
     try await Scene.with { scene in
       let (first, second) = (try await scene.open(), try await scene.open())

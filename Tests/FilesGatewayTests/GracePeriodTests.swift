@@ -63,6 +63,20 @@ import Testing
     }
   }
 
+  @Test(arguments: [true, false])
+  func aReplacedSessionLosesItsLocksOnlyAfterItsGracePeriod(hasReclaimed: Bool) async throws {
+    let fixture = try FileServiceFixture()
+    try await fixture.withService { try await $0.addLockHolder(holder) }
+    try await fixture.withService { service in
+      if hasReclaimed { await service.update(.reclaimed, ofLockHolder: holder) }
+      await service.update(.replaced, ofLockHolder: holder)
+    }
+    try await fixture.withService { service in
+      let returning = try await Client(service)
+      #expect(await returning.lock(reclaimedBy: holder) == (hasReclaimed ? .wouldBlock : nil))
+    }
+  }
+
   @Test func aWaitThatOutlastsItsFileLeavesNoLock() async throws {
     try await FileServiceFixture().withService { service in
       let (first, expired, last) = (

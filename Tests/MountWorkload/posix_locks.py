@@ -186,3 +186,14 @@ def waiting_for_a_file():
         child = waiting_child(lambda other: fcntl.flock(other, fcntl.LOCK_EX))
         os.kill(child, signal.SIGUSR1)
         yield "interrupted", status(child)
+
+
+@case("flock")
+def two_upgrades():
+    create("f")
+    with open("f", "rb") as file:
+        fcntl.flock(file, fcntl.LOCK_SH)
+        child = waiting_child(lambda other: fcntl.flock(other, fcntl.LOCK_EX), lambda other: fcntl.flock(other, fcntl.LOCK_SH))
+        yield "ours", attempt(fcntl.flock, file, fcntl.LOCK_EX)
+        fcntl.flock(file, fcntl.LOCK_UN)
+        yield "theirs", status(child)

@@ -30,10 +30,11 @@ final class HeldLocks: Sendable {
   }
 
   /// Sets a shared lock if the owner has locks in all of its range, so that the node cannot refuse it.
-  func downgrade(to lock: RangeLock, through file: RemoteFile) {
+  func downgrade(to lock: RangeLock, through file: RemoteFile) -> Bool {
     change(file.inode) { entries in
-      guard entries.parts(of: lock.range, lock.owner).allSatisfy({ $0.lock != nil }) else { return }
+      guard entries.parts(of: lock.range, lock.owner).allSatisfy({ $0.lock != nil }) else { return false }
       entries = entries.removing(lock.range, of: lock.owner) + [Entry(lock: lock, file: file)]
+      return true
     }
   }
 

@@ -10,6 +10,7 @@ import Runtime
 final class OpenFiles: Sendable {
   private struct State {
     var files: [FileHandle: RemoteFile] = [:]
+    var byInode: [InodeNumber: [FileHandle: RemoteFile]] = [:]
     var last: UInt64 = 0
   }
 
@@ -29,6 +30,7 @@ final class OpenFiles: Sendable {
       state.last += 1
       let handle = FileHandle(rawValue: state.last)
       state.files[handle] = file
+      state.byInode[file.inode, default: [:]][handle] = file
       return handle
     }
   }
@@ -38,16 +40,26 @@ final class OpenFiles: Sendable {
     return file
   }
 
-  func remove(_ handle: FileHandle) { state.withLock { $0.files[handle] = nil } }
+  func remove(_ handle: FileHandle) {
+    state.withLock { state in
+      guard let inode = state.files.removeValue(forKey: handle)?.inode else { return }
+      state.byInode[inode]?[handle] = nil
+      if state.byInode[inode]?.isEmpty == true { state.byInode[inode] = nil }
+    }
+  }
+
+  func files(of inode: InodeNumber) -> [RemoteFile] {
+    state.withLock { $0.byInode[inode].map { Array($0.values) } ?? [] }
+  }
 
   /// The handles of an inode whose last writes may have to be repeated.
   func writers(of inode: InodeNumber) -> [RemoteFile] {
-    kept.count == 0 ? [] : all.filter { $0.inode == inode && $0.hasWrites }
+    kept.count == 0 ? [] : files(of: inode).filter(\.hasWrites)
   }
 
-  /// Notes that this client has changed the size of a file.
+  /// Notes the size of a file for the handles that append to it.
   func resize(_ inode: InodeNumber, to size: UInt64) {
-    for file in all where file.inode == inode && file.mode.contains(.append) { file.end = size }
+    for file in files(of: inode) where file.mode.contains(.append) { file.end = size }
   }
 
   /// The handle of a file in a session. It is opened there if the response to its first opening came too late for `restore`.
@@ -182,6 +194,12 @@ final class OpenFiles: Sendable {
 }
 
 extension NodeSession {
+  func size(of inode: InodeNumber) async throws(CallError) -> UInt64 {
+    var request = Wormfs_GetAttrRequest()
+    request.ref.ino = inode.rawValue
+    return try await call(Wormfs_WormFSService.Methods.getAttr, request).attr.size
+  }
+
   /// Closes a file.
   func release(_ handle: ByteBuffer) async throws(CallError) {
     var request = Wormfs_HandleRequest()

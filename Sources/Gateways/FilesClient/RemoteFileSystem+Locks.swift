@@ -27,13 +27,14 @@ extension RemoteFileSystem {
 
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
     let file = try files.file(handle)
-    if !lock.isExclusive { files.locks.downgrade(to: lock, through: file) }
+    let isDowngrade = !lock.isExclusive && files.locks.downgrade(to: lock, through: file)
     do throws(FileOperationError) {
       try await acquire(lock, of: file, waits: waits)
     } catch {
-      // The node may have set the lock before it learned of the interruption.
-      if error.number == .interrupted { restoreLocks(of: file, lock.range, lock.owner) }
-      throw error
+      guard error.number == .interrupted else { throw error }
+      // The node may have set the lock before it learned of the interruption. A downgrade cannot be undone, and is completed.
+      await restoreLocks(of: file, lock.range, lock.owner)
+      if !isDowngrade { throw error }
     }
   }
 
@@ -44,15 +45,19 @@ extension RemoteFileSystem {
       request.waitMs = waits ? .max : 0
       let response = try await attempt.session.call(Methods.acquireLock, request, waits: waits)
       if !response.granted { throw .failed(FileOperationError(.wouldBlock)) }
+      // Others may have appended. After a crash, the end tells whether an append was done.
+      if self.files.files(of: file.inode).contains(where: { $0.mode.contains(.append) }) {
+        self.files.resize(file.inode, to: try await attempt.session.size(of: file.inode))
+      }
       if !self.files.locks.set(lock, through: file, grantedIn: attempt.session) { throw .sessionEnded }
     }
   }
 
   /// Has the node set the locks that the owner had in a range.
-  private func restoreLocks(of file: RemoteFile, _ range: Range<UInt64>, _ owner: LockOwner) {
+  private func restoreLocks(of file: RemoteFile, _ range: Range<UInt64>, _ owner: LockOwner) async {
     let parts = files.locks.parts(of: range, owner, of: file.inode)
-    // The caller's task is cancelled.
-    group.next().spawn {
+    // The caller's task is cancelled. It waits all the same, or this could undo its next lock.
+    let restoring = group.next().spawn {
       for part in parts {
         do throws(FileOperationError) {
           if var lock = part.lock {
@@ -67,6 +72,7 @@ extension RemoteFileSystem {
         }
       }
     }
+    await restoring.value
   }
 
   public func unlock(_ range: Range<UInt64>, of owner: LockOwner, of handle: FileHandle)

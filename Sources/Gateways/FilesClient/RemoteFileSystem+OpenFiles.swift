@@ -157,7 +157,7 @@ extension RemoteFileSystem {
         file.drop { $0 == write }
         throw .disconnected(GRPCStatus(.unavailable, "the session has ended"), mayBeDone: true)
       }
-      file.end = offset + UInt64(bytes.count)
+      self.files.resize(file.inode, to: offset + UInt64(bytes.count))
     }
   }
 
@@ -167,10 +167,7 @@ extension RemoteFileSystem {
   private func appended(
     _ bytes: ByteBuffer, to file: RemoteFile, after end: UInt64, _ attempt: Attempt
   ) async throws(CallError) -> UInt64? {
-    var request = Wormfs_GetAttrRequest()
-    request.ref.ino = file.inode.rawValue
-    let size = try await attempt.session.call(Methods.getAttr, request).attr.size
-    if size <= end { return nil }
+    if try await attempt.session.size(of: file.inode) <= end { return nil }
     let found = try await content(of: file, at: end, count: bytes.count, attempt)
     if found == bytes { return end }
     throw .failed(

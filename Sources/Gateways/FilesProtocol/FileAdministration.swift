@@ -74,6 +74,8 @@ public protocol FileAdministration: Sendable {
 /// The reason why the node need no longer wait for a client to reclaim its locks.
 public enum LockHolderChange: Sendable {
   case reclaimed
+  /// It has given up a session for another. That loses its locks, unless its grace period goes on.
+  case replaced
   case gone
 }
 

@@ -96,18 +96,27 @@ extension MountRequest {
     let work: Work = { request, mount throws(FileOperationError) in
       // The owner may be a closed file, whose number the kernel has given to this one.
       if mount.locks.hasLocked(lock.owner, throughOtherThan: file) { await mount.awaitReleases() }
+      // As in Linux, flock(2) gives up a shared lock before it waits for the exclusive one, or two such waits would never end.
+      let converts = waits && lock.owner.isWholeFile && mount.locks.owners(of: file).contains(lock.owner)
       mount.locks.add(lock.owner, of: file)
       do throws(FileOperationError) {
-        try await mount.operations.lock(lock, of: file.handle, waits: waits)
+        try await mount.operations.lock(lock, of: file.handle, waits: waits && !converts)
       } catch {
         guard error.number == .wouldBlock else { throw error }
+        if converts { try await mount.operations.unlock(lock.range, of: lock.owner, of: file.handle) }
         await mount.awaitReleases()
         try await mount.operations.lock(lock, of: file.handle, waits: waits)
       }
       // Another thread may have closed a descriptor during the wait.
       mount.locks.add(lock.owner, of: file)
-      try await mount.revalidate(file)
-      request.succeed()
+      // The lock is held now, so the rest is a task that a signal does not cancel.
+      guard let channel = MountChannel.current(of: mount) else { throw FileOperationError(.inputOutput) }
+      _ = channel.spawn {
+        do throws(FileOperationError) { try await mount.revalidate(file) } catch {
+          return request.fail(error.number)
+        }
+        request.succeed()
+      }
     }
     waits ? executeInterruptibly(work) : execute(work)
   }

@@ -38,6 +38,7 @@ final class FileSession: Sendable {
   /// Shared by the sessions of the user.
   let quota: OpenFileQuota
   let requests = RequestLog()
+  let hasReclaimedLocks = Atomic(false)
   /// The namespace of the ids of files that numbered requests create.
   let namespace: UUID
   private let handlesMaximum: Int

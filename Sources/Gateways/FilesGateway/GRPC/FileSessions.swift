@@ -19,6 +19,7 @@ final class FileSessions: Sendable {
     var counts: [String: Int] = [:]
     var quotas: [String: OpenFileQuota] = [:]
     var isExpiring = false
+    var isDraining = false
   }
 
   private let configuration: FilesRPCService.Configuration
@@ -114,17 +115,17 @@ final class FileSessions: Sendable {
 
   /// Ends a session if there is one, and waits until its locks are released.
   func end(named name: String, of user: String) async {
-    if let session = known(name, of: user) { await end(session) }
+    if let session = known(name, of: user) { await remove(session, .replaced) }
   }
 
   /// Ends the session of a client that has gone.
-  func remove(_ session: FileSession) async {
+  func remove(_ session: FileSession, _ change: LockHolderChange = .gone) async {
     session.suspend()
     // Before others get its locks, the log has to say that it cannot reclaim them.
     if let holder = session.lockHolder,
       !state.withLock({ $0.named.values.contains { $0.lockHolder == holder && !$0.hasEnded } })
     {
-      await administration.update(.gone, ofLockHolder: holder)
+      await administration.update(change, ofLockHolder: holder)
     }
     await end(session)
   }
@@ -143,7 +144,7 @@ final class FileSessions: Sendable {
     while !Task.isCancelled {
       do throws(CancellationError) { try await loop.sleep(for: configuration.lifetime / 10) } catch { return }
       let sessions = state.withLock { state -> [FileSession]? in
-        if state.named.isEmpty { state.isExpiring = false }
+        if state.named.isEmpty || state.isDraining { state.isExpiring = false }
         return state.isExpiring ? Array(state.named.values) : nil
       }
       guard let sessions else { return }
@@ -153,6 +154,9 @@ final class FileSessions: Sendable {
       }
     }
   }
+
+  /// Stops the expiry. Clients cannot renew while the node shuts down, and must be able to reclaim their locks afterwards.
+  func beginDraining() { state.withLock { $0.isDraining = true } }
 
   /// Ends all sessions, when the node stops.
   func endAll() async {

@@ -4,6 +4,7 @@ public import FilesProtocol
 public import GRPC
 import Namespace
 import Runtime
+import Synchronization
 
 /// Locks and sessions.
 extension FilesRPCService {
@@ -23,27 +24,43 @@ extension FilesRPCService {
   public func acquireLock(
     _ request: Wormfs_LockRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_LockResponse {
-    try await respond(to: call) { client throws(FileOperationError) in
-      var lock = try Self.lock(request, client)
-      if request.reclaim {
-        lock.reclaimer = client.session.lockHolder ?? client.session.client
-      } else if let holder = client.session.lockHolder {
-        try await administration.addLockHolder(holder)
+    let client = try client(of: call, .reading)
+    do throws(GRPCStatus) {
+      return try await attempt(call) { () throws(FileOperationError) in
+        try await acquire(request, client, call)
       }
-      let mode: OpenMode = lock.isExclusive ? [.read, .write] : .read
-      let (open, isOwn) = try await openFile(for: request, mode, client)
-      do throws(FileOperationError) {
-        try await acquire(lock, of: open, request.waitMs, client, call)
-      } catch {
-        if isOwn { try await client.session.close(open.handle.rawValue) }
-        guard error.number == .wouldBlock else { throw error }
-        var response = Wormfs_LockResponse()
-        let blocker = isOwn ? nil : try await client.files.conflict(with: lock, of: open.handle)
-        if let blocker { response.blocker = Wormfs_LockInfo(blocker) }
-        return response
+    } catch {
+      // It may have ended during the wait. The client then requests the lock in its next one.
+      if client.session.hasEnded {
+        try call.trailingMetadata.append(FileSessionMetadata.name, FileSessionMetadata.ended)
       }
-      return response(lock, open, client)
+      throw error
     }
+  }
+
+  private func acquire(
+    _ request: Wormfs_LockRequest, _ client: Client, _ call: GRPCCall
+  ) async throws(FileOperationError) -> Wormfs_LockResponse {
+    var lock = try Self.lock(request, client)
+    if request.reclaim {
+      lock.reclaimer = client.session.lockHolder ?? client.session.client
+    } else if let holder = client.session.lockHolder {
+      try await administration.addLockHolder(holder)
+    }
+    let mode: OpenMode = lock.isExclusive ? [.read, .write] : .read
+    let (open, isOwn) = try await openFile(for: request, mode, client)
+    do throws(FileOperationError) {
+      try await acquire(lock, of: open, request.waitMs, client, call)
+    } catch {
+      if isOwn { try await client.session.close(open.handle.rawValue) }
+      guard error.number == .wouldBlock else { throw error }
+      var response = Wormfs_LockResponse()
+      let blocker = isOwn ? nil : try await client.files.conflict(with: lock, of: open.handle)
+      if let blocker { response.blocker = Wormfs_LockInfo(blocker) }
+      return response
+    }
+    if request.reclaim { client.session.hasReclaimedLocks.store(true, ordering: .relaxed) }
+    return response(lock, open, client)
   }
 
   /// Waits up to `milliseconds` for the lock; without a limit for the largest value.
@@ -121,6 +138,10 @@ extension FilesRPCService {
     // Finding the session has renewed it.
     try await respond(to: call) { client throws(FileOperationError) in
       if request.reclaim, let holder = client.session.lockHolder {
+        // Its grace period may have ended since.
+        if client.session.hasReclaimedLocks.load(ordering: .relaxed) {
+          try await administration.addLockHolder(holder)
+        }
         await administration.update(.reclaimed, ofLockHolder: holder)
       }
       var response = Wormfs_LockResponse()

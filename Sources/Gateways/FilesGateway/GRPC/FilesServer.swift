@@ -145,6 +145,7 @@ public final class FilesServer: Service {
     health.shutDown()
     guard let running = running.withLock({ $0.take() }) else { return }
     running.reloading.cancel()
+    running.service.sessions.beginDraining()
     let aborted = await running.server.drain(within: deadline.since(time.monotonic) * 8 / 10)
     if aborted > 0 { logger.warning("connections cut at the deadline", ["count": .int(aborted)]) }
     await running.service.close()

@@ -60,6 +60,7 @@ extension FileService {
     if change == .reclaimed { return lockHolders.withLock { _ = $0.awaited.remove(client) } }
     await recordingLockHolder.lock()
     defer { recordingLockHolder.unlock() }
+    if change == .replaced && lockHolders.withLock({ $0.awaited.contains(client) }) { return }
     defer { lockHolders.withLock { _ = $0.awaited.remove(client) } }
     guard lockHolders.withLock({ $0.recorded.remove(client) }) != nil else { return }
     do throws(FileOperationError) { try await record(client, isPresent: false) } catch {
