@@ -52,7 +52,7 @@ public final class FilesRPCService: Sendable {
   /// Distinguishes this run of the node from others.
   let epoch: UInt64
   private let refusals: LogThrottle
-  /// Held while data is appended to a file, by a remainder of the inode's number.
+  /// Held while data is appended to a file.
   let appending = KeyedMutex<InodeNumber>()
 
   /// - Parameters:

@@ -56,7 +56,7 @@ public final class FileService: Sendable {
   let logger: Logger
   let locks = LockTable()
   let lockHolders = LockedValue(LockHolders())
-  /// Held while the log is told of a lock holder, so that it has the changes in their order.
+  /// Held while a lock holder is recorded, so that the log has the changes in their order.
   let recordingLockHolder = AsyncMutex()
   let changes = ChangeBroadcaster()
   let content: ContentCache
