@@ -419,7 +419,7 @@ let suites: [Target] = [
   .target(
     name: "InteropPrograms", path: "Tests/InteropPrograms",
     exclude: [
-      "DebeziumPrinter.java", "KafkaClients.java", "protobuf_peer.py", "grpc_client_peer.py",
+      "DebeziumPrinter.java", "KafkaClients.java", "free_port.py", "protobuf_peer.py", "grpc_client_peer.py",
       "grpc_server_peer.py",
       "kafka_access_peer.py", "kafka_client_peer.py",
       "s3_client_peer.py",

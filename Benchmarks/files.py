@@ -20,6 +20,9 @@ import tempfile
 import time
 
 HERE = pathlib.Path(__file__).parent
+sys.path.insert(0, str(HERE.parent / "Tests/InteropPrograms"))
+from free_port import free_port  # noqa: E402
+
 EXAMPLES = "/usr/share/doc/libfuse3-dev/examples"
 MIB = 1 << 20
 WRITERS = 32
@@ -47,21 +50,6 @@ MEMORY_GOAL = 512
 
 def fail(text):
     sys.exit(f"bench-files: {text}")
-
-
-def free_port():
-    """A port that is free, and the one for gRPC ten thousand above it."""
-    while True:
-        with socket.socket() as one, socket.socket() as other:
-            one.bind(("127.0.0.1", 0))
-            port = one.getsockname()[1] % 10_000 + 12_000
-            try:
-                other.bind(("127.0.0.1", port + 10_000))
-                with socket.socket() as third:
-                    third.bind(("127.0.0.1", port))
-                return port
-            except OSError:
-                continue
 
 
 class Mount:

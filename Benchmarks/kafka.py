@@ -20,12 +20,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 import noida_db
 
 HERE = pathlib.Path(__file__).parent
-
-
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
+sys.path.insert(0, str(HERE.parent / "Tests/InteropPrograms"))
+from free_port import free_port  # noqa: E402
 
 
 class Broker:

@@ -26,22 +26,10 @@ import urllib.request
 import grpc
 
 HERE = pathlib.Path(__file__).parent
+sys.path.insert(0, str(HERE.parent / "Tests/InteropPrograms"))
+from free_port import free_port  # noqa: E402
+
 COOKIE = 0x637037D6
-
-
-def free_port():
-    """A port that is free, and the one for gRPC ten thousand above it."""
-    while True:
-        with socket.socket() as one, socket.socket() as other:
-            one.bind(("127.0.0.1", 0))
-            port = one.getsockname()[1] % 10_000 + 12_000
-            try:
-                other.bind(("127.0.0.1", port + 10_000))
-                with socket.socket() as third:
-                    third.bind(("127.0.0.1", port))
-                return port
-            except OSError:
-                continue
 
 
 def get(url, data=None, method=None, headers=None):

@@ -3,13 +3,15 @@
 import glob
 import json
 import os
-import random
 import re
-import socket
 import subprocess
+import sys
 import time
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+sys.path.insert(0, f"{ROOT}/Tests/InteropPrograms")
+from free_port import free_port  # noqa: E402
+
 # Only a test that fails waits so long.
 PATIENCE = 120
 
@@ -32,17 +34,6 @@ def wait(what, condition):
             raise SystemExit(f"waited in vain for {what}")
         time.sleep(0.02)  # lint:allow-sleep: polls another process
     return result
-
-
-def free_port():
-    """A port below those that the kernel assigns, so that it is still free when a node restarts."""
-    while True:
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", random.randrange(10_000, 30_000)))
-                return probe.getsockname()[1]
-            except OSError:
-                continue
 
 
 def read(path):

@@ -220,37 +220,6 @@ enum Watchdog {
   }
 }
 
-/// A free TCP port of 127.0.0.1. The port 10,000 above, which SeaweedFS uses for gRPC, is free, too.
-///
-/// Both are below the kernel's ephemeral range (from 32768 on), so that connections and servers with port 0
-/// in other tests cannot take them before the server starts.
-public func freePort() throws -> UInt16 {
-  for _ in 0..<1000 {
-    let port = UInt16.random(in: 12_000..<22_000)
-    if isFree(port) && isFree(port + 10_000) { return port }
-  }
-  throw InteropProgram.Failure("there is no free port below 32000")
-}
-
-private func isFree(_ port: UInt16) -> Bool {
-  let socket = Glibc.socket(AF_INET, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
-  defer { close(socket) }
-  return withLoopback(port) { bind(socket, $0, $1) } == 0
-}
-
-/// Calls `body` with the address of a port on 127.0.0.1.
-func withLoopback(_ port: UInt16, _ body: (UnsafePointer<sockaddr>, socklen_t) -> Int32) -> Int32 {
-  var address = sockaddr_in()
-  address.sin_family = sa_family_t(AF_INET)
-  address.sin_port = port.bigEndian
-  address.sin_addr.s_addr = UInt32(0x7f00_0001).bigEndian
-  return withUnsafePointer(to: &address) {
-    $0.withMemoryRebound(to: sockaddr.self, capacity: 1) {
-      body($0, socklen_t(MemoryLayout<sockaddr_in>.size))
-    }
-  }
-}
-
 extension FileHandle {
   /// The bytes that are available, after waiting for the first; empty at the end of the file. Unlike
   /// `availableData` it survives signals.

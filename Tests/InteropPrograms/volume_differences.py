@@ -23,6 +23,8 @@ import tempfile
 import time
 import zlib
 
+from free_port import free_port
+
 # MARK: Requests
 
 
@@ -420,18 +422,6 @@ class Allowed:
 
 
 # MARK: Servers
-
-
-def free_port():
-    while True:
-        port = random.SystemRandom().randrange(12_000, 22_000)
-        with socket.socket() as first, socket.socket() as second:
-            try:
-                first.bind(("127.0.0.1", port))
-                second.bind(("127.0.0.1", port + 10_000))
-                return port
-            except OSError:
-                continue
 
 
 class Server:

@@ -29,16 +29,13 @@ import time
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../InteropPrograms"))
+from free_port import free_port  # noqa: E402
+
 PARTITIONS = 3
 TRANSACTIONS, PLAIN, SOURCE, TARGET = "transactions", "plain", "source", "target"
 # After librdkafka 2.16 has bootstrapped again, its transactions may wait for ever for a broker object that it has given up.
 TRANSACTIONAL = {"metadata.recovery.strategy": "none", "transaction.timeout.ms": 10000, "log_level": 0}
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 class Node:

@@ -10,7 +10,6 @@ import { once } from "node:events";
 import fs from "node:fs";
 import http from "node:http";
 import https from "node:https";
-import net from "node:net";
 import os from "node:os";
 import path from "node:path";
 import tls from "node:tls";
@@ -61,13 +60,9 @@ function run(name, args, read = () => {}) {
   return stop;
 }
 
-async function freePort() {
-  const listener = net.createServer().listen(0, "127.0.0.1");
-  await once(listener, "listening");
-  const { port } = listener.address();
-  listener.close();
-  await once(listener, "close");
-  return port;
+function freePort() {
+  const program = path.join(import.meta.dirname, "../InteropPrograms/free_port.py");
+  return Number(execFileSync("python3", [program, "1"], { encoding: "utf8" }));
 }
 
 /// Makes a certificate for this run, and returns the hash of its key, by which Chromium accepts it.
@@ -268,7 +263,7 @@ async function main() {
   const server = hasProxy
     ? await Server.start(provider, ["sync.http.access_log=info"], writeExample("/etc/varve/varve.yaml"))
     : await Server.start(provider, [], writeExample("/etc/varve/varve.yaml without a proxy", certificate));
-  const port = hasProxy ? await freePort() : server.port;
+  const port = hasProxy ? freePort() : server.port;
   const stopProxy = hasProxy && (await startProxy(port, server));
   const pages = await servePages({ url: `https://${host}`, token, space });
   const browser = await Browser.start(keyHash, port);
