@@ -119,6 +119,19 @@ def policies(mounts):
     expect("stripes and chunks", (file["stripes"], file["chunks"]), (2, 10))
 
 
+def times(mounts):
+    """Times outside of 64 bits of nanoseconds, which end in the years 1677 and 2262, are clamped."""
+    cases = {-2**63 * 100: -2**63, -2**63 + 10**9: -2**63 + 10**9, -1: -1, 2**63 * 100: 2**63 - 1}
+    for directory in (mounts.own, mounts.remote[0]):
+        for given, kept in cases.items():
+            name = f"times/{os.path.basename(directory)}{given}"
+            os.utime(write(f"{directory}/{name}", b"old"), ns=(given, given))
+            for seen in (directory, mounts.remote[1]):
+                expect(f"the time of {seen}/{name}", os.stat(f"{seen}/{name}").st_mtime_ns, kept)
+            expect("content", mounts.node.retrieve(f"/{name}"), b"old")
+    expect("files", len(mounts.node.paths("--prefix=/times/")), 2 * len(cases))
+
+
 def hold_files(directory, connection):
     """In a process of its own: a process that starts the node would flush them first."""
     with open(f"{directory}/locked", "w+b", 0) as locked, tempfile.TemporaryFile(dir=directory, buffering=0) as deleted:
@@ -214,7 +227,7 @@ def locks(mounts):
     crashes(mounts, "--appends")
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (posix, coherence, policies, restart, helper, programs, crashes, locks)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (posix, coherence, policies, times, restart, helper, programs, crashes, locks)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)

@@ -10,6 +10,15 @@ import Testing
     #expect(Timestamp(nanoseconds: nanoseconds).milliseconds == milliseconds)
   }
 
+  @Test(arguments: [Int64.min, .min + 1, -1_000_000_000, -1, 0, 1_999_999_999, .max])
+  func everyTimestampHasSecondsAndNanoseconds(nanoseconds: Int64) {
+    let time = Timestamp(nanoseconds: nanoseconds)
+    #expect((0..<1_000_000_000).contains(time.nanosecondOfSecond))
+    #expect(time.milliseconds == time.seconds * 1000 + time.nanosecondOfSecond / 1_000_000)
+    #expect(Timestamp(seconds: time.seconds, nanoseconds: time.nanosecondOfSecond) == time)
+    #expect(Timestamp(seconds: time.seconds + 1 << 40, nanoseconds: 0) == nil)
+  }
+
   @Test func durationsAreCappedNotWrapped() {
     #expect(Duration.seconds(-1).wholeNanoseconds == 0)
     #expect(Duration.nanoseconds(1).wholeNanoseconds == 1)

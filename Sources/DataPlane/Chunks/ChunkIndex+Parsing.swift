@@ -113,9 +113,7 @@ private struct ChunkIndexParser {
       }
     }
     guard let seconds, let nanoseconds, 0..<1_000_000_000 ~= nanoseconds else { return nil }
-    let (product, isTooLarge) = seconds.multipliedReportingOverflow(by: 1_000_000_000)
-    let (sum, overflows) = product.addingReportingOverflow(nanoseconds)
-    return isTooLarge || overflows ? nil : Timestamp(nanoseconds: sum)
+    return Timestamp(seconds: seconds, nanoseconds: nanoseconds)
   }
 }
 

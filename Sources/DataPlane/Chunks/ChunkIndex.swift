@@ -190,7 +190,7 @@ extension ChunkIndex {
     writer.key("secs_since_epoch")
     writer.integer(time.seconds)
     writer.key("nanos_since_epoch")
-    writer.integer(time.nanoseconds - time.seconds * 1_000_000_000)
+    writer.integer(time.nanosecondOfSecond)
     writer.endObject()
   }
 }

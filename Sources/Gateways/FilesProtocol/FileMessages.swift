@@ -13,7 +13,7 @@ extension Wormfs_Time {
   public init(_ timestamp: Timestamp) {
     self.init()
     sec = timestamp.seconds
-    nsec = UInt32(timestamp.nanoseconds - timestamp.seconds * 1_000_000_000)
+    nsec = UInt32(timestamp.nanosecondOfSecond)
   }
 }
 
@@ -21,10 +21,7 @@ extension Timestamp {
   /// nil if the time is outside the years 1677 to 2262, or has more than a second of nanoseconds.
   public init?(_ time: Wormfs_Time) {
     guard time.nsec < 1_000_000_000 else { return nil }
-    let (product, productOverflow) = time.sec.multipliedReportingOverflow(by: 1_000_000_000)
-    let (sum, sumOverflow) = product.addingReportingOverflow(Int64(time.nsec))
-    if productOverflow || sumOverflow { return nil }
-    self.init(nanoseconds: sum)
+    self.init(seconds: time.sec, nanoseconds: Int64(time.nsec))
   }
 }
 

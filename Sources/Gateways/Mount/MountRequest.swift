@@ -91,16 +91,16 @@ extension stat {
 
 extension timespec {
   init(_ time: Timestamp) {
-    self.init(tv_sec: time_t(time.seconds), tv_nsec: Int(time.nanoseconds - time.seconds * 1_000_000_000))
+    self.init(tv_sec: time_t(time.seconds), tv_nsec: Int(time.nanosecondOfSecond))
   }
 }
 
 extension Timestamp {
   /// Clamped to the years 1677 to 2262.
   init(_ time: timespec) {
-    let (product, overflow) = Int64(time.tv_sec).multipliedReportingOverflow(by: 1_000_000_000)
-    let (sum, carry) = product.addingReportingOverflow(Int64(time.tv_nsec))
-    self.init(nanoseconds: overflow || carry ? (time.tv_sec < 0 ? .min : .max) : sum)
+    self =
+      Timestamp(seconds: Int64(time.tv_sec), nanoseconds: Int64(time.tv_nsec))
+      ?? Timestamp(nanoseconds: time.tv_sec < 0 ? .min : .max)
   }
 }
 

@@ -67,6 +67,19 @@ extension EventLoop {
     return try result.get()
   }
 
+  /// Like `run`, but cancelling the caller does not cancel `body`: for work that must not end halfway.
+  public func runUncancelled<Output: Sendable, Failure: Error>(
+    _ body: @escaping @Sendable () async throws(Failure) -> Output
+  ) async throws(Failure) -> Output {
+    let result: Result<Output, Failure> = await suspend { waiter in
+      spawn {
+        let result = await Result { () async throws(Failure) in try await body() }
+        waiter.resume(returning: result)
+      }
+    }
+    return try result.get()
+  }
+
   /// Runs `body` with one cancellation handler for all of its waits. Tasks made by `spawn` have it; a child
   /// task that waits often should use it too. On the loop only.
   public func withTrackedCancellation<Output>(_ body: () async -> Output) async -> Output {

@@ -37,16 +37,28 @@ public struct Timestamp: Hashable, Comparable, Sendable {
   @inlinable
   public init(nanoseconds: Int64) { self.nanoseconds = nanoseconds }
 
+  /// nil outside the years 1677 to 2262.
+  public init?(seconds: Int64, nanoseconds: Int64) {
+    guard let sum = Int64(exactly: Int128(seconds) * 1_000_000_000 + Int128(nanoseconds)) else { return nil }
+    self.nanoseconds = sum
+  }
+
   /// Whole milliseconds since 1970, rounded down.
   @inlinable
-  public var milliseconds: Int64 {
-    nanoseconds >= 0 ? nanoseconds / 1_000_000 : (nanoseconds - 999_999) / 1_000_000
-  }
+  public var milliseconds: Int64 { Self.floorDivide(nanoseconds, 1_000_000) }
 
   /// Whole seconds since 1970, rounded down.
   @inlinable
-  public var seconds: Int64 {
-    nanoseconds >= 0 ? nanoseconds / 1_000_000_000 : (nanoseconds - 999_999_999) / 1_000_000_000
+  public var seconds: Int64 { Self.floorDivide(nanoseconds, 1_000_000_000) }
+
+  /// The nanoseconds after `seconds`.
+  @inlinable
+  public var nanosecondOfSecond: Int64 { nanoseconds &- seconds &* 1_000_000_000 }
+
+  @inlinable
+  static func floorDivide(_ value: Int64, _ by: Int64) -> Int64 {
+    let quotient = value / by
+    return value % by < 0 ? quotient - 1 : quotient
   }
 
   @inlinable

@@ -37,11 +37,6 @@ extension Timestamp: CustomStringConvertible {
     }
   }
 
-  private static func floorDivide(_ value: Int64, _ by: Int64) -> Int64 {
-    let quotient = value / by
-    return value % by < 0 ? quotient - 1 : quotient
-  }
-
   /// Converts days since 1970-01-01 to a Gregorian date. Years start in March, so that the leap day is the
   /// last, and are counted in eras of 400 years, whose length is constant.
   public static func civil(days: Int64) -> (year: Int64, month: Int64, day: Int64) {
@@ -73,10 +68,7 @@ extension Timestamp {
     // A day that the month does not have converts back to another date.
     guard Self.civil(days: days) == (year, month, day) else { return nil }
     let seconds = days * 86_400 + hour * 3600 + minute * 60 + second - offset
-    let (scaled, isTooFar) = seconds.multipliedReportingOverflow(by: 1_000_000_000)
-    let (total, isTooLate) = scaled.addingReportingOverflow(fraction)
-    if isTooFar || isTooLate { return nil }
-    self.init(nanoseconds: total)
+    self.init(seconds: seconds, nanoseconds: fraction)
   }
 
   /// The days from 1970-01-01 to a Gregorian date: the inverse of `civil(days:)`.
