@@ -264,6 +264,15 @@ def check_uploads(node, root):
         expect("an upload after a crash", names(root, directory), [])
 
 
+def begins_watch(client):
+    events = client.stream("WatchEvents", [{}])
+    try:
+        next(events)
+    except grpc.RpcError:
+        return False
+    return events.cancel()
+
+
 def check_limits(node, bob):
     public = {"ref": {"path": "/home/public"}}
     with contextlib.ExitStack() as stack:
@@ -292,6 +301,15 @@ def check_limits(node, bob):
         with Client(node, "carol") as third:
             third.refused(errno.EMFILE, "GetAttr", f"{SESSIONS} sessions", **public)
         bob.Open(**public)
+
+        watches = [first.stream("WatchEvents", [{}]) for _ in range(SESSIONS)]
+        for watch in watches:
+            next(watch)
+        second.refused(errno.EMFILE, "WatchEvents", f"{SESSIONS} watches")
+        watches.pop().cancel()
+        wait("the end of a watch", lambda: begins_watch(second))
+        for watch in watches:
+            watch.cancel()
 
         def flood(count):
             """The memory of the node, in KiB, after that many refusals."""

@@ -294,6 +294,15 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     _ request: Wormfs_Empty, _ responses: GRPCResponseWriter<Wormfs_MetaEvent>, _ call: GRPCCall
   ) async throws(GRPCStatus) {
     let client = try client(of: call, .reading)
+    let (user, maximum) = (client.user.name, configuration.sessionsMaximum)
+    let count = watches.withLock {
+      $0[user, default: 0] += 1
+      return $0[user, default: 0]
+    }
+    defer { watches.withLock { $0[user, default: 0] -= 1 } }
+    if count > maximum {
+      throw try fail(call, FileOperationError(.tooManyOpenFiles, "a user may have \(maximum) watches"))
+    }
     let sender = EventSender(responses)
     let outcome = await withTaskGroup(of: Result<Void, GRPCStatus>.self) { group in
       group.addTask {

@@ -18,7 +18,7 @@ public final class FilesRPCService: Sendable {
     public var openFilesMaximum = 65_536
     /// Open files of all clients of a user.
     public var userOpenFilesMaximum = 262_144
-    /// Sessions of a user, with those of connections that have opened none.
+    /// Sessions of a user, with those of connections that have opened none; also the limit of the user's watches.
     public var sessionsMaximum = 1000
 
     public init() {}
@@ -54,6 +54,8 @@ public final class FilesRPCService: Sendable {
   private let refusals: LogThrottle
   /// Held while data is appended to a file.
   let appending = KeyedMutex<InodeNumber>()
+  /// The number of watches of each user. They are not counted in sessions, since they outlive them.
+  let watches = LockedValue<[String: Int]>([:])
 
   /// - Parameters:
   ///   - files: returns the file system as a new client sees it: `watch` delivers the changes of all others. The client owns the
@@ -115,7 +117,7 @@ public final class FilesRPCService: Sendable {
     }
   }
 
-  private func fail(_ call: GRPCCall, _ error: FileOperationError) throws(GRPCStatus) -> GRPCStatus {
+  func fail(_ call: GRPCCall, _ error: FileOperationError) throws(GRPCStatus) -> GRPCStatus {
     if error.number == .interrupted && call.isDraining { return Self.shuttingDown }
     try call.trailingMetadata.append(FileOperationError.trailer, String(error.number.rawValue))
     switch error.number {
