@@ -63,16 +63,8 @@ final class HeldLocks: Sendable {
 extension [HeldLocks.Entry] {
   /// Without what the owner has in a range; what it has at its sides remains.
   fileprivate func removing(_ range: Range<UInt64>, of owner: LockOwner) -> Self {
-    flatMap { entry -> Self in
-      let held = entry.lock.range
-      guard entry.lock.owner == owner && held.overlaps(range) else { return [entry] }
-      let before = held.lowerBound..<Swift.max(held.lowerBound, range.lowerBound)
-      let after = Swift.min(held.upperBound, range.upperBound)..<held.upperBound
-      return [before, after].filter { !$0.isEmpty }.map { side in
-        var rest = entry
-        rest.lock.range = side
-        return rest
-      }
+    flatMap { entry in
+      entry.lock.remainder(unlocking: range, of: owner).map { HeldLocks.Entry(lock: $0, file: entry.file) }
     }
   }
 

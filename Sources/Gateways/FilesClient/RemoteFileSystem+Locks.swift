@@ -57,7 +57,7 @@ extension RemoteFileSystem {
   private func restoreLocks(of file: RemoteFile, _ range: Range<UInt64>, _ owner: LockOwner) async {
     let parts = files.locks.parts(of: range, owner, of: file.inode)
     // The caller's task is cancelled. It waits all the same, or this could undo its next lock.
-    let restoring = group.next().spawn {
+    await group.next().runUncancelled {
       for part in parts {
         do throws(FileOperationError) {
           if var lock = part.lock {
@@ -72,7 +72,6 @@ extension RemoteFileSystem {
         }
       }
     }
-    await restoring.value
   }
 
   public func unlock(_ range: Range<UInt64>, of owner: LockOwner, of handle: FileHandle)

@@ -87,10 +87,7 @@ extension RemoteFileSystem {
   ) async throws(FileOperationError) -> FileAttributes {
     var file: RemoteFile?
     if let handle { file = try files.file(handle) }
-    if change.size != nil {
-      // Writes that are repeated later must not undo it.
-      for writer in files.writers(of: inode) { try await store(writer) }
-    }
+    if change.size != nil { try await storeWrites(of: inode) }
     let attributes = try await perform { [file] attempt throws(CallError) in
       var request = Wormfs_SetAttrRequest(change)
       request.ref.ino = inode.rawValue

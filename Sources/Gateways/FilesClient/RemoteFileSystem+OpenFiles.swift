@@ -37,8 +37,7 @@ extension RemoteFileSystem {
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
     -> OpenedFile
   {
-    // Writes that are repeated later must not undo the truncation.
-    if mode.contains(.truncate) { for writer in files.writers(of: inode) { try await store(writer) } }
+    if mode.contains(.truncate) { try await storeWrites(of: inode) }
     return try await perform { attempt throws(CallError) in
       try await self.open(inode, mode, as: caller, attempt)
     }
@@ -209,8 +208,7 @@ extension RemoteFileSystem {
     async throws(FileOperationError)
   {
     let file = try files.file(handle)
-    // Writes that are repeated later must not undo it.
-    for writer in files.writers(of: file.inode) { try await store(writer) }
+    try await storeWrites(of: file.inode)
     try await perform { attempt throws(CallError) in
       var request = Wormfs_FallocateRequest()
       request.ref.handle = try await self.files.handle(of: file, in: attempt.session)
@@ -250,6 +248,11 @@ extension RemoteFileSystem {
       _ = try await attempt.session.call(method, request)
     }
     file.drop { writes.contains($0) }
+  }
+
+  /// Stores the writes of all handles before the content changes in another way, which repeating them would undo.
+  func storeWrites(of inode: InodeNumber) async throws(FileOperationError) {
+    for writer in files.writers(of: inode) { try await store(writer) }
   }
 
   /// Stores what was written, or leaves the error to the file's next flush.

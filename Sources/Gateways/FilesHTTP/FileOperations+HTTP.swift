@@ -15,9 +15,7 @@ enum Batch {
 /// Runs `body` to its end, although HTTP/2 cancels the task of a request when its stream is reset.
 func uncancelled(_ body: @escaping @Sendable () async throws -> Void) async -> Result<Void, any Error> {
   guard let loop = EventLoop.current else { preconditionFailure("requests run on an event loop") }
-  return await suspend { waiter in
-    loop.spawn { waiter.resume(returning: await Result { try await body() }) }
-  }
+  return await Result { try await loop.runUncancelled(body) }
 }
 
 extension FileOperations {

@@ -216,6 +216,17 @@ public struct RangeLock: Hashable, Sendable {
     self.range = range
     self.process = process
   }
+
+  /// The parts of the lock that remain when an owner unlocks a range.
+  public func remainder(unlocking unlocked: Range<UInt64>, of owner: LockOwner) -> [RangeLock] {
+    guard self.owner == owner && range.overlaps(unlocked) else { return [self] }
+    let cut = unlocked.clamped(to: range)
+    return [range.lowerBound..<cut.lowerBound, cut.upperBound..<range.upperBound].filter { !$0.isEmpty }.map {
+      var part = self
+      part.range = $0
+      return part
+    }
+  }
 }
 
 /// Capacity and usage, in bytes of content: parity is not counted.

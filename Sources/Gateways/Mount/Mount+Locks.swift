@@ -49,10 +49,29 @@ extension Mount {
 }
 
 extension Mount {
+  fileprivate func acquire(_ lock: RangeLock, of file: OpenFile, waits: Bool) async throws(FileOperationError)
+  {
+    // The owner may be a closed file, whose number the kernel has given to this one.
+    if locks.hasLocked(lock.owner, throughOtherThan: file) { await awaitReleases() }
+    // As in Linux, flock(2) gives up a shared lock before it waits for the exclusive one, or two such waits would never end.
+    let converts = waits && lock.owner.isWholeFile && locks.owners(of: file).contains(lock.owner)
+    locks.add(lock.owner, of: file)
+    do throws(FileOperationError) {
+      try await operations.lock(lock, of: file.handle, waits: waits && !converts)
+    } catch {
+      guard error.number == .wouldBlock else { throw error }
+      if converts { try await operations.unlock(lock.range, of: lock.owner, of: file.handle) }
+      await awaitReleases()
+      try await operations.lock(lock, of: file.handle, waits: waits)
+    }
+    // Another thread may have closed a descriptor during the wait.
+    locks.add(lock.owner, of: file)
+  }
+
   /// Waits until the locks of all files that were closed before the current request are released.
   ///
   /// close(2) does not wait for that, and another loop may have taken its request.
-  fileprivate func awaitReleases() async {
+  private func awaitReleases() async {
     for loop in group.loops { await loop.run {} }
     await locks.releasing.lock()
     locks.releasing.unlock()
@@ -94,21 +113,7 @@ extension MountRequest {
 
   fileprivate func lock(_ lock: RangeLock, of file: OpenFile, waits: Bool) {
     let work: Work = { request, mount throws(FileOperationError) in
-      // The owner may be a closed file, whose number the kernel has given to this one.
-      if mount.locks.hasLocked(lock.owner, throughOtherThan: file) { await mount.awaitReleases() }
-      // As in Linux, flock(2) gives up a shared lock before it waits for the exclusive one, or two such waits would never end.
-      let converts = waits && lock.owner.isWholeFile && mount.locks.owners(of: file).contains(lock.owner)
-      mount.locks.add(lock.owner, of: file)
-      do throws(FileOperationError) {
-        try await mount.operations.lock(lock, of: file.handle, waits: waits && !converts)
-      } catch {
-        guard error.number == .wouldBlock else { throw error }
-        if converts { try await mount.operations.unlock(lock.range, of: lock.owner, of: file.handle) }
-        await mount.awaitReleases()
-        try await mount.operations.lock(lock, of: file.handle, waits: waits)
-      }
-      // Another thread may have closed a descriptor during the wait.
-      mount.locks.add(lock.owner, of: file)
+      try await mount.acquire(lock, of: file, waits: waits)
       // The lock is held now, so the rest is a task that a signal does not cancel.
       guard let channel = MountChannel.current(of: mount) else { throw FileOperationError(.inputOutput) }
       _ = channel.spawn {

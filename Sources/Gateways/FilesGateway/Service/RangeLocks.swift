@@ -42,23 +42,7 @@ struct RangeLocks {
 
   /// Removes the owner's locks in a range; locks that it cuts remain outside of it.
   mutating func unset(_ range: Range<UInt64>, of owner: LockOwner) {
-    var remaining: [RangeLock] = []
-    for lock in held {
-      guard lock.owner == owner, lock.range.overlaps(range) else {
-        remaining.append(lock)
-        continue
-      }
-      var part = lock
-      if lock.range.lowerBound < range.lowerBound {
-        part.range = lock.range.lowerBound..<range.lowerBound
-        remaining.append(part)
-      }
-      if lock.range.upperBound > range.upperBound {
-        part.range = range.upperBound..<lock.range.upperBound
-        remaining.append(part)
-      }
-    }
-    held = remaining
+    held = held.flatMap { $0.remainder(unlocking: range, of: owner) }
   }
 
   mutating func removeAll(where isRemoved: (LockOwner) -> Bool) { held.removeAll { isRemoved($0.owner) } }
