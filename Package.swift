@@ -290,7 +290,7 @@ let suites: [Target] = [
     "FilesGatewayTests",
     [
       "Chunks", "Core", "DomainTestKit", "Files", "FilesGateway", "FilesProtocol", "FilesTestKit",
-      "InteropPrograms", "Log", "Namespace", "Observability", "Projections", "Runtime",
+      "FilesTesting", "InteropPrograms", "Log", "Namespace", "Observability", "Projections", "Runtime",
     ]),
   tests(
     "FilesClientTests",

@@ -4,6 +4,7 @@ import DomainTestKit
 import Files
 import FilesGateway
 import FilesProtocol
+import FilesTesting
 import Foundation
 import InteropPrograms
 import Log
@@ -17,16 +18,19 @@ final class FileServiceFixture {
   let domain: DomainFixture<NamespaceDomain>
   let coding: StripeCoding
   let disks: Int
+  /// That of the disks.
+  let files: FaultyFileSystem
 
   init(
     dataChunks: Int = 2, parityChunks: Int = 1, stripeBytes: Int = 1000, disks: Int = 4,
-    _ kind: StoreKind = .sqlite
+    _ kind: StoreKind = .sqlite, delay: @escaping @Sendable (Duration) -> Void = blockThread
   )
     throws
   {
     domain = try DomainFixture(try NamespaceDomain(), kind)
     coding = try StripeCoding(dataChunks: dataChunks, parityChunks: parityChunks, stripeBytes: stripeBytes)
     self.disks = disks
+    files = FaultyFileSystem(wrapping: LocalFileSystem(), random: SystemRandom(), delay: delay)
   }
 
   func disk(_ number: Int) -> String { domain.folder.path("disk\(number)") }
@@ -44,7 +48,7 @@ final class FileServiceFixture {
             number: DiskNumber(UInt32(number)), id: "disk\(number)", path: FilePath(disk(number)),
             minFreeBytes: 1)
         })
-      let chunks = try ChunkStore(store, pool: domain.pool)
+      let chunks = try ChunkStore(store, files: files, pool: domain.pool)
       for disk in chunks.disks
       where creatingDisks && !FileManager.default.fileExists(atPath: self.disk(Int(disk.number.rawValue))) {
         try FileManager.default.createDirectory(

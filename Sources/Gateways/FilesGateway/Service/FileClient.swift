@@ -305,6 +305,7 @@ public final class FileClient: FileOperations {
     let found = try writable(handle)
     if bytes.isEmpty { return }
     let file = found.file
+    try await service.limitBuffers(beforeWriting: file)
     if !found.isRoot { file.dropPrivileges() }
     do {
       await file.mutex.lock()
@@ -313,7 +314,6 @@ public final class FileClient: FileOperations {
         bytes, to: file, at: found.mode.contains(.append) ? file.attributes.size : offset)
     }
     publish(.inode(file.inode))
-    try await service.limitBuffers(after: file)
   }
 
   public func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle)

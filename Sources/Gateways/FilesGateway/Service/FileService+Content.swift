@@ -15,9 +15,17 @@ extension FileService {
   func write(_ bytes: ByteBuffer, to file: OpenFile, at offset: UInt64) async throws(FileOperationError) {
     let (end, overflow) = offset.addingReportingOverflow(UInt64(bytes.count))
     if overflow || end > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
-    let stripeBytes = UInt64(file.state.withLock { $0.coding.stripeBytes })
+    let stripeBytes = try file.state.withLock { state throws(FileOperationError) in
+      if state.handles == 0 { throw FileOperationError(.stale) }
+      // From now on a new policy does not change the size of stripes.
+      state.isModified = true
+      return UInt64(state.coding.stripeBytes)
+    }
     var (position, rest) = (offset, bytes)
     while !rest.isEmpty {
+      if file.state.withLock({ $0.uncommittedStripes }) >= Self.stripesPerEvent {
+        try await commitLocked(file)
+      }
       let (index, start) = (position / stripeBytes, Int(position % stripeBytes))
       let part = rest.split(min(rest.count, Int(stripeBytes) - start))
       try await prepare(index, of: file, for: start..<start + part.count)
@@ -35,17 +43,19 @@ extension FileService {
       buffered.add(added, ordering: .relaxed)
       if isFull { try await storeInBackground(index, of: file) }
     }
-    if file.state.withLock({ $0.stored.count }) >= Self.stripesPerEvent { try await commitLocked(file) }
   }
 
   /// Keeps events well below the size of a batch.
   static let stripesPerEvent = 1000
 
-  /// Stores buffers if there are too many. The caller holds no mutex of a file, since this takes those of others.
-  func limitBuffers(after file: OpenFile) async throws(FileOperationError) {
-    if buffered.load(ordering: .relaxed) <= configuration.bufferedBytesMaximum { return }
+  /// Stores buffers if there are too many, and throws if too many remain. The caller holds no mutex of a file, since this takes
+  /// those of others.
+  func limitBuffers(beforeWriting file: OpenFile) async throws(FileOperationError) {
+    let maximum = configuration.bufferedBytesMaximum
+    if buffered.load(ordering: .relaxed) <= maximum { return }
     try await commit(file)
-    if buffered.load(ordering: .relaxed) > configuration.bufferedBytesMaximum / 2 { await writeBackAll() }
+    if buffered.load(ordering: .relaxed) <= maximum / 2 { return }
+    if let error = await writeBackAll(), buffered.load(ordering: .relaxed) > maximum { throw error }
   }
 
   /// Makes sure that the buffer of a stripe has the content that a write does not replace.
@@ -74,9 +84,11 @@ extension FileService {
   }
 
   private func takeBuffer(_ index: UInt64, of file: OpenFile) -> StripeBuffer? {
+    let syncFailures = chunks.syncFailures
     let buffer = file.state.withLock { state in
       let buffer = state.buffers.removeValue(forKey: index)
       if let buffer { state.encoding[index] = buffer }
+      state.syncFailures = state.syncFailures ?? syncFailures
       return buffer
     }
     buffered.subtract(buffer?.count ?? 0, ordering: .relaxed)
@@ -157,9 +169,9 @@ extension FileService {
     }
   }
 
-  /// Makes all that was written the content of the file.
+  /// Makes all that was written the content of the file. After an error it is kept for the next commit.
   func commit(_ file: OpenFile) async throws(FileOperationError) {
-    if file.state.withLock({ !$0.isModified && $0.error == nil }) { return }
+    if file.state.withLock({ !$0.isModified }) { return }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     try await commitLocked(file)
@@ -169,6 +181,15 @@ extension FileService {
   ///
   /// - Parameter size: cuts or extends the file.
   func commitLocked(_ file: OpenFile, truncatingTo size: UInt64? = nil) async throws(FileOperationError) {
+    if size == nil && file.state.withLock({ !$0.isModified }) { return }
+    // The writes were acknowledged, perhaps to other clients than the one that has cancelled its call.
+    try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
+      try await self.storeBuffers(of: file)
+      try await self.commitStored(of: file, truncatingTo: size)
+    }
+  }
+
+  private func storeBuffers(of file: OpenFile) async throws(FileOperationError) {
     let dirty = file.state.withLock { $0.buffers.keys.sorted() }
     if dirty.count == 1, let index = dirty.first, let buffer = takeBuffer(index, of: file) {
       await store(buffer, index, of: file)
@@ -176,10 +197,11 @@ extension FileService {
       for index in dirty { try await storeInBackground(index, of: file) }
     }
     await file.awaitEncoding()
-    let (change, error) = file.state.withLock { state -> (ContentChange?, FileOperationError?) in
-      defer { state.error = nil }
-      if let error = state.error { return (nil, error) }
-      if !state.isModified && size == nil { return (nil, nil) }
+    if let error = file.state.withLock({ $0.buffers.isEmpty ? nil : $0.error }) { throw error }
+  }
+
+  private func commitStored(of file: OpenFile, truncatingTo size: UInt64?) async throws(FileOperationError) {
+    let (change, syncFailures) = file.state.withLock { state in
       // Being modified, it keeps the size if other attributes change meanwhile.
       if let size { (state.attributes.size, state.isModified) = (size, true) }
       let stripeBytes = UInt64(state.coding.stripeBytes)
@@ -188,10 +210,8 @@ extension FileService {
         stripes: state.stored.values.sorted { $0.index < $1.index },
         removedFrom: size.map { ($0 + stripeBytes - 1) / stripeBytes }, removed: state.removed.sorted(),
         modified: state.attributes.modified.nanoseconds, dropsPrivileges: state.dropsPrivileges)
-      return (change, nil)
+      return (change, state.syncFailures)
     }
-    if let error { throw error }
-    guard let change else { return }
     var replaced: [FileStripe] = []
     let written = Set(change.stripes.map(\.index))
     for index in written.union(change.removed) where change.removedFrom.map({ index < $0 }) ?? true {
@@ -205,7 +225,7 @@ extension FileService {
     }
     file.state.withLock { state in
       if attributes.generation > state.attributes.generation { state.attributes = attributes }
-      (state.isModified, state.dropsPrivileges) = (false, false)
+      (state.isModified, state.dropsPrivileges, state.syncFailures) = (false, false, nil)
       state.commits += 1
       if let first = change.removedFrom { state.committed = state.committed.filter { $0.key < first } }
       for index in change.removed { state.committed[index] = .some(nil) }
@@ -216,7 +236,7 @@ extension FileService {
       }
     }
     hasUnsyncedContent.store(true, ordering: .releasing)
-    garbage.add(replaced.map { file.location(of: $0) })
+    garbage.add(replaced.map { file.location(of: $0) }, replacedAfter: syncFailures)
   }
 
   /// Reserves, zeroes or removes a range as fallocate(2) does.
@@ -227,6 +247,7 @@ extension FileService {
     if range.upperBound > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
+    if file.state.withLock({ $0.handles == 0 }) { throw FileOperationError(.stale) }
     if removes || zeroes { try await empty(range, of: file) }
     if keepsSize || range.upperBound <= file.attributes.size { return }
     let now = time.wall
@@ -339,17 +360,16 @@ extension FileService {
     return old
   }
 
-  /// Commits what was written to files that stay open.
-  func writeBackAll() async {
+  /// Commits what was written to files that stay open, and returns the first error.
+  @discardableResult
+  func writeBackAll() async -> FileOperationError? {
     await writeBack.lock()
     defer { writeBack.unlock() }
-    let files = state.withLock { Array($0.files.values) }
-    for other in files where other.state.withLock({ $0.isModified }) {
-      do throws(FileOperationError) { try await commit(other) } catch {
-        // The next flush of the file reports it.
-        other.state.withLock { $0.error = error }
-      }
+    var failure: FileOperationError?
+    for file in state.withLock({ Array($0.files.values) }) {
+      do throws(FileOperationError) { try await commit(file) } catch { failure = failure ?? error }
     }
+    return failure
   }
 }
 

@@ -69,27 +69,25 @@ extension FileService {
   private func syncCommitted() async {
     await checkpointing.lock()
     defer { checkpointing.unlock() }
-    let stripes = garbage.takeAll()
-    guard hasUnsyncedContent.exchange(false, ordering: .acquiringAndReleasing) || !stripes.isEmpty,
+    let entries = garbage.takeAll()
+    guard hasUnsyncedContent.exchange(false, ordering: .acquiringAndReleasing) || !entries.isEmpty,
       let end = namespace.positions.first?.next
     else { return }
+    let failures: Int
     do throws(FileOperationError) {
       try await sync()
-      // After a failed sync the replaced chunks may be the only ones that survive. They are left to the scrubber, and the
-      // next start examines what was written.
-      let failures = chunks.syncFailures
-      if knownSyncFailures.exchange(failures, ordering: .relaxed) != failures {
-        return hasUnverifiedWrites.store(true, ordering: .relaxed)
-      }
-      if !hasUnverifiedWrites.load(ordering: .relaxed) {
+      failures = chunks.syncFailures
+      // After a failed sync, the next start examines all that was written since.
+      if failures == 0 && !hasUnverifiedWrites.load(ordering: .relaxed) {
         _ = try await submit(.recordSync(offset: end.value))
       }
     } catch {
       if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
       hasUnsyncedContent.store(true, ordering: .releasing)
-      return garbage.add(stripes)
+      return garbage.putBack(entries)
     }
-    await chunks.remove(stripes)
+    // A failed sync may have lost the chunks that replace a stripe. Then it is left to the scrubber.
+    await chunks.remove(entries.filter { $0.syncFailures ?? failures == failures }.map(\.stripe))
   }
 
   // MARK: Folders

@@ -134,7 +134,7 @@ extension FileService {
     _ disk: DiskNumber, isForced: Bool, progress: (FileCheckReport) async -> Void
   ) async throws(FileOperationError) -> FileCheckReport {
     // Open files may have chunks there that the tables don't know yet.
-    await writeBackAll()
+    if let failure = await writeBackAll(), !isForced { throw failure }
     var (report, last) = (FileCheckReport(), StripeID.start)
     while case let batch = try await batch(after: last), let end = batch.last {
       if Task.isCancelled { throw FileOperationError(.interrupted) }

@@ -50,11 +50,17 @@ extension FileService {
     if !damage.isEmpty { repairs.add(id) }
   }
 
-  /// Throws if that depends on disks that are away.
+  /// Throws if that depends on chunks that may be intact, but cannot be read now.
   private func isTorn(_ stripe: FileStripe, _ damage: [ChunkDamage]) throws(FileOperationError) -> Bool {
     if damage.count <= stripe.parityChunks { return false }
-    if damage.count(where: { $0.kind != .diskOffline }) > stripe.parityChunks { return true }
-    throw FileOperationError(.inputOutput, "disks are offline")
+    let certain = damage.count { chunk in
+      switch chunk.kind {
+      case .diskOffline, .unreadable: false
+      case .lost, .missing, .wrongLength, .corrupt, .foreign, .inconsistent: true
+      }
+    }
+    if certain > stripe.parityChunks { return true }
+    throw FileOperationError(.inputOutput, "disks are offline or fail to read")
   }
 
   private func unsyncedWrites() async throws(FileOperationError) -> [InodeNumber: [UInt64: [Write]]] {

@@ -67,7 +67,6 @@ public final class FileService: Sendable {
   let hasUnsyncedContent = Atomic(false)
   /// True if chunks may be torn that could not be examined. Checkpoints are not recorded then.
   let hasUnverifiedWrites = Atomic(false)
-  let knownSyncFailures = Atomic(0)
   /// The bytes in the buffers of all files.
   let buffered = Atomic(0)
   let encoding: AsyncSemaphore
@@ -243,8 +242,11 @@ public final class FileService: Sendable {
 
   /// Commits what was written, and forgets the file after its last handle.
   func close(_ file: OpenFile) async throws(FileOperationError) {
+    // No write may come between the commit and the end of the file's buffers.
+    await file.mutex.lock()
+    defer { file.mutex.unlock() }
     var failure: FileOperationError?
-    do throws(FileOperationError) { try await commit(file) } catch { failure = error }
+    do throws(FileOperationError) { try await commitLocked(file) } catch { failure = error }
     let uncommitted = state.withLock { state -> [FileStripe] in
       file.state.withLock { file in
         file.handles -= 1

@@ -36,10 +36,14 @@ final class OpenFile: Sendable {
     var isCommitUncertain = false
     /// The path for the headers of chunks; nil until it is needed.
     var path: String?
-    /// The error of storing chunks in the background, which the next commit reports.
+    /// The reason why a stripe last returned from `encoding` to `buffers`.
     var error: FileOperationError?
+    /// The number of failed syncs of the disks before the first uncommitted chunk was written.
+    var syncFailures: Int?
     /// They check again when a stripe is stored.
     var waiting: [Waiter<Bool>] = []
+
+    var uncommittedStripes: Int { buffers.count + encoding.count + stored.count }
 
     /// True while the size of stripes may still change.
     var isEmpty: Bool { attributes.size == 0 && !isModified }

@@ -5,18 +5,23 @@ import Runtime
 /// Stripes that the log no longer refers to. Their chunks are removed after the next sync, because until then a power failure
 /// may bring back the older events, which do refer to them.
 final class GarbageQueue: Sendable {
-  private let stripes = LockedValue<[StoredStripe]>([])
+  /// With the number of failed syncs before the chunks that replace it were written; nil if none do.
+  typealias Entry = (stripe: StoredStripe, syncFailures: Int?)
 
-  func add(_ new: [StoredStripe]) {
-    if !new.isEmpty { stripes.withLock { $0 += new } }
+  private let entries = LockedValue<[Entry]>([])
+
+  func add(_ stripes: [StoredStripe], replacedAfter syncFailures: Int? = nil) {
+    if !stripes.isEmpty { entries.withLock { $0 += stripes.map { ($0, syncFailures) } } }
   }
 
-  var count: Int { stripes.withLock { $0.count } }
+  func putBack(_ taken: [Entry]) { entries.withLock { $0 += taken } }
 
-  func takeAll() -> [StoredStripe] {
-    stripes.withLock { stripes in
-      defer { stripes = [] }
-      return stripes
+  var count: Int { entries.withLock { $0.count } }
+
+  func takeAll() -> [Entry] {
+    entries.withLock { entries in
+      defer { entries = [] }
+      return entries
     }
   }
 }
