@@ -2,6 +2,7 @@
 
 import argparse
 import fcntl
+import itertools
 import multiprocessing
 import os
 import random
@@ -78,6 +79,14 @@ class Mounts:
         self.node.run("replay", "--verify", "--projection=files")
 
 
+def first_entry(mounts):
+    """The first entry of a new file system has the lowest position."""
+    os.mkdir(f"{mounts.own}/first")
+    for directory in (mounts.own, mounts.remote[0]):
+        with os.scandir(directory) as entries:
+            expect("names", [entry.name for entry in itertools.islice(entries, 1000)].count("first"), 1)
+
+
 def posix(mounts):
     """Each call has the result that it has on ext4."""
     def results(directory):
@@ -130,6 +139,23 @@ def times(mounts):
                 expect(f"the time of {seen}/{name}", os.stat(f"{seen}/{name}").st_mtime_ns, kept)
             expect("content", mounts.node.retrieve(f"/{name}"), b"old")
     expect("files", len(mounts.node.paths("--prefix=/times/")), 2 * len(cases))
+
+
+def privileges(mounts):
+    """A user's write clears the set-user-id bit, also after the user has switched O_APPEND off."""
+    def overwrite(path):
+        os.setuid(1000)
+        with open(path, "ab", 0) as file:
+            fcntl.fcntl(file, fcntl.F_SETFL, 0)
+            os.pwrite(file.fileno(), b"new", 0)
+    for directory in (mounts.own, mounts.remote[0]):
+        path = write(f"{directory}/privileged", b"old")
+        os.chmod(path, 0o4777)
+        writer = multiprocessing.get_context("fork").Process(target=overwrite, args=(path,))
+        writer.start()
+        writer.join()
+        expect("content and mode", (read(path), oct(os.stat(path).st_mode & 0o7777)), (b"new", "0o777"))
+        os.unlink(path)
 
 
 def hold_files(directory, connection):
@@ -227,7 +253,9 @@ def locks(mounts):
     crashes(mounts, "--appends")
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (posix, coherence, policies, times, restart, helper, programs, crashes, locks)}
+SCENARIOS = {
+    scenario.__name__: scenario
+    for scenario in (first_entry, posix, coherence, policies, times, privileges, restart, helper, programs, crashes, locks)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)

@@ -164,7 +164,7 @@ public enum RenameMode: Int, Hashable, Sendable {
 /// An entry of a directory.
 public struct DirectoryEntry: Hashable, Sendable {
   public var name: ByteBuffer
-  /// The position of the entry, which it keeps; greater than 2.
+  /// The position of the entry, which it keeps; 2 or more.
   public var cookie: UInt64
   public var attributes: FileAttributes
 

@@ -94,7 +94,7 @@ extension MountRequest {
     }
   }
 
-  /// Lists a directory. `.` and `..` have the offsets 1 and 2, and entries their cookies.
+  /// Lists a directory. `.` and `..` have the offsets 1 and 2, and entries their cookies plus 1.
   fileprivate func list(_ directory: fuse_ino_t, _ size: Int, after offset: off_t, withAttributes: Bool) {
     execute { request, mount throws(FileOperationError) in
       let cache = mount.cache.begin()
@@ -102,7 +102,7 @@ extension MountRequest {
       if offset < 1 { page.append(dots: ".", inode: directory, offset: 1) }
       if offset < 2 { page.append(dots: "..", inode: directory, offset: 2) }
       let entries = try await mount.operations.entries(
-        of: InodeNumber(directory), after: offset <= 2 ? 0 : UInt64(offset), maximum: page.entriesMaximum,
+        of: InodeNumber(directory), after: offset <= 2 ? 0 : UInt64(offset - 1), maximum: page.entriesMaximum,
         as: request.caller)
       let timeouts = mount.cache.timeouts(since: cache)
       for entry in entries where !page.append(entry, timeouts) { break }
@@ -149,7 +149,7 @@ private struct DirectoryPage {
         text[name.count] = 0
         return append(
           text.baseAddress?.assumingMemoryBound(to: CChar.self), fuse_entry_param(entry.attributes, timeouts),
-          off_t(entry.cookie))
+          off_t(entry.cookie + 1))
       }
     }
   }

@@ -28,7 +28,7 @@ extension Mount {
         }
         mount.openFiles.setNew(opened.attributes.inode, true)
         var entry = fuse_entry_param(opened.attributes, mount.cache.timeouts(since: cache))
-        try await mount.add(opened, mode, information) { information in
+        try await mount.add(opened, mode, by: request.caller, information) { information in
           fuse_reply_create(request.pointer, &entry, &information)
         }
       }
@@ -38,7 +38,9 @@ extension Mount {
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         let mode = OpenMode(information.flags, delaysWrites: mount.delaysWrites)
         let opened = try await mount.operations.open(InodeNumber(inode), mode, as: request.caller)
-        try await mount.add(opened, mode, information) { fuse_reply_open(request.pointer, &$0) }
+        try await mount.add(opened, mode, by: request.caller, information) {
+          fuse_reply_open(request.pointer, &$0)
+        }
       }
     }
     callbacks.read = { request, _, count, offset, information in
@@ -134,11 +136,11 @@ extension Mount {
   /// Remembers an opened file and replies with it. If the program was killed in the meantime, the kernel does not know the file
   /// and will not release it.
   private func add(
-    _ opened: OpenedFile, _ mode: OpenMode, _ information: fuse_file_info,
+    _ opened: OpenedFile, _ mode: OpenMode, by caller: Caller, _ information: fuse_file_info,
     _ reply: (inout fuse_file_info) -> Int32
   ) async throws(FileOperationError) {
     var information = information
-    let file = openFiles.add(opened, mode, &information)
+    let file = openFiles.add(opened, mode, by: caller, &information)
     // The kernel drops the content of a file that has changed, but not its size.
     if information.keep_cache == 0 && !openFiles.isNew(file.inode) {
       fuse_lowlevel_notify_inval_inode(session, file.inode.rawValue, -1, 0)

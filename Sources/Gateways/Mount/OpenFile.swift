@@ -10,6 +10,7 @@ final class OpenFile: Sendable {
   let handle: FileHandle
   let inode: InodeNumber
   let mode: OpenMode
+  private let opener: Caller
   /// True if something was written since the last flush.
   let isWritten = Atomic(false)
   /// The same file, opened for appending if `handle` is not, and the other way round.
@@ -17,10 +18,11 @@ final class OpenFile: Sendable {
   /// The attributes at the last lock.
   private let observed = LockedValue<FileAttributes?>(nil)
 
-  init(_ opened: OpenedFile, _ mode: OpenMode) {
+  init(_ opened: OpenedFile, _ mode: OpenMode, by opener: Caller) {
     handle = opened.handle
     inode = opened.attributes.inode
     self.mode = mode
+    self.opener = opener
   }
 
   /// The file of a request.
@@ -49,8 +51,9 @@ final class OpenFile: Sendable {
     if appends == mode.contains(.append) { return handle }
     if let existing = counterpart.withLock({ $0 }) { return existing }
     let mode = mode.symmetricDifference(.append).subtracting([.truncate, .exclusive])
-    let opened = try await operations.open(inode, mode, as: Caller(user: 0, group: 0, needsCheck: false))
-      .handle
+    // The user decides whether writes clear the set-user-id bit.
+    let caller = Caller(user: opener.user, group: opener.group, needsCheck: false)
+    let opened = try await operations.open(inode, mode, as: caller).handle
     let used = counterpart.withLock { counterpart in
       if counterpart == nil { counterpart = opened }
       return counterpart ?? opened
@@ -95,8 +98,10 @@ final class OpenFileTable: Sendable {
   var inodes: Set<InodeNumber> { state.withLock { Set($0.files.values.map(\.inode)) } }
 
   /// Adds a file and sets what the kernel needs to know of it.
-  func add(_ opened: OpenedFile, _ mode: OpenMode, _ information: inout fuse_file_info) -> OpenFile {
-    let file = OpenFile(opened, mode)
+  func add(_ opened: OpenedFile, _ mode: OpenMode, by caller: Caller, _ information: inout fuse_file_info)
+    -> OpenFile
+  {
+    let file = OpenFile(opened, mode, by: caller)
     information.fh = UInt64(UInt(bitPattern: Unmanaged.passUnretained(file).toOpaque()))
     let (address, generation) = (information.fh, opened.attributes.generation)
     let isUnchanged = state.withLock { state in
