@@ -119,6 +119,14 @@ struct DamageTests {
     }
   }
 
+  @Test func `a repair keeps an unreadable chunk that it cannot replace`() async throws {
+    let files = SimulatedFileSystem()
+    let fixture = try await StoreFixture(disks: 6, files: files)
+    let stripe = try await fixture.write(content(1000), .fourPlusTwo)
+    files.faults.add(FaultRule(.fail(.inputOutput), on: [.open], of: .inside("/disks/3")))
+    #expect(try await fixture.store.repair(stripe).disks == stripe.disks)
+  }
+
   @Test func `too many open files are not the fault of a disk`() async throws {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)

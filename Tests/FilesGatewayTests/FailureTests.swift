@@ -101,9 +101,10 @@ import Testing
 
       // The sync after a failed one is doubted as well. Then versions are removed as usual.
       try await client.write(Self.content, as: "other")
-      await service.checkpoint()
-      let count = fixture.chunkFiles()
-      try await client.write(Self.content, as: "other")
+      for _ in 1...2 { await service.checkpoint() }
+      let (other, count) = (try await client.open("other"), fixture.chunkFiles())
+      try await client.write(Self.content, to: other, at: 0)
+      try await client.close(other)
       await service.checkpoint()
       #expect(fixture.chunkFiles() == count)
     }

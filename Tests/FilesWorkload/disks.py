@@ -249,6 +249,28 @@ def recovery_without_disks(program, folder):
         finish(node.start(), files)
 
 
+def older_backup(program, folder):
+    """`recover` adds what was written since the backup of the data directory, and changes nothing else."""
+    with start(program, folder, 3) as node:
+        files = {name: read(write(f"{folder}/mnt/{name}", rng.randbytes(2 * STRIPE + 5))) for name in ("changed", "same")}
+        write(f"{folder}/mnt/empty", b"")
+        node.stop()
+        shutil.copytree(f"{folder}/data", f"{folder}/backup")
+        node.start()
+        for name, offset in (("changed", STRIPE + 1), ("empty", 0)):
+            with open(f"{folder}/mnt/{name}", "r+b") as file:
+                file.seek(offset)
+                file.write(rng.randbytes(3 * STRIPE))
+            files[name] = stored(node, name)
+        node.stop()
+        shutil.rmtree(f"{folder}/data")
+        os.rename(f"{folder}/backup", f"{folder}/data")
+        expect_in("recover", node.files("recover"), "2 files recovered")
+        expect_in("a second time", node.files("recover"), "0 files recovered")
+        node.files("repair", "--orphans")
+        finish(node.start(), files)
+
+
 def lost_data_directory(program, folder):
     """`recover` rebuilds paths, owners, modes, times and content from chunks, without one of the disks."""
     with start(program, folder, 3) as node:
@@ -261,6 +283,8 @@ def lost_data_directory(program, folder):
             file.seek(5 * STRIPE)
             file.write(b"end")
         files["sparse"], before = bytes(5 * STRIPE) + b"end", os.stat(f"{folder}/mnt/sparse")
+        files["cut"] = read(write(f"{folder}/mnt/cut", rng.randbytes(3 * STRIPE)))[:100]
+        os.truncate(f"{folder}/mnt/cut", 100)
         os.unlink(f"{folder}/mnt/d0/f0")
         replaced, files["d0/f0"] = files["d0/f0"], read(write(f"{folder}/mnt/d0/f0", b"newer"))
         node.stop()
@@ -278,7 +302,9 @@ def lost_data_directory(program, folder):
         finish(node, files | {f"lost+found/{name}": replaced})
 
 
-SCENARIOS = [deleted_disk, unmounted_disk, added_and_retired_disks, full_disks, scrubbing, torn_writes, lost_data_directory, recovery_without_disks]
+SCENARIOS = [
+    deleted_disk, unmounted_disk, added_and_retired_disks, full_disks, scrubbing, torn_writes, lost_data_directory, older_backup,
+    recovery_without_disks]
 
 if __name__ == "__main__":
     if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):

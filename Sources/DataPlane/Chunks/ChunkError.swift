@@ -75,6 +75,14 @@ public struct ChunkDamage: Hashable, Sendable {
   public let disk: DiskNumber?
   public let kind: Kind
 
+  /// True if the chunk cannot be read now, which says nothing about its content.
+  public var mayBeIntact: Bool {
+    switch kind {
+    case .diskOffline, .unreadable: true
+    case .lost, .missing, .wrongLength, .corrupt, .foreign, .inconsistent: false
+    }
+  }
+
   public init(chunk: Int, disk: DiskNumber?, kind: Kind) {
     self.chunk = chunk
     self.disk = disk

@@ -128,7 +128,7 @@ extension ChunkStore {
       try write(inspection.encoded, chunks, of: &repaired, description(of: repaired))
       let written = Set(chunks.filter { repaired.disks[$0] != nil })
       // Without a replacement, the chunk is needed when its disk comes back.
-      for found in damage where found.kind == .diskOffline && !written.contains(found.chunk) {
+      for found in damage where found.mayBeIntact && !written.contains(found.chunk) {
         if !repaired.disks.contains(found.disk) { repaired.disks[found.chunk] = found.disk }
       }
       return (repaired, written)

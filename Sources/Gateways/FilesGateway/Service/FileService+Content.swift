@@ -181,7 +181,12 @@ extension FileService {
   ///
   /// - Parameter size: cuts or extends the file.
   func commitLocked(_ file: OpenFile, truncatingTo size: UInt64? = nil) async throws(FileOperationError) {
-    if size == nil && file.state.withLock({ !$0.isModified }) { return }
+    let isModified = file.state.withLock { state in
+      // Chunks record the size. Being modified, the file keeps it if other attributes change meanwhile.
+      if let size { (state.attributes.size, state.isModified) = (size, true) }
+      return state.isModified
+    }
+    if !isModified { return }
     // The writes were acknowledged, perhaps to other clients than the one that has cancelled its call.
     try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
       try await self.storeBuffers(of: file)
@@ -202,8 +207,6 @@ extension FileService {
 
   private func commitStored(of file: OpenFile, truncatingTo size: UInt64?) async throws(FileOperationError) {
     let (change, syncFailures) = file.state.withLock { state in
-      // Being modified, it keeps the size if other attributes change meanwhile.
-      if let size { (state.attributes.size, state.isModified) = (size, true) }
       let stripeBytes = UInt64(state.coding.stripeBytes)
       let change = ContentChange(
         file.inode, size: state.attributes.size, stripeBytes: state.coding.stripeBytes,

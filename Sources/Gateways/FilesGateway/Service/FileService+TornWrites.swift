@@ -53,13 +53,7 @@ extension FileService {
   /// Throws if that depends on chunks that may be intact, but cannot be read now.
   private func isTorn(_ stripe: FileStripe, _ damage: [ChunkDamage]) throws(FileOperationError) -> Bool {
     if damage.count <= stripe.parityChunks { return false }
-    let certain = damage.count { chunk in
-      switch chunk.kind {
-      case .diskOffline, .unreadable: false
-      case .lost, .missing, .wrongLength, .corrupt, .foreign, .inconsistent: true
-      }
-    }
-    if certain > stripe.parityChunks { return true }
+    if damage.count(where: { !$0.mayBeIntact }) > stripe.parityChunks { return true }
     throw FileOperationError(.inputOutput, "disks are offline or fail to read")
   }
 

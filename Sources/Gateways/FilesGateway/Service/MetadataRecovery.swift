@@ -7,7 +7,7 @@ public import Namespace
 import Runtime
 import Synchronization
 
-/// Rebuilds names, attributes and stripes from the headers of chunks, for files that the log does not have.
+/// Rebuilds names, attributes and stripes from the headers of chunks, for files that the log does not have, or has in an older state.
 ///
 /// A file is put together in `/lost+found` and then gets the path of its newest chunk, so that an interrupted recovery can be
 /// repeated. Of several files with one path, the newest gets it.
@@ -54,7 +54,7 @@ public struct MetadataRecovery {
       return (inode, path)
     }
     if let known, known.1 != Self.unnamedPath(file.fileID) {
-      return try await replacePlaceholders(of: known.0, file)
+      return try await update(known.0, from: file, &report)
     }
     let inode: InodeNumber
     if let known { inode = known.0.attributes.inode } else { inode = try await create(file) }
@@ -63,20 +63,55 @@ public struct MetadataRecovery {
     report.unnamedFiles += try await name(file)
   }
 
-  /// Adds the stripes that an earlier recovery has found lost, because disks were missing.
-  private func replacePlaceholders(of known: StoredInode, _ file: RecoveredFile)
+  /// Adds the stripes that were written after the log's backup, or whose disks were missing in an earlier recovery. A stripe
+  /// that can be read is never replaced.
+  private func update(_ known: StoredInode, from file: RecoveredFile, _ report: inout Report)
     async throws(FileOperationError)
   {
     let attributes = known.attributes
-    let lost = Set(
-      try await service.stripes(of: attributes.inode, from: 0).filter(\.isPlaceholder).map(\.index))
-    for stripe in file.stripes where lost.contains(stripe.index) {
+    let stripeBytes = attributes.storedBytes > 0 ? UInt64(known.stripeBytes) : stripeBytes(of: file)
+    let logged = Dictionary(
+      try await service.stripes(of: attributes.inode, from: 0).map { ($0.index, $0) }
+    ) { first, _ in first }
+    // Older chunks are leftovers of content that was removed.
+    let modified = file.description.modified.flatMap { $0 >= attributes.modified ? $0 : nil }
+    let size = modified == nil ? 0 : min(file.description.fileBytes ?? 0, UInt64(Int64.max))
+    var added: [FileStripe] = []
+    for stripe in file.stripes where stripe.fits(stripeBytes) {
+      guard let old = logged[stripe.index] else {
+        if stripe.offset < size { added.append(FileStripe(stripe)) }
+        continue
+      }
+      guard old.version < stripe.version else { continue }
+      let damage =
+        old.isPlaceholder ? nil : try await service.damage(of: service.location(of: old, in: known), .shallow)
+      if damage.map({ $0.count > old.parityChunks }) ?? true { added.append(FileStripe(stripe)) }
+    }
+    if added.isEmpty { return }
+    let lost = file.lostStripes.filter { logged[$0] == nil && $0 < (size + stripeBytes - 1) / stripeBytes }
+    added += lost.map { FileStripe(placeholder: $0, size: size, stripeBytes: stripeBytes) }
+    try await commit(
+      added, to: attributes.inode, size: max(attributes.size, size), stripeBytes: stripeBytes,
+      modified: modified ?? attributes.modified)
+    report.files += 1
+    report.lostStripes += lost.count
+  }
+
+  private func commit(
+    _ stripes: [FileStripe], to inode: InodeNumber, size: UInt64, stripeBytes: UInt64, modified: Timestamp
+  ) async throws(FileOperationError) {
+    for first in stride(from: 0, to: stripes.count, by: FileService.stripesPerEvent) {
       let change = ContentChange(
-        attributes.inode, size: attributes.size, stripeBytes: known.stripeBytes,
-        stripes: [FileStripe(stripe)],
-        modified: attributes.modified.nanoseconds)
+        inode, size: size, stripeBytes: Int(stripeBytes),
+        stripes: Array(stripes[first...].prefix(FileService.stripesPerEvent)), modified: modified.nanoseconds)
       _ = try await service.submit(.write(change))
     }
+  }
+
+  private func stripeBytes(of file: RecoveredFile) -> UInt64 {
+    let first =
+      file.stripes.first.map { $0.shardBytes * $0.dataChunks } ?? service.policies.standard.stripeBytes
+    return min(max(1, file.description.stripeBytes ?? UInt64(first)), 1 << 30)
   }
 
   private static func unnamedPath(_ file: UUID) -> String { "/lost+found/\(file)" }
@@ -95,39 +130,20 @@ public struct MetadataRecovery {
   private func addStripes(of file: RecoveredFile, to inode: InodeNumber) async throws(FileOperationError)
     -> Int
   {
-    let first =
-      file.stripes.first.map { $0.shardBytes * $0.dataChunks } ?? service.policies.standard.stripeBytes
-    let stripeBytes = min(max(1, file.description.stripeBytes ?? UInt64(first)), 1 << 30)
-    let size = min(file.fileBytes, UInt64(Int64.max))
-    func fits(_ stripe: StoredStripe) -> Bool {
-      stripe.offset.quotientAndRemainder(dividingBy: stripeBytes) == (stripe.index, 0)
-        && stripe.contentBytes <= stripeBytes
-    }
-    let lost = (file.lostStripes + file.stripes.filter { !fits($0) }.map(\.index))
+    let (stripeBytes, size) = (stripeBytes(of: file), min(file.fileBytes, UInt64(Int64.max)))
+    let lost = (file.lostStripes + file.stripes.filter { !$0.fits(stripeBytes) }.map(\.index))
       .filter { $0 < (size + stripeBytes - 1) / stripeBytes }
-      .map { index in
-        let bytes = Int(min(stripeBytes, size - index * stripeBytes))
-        return FileStripe(
-          index: index, version: 0, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1, parityChunks: 1,
-          checksum: 0, disks: [0, 0])
-      }
+      .map { FileStripe(placeholder: $0, size: size, stripeBytes: stripeBytes) }
     let lostIndexes = Set(lost.map(\.index))
     let present = Set(
       try await service.stripes(of: inode, from: 0).filter {
         !$0.isPlaceholder || lostIndexes.contains($0.index)
       }
       .map(\.index))
-    var missing = (file.stripes.filter(fits).map(FileStripe.init) + lost).filter {
-      !present.contains($0.index)
-    }[...]
-    while !missing.isEmpty {
-      let change = ContentChange(
-        inode, size: size, stripeBytes: Int(stripeBytes),
-        stripes: Array(missing.prefix(FileService.stripesPerEvent)),
-        modified: (file.description.modified ?? file.modified).nanoseconds)
-      _ = try await service.submit(.write(change))
-      missing = missing.dropFirst(change.stripes.count)
-    }
+    let found = file.stripes.filter { $0.fits(stripeBytes) }.map(FileStripe.init) + lost
+    try await commit(
+      found.filter { !present.contains($0.index) }, to: inode, size: size, stripeBytes: stripeBytes,
+      modified: file.description.modified ?? file.modified)
     return lost.count
   }
 
@@ -159,7 +175,20 @@ public struct MetadataRecovery {
   }
 }
 
+extension StoredStripe {
+  fileprivate func fits(_ stripeBytes: UInt64) -> Bool {
+    offset.quotientAndRemainder(dividingBy: stripeBytes) == (index, 0) && contentBytes <= stripeBytes
+  }
+}
+
 extension FileStripe {
+  fileprivate init(placeholder index: UInt64, size: UInt64, stripeBytes: UInt64) {
+    let bytes = Int(min(stripeBytes, size - index * stripeBytes))
+    self.init(
+      index: index, version: 0, contentBytes: bytes, chunkBytes: bytes, dataChunks: 1, parityChunks: 1,
+      checksum: 0, disks: [0, 0])
+  }
+
   /// True for a stripe of which the recovery has found too few chunks.
   var isPlaceholder: Bool { version == 0 }
 }
