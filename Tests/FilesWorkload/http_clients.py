@@ -253,6 +253,9 @@ def properties(node):
     equal(node.patch("/described", "<x:a x:b='1&#10;\"'>t&#13;<c xmlns=''>&lt;</c>u</x:a>"), ["200"])
     equal(node.patch("/described", "<x:a/><D:getetag/>"), ["403", "424"])
     equal(node.patch("/described", f"<x:a>{'a' * 65536}</x:a>"), ["507"])
+    many = "".join(f"<p{number}/>" for number in range(3800))
+    language = f"<propertyupdate xmlns='DAV:' xml:lang='{'a' * 90_000}'><set><prop>{many}</prop></set></propertyupdate>"
+    node.request(400, "PROPPATCH", "/described", language)
     node.request(201, "COPY", "/described", None, {"Destination": "/copied"})
     value = node.properties("/copied").find(".//{urn:x}a")
     equal((value.attrib, value.text, value[0].tag, value[0].text, value[0].tail),

@@ -131,9 +131,15 @@ extension FileRequest {
     return entry
   }
 
+  /// A directory above the source was renamed during the request, so that replacing the destination would remove the source.
+  private static var moved: HTTPError {
+    HTTPError(409, code: "source_moved", "the source is at the destination now")
+  }
+
   /// Removes the destination, unless a rename can replace it in one step.
   private func clear(_ target: Entry, for source: FileAttributes, _ failures: inout Failures) async throws {
     guard let old = target.existing, old.isDirectory || source.isDirectory else { return }
+    if old.inode == source.inode { throw Self.moved }
     try await remove(old, at: target.path, from: target.directory.inode, &failures)
   }
 
@@ -144,6 +150,9 @@ extension FileRequest {
     return try await server.paths.withLock(path, destination) {
       let (source, resource) = try await removableEntry()
       let target = try await replaceableEntry(at: destination)
+      if source.directory.inode == target.directory.inode && path.name == destination.name {
+        throw Self.moved
+      }
       // The rename would fail after the destination is gone.
       if resource.isDirectory && source.directory.inode != target.directory.inode {
         try Permissions.check(.write, of: resource, for: caller)

@@ -172,6 +172,10 @@ extension FileRequest {
     for instruction in body.children where [.dav("set"), .dav("remove")].contains(instruction.name) {
       guard let list = instruction["prop"] else { throw invalid }
       let language = [list, instruction, body].flatMap(\.attributes).first { $0.name == .language }
+      // It is copied to every property.
+      if let language, language.value.utf8.count > XMLNode.Limit.nameBytes {
+        throw .badRequest(code: "invalid_proppatch", "xml:lang is too long")
+      }
       for var property in list.children {
         if let language, !property.attributes.contains(where: { $0.name == .language }) {
           property.attributes.append(language)
