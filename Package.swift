@@ -289,8 +289,9 @@ let suites: [Target] = [
   tests(
     "FilesGatewayTests",
     [
-      "Chunks", "Core", "DomainTestKit", "Files", "FilesGateway", "FilesProtocol", "FilesTestKit",
-      "FilesTesting", "InteropPrograms", "Log", "Namespace", "Observability", "Projections", "Runtime",
+      "Chunks", "Core", "Database", "DomainTestKit", "Files", "FilesGateway", "FilesProtocol",
+      "FilesTestKit", "FilesTesting", "InteropPrograms", "Log", "Namespace", "Observability", "Projections",
+      "Runtime",
     ]),
   tests(
     "FilesClientTests",

@@ -7,11 +7,11 @@ enum ProgramLocation {
   /// The command that starts this program from its working directory: its name if that is found on PATH, or else the
   /// shorter of the relative and the absolute path.
   static func command(environment: [String: String]) -> String {
-    guard let executable = resolved("/proc/self/exe") else { return "varve" }
+    guard let executable = realPath(of: "/proc/self/exe") else { return "varve" }
     let name = String(executable.split(separator: "/").last ?? "varve")
     let directories = (environment["PATH"] ?? "").split(separator: ":")
-    if directories.contains(where: { resolved("\($0)/\(name)") == executable }) { return name }
-    guard let workingDirectory = resolved(".") else { return executable }
+    if directories.contains(where: { realPath(of: "\($0)/\(name)") == executable }) { return name }
+    guard let workingDirectory = realPath(of: ".") else { return executable }
     let relative = relativePath(to: executable, from: workingDirectory)
     return relative.count < executable.count ? relative : executable
   }
@@ -38,10 +38,11 @@ enum ProgramLocation {
     if isPlain && !text.isEmpty { return text }
     return "'" + text.split(separator: "'", omittingEmptySubsequences: false).joined(separator: "'\\''") + "'"
   }
+}
 
-  private static func resolved(_ path: String) -> String? {
-    guard let resolved = realpath(path, nil) else { return nil }
-    defer { free(resolved) }
-    return String(cString: resolved)
-  }
+/// The absolute path without symbolic links; nil if there is no such file.
+func realPath(of path: String) -> String? {
+  guard let resolved = realpath(path, nil) else { return nil }
+  defer { free(resolved) }
+  return String(cString: resolved)
 }

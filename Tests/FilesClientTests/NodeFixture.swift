@@ -196,16 +196,18 @@ struct TestAdministration: FileAdministration {
     try await files.entries(of: .root, after: 0, maximum: 1000, as: .root)
   }
 
-  func files(withPrefix prefix: String, after path: String?, maximum: Int)
+  func files(withPrefix prefix: String, after path: ByteBuffer?, maximum: Int)
     async throws(FileOperationError) -> [FileSummary]
   {
     let summaries = try await all().map { entry in
       FileSummary(
-        path: "/" + String(decoding: [UInt8](entry.name), as: UTF8.self), fileID: entry.attributes.fileID,
+        pathBytes: ByteBuffer(Array("/".utf8) + [UInt8](entry.name)), fileID: entry.attributes.fileID,
         size: entry.attributes.size, stripes: 1, chunks: 6, created: entry.attributes.created)
     }
     return Array(
-      summaries.filter { $0.path.hasPrefix(prefix) && $0.path > path ?? "" }.sorted { $0.path < $1.path }
+      summaries.filter {
+        $0.path.hasPrefix(prefix) && $0.path > path.flatMap { String(validating: $0) } ?? ""
+      }.sorted { $0.path < $1.path }
         .prefix(maximum))
   }
 

@@ -1,5 +1,6 @@
 import Chunks
 import Core
+import Database
 import DomainTestKit
 import Files
 import FilesGateway
@@ -47,6 +48,15 @@ import Testing
     }
     let verification = try await fixture.domain.verify()
     #expect(verification.holds, "\(verification)")
+    let (all, regular) = try await fixture.domain.withDomain { namespace, _ in
+      try await namespace.read { tables throws(DatabaseError) in
+        let queries = NamespaceQueries(tables)
+        let all = try await queries.deletedFiles(until: .max, maximum: 1000)
+        let regular = try await queries.deletedFiles(until: .max, onlyRegular: true, maximum: 1000)
+        return (all, regular)
+      }
+    }
+    #expect(!regular.isEmpty && regular.map(\.inode) == all.filter { $0.kind == .file }.map(\.inode))
   }
 
   @Test("Files are read with as many disks lost as there are parity chunks") func lostDisks() async throws {

@@ -110,6 +110,13 @@ def check_errors(node):
     node.store("/new", b"")
     expect("failed calls leave nothing", (node.paths(), totals(node), node.files("restore")), (["/new"], (1, 0, 0, 0), deleted))
     expect("an empty file", node.retrieve("/new"), b"")
+    pipe, link, private = (f"{node.folder}/{name}" for name in ("pipe", "link", "private"))
+    os.mkfifo(pipe)
+    expect_in("a pipe is not replaced", node.files("retrieve", "-f", "/new", "-o", pipe, code=USAGE), "not a regular file")
+    os.chmod(write(private, "old"), 0o600)
+    os.symlink(private, link)
+    node.files("retrieve", "-f", "/new", "-o", link)
+    expect("links and modes stay", (os.path.islink(link), os.stat(private).st_mode & 0o777, read(private)), (True, 0o600, b""))
 
 
 def check_many_files(node):
@@ -337,6 +344,15 @@ def check_moving(program, folder):
     expect("WormFS's chunks are unchanged", (snapshot(root) == before, glob.glob(f"{root}/.*")), (True, []))
 
 
+def check_unusable_policy(program, folder):
+    """The cluster accepts a policy without parity, which files cannot have."""
+    with Node.with_disks(program, folder, 6) as node:
+        node.files("list")
+        node.run("cluster", "policy", "set", "/bare", "-k", "2", "-m", "0")
+        node.start().store("/bare/file", content(5000))
+        expect("chunks and warnings", (len(node.chunks()), len(node.lines("policy ignored"))), (6, 1))
+
+
 def check_scenarios(program, folder):
     with Node.with_disks(program, folder, 6, "files.stripe=64KiB", "files.file_size_maximum=2MiB").start() as node:
         check_empty(node)
@@ -349,7 +365,7 @@ def check_scenarios(program, folder):
 
 def main():
     with tempfile.TemporaryDirectory(prefix="varve-files-") as folder:
-        for check in (check_scenarios, check_configuration, check_import, check_moving):
+        for check in (check_scenarios, check_unusable_policy, check_configuration, check_import, check_moving):
             check(sys.argv[1], f"{folder}/{check.__name__}")
     print("files commands: ok")
 

@@ -5,6 +5,7 @@ Usage: hostile.py PROGRAM
 
 import contextlib
 import errno
+import itertools
 import os
 import queue
 import socket
@@ -262,6 +263,7 @@ def check_uploads(node, root):
     requests.put(None)
     with Client(node.start(), "root") as root:
         expect("an upload after a crash", names(root, directory), [])
+        expect("a file that was linked as an upload", root.RetrieveFile(ref={"path": "/victim"}).data, b"precious")
 
 
 def begins_watch(client):
@@ -271,6 +273,43 @@ def begins_watch(client):
     except grpc.RpcError:
         return False
     return events.cancel()
+
+
+def check_policies(root, alice, home):
+    file = {"ino": alice.Create(parent=home, name=b"policy", mode=0o600).attr.ino}
+    for policy, cause in ((b"1+254/67108864", "with its parity"), (b"1+2/67108864", "with its parity"), (b"200+1/4096", "disks")):
+        alice.refused(errno.EINVAL, "SetXattr", cause, ref=file, name=b"user.wormfs.policy", value=policy)
+    alice.SetXattr(ref=file, name=b"user.wormfs.policy", value=b"1+2/4096")
+    root.refused(errno.EINVAL, "SetStoragePolicy", "", scope_path="/home", policy={"data_shards": 2, "stripe_size": 4096})
+    expect("a refused policy is not stored", root.GetStoragePolicy(scope_path="/home").policy.parity_shards, 1)
+
+
+def check_listings(node, root):
+    directory = root.Mkdir(parent=1, name=b"listed", mode=0o755).attr.ino
+    for name in (b"\x80", b"\x81", b"\xff"):
+        root.Release(handle=root.Create(parent=directory, name=name, mode=0o644).handle)
+    pages = itertools.islice(root.stream("ListFiles", [{"prefix": "/listed/", "page_size": 1}]), 10)
+    expect("pages of names that are not UTF-8", [len(page.files) for page in pages], [1, 1, 1, 0])
+    for _ in range(20):
+        directory = root.Mkdir(parent=directory, name=b"d" * 255, mode=0o755).attr.ino
+    expect("a tree that is too deep", node.paths("--prefix=/listed/d"), ["/listed" + f"/{'d' * 255}" * 16 + "/"])
+    root.Mkdir(parent=directory, name=b"directory", mode=0o755)
+    root.Rmdir(parent=directory, name=b"directory")
+    root.StoreFile(path="/listed/deleted", data=b"x")
+    root.DeleteFile(ref={"path": "/listed/deleted"})
+    deleted = [file.path for page in root.stream("ListDeletedFiles", [{}]) for file in page.files]
+    expect("a file deleted after a directory", deleted.count("/listed/deleted"), 1)
+
+
+def name_like_uploads(root, alice, home):
+    """The next start removes unfinished uploads, and must not take these for some."""
+    def upload(attributes):
+        return f".upload-{uuid.UUID(bytes=attributes.file_id)}".encode()
+    root.StoreFile(path="/victim", mode=0o600, data=b"precious")
+    victim = alice.GetAttr(ref={"path": "/victim"}).attr
+    alice.Link(ref={"ino": victim.ino}, parent=home, name=upload(victim))
+    directory = alice.Mkdir(parent=home, name=b"upload", mode=0o700).attr
+    alice.Rename(old_parent=home, old_name=b"upload", new_parent=home, new_name=upload(directory))
 
 
 def check_limits(node, bob):
@@ -360,6 +399,9 @@ def main():
         check_permissions(root, alice, bob, home)
         check_handles(alice, bob)
         check_roles(node, alice)
+        check_policies(root, alice, home)
+        check_listings(node, root)
+        name_like_uploads(root, alice, home)
         check_limits(node, bob)
         check_removal(node, bob, alice, identities)
         check_uploads(node, root)

@@ -9,7 +9,7 @@ public protocol FileAdministration: Sendable {
   /// Returns files whose paths begin with `prefix`, in the order of their paths, without regard to permissions.
   ///
   /// - Parameter path: that of the last file that the caller has; nil for the beginning.
-  func files(withPrefix prefix: String, after path: String?, maximum: Int)
+  func files(withPrefix prefix: String, after path: ByteBuffer?, maximum: Int)
     async throws(FileOperationError) -> [FileSummary]
   /// Removes all names of a file.
   func remove(_ inode: InodeNumber, as caller: Caller) async throws(FileOperationError)

@@ -4,7 +4,8 @@ public import Runtime
 
 /// A file in a list of all files.
 public struct FileSummary: Hashable, Sendable {
-  public var path: String
+  /// The path as it is stored, which may be invalid UTF-8.
+  public var pathBytes: ByteBuffer
   public var fileID: UUID
   public var size: UInt64
   public var stripes: UInt64
@@ -14,10 +15,10 @@ public struct FileSummary: Hashable, Sendable {
   public var checksum: UInt32?
 
   public init(
-    path: String, fileID: UUID, size: UInt64, stripes: UInt64, chunks: UInt64, created: Timestamp,
+    pathBytes: ByteBuffer, fileID: UUID, size: UInt64, stripes: UInt64, chunks: UInt64, created: Timestamp,
     checksum: UInt32? = nil
   ) {
-    self.path = path
+    self.pathBytes = pathBytes
     self.fileID = fileID
     self.size = size
     self.stripes = stripes
@@ -25,6 +26,8 @@ public struct FileSummary: Hashable, Sendable {
     self.created = created
     self.checksum = checksum
   }
+
+  public var path: String { pathBytes.withReadableBytes { String(decoding: $0, as: UTF8.self) } }
 }
 
 extension FileName {
@@ -33,15 +36,16 @@ extension FileName {
 }
 
 extension NamespaceQueries {
-  /// Returns files whose paths begin with `prefix`, in the order of their paths, without unfinished uploads.
+  /// Returns files whose paths begin with `prefix`, in the order of their paths, without unfinished uploads. A
+  /// directory whose path is too long for any program stands for its content, with a slash at its end.
   ///
   /// - Parameter path: that of the last file that the caller has; nil for the beginning.
   public func files(
-    withPrefix prefix: String, after path: String?, maximum: Int
+    withPrefix prefix: String, after path: ByteBuffer?, maximum: Int
   ) async throws(DatabaseError) -> [FileSummary] {
-    var listing = FileListing(queries: self, prefix: prefix, maximum: maximum)
-    let last = path?.utf8.split(separator: UInt8(ascii: "/")).map { ByteBuffer($0) } ?? []
-    try await listing.list(.root, path: "", after: last[...])
+    var listing = FileListing(queries: self, prefix: Array(prefix.utf8), maximum: maximum)
+    let last = path.map { [UInt8]($0) }?.split(separator: UInt8(ascii: "/")).map { ByteBuffer($0) } ?? []
+    try await listing.list(.root, path: [], after: last[...])
     return listing.files
   }
 
@@ -64,12 +68,16 @@ extension NamespaceQueries {
 
 /// Lists files in the order of their paths, part by part.
 private struct FileListing {
+  /// PATH_MAX. Without a limit, the paths of all levels would take memory in the square of the depth.
+  private static let pathBytesMaximum = 4096
+  private static let slash = [UInt8(ascii: "/")]
+
   let queries: NamespaceQueries
-  let prefix: String
+  let prefix: [UInt8]
   let maximum: Int
   private(set) var files: [FileSummary] = []
 
-  init(queries: NamespaceQueries, prefix: String, maximum: Int) {
+  init(queries: NamespaceQueries, prefix: [UInt8], maximum: Int) {
     self.queries = queries
     self.prefix = prefix
     self.maximum = maximum
@@ -79,7 +87,7 @@ private struct FileListing {
   ///
   /// - Parameter last: the rest of the last path that the caller has.
   mutating func list(
-    _ directory: InodeNumber, path: String, after last: ArraySlice<ByteBuffer>
+    _ directory: InodeNumber, path: [UInt8], after last: ArraySlice<ByteBuffer>
   ) async throws(DatabaseError) {
     var name = ByteBuffer()
     if let first = last.first {
@@ -87,7 +95,8 @@ private struct FileListing {
       if last.count > 1, let inode = try await queries.lookUp(first, in: directory),
         inode.attributes.kind == .directory
       {
-        try await list(inode.attributes.inode, path: "\(path)/\(Self.text(first))", after: last.dropFirst())
+        try await list(
+          inode.attributes.inode, path: path + Self.slash + [UInt8](first), after: last.dropFirst())
       }
       name = first
     }
@@ -95,28 +104,26 @@ private struct FileListing {
       let page = min(1000, maximum - files.count)
       let entries = try await queries.sortedEntries(of: directory, after: name, maximum: page)
       for entry in entries where files.count < maximum {
-        try await add(entry, "\(path)/\(Self.text(entry.name))")
+        try await add(entry, path + Self.slash + [UInt8](entry.name))
       }
       guard entries.count == page, let next = entries.last?.name else { return }
       name = next
     }
   }
 
-  private mutating func add(_ entry: ListedEntry, _ path: String) async throws(DatabaseError) {
+  private mutating func add(_ entry: ListedEntry, _ path: [UInt8]) async throws(DatabaseError) {
     let attributes = entry.inode.attributes
-    if attributes.kind == .directory {
-      if path.hasPrefix(prefix) || prefix.hasPrefix(path + "/") {
+    let isDirectory = attributes.kind == .directory
+    if isDirectory && path.count < Self.pathBytesMaximum {
+      if path.starts(with: prefix) || prefix.starts(with: path + Self.slash) {
         try await list(attributes.inode, path: path, after: [])
       }
-    } else if path.hasPrefix(prefix) && entry.name != FileName.upload(of: attributes.fileID) {
+    } else if path.starts(with: prefix) && entry.name != FileName.upload(of: attributes.fileID) {
       files.append(
         FileSummary(
-          path: path, fileID: attributes.fileID, size: attributes.size, stripes: UInt64(entry.stripes),
-          chunks: UInt64(entry.chunks), created: attributes.created))
+          pathBytes: ByteBuffer(isDirectory ? path + Self.slash : path), fileID: attributes.fileID,
+          size: attributes.size, stripes: UInt64(entry.stripes), chunks: UInt64(entry.chunks),
+          created: attributes.created))
     }
-  }
-
-  private static func text(_ name: ByteBuffer) -> String {
-    name.withReadableBytes { String(decoding: $0, as: UTF8.self) }
   }
 }

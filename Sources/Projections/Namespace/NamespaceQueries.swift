@@ -117,7 +117,9 @@ public struct NamespaceQueries {
     ) { row throws(DatabaseError) in (try row.take(ByteBuffer.self), try row.take(InodeNumber.self)) }
     var files: [FileAttributes] = []
     for (name, number) in entries {
-      if let file = try await inode(number)?.attributes, name == FileName.upload(of: file.fileID) {
+      guard let file = try await inode(number)?.attributes else { continue }
+      // Users can give that name to a directory, or to a link to another user's file.
+      if name == FileName.upload(of: file.fileID) && file.kind == .file && file.links == 1 {
         files.append(file)
       }
     }
@@ -259,14 +261,14 @@ public struct NamespaceQueries {
 
   /// Returns deleted inodes in the order of their deletion, up to a time.
   public func deletedFiles(
-    until time: Int64, maximum: Int
+    until time: Int64, onlyRegular: Bool = false, maximum: Int
   ) async throws(DatabaseError) -> [DeletedFile] {
     try await tables.rows(
       """
       SELECT d.inode, d.directory, d.name, d.deleted_ms, i.kind, i.size
       FROM deleted_files d JOIN inodes i ON i.inode = d.inode
-      WHERE d.deleted_ms <= ?1 ORDER BY d.deleted_ms, d.inode LIMIT ?2
-      """, time, maximum
+      WHERE d.deleted_ms <= ?1 AND (?3 = 0 OR i.kind = ?3) ORDER BY d.deleted_ms, d.inode LIMIT ?2
+      """, time, maximum, onlyRegular ? Int(InodeKind.file.rawValue) : 0
     ) { row throws(DatabaseError) in
       DeletedFile(
         inode: try row.take(), directory: try row.take(), name: try row.take(), deleted: try row.take(),

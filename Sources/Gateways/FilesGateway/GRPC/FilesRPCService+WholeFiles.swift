@@ -100,19 +100,17 @@ extension FilesRPCService {
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
     _ = try client(of: call, .administration)
-    guard var last = String(validating: request.cursor) else {
-      throw GRPCStatus(.invalidArgument, "invalid cursor")
-    }
+    var last = request.cursor
     let maximum = request.pageSize == 0 ? Self.filesStandard : min(Int(request.pageSize), Self.filesMaximum)
     while true {
       let files = try await attempt(call) { () throws(FileOperationError) in
         try await administration.files(
           withPrefix: request.prefix, after: last.isEmpty ? nil : last, maximum: maximum)
       }
-      last = files.last?.path ?? last
+      last = files.last?.pathBytes ?? last
       var response = Wormfs_ListFilesResponse()
       response.files = files.map { Wormfs_FileInfo($0) }
-      response.nextCursor = ByteBuffer(last)
+      response.nextCursor = last
       response.end = files.isEmpty
       try await responses.send(response)
       if files.isEmpty { return }

@@ -45,7 +45,7 @@ public struct FileAdministrator: FileAdministration {
   }
 
   public func files(
-    withPrefix prefix: String, after path: String?, maximum: Int
+    withPrefix prefix: String, after path: ByteBuffer?, maximum: Int
   ) async throws(FileOperationError) -> [FileSummary] {
     try await service.read(isBrief: false) { queries throws(DatabaseError) in
       try await queries.files(withPrefix: prefix, after: path, maximum: maximum)
@@ -87,8 +87,8 @@ public struct FileAdministrator: FileAdministration {
   ) async throws(FileOperationError) -> [DeletedFileSummary] {
     try await service.read(isBrief: false) { queries throws(DatabaseError) in
       var files: [DeletedFileSummary] = []
-      let deleted = try await queries.deletedFiles(until: .max, maximum: count + maximum)
-      for file in deleted.dropFirst(count) where file.kind == .file {
+      let deleted = try await queries.deletedFiles(until: .max, onlyRegular: true, maximum: count + maximum)
+      for file in deleted.dropFirst(count) {
         guard let inode = try await queries.inode(file.inode) else { continue }
         let directory = try await queries.path(of: file.directory)
         let name = file.name.withReadableBytes { String(decoding: $0, as: UTF8.self) }

@@ -393,6 +393,7 @@ public final class FileClient: FileOperations {
         throw FileOperationError(
           .invalid, "a policy has the form 4+2/1048576: data and parity chunks, bytes of a stripe")
       }
+      try service.checkPolicy(coding, of: caller)
       if try await setPolicy(coding, ofDirectory: inode, as: caller) { return }
       // The policy of a file is fixed by its first stripe, since it says where the others begin.
       if try await attributes(of: inode).size > 0 {

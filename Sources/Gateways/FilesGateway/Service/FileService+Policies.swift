@@ -4,13 +4,31 @@ import Database
 import Files
 import FilesProtocol
 public import Namespace
+import Observability
 import Projections
+import Runtime
 
 /// The storage policies of directories, which the cluster has by their paths.
 extension FileService {
+  /// The chunks of a stripe are computed in memory, all at once.
+  private static let encodedStripeBytesMaximum = 128 << 20
+
+  /// Refuses a policy with which a user could fill the node's memory.
+  func checkPolicy(_ coding: StripeCoding, of caller: Caller) throws(FileOperationError) {
+    if coding.shardBytes * coding.chunks > Self.encodedStripeBytesMaximum {
+      throw FileOperationError(.invalid, "a stripe may have up to 128 MiB with its parity")
+    }
+    // Stripes that cannot be stored would fill the write buffers of all users.
+    let disks = chunks.disks.count
+    if caller.user != 0 && coding.chunks > max(disks, policies.standard.chunks) {
+      throw FileOperationError(.invalid, "\(coding.chunks) chunks need more than \(disks) disks")
+    }
+  }
+
   /// Sets a policy; nil removes it.
   func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {
     guard let cluster else { throw FileOperationError(.notSupported, "there is no cluster") }
+    if let coding { _ = try StripeCoding(coding) }
     try await cluster.change(coding.map { .setPolicy(path, $0) } ?? .removePolicy(path))
     try await updatePolicies()
   }
@@ -40,12 +58,11 @@ extension FileService {
     policies.scopes = [:]
     for policy in all {
       let coding: StripeCoding
-      do throws(InvalidStripeCoding) {
-        coding = try StripeCoding(
-          dataChunks: policy.coding.dataShards, parityChunks: policy.coding.parityShards,
-          stripeBytes: policy.coding.stripeBytes)
-      } catch {
-        throw FileOperationError(.invalid, "the policy of \(policy.path) cannot be used: \(error)")
+      do throws(FileOperationError) { coding = try StripeCoding(policy.coding) } catch {
+        if state.withLock({ $0.ignoredPolicies.insert(policy.path).inserted }) {
+          logger.warning("policy ignored", ["path": .describing(policy.path), "cause": .error(error)])
+        }
+        continue
       }
       if policy.path == .root {
         policies.standard = coding
@@ -54,6 +71,17 @@ extension FileService {
       }
     }
     self.policies = policies
+  }
+}
+
+extension StripeCoding {
+  fileprivate init(_ coding: ErasureCoding) throws(FileOperationError) {
+    do throws(InvalidStripeCoding) {
+      try self.init(
+        dataChunks: coding.dataShards, parityChunks: coding.parityShards, stripeBytes: coding.stripeBytes)
+    } catch {
+      throw FileOperationError(.invalid, "files cannot have this policy: \(error)")
+    }
   }
 }
 

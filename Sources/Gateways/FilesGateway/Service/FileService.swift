@@ -40,6 +40,8 @@ public final class FileService: Sendable {
 
   struct State: ~Copyable {
     var policies: StoragePolicies
+    /// Those of the cluster that files cannot have, so that each is logged once.
+    var ignoredPolicies: Set<ScopePath> = []
     var files: [InodeNumber: OpenFile] = [:]
     /// The last attributes of files that were written and closed, for queries that began before.
     var closed: (new: [InodeNumber: FileAttributes], old: [InodeNumber: FileAttributes]) = ([:], [:])

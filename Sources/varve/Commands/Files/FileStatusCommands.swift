@@ -76,7 +76,7 @@ struct FileListCommand: DataCommand {
         try await withCleanup {
           var page: [FileSummary] = []
           repeat {
-            let last = page.last?.path
+            let last = page.last?.pathBytes
             page = try await store.read { tables throws(DatabaseError) in
               try await NamespaceQueries(tables).files(withPrefix: prefix, after: last, maximum: 1000)
             }

@@ -102,8 +102,13 @@ struct FileRetrieveCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     let files = LocalFileSystem()
-    let target = FilePath(output)
-    let (temporary, path) = try files.createTemporaryFile(in: target.parent, for: target.name, mode: .file)
+    // The new file takes the place of the old one, which must not be a device or a link.
+    let target = FilePath(realPath(of: output) ?? output)
+    let old = try FileError.nilIfNotFound { () throws(FileError) in try files.status(of: target) }
+    if let old, old.kind != .file { throw CommandFailure(.usage, "\(output) is not a regular file") }
+    let (temporary, path) = try files.createTemporaryFile(
+      in: target.parent, for: target.name,
+      mode: old.map { FileMode(rawValue: $0.mode.rawValue & 0o777) } ?? .file)
     do {
       try await options.connect(console) { client in
         var request = Wormfs_RetrieveFileRequest()
