@@ -40,6 +40,8 @@ final class CrashingFileSystem: FileOperations {
 
   func anotherClient() -> CrashingFileSystem { CrashingFileSystem(sharing: self) }
 
+  var hasUnflushedWrites: Bool { state.withLock { !$0.undo.isEmpty } }
+
   /// Loses the writes that were not flushed.
   ///
   /// - Parameter stop: ends the server, which closes all files. That stores nothing.

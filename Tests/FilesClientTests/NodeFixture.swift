@@ -79,8 +79,9 @@ final class NodeFixture: @unchecked Sendable {
 
   // MARK: The server
 
-  func start() async throws {
+  func start(bootID: String = "") async throws {
     var settings = settings
+    settings.service.bootID = bootID
     settings.addresses = [.ip(.loopbackV4, port: port.withLock { $0 })]
     let model = model
     let started = FilesServer(
@@ -139,6 +140,8 @@ final class NodeFixture: @unchecked Sendable {
   ) throws -> RemoteFileSystem {
     var configuration = RemoteFileSystem.Configuration(
       nodes: nodes ?? [address], user: user, key: key ?? Self.key(user))
+    // Tests decide which writes a crash finds unflushed.
+    configuration.keptTime = .seconds(3600)
     configure(&configuration)
     return try RemoteFileSystem(configuration, on: group ?? clients, logger: logger)
   }

@@ -202,6 +202,29 @@ import Testing
     }
   }
 
+  @Test(arguments: [false, true]) func aSyncFailsOnceIfFlushedWritesMayBeLost(reboots: Bool) async throws {
+    try await Scene.with { scene in
+      let handle = try await scene.open()
+      try await scene.client.write(ByteBuffer("flushed"), to: handle, at: 0)
+      try await scene.client.flush(handle)
+      try await scene.node.crash()
+      try await scene.node.start(bootID: reboots ? "next" : "")
+      let error = await errorNumber { () throws(FileOperationError) in try await scene.client.sync(handle) }
+      #expect(error == (reboots ? .inputOutput : nil))
+      try await scene.client.sync(handle)
+    }
+  }
+
+  @Test(.timeLimit(.minutes(5))) func flushesFilesThatStayOpen() async throws {
+    try await Scene.with { scene in
+      try await scene.node.withClient("admin", { $0.keptTime = .milliseconds(10) }) { client in
+        let handle = try await client.open(scene.inode, .write, as: .root).handle
+        try await client.write(ByteBuffer("old"), to: handle, at: 0)
+        while scene.node.model.hasUnflushedWrites && !Task.isCancelled { await Task.yield() }
+      }
+    }
+  }
+
   @Test func fencesWritersAfterTheLossOfALock() async throws {
     try await Scene.with { scene in
       let locked = try await scene.open()

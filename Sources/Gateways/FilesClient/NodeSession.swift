@@ -27,6 +27,8 @@ final class NodeSession: Sendable {
   let lifetime: Duration
   /// The user may act as others.
   let isAdmin: Bool
+  /// Changes when the node's machine restarts.
+  let bootID: String
   private let namespace: UUID
   private let channels: NodeChannels
   private let options: GRPCCallOptions
@@ -46,6 +48,7 @@ final class NodeSession: Sendable {
     self.channels = channels
     self.namespace = namespace
     name = response.session
+    bootID = response.bootID
     lifetime = .milliseconds(response.ttlMs)
     isAdmin = response.role == FileUser.Role.admin.rawValue
     clocks = (now, asked)

@@ -26,6 +26,8 @@ final class RemoteFile: Sendable {
     var failure: FileOperationError?
     /// The error of lost writes, for the next flush.
     var loss: FileOperationError?
+    /// The node's boot id at the first flush of writes that are not synced.
+    var unsyncedBoot: String?
     /// The end of a file that is open for appending, as far as this client knows.
     var end: UInt64
   }
@@ -123,6 +125,10 @@ final class RemoteFile: Sendable {
     }
     kept.add(-bytes)
   }
+
+  func noteFlush(inBoot id: String) { state.withLock { $0.unsyncedBoot = $0.unsyncedBoot ?? id } }
+
+  func takeUnsyncedBoot() -> String? { state.withLock { $0.unsyncedBoot.take() } }
 
   /// Forgets all writes, and has the next flush fail.
   func lose(_ error: FileOperationError) {

@@ -3,6 +3,7 @@ import Files
 public import FilesProtocol
 import GRPC
 public import Namespace
+import Observability
 import Runtime
 
 extension RemoteFileSystem {
@@ -230,24 +231,41 @@ extension RemoteFileSystem {
 
   public func sync(_ handle: FileHandle) async throws(FileOperationError) {
     let file = try files.file(handle)
-    try await store(file, Methods.fsync)
+    let boots = files.files(of: file.inode).compactMap { $0.takeUnsyncedBoot() }
+    let boot = try await store(file, syncs: true)
     try file.reportLoss()
+    if boots.contains(where: { $0 != boot }) {
+      throw FileOperationError(.inputOutput, "the node's machine has restarted, and may have lost writes")
+    }
   }
 
-  /// Stores what was written, which then need not be kept.
-  func store(
-    _ file: RemoteFile,
-    _ method: GRPCMethod<Wormfs_HandleRequest, Wormfs_AttrResponse> = Wormfs_WormFSService.Methods.flush
-  ) async throws(FileOperationError) {
+  /// Stores what was written, which then need not be kept. Returns the boot id of the node.
+  @discardableResult
+  func store(_ file: RemoteFile, syncs: Bool = false) async throws(FileOperationError) -> String {
     let writes = file.doneWrites
     // After an error they are kept, so that a later flush cannot succeed without them.
-    try await perform { attempt throws(CallError) in
+    let boot = try await perform { attempt throws(CallError) in
       var request = Wormfs_HandleRequest()
       request.handle = try await self.files.handle(of: file, in: attempt.session)
       request.brief = true
-      _ = try await attempt.session.call(method, request)
+      _ = try await attempt.session.call(syncs ? Methods.fsync : Methods.flush, request)
+      return attempt.session.bootID
     }
+    if !syncs && !writes.isEmpty { file.noteFlush(inBoot: boot) }
     file.drop { writes.contains($0) }
+    return boot
+  }
+
+  /// Stores kept writes until the task is cancelled. Repeated much later, they would overwrite what others have written since.
+  func storeRegularly(on loop: EventLoop) async {
+    while true {
+      do throws(CancellationError) { try await loop.sleep(for: configuration.keptTime) } catch { return }
+      for file in files.kept.count == 0 ? [] : files.all where file.hasWrites {
+        do throws(FileOperationError) { try await store(file) } catch {
+          logger.debug("storing writes failed; they are kept", ["cause": .error(error)])
+        }
+      }
+    }
   }
 
   /// Stores the writes of all handles before the content changes in another way, which repeating them would undo.

@@ -25,6 +25,8 @@ public final class RemoteFileSystem: FileOperations {
     public var outageTimeout: Duration? = .seconds(30)
     /// Written content that is kept in case a node fails. When there is more, it is flushed.
     public var keptBytesMaximum = 32 << 20
+    /// The time after which it is flushed in any case.
+    public var keptTime = Duration.seconds(5)
     /// The time in which a connection must be established.
     public var connectTimeout = Duration.seconds(5)
     /// The time without input after which a connection with open calls is tested, and the time for its response.
@@ -66,6 +68,7 @@ public final class RemoteFileSystem: FileOperations {
   let files: OpenFiles
   /// Held while writes are flushed because there are too many.
   let flushing = AsyncSemaphore(permits: 1)
+  private let storing = LockedValue<Task<Void, Never>?>(nil)
 
   /// Connects when the first operation needs it.
   public init(_ configuration: Configuration, on group: EventLoopGroup, logger: Logger) throws(TLSError) {
@@ -87,6 +90,9 @@ public final class RemoteFileSystem: FileOperations {
     ) { session throws(CallError) in
       try await files.restore(in: session, logger)
     }
+    let loop = group.next()
+    let task = loop.spawn { await self.storeRegularly(on: loop) }
+    storing.withLock { $0 = task }
   }
 
   private static func channel(
@@ -107,7 +113,10 @@ public final class RemoteFileSystem: FileOperations {
 
   /// Ends the session, which closes all files. Later operations fail with EIO.
   public func close() async {
+    let task = storing.withLock { $0.take() }
+    task?.cancel()
     await connector.close()
+    await task?.value
     await channels.close()
   }
 

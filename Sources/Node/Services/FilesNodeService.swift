@@ -128,12 +128,19 @@ package final class FilesNodeService: Service {
     var settings = FilesServer.Configuration(addresses: addresses, identities: identities)
     settings.service = configuration.api
     settings.service.lifetime = configuration.lease
+    settings.service.bootID = try Self.bootID()
     let server = FilesServer(
       settings, on: group,
       administration: administrator, time: time, metrics: metrics, logger: logger
     ) { service.connect(as: $0) }
     try await server.start()
     return server
+  }
+
+  private static func bootID() throws -> String {
+    var id = ByteBuffer()
+    try LocalFileSystem().open("/proc/sys/kernel/random/boot_id", .read).read(exactly: 36, into: &id, at: 0)
+    return id.withReadableBytes { String(decoding: $0, as: UTF8.self) }
   }
 
   /// Applies changes of the cluster's policies to new stripes, and reports the state of the disks to it.

@@ -209,6 +209,7 @@ extension FilesRPCService {
     response.user = Wormfs_Caller(Caller(user: user.user, group: user.group))
     response.role = user.role.rawValue
     response.namespace = session.namespace.bytes
+    response.bootID = configuration.bootID
     response.now = Wormfs_Time(time.wall)
     return response
   }

@@ -20,6 +20,8 @@ public final class FilesRPCService: Sendable {
     public var userOpenFilesMaximum = 262_144
     /// Sessions of a user, with those of connections that have opened none; also the limit of the user's watches.
     public var sessionsMaximum = 1000
+    /// Distinguishes this run of the machine from others.
+    public var bootID = ""
 
     public init() {}
   }
