@@ -204,6 +204,24 @@ def helper(mounts):
     wait("the end of the program", lambda: not any(directory.encode() in command_line(name) for name in os.listdir("/proc")))
 
 
+def detached(mounts):
+    """A program whose mount was detached does not unmount the next one in its directory."""
+    directory = f"{mounts.folder}/detached"
+    os.mkdir(directory)
+    with subprocess.Popen([mounts.node.program, "mount", mounts.node.address, directory], cwd=mounts.folder, stderr=subprocess.PIPE) as old:
+        try:
+            next(line for line in old.stderr if b"node ready" in line)
+            held = os.open(directory, os.O_PATH)
+            subprocess.run(["umount", "--lazy", directory], check=True)
+            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", directory], check=True)
+            old.terminate()
+            expect("exit code, and the next mount", (old.wait(PATIENCE), os.path.ismount(directory)), (0, True))
+            os.close(held)
+        finally:
+            old.kill()
+            subprocess.run(["umount", "--lazy", "--quiet", directory])
+
+
 def command_line(process):
     try:
         return read(f"/proc/{process}/cmdline")
@@ -255,7 +273,7 @@ def locks(mounts):
 
 SCENARIOS = {
     scenario.__name__: scenario
-    for scenario in (first_entry, posix, coherence, policies, times, privileges, restart, helper, programs, crashes, locks)}
+    for scenario in (first_entry, posix, coherence, policies, times, privileges, restart, helper, detached, programs, crashes, locks)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)

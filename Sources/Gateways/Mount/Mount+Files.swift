@@ -28,7 +28,7 @@ extension Mount {
         }
         mount.openFiles.setNew(opened.attributes.inode, true)
         var entry = fuse_entry_param(opened.attributes, mount.cache.timeouts(since: cache))
-        try await mount.add(opened, mode, by: request.caller, information) { information in
+        try await mount.add(opened, mode, by: request.caller, isCreated: true, information) { information in
           fuse_reply_create(request.pointer, &entry, &information)
         }
       }
@@ -75,10 +75,14 @@ extension Mount {
       let isLocked = mount.locks.remove(owner, of: file.inode)
       if !isWritten && !isLocked { return request.succeed() }
       request.execute { request, mount throws(FileOperationError) in
-        // POSIX: a process that closes any descriptor of a file loses all its locks there.
-        if isLocked { try await mount.operations.unlock(0..<UInt64.max, of: owner, of: file.handle) }
-        if isWritten {
-          for handle in file.handles { try await mount.operations.flush(handle) }
+        do throws(FileOperationError) {
+          // POSIX: a process that closes any descriptor of a file loses all its locks there.
+          if isLocked { try await mount.operations.unlock(0..<UInt64.max, of: owner, of: file.handle) }
+          for handle in file.handles where isWritten { try await mount.operations.flush(handle) }
+        } catch {
+          // This may be a copy of the descriptor, whose error nobody sees.
+          if isWritten { file.isWritten.store(true, ordering: .releasing) }
+          throw error
         }
         request.succeed()
       }
@@ -136,13 +140,14 @@ extension Mount {
   /// Remembers an opened file and replies with it. If the program was killed in the meantime, the kernel does not know the file
   /// and will not release it.
   private func add(
-    _ opened: OpenedFile, _ mode: OpenMode, by caller: Caller, _ information: fuse_file_info,
+    _ opened: OpenedFile, _ mode: OpenMode, by caller: Caller, isCreated: Bool = false,
+    _ information: fuse_file_info,
     _ reply: (inout fuse_file_info) -> Int32
   ) async throws(FileOperationError) {
     var information = information
     let file = openFiles.add(opened, mode, by: caller, &information)
     // The kernel drops the content of a file that has changed, but not its size.
-    if information.keep_cache == 0 && !openFiles.isNew(file.inode) {
+    if information.keep_cache == 0 && !isCreated {
       fuse_lowlevel_notify_inval_inode(session, file.inode.rawValue, -1, 0)
     }
     if !options.usesCache {

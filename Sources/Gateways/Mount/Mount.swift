@@ -34,6 +34,7 @@ public final class Mount: @unchecked Sendable {
   private let state = LockedValue(State())
 
   private struct State {
+    var device: String?
     var isInitialized = false
     var initializationWaiter: Waiter<Void>?
     var openChannels: [MountChannel] = []
@@ -85,6 +86,8 @@ public final class Mount: @unchecked Sendable {
   /// Has the kernel cache for longer, while the service reports changes.
   private func startWatching() async throws(MountError) {
     let canWatch = try await runBlocking { () throws(MountError) in
+      let device = self.point.device
+      self.state.withLock { $0.device = device }
       self.point.setReadAhead(bytes: self.options.readAheadBytes)
       return try self.startCacheThread()
     }
@@ -123,7 +126,12 @@ public final class Mount: @unchecked Sendable {
       do {
         // The loops go on to serve: the kernel may have bytes to write.
         while try await !runBlocking({ () throws(MountError) in
-          try self.point.unmount(isForced: SystemTime().monotonic >= deadline)
+          // After `umount -l` the directory may have another mount.
+          if let own = self.state.withLock({ $0.device }), let device = self.point.device, device != own {
+            return true
+          }
+          let isForced = SystemTime().monotonic >= deadline
+          return try self.point.unmount(isForced: isForced) || isForced
         }) {
           try await SystemTime().sleep(for: Self.busyInterval)
         }
@@ -260,9 +268,9 @@ public final class Mount: @unchecked Sendable {
 
   /// Ends the connection to the kernel, unless it has ended, and frees what libfuse has allocated.
   private func close() {
-    if MountChannel.isConnected(fuse_session_fd(session)) && geteuid() == 0
-      && !state.withLock({ $0.isDetached })
-    {
+    let isConnected = MountChannel.isConnected(fuse_session_fd(session))
+    let isDetached = state.withLock { $0.isDetached }
+    if isConnected && geteuid() == 0 && !isDetached {
       // The loops are stopping. Programs would wait forever.
       do throws(MountError) {
         try point.unmount(isForced: true)
@@ -271,7 +279,8 @@ public final class Mount: @unchecked Sendable {
       }
     }
     guard cache.stop() else { return }
-    fuse_session_unmount(session)
+    // With a connection, libfuse unmounts whatever is in the directory now.
+    if !(isConnected && isDetached) { fuse_session_unmount(session) }
     fuse_session_destroy(session)
   }
 }

@@ -50,11 +50,16 @@ struct MountPoint: Sendable {
     return status == 0
   }
 
+  /// The numbers of the file system that is mounted now, as `major:minor`.
+  var device: String? {
+    var (major, minor): (UInt32, UInt32) = (0, 0)
+    return cfuse_device_number(directory, &major, &minor) == 0 ? "\(major):\(minor)" : nil
+  }
+
   /// Sets how much the kernel reads ahead. Without root's rights it stays at 128 KiB.
   func setReadAhead(bytes: Int) {
-    var (major, minor): (UInt32, UInt32) = (0, 0)
-    guard geteuid() == 0, cfuse_device_number(directory, &major, &minor) == 0 else { return }
-    let setting = open("/sys/class/bdi/\(major):\(minor)/read_ahead_kb", O_WRONLY | O_CLOEXEC)
+    guard geteuid() == 0, let device else { return }
+    let setting = open("/sys/class/bdi/\(device)/read_ahead_kb", O_WRONLY | O_CLOEXEC)
     let text = String(bytes / 1024)
     if setting < 0 || write(setting, text, text.utf8.count) < 0 {
       logger.debug("changing the kernel's read-ahead failed", ["error": .error(SystemError.last("write"))])
