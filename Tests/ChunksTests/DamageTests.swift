@@ -127,6 +127,17 @@ struct DamageTests {
     #expect(try await fixture.store.repair(stripe).disks == stripe.disks)
   }
 
+  @Test func `a repair without file descriptors removes no chunk`() async throws {
+    let files = SimulatedFileSystem()
+    let fixture = try await StoreFixture(disks: 6, files: files)
+    let stripe = try await fixture.write(content(1000), .fourPlusTwo)
+    files.faults.add(
+      FaultRule(.fail(.tooManyOpenFiles), on: [.open], of: .path(try fixture.path(0, of: stripe))))
+    await #expect(throws: ChunkError.self) { try await fixture.store.repair(stripe) }
+    files.faults.removeAll()
+    #expect(try await fixture.store.check(stripe, .deep).isEmpty)
+  }
+
   @Test func `too many open files are not the fault of a disk`() async throws {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)

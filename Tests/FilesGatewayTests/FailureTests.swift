@@ -39,6 +39,19 @@ import Testing
     try await fixture.expect(Self.content, in: "file")
   }
 
+  @Test("A hole outlasts a crash without a flush") func hole() async throws {
+    let fixture = try FileServiceFixture()
+    await #expect(throws: Crash.self) {
+      try await fixture.withService { service in
+        let client = service.connect(as: Self.client)
+        try await client.write(Self.content, as: "file")
+        try await client.allocate(0..<500, mode: 3, of: try await client.open("file"))
+        throw Crash()
+      }
+    }
+    try await fixture.expect(ByteBuffer([UInt8](repeating: 0, count: 500)), in: "file")
+  }
+
   @Test("A close that is cancelled stores the file") func cancelledClose() async throws {
     let fixture = try FileServiceFixture()
     try await fixture.withService { service in

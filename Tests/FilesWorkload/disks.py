@@ -3,6 +3,7 @@
 Usage: disks.py VARVE [SCENARIO ...]
 """
 
+import contextlib
 import errno
 import os
 import random
@@ -177,6 +178,26 @@ def corrupt(path):
         file.write(bytes([last ^ 1]))
 
 
+def failed_close(program, folder):
+    """The last close reports a full disk, even if that of a copy of the descriptor has done so."""
+    os.mkdir(f"{folder}/small")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", f"{folder}/small"], check=True)
+    for number in range(3):
+        os.mkdir(f"{folder}/small/d{number}")
+        os.symlink(f"small/d{number}", f"{folder}/d{number}")
+    with start(program, folder, 3):
+        with contextlib.suppress(OSError):
+            write(f"{folder}/small/ballast", bytes(1 << 20))
+        descriptor = os.open(f"{folder}/mnt/file", os.O_WRONLY | os.O_CREAT)
+        os.write(descriptor, b"content")
+        for closed in (os.dup(descriptor), descriptor):
+            try:
+                os.close(closed)
+                raise SystemExit("a close succeeds on full disks")
+            except OSError as error:
+                expect("the error of a close", error.errno, errno.ENOSPC)
+
+
 def scrubbing(program, folder):
     """Damage that no read meets is repaired. Superseded orphans are removed, those of unknown files only by a command."""
     with start(program, folder, 4, "files.keep_deleted=0s", "files.lease=1s", "files.checkpoint_interval=200ms") as node:
@@ -252,9 +273,15 @@ def recovery_without_disks(program, folder):
 def older_backup(program, folder):
     """`recover` adds what was written since the backup of the data directory, and changes nothing else."""
     with start(program, folder, 3) as node:
-        files = {name: read(write(f"{folder}/mnt/{name}", rng.randbytes(2 * STRIPE + 5))) for name in ("changed", "same")}
+        files = {name: read(write(f"{folder}/mnt/{name}", rng.randbytes(2 * STRIPE + 5))) for name in ("changed", "same", "shorter", "hole")}
         write(f"{folder}/mnt/empty", b"")
+        chunks = {path: read(path) for path in node.chunks()}
+        subprocess.run(["fallocate", "--punch-hole", "--length", str(STRIPE + 1), f"{folder}/mnt/hole"], check=True)
+        files["hole"] = stored(node, "hole")
         node.stop()
+        # As if a crash had kept the node from removing them.
+        for path, chunk in chunks.items():
+            write(path, chunk)
         shutil.copytree(f"{folder}/data", f"{folder}/backup")
         node.start()
         for name, offset in (("changed", STRIPE + 1), ("empty", 0)):
@@ -262,10 +289,11 @@ def older_backup(program, folder):
                 file.seek(offset)
                 file.write(rng.randbytes(3 * STRIPE))
             files[name] = stored(node, name)
+        files["shorter"] = read(write(f"{folder}/mnt/shorter", b"short"))
         node.stop()
         shutil.rmtree(f"{folder}/data")
         os.rename(f"{folder}/backup", f"{folder}/data")
-        expect_in("recover", node.files("recover"), "2 files recovered")
+        expect_in("recover", node.files("recover"), "3 files recovered")
         expect_in("a second time", node.files("recover"), "0 files recovered")
         node.files("repair", "--orphans")
         finish(node.start(), files)
@@ -303,8 +331,8 @@ def lost_data_directory(program, folder):
 
 
 SCENARIOS = [
-    deleted_disk, unmounted_disk, added_and_retired_disks, full_disks, scrubbing, torn_writes, lost_data_directory, older_backup,
-    recovery_without_disks]
+    deleted_disk, unmounted_disk, added_and_retired_disks, full_disks, failed_close, scrubbing, torn_writes, lost_data_directory,
+    older_backup, recovery_without_disks]
 
 if __name__ == "__main__":
     if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):

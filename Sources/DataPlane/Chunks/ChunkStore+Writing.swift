@@ -163,8 +163,10 @@ extension ChunkStore {
       return .file(.failed(.open, path: "", offset: nil, length: nil, .noDevice))
     }
     let path = path(chunk, of: stripe, on: disk)
+    var isCreated = false
     do throws(WriteFailure) {
       let file = try createFile(path, of: stripe)
+      isCreated = true
       try WriteFailure.wrapFileErrors { () throws(FileError) in
         try file.write(gathering: pieces, at: 0)
         let bytes = pieces.reduce(0) { $0 + $1.count }
@@ -174,15 +176,16 @@ extension ChunkStore {
       }
       return nil
     } catch {
-      if case .file = error { discard(path, of: stripe) }
+      if case .file = error { discard(path, of: stripe, isCreated: isCreated) }
       return error
     }
   }
 
   /// Removes what a failed write left, since a full disk needs the space. What stays is an orphan.
-  private func discard(_ path: FilePath, of stripe: StoredStripe) {
+  private func discard(_ path: FilePath, of stripe: StoredStripe, isCreated: Bool) {
     do throws(FileError) {
-      _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }
+      // Otherwise it may be the chunk that a repair could not read.
+      if isCreated { _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) } }
       if stripe.hasOwnFolder { try files.removeIfEmpty(path.parent) }
     } catch {
       log.debug("torn chunk not removed", ["cause": .string("\(error)")])

@@ -14,6 +14,8 @@ public struct RecoveredFile: Sendable {
   public let stripes: [StoredStripe]
   /// Stripes of which too few chunks are left.
   public let lostStripes: [UInt64]
+  /// The file's time when each stripe was last written. Chunks in version 1 have none.
+  public let stripeTimes: [UInt64: Timestamp]
 
   /// The length of the file, as the newest chunk and the stripes say.
   public var fileBytes: UInt64 {
@@ -47,7 +49,8 @@ public struct RecoveredFile: Sendable {
         fileID: key.fileID, folder: key.folder, description: newest?.header.description ?? FileDescription(),
         modified: newest?.chunk.modified ?? Timestamp(nanoseconds: 0),
         stripes: recovered.compactMap(\.1).sorted { $0.index < $1.index },
-        lostStripes: recovered.filter { $0.1 == nil }.map(\.0).sorted())
+        lostStripes: recovered.filter { $0.1 == nil }.map(\.0).sorted(),
+        stripeTimes: stripes.compactMapValues { $0.compactMap(\.header.description.modified).max() })
     }
     .sorted { ($0.folder, $0.fileID) < ($1.folder, $1.fileID) }
   }
@@ -134,6 +137,6 @@ extension ChunkStore {
     }
     return RecoveredFile(
       fileID: file.fileID, folder: file.folder, description: file.description, modified: file.modified,
-      stripes: stripes, lostStripes: lost.sorted())
+      stripes: stripes, lostStripes: lost.sorted(), stripeTimes: file.stripeTimes)
   }
 }

@@ -251,7 +251,11 @@ extension FileService {
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     if file.state.withLock({ $0.handles == 0 }) { throw FileOperationError(.stale) }
-    if removes || zeroes { try await empty(range, of: file) }
+    if removes || zeroes {
+      try await empty(range, of: file)
+      // Clients repeat only writes after a crash.
+      try await commitLocked(file)
+    }
     if keepsSize || range.upperBound <= file.attributes.size { return }
     let now = time.wall
     file.state.withLock { state in

@@ -63,7 +63,7 @@ public struct MetadataRecovery {
     report.unnamedFiles += try await name(file)
   }
 
-  /// Adds the stripes that were written after the log's backup, or whose disks were missing in an earlier recovery. A stripe
+  /// Adds the stripes that were written after the log's backup, or that an earlier recovery has found lost. A stripe
   /// that can be read is never replaced.
   private func update(_ known: StoredInode, from file: RecoveredFile, _ report: inout Report)
     async throws(FileOperationError)
@@ -73,37 +73,43 @@ public struct MetadataRecovery {
     let logged = Dictionary(
       try await service.stripes(of: attributes.inode, from: 0).map { ($0.index, $0) }
     ) { first, _ in first }
-    // Older chunks are leftovers of content that was removed.
-    let modified = file.description.modified.flatMap { $0 >= attributes.modified ? $0 : nil }
-    let size = modified == nil ? 0 : min(file.description.fileBytes ?? 0, UInt64(Int64.max))
+    // Chunks from before the log's last change are leftovers of content that was removed.
+    let newer = file.description.modified.flatMap { $0 > attributes.changed ? $0 : nil }
+    let size = min(
+      newer == nil ? attributes.size : file.description.fileBytes ?? attributes.size, UInt64(Int64.max))
+    let end = (size + stripeBytes - 1) / stripeBytes
+    func isNew(_ index: UInt64) -> Bool {
+      logged[index] == nil && index < end && file.stripeTimes[index].map { $0 > attributes.changed } == true
+    }
     var added: [FileStripe] = []
-    for stripe in file.stripes where stripe.fits(stripeBytes) {
-      guard let old = logged[stripe.index] else {
-        if stripe.offset < size { added.append(FileStripe(stripe)) }
-        continue
-      }
+    for stripe in file.stripes where stripe.fits(stripeBytes) && stripe.index < end {
+      if isNew(stripe.index) { added.append(FileStripe(stripe)) }
+      guard let old = logged[stripe.index] else { continue }
       guard old.version < stripe.version else { continue }
       let damage =
         old.isPlaceholder ? nil : try await service.damage(of: service.location(of: old, in: known), .shallow)
       if damage.map({ $0.count > old.parityChunks }) ?? true { added.append(FileStripe(stripe)) }
     }
     if added.isEmpty { return }
-    let lost = file.lostStripes.filter { logged[$0] == nil && $0 < (size + stripeBytes - 1) / stripeBytes }
+    let lost = file.lostStripes.filter(isNew)
     added += lost.map { FileStripe(placeholder: $0, size: size, stripeBytes: stripeBytes) }
     try await commit(
-      added, to: attributes.inode, size: max(attributes.size, size), stripeBytes: stripeBytes,
-      modified: modified ?? attributes.modified)
+      added, to: attributes.inode, size: size, stripeBytes: stripeBytes,
+      removedFrom: size < attributes.size ? end : nil,
+      modified: newer ?? attributes.modified)
     report.files += 1
     report.lostStripes += lost.count
   }
 
   private func commit(
-    _ stripes: [FileStripe], to inode: InodeNumber, size: UInt64, stripeBytes: UInt64, modified: Timestamp
+    _ stripes: [FileStripe], to inode: InodeNumber, size: UInt64, stripeBytes: UInt64,
+    removedFrom: UInt64? = nil, modified: Timestamp
   ) async throws(FileOperationError) {
     for first in stride(from: 0, to: stripes.count, by: FileService.stripesPerEvent) {
       let change = ContentChange(
         inode, size: size, stripeBytes: Int(stripeBytes),
-        stripes: Array(stripes[first...].prefix(FileService.stripesPerEvent)), modified: modified.nanoseconds)
+        stripes: Array(stripes[first...].prefix(FileService.stripesPerEvent)), removedFrom: removedFrom,
+        modified: modified.nanoseconds)
       _ = try await service.submit(.write(change))
     }
   }
