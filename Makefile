@@ -12,15 +12,15 @@ help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
 
 run: varve ## build varve and start a node on DATA (default ./data), with a port for Kafka clients, Bangumi's API and files in DATA/mnt
-	@ops/run "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" $(DATA)
+	@scripts/run "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" $(DATA)
 
 varve: ## build varve
-	@ops/setup --run-only
+	@scripts/setup --run-only
 	@[ -d .build ] || echo "The first build takes about 9 minutes on 2 cores."
 	swift build -c $(CONFIGURATION) --product varve
 
 build: ## build all targets and tests, debug
-	@ops/setup
+	@scripts/setup
 	swift build --build-tests
 
 volume: varve ## build bin/varve-volume, a volume server that can be started by its path alone
@@ -34,84 +34,84 @@ uninstall: ## remove what `make install` installed
 	@ops/install --remove
 
 test: ## build and run all tests, each fuzz target for a moment, and tests of optimized builds
-	@ops/setup
-	@ops/test
+	@scripts/setup
+	@scripts/test
 
 crash-test: ## test the log and the projection engine with thousands of simulated and real crashes
-	@ops/setup
-	@ops/crash-test
+	@scripts/setup
+	@scripts/crash-test
 
 test-sanitize: ## run the tests under AddressSanitizer, then ThreadSanitizer
-	@ops/setup
-	@ops/test --sanitize address
-	@ops/test --sanitize thread
+	@scripts/setup
+	@scripts/test --sanitize address
+	@scripts/test --sanitize thread
 
 lint: ## check formatting, source rules, shell scripts and generated code
-	@ops/setup
-	@ops/lint
+	@scripts/setup
+	@scripts/lint
 
 format: ## format the Swift files
-	swift format --in-place --recursive --parallel Package.swift Sources Tests Benchmarks/Sources Fuzz/Sources
+	swift format --in-place --recursive --parallel Package.swift Sources Tests Benchmarks/Sources
 
 fuzz: ## fuzz every target for FUZZ_SECONDS (default 600), or TARGET=name only
-	@ops/setup
-	@ops/fuzz --seconds $(or $(FUZZ_SECONDS),600) $(TARGET)
+	@scripts/setup
+	@scripts/fuzz --seconds $(or $(FUZZ_SECONDS),600) $(TARGET)
 
 bench: ## run all benchmarks, shortened
-	@ops/setup
-	@ops/bench
+	@scripts/setup
+	@scripts/bench
 
 bench-erasure: ## measure erasure coding; ARGUMENTS='--dir DISK volume' selects a disk and a part
-	@ops/setup
-	@ops/bench bench-erasure $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-erasure $(ARGUMENTS)
 
 bench-canal: ## measure change data capture beside mysqlbinlog and Debezium
-	@ops/setup
-	@ops/bench bench-canal $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-canal $(ARGUMENTS)
 
 bench-catalogue: ## measure Bangumi's API beside nginx, MySQL and a Python server; ARGUMENTS='--short write' selects a row
-	@ops/setup
-	@ops/bench bench-catalogue $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-catalogue $(ARGUMENTS)
 
 bench-files: ## measure a mounted file system beside ext4, libfuse and SeaweedFS; ARGUMENTS='--short write' selects a row
-	@ops/setup
-	@ops/bench bench-files $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-files $(ARGUMENTS)
 
 bench-kafka: ## measure the Kafka port beside the log itself and another broker
-	@ops/setup
-	@ops/bench bench-kafka $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-kafka $(ARGUMENTS)
 
 bench-log: ## measure the event log; ARGUMENTS='--dir DISK durable' selects a disk and a part
-	@ops/setup
-	@ops/bench bench-log $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-log $(ARGUMENTS)
 
 bench-net: ## measure the servers beside nginx; ARGUMENTS='http1-1k-file' selects a row
-	@ops/setup
-	@ops/bench bench-net $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-net $(ARGUMENTS)
 
 bench-projections: ## measure the projection engine; ARGUMENTS='--dir DISK rebuild' selects a disk and a part
-	@ops/setup
-	@ops/bench bench-projections $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-projections $(ARGUMENTS)
 
 bench-sync: ## measure the sync server
-	@ops/setup
-	@ops/bench bench-sync $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-sync $(ARGUMENTS)
 
 bench-volume: ## measure the volume server beside SeaweedFS's; ARGUMENTS='read-1k --connections 64' selects a row
-	@ops/setup
-	@ops/bench bench-volume $(ARGUMENTS)
+	@scripts/setup
+	@scripts/bench bench-volume $(ARGUMENTS)
 
 build-times: ## measure the compiler's CPU time for each module, in a cold build
-	@ops/setup --run-only
-	@ops/build-times
+	@scripts/setup --run-only
+	@scripts/build-times
 
 coverage: ## print the line coverage of each target
-	@ops/setup
-	@ops/coverage
+	@scripts/setup
+	@scripts/coverage
 
 schemas: ## generate Swift from Schemas/
-	@ops/setup
-	@ops/schemas
+	@scripts/setup
+	@scripts/schemas
 
 clean: ## remove build products
 	rm -rf .build .build-* bin Benchmarks/.build Benchmarks/.build-*

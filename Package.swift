@@ -1,6 +1,6 @@
 // swift-tools-version: 6.2
 // Every target with the targets that it may import. Imports point one way: varve → Gateways → Projections → Log →
-// Platform. docs/architecture.md says why; Tests/ArchitectureTests fails on an edge that points the other way.
+// Platform. docs/architecture.md says why; Tests/Program/ArchitectureTests fails on an edge that points the other way.
 
 import PackageDescription
 
@@ -42,26 +42,26 @@ func executable(_ name: String, _ dependencies: [Target.Dependency]) -> Target {
     linkerSettings: [.unsafeFlags(["-static-stdlib"], .when(configuration: .release))])
 }
 
-/// A test target in `Tests/<name>`.
-func tests(_ name: String, _ dependencies: [Target.Dependency] = []) -> Target {
-  .testTarget(name: name, dependencies: dependencies, path: "Tests/\(name)", swiftSettings: rules)
+/// A test target in `Tests/<layer>/<name>`.
+func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency] = []) -> Target {
+  .testTarget(name: name, dependencies: dependencies, path: "Tests/\(layer)/\(name)", swiftSettings: rules)
 }
 
-/// Code that several test targets share, in `Tests/<name>`.
+/// Code that several test targets share, in `Tests/Support/<name>`.
 func support(_ name: String, _ dependencies: [Target.Dependency]) -> Target {
-  .target(name: name, dependencies: dependencies, path: "Tests/\(name)", swiftSettings: rules)
+  .target(name: name, dependencies: dependencies, path: "Tests/Support/\(name)", swiftSettings: rules)
 }
 
-/// An executable that tests start, in `Tests/<folder>`.
+/// An executable that tests start, in `Tests/Probes/<folder>`.
 func probe(_ name: String, _ folder: String, _ dependencies: [Target.Dependency]) -> Target {
   .executableTarget(
-    name: name, dependencies: dependencies, path: "Tests/\(folder)", swiftSettings: rules)
+    name: name, dependencies: dependencies, path: "Tests/Probes/\(folder)", swiftSettings: rules)
 }
 
 /// The fuzz targets: one libFuzzer program. Only its own code reports coverage, unless the whole build has `--sanitize=fuzzer`.
 func fuzzTargets(_ dependencies: [Target.Dependency]) -> Target {
   .executableTarget(
-    name: "fuzz", dependencies: dependencies, path: "Fuzz/Sources",
+    name: "fuzz", dependencies: dependencies, path: "Tests/Fuzz/Sources",
     swiftSettings: rules + [.enableExperimentalFeature("Extern"), .unsafeFlags(["-sanitize=fuzzer"])],
     linkerSettings: [.unsafeFlags(["-sanitize=fuzzer", "-use-ld=lld"])])
 }
@@ -262,179 +262,168 @@ let executables: [Target] = [
 ]
 
 let suites: [Target] = [
-  tests("ArchitectureTests", ["InteropPrograms"]),
+  tests("ArchitectureTests", in: "Program", ["TestKit"]),
   tests(
-    "CanalTests",
+    "CanalTests", in: "Projections",
     [
       "CBOR", "Canal", "Core", "Database", "DomainTestKit", "JSON", "Log", "Observability", "Projections",
       "Protobuf",
       "Runtime",
     ]),
-  tests("CatalogueTests", ["Catalogue", "Core", "JSON"]),
-  tests("CatalogueGatewayTests", ["CatalogueGateway", "Core", "HTTP", "JSON"]),
-  tests("CBORTests", ["CBOR", "Core", "InteropPrograms", "JSON", "Protobuf"]),
+  tests("CatalogueTests", in: "Projections", ["Catalogue", "Core", "JSON"]),
+  tests("CatalogueGatewayTests", in: "Gateways", ["CatalogueGateway", "Core", "HTTP", "JSON"]),
+  tests("CBORTests", in: "Platform", ["CBOR", "Core", "TestKit", "JSON", "Protobuf"]),
   tests(
-    "ChunksTests",
-    ["Chunks", "Core", "ErasureCoding", "Files", "FilesTesting", "InteropPrograms", "JSON", "Runtime"]),
+    "ChunksTests", in: "DataPlane",
+    ["Chunks", "Core", "ErasureCoding", "Files", "FilesTesting", "TestKit", "JSON", "Runtime"]),
   tests(
-    "ClusterTests",
+    "ClusterTests", in: "Projections",
     ["Cluster", "Core", "Database", "DomainTestKit", "Log", "Projections", "Protobuf", "Runtime"]),
-  tests("CommandLineTests", ["CommandLine", "Runtime"]),
-  tests("ConfigurationTests", ["Configuration"]),
-  tests("CoreTests", ["Core", "InteropPrograms"]),
-  tests("CryptoTests", ["Core", "Crypto", "InteropPrograms", "JSON", "Runtime"]),
-  tests("DatabaseTests", ["Core", "Database", "InteropPrograms", "Runtime"]),
-  tests("DoSTests", ["Core", "HTTP", "IdleClients", "InteropPrograms", "dos-probe"]),
-  tests("ErasureCodingTests", ["CIsal", "Core", "ErasureCoding", "Runtime"]),
+  tests("CommandLineTests", in: "Platform", ["CommandLine", "Runtime"]),
+  tests("ConfigurationTests", in: "Platform", ["Configuration"]),
+  tests("CoreTests", in: "Platform", ["Core", "TestKit"]),
+  tests("CryptoTests", in: "Platform", ["Core", "Crypto", "TestKit", "JSON", "Runtime"]),
+  tests("DatabaseTests", in: "Projections", ["Core", "Database", "TestKit", "Runtime"]),
+  tests("DoSTests", in: "Program", ["Core", "HTTP", "IdleClients", "TestKit", "dos-probe"]),
+  tests("ErasureCodingTests", in: "DataPlane", ["CIsal", "Core", "ErasureCoding", "Runtime"]),
   tests(
-    "FilesGatewayTests",
+    "FilesGatewayTests", in: "Gateways",
     [
       "Chunks", "Core", "Database", "DomainTestKit", "Files", "FilesGateway", "FilesProtocol",
-      "FilesTestKit", "FilesTesting", "InteropPrograms", "Log", "Namespace", "Observability", "Projections",
+      "FilesTestKit", "FilesTesting", "TestKit", "Log", "Namespace", "Observability", "Projections",
       "Runtime",
     ]),
   tests(
-    "FilesClientTests",
+    "FilesClientTests", in: "Gateways",
     [
       "Cluster", "Core", "Crypto", "Files", "FilesClient", "FilesGateway", "FilesProtocol", "FilesTestKit",
       "GRPC",
-      "HTTPServer", "InteropPrograms", "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
+      "HTTPServer", "TestKit", "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
     ]),
-  tests("FilesHTTPTests", ["Core", "FilesHTTP", "HTTP", "Runtime"]),
-  tests("FilesTests", ["Core", "Files", "FilesTesting", "InteropPrograms", "Runtime"]),
+  tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime"]),
+  tests("FilesTests", in: "Platform", ["Core", "Files", "FilesTesting", "TestKit", "Runtime"]),
   tests(
-    "GRPCTests",
+    "GRPCTests", in: "Platform",
     [
-      "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "InteropPrograms", "Observability", "Protobuf",
+      "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "TestKit", "Observability", "Protobuf",
       "Runtime",
     ]),
   tests(
-    "HTTPClientTests",
-    ["Core", "HTTP", "HTTPClient", "HTTPServer", "InteropPrograms", "Observability", "Runtime", "TLS"]),
+    "HTTPClientTests", in: "Platform",
+    ["Core", "HTTP", "HTTPClient", "HTTPServer", "TestKit", "Observability", "Runtime", "TLS"]),
   tests(
-    "HTTPServerTests",
-    ["Core", "HTTP", "HTTPServer", "InteropPrograms", "JSON", "Observability", "Runtime", "TLS"]),
-  tests("HTTPTests", ["Core", "HTTP", "Runtime"]),
-  tests("ImagesTests", ["Core", "Images"]),
-  tests("JSONTests", ["CBOR", "Core", "InteropPrograms", "JSON"]),
+    "HTTPServerTests", in: "Platform",
+    ["Core", "HTTP", "HTTPServer", "TestKit", "JSON", "Observability", "Runtime", "TLS"]),
+  tests("HTTPTests", in: "Platform", ["Core", "HTTP", "Runtime"]),
+  tests("ImagesTests", in: "Platform", ["Core", "Images"]),
+  tests("JSONTests", in: "Platform", ["CBOR", "Core", "TestKit", "JSON"]),
   tests(
-    "KafkaBridgeTests",
+    "KafkaBridgeTests", in: "Log",
     [
-      "CRdkafka", "Core", "Files", "InteropPrograms", "KafkaBridge", "KafkaClient", "Log", "Observability",
+      "CRdkafka", "Core", "Files", "TestKit", "KafkaBridge", "KafkaClient", "Log", "Observability",
       "Runtime", "varve",
     ]),
   tests(
-    "KafkaGatewayTests",
+    "KafkaGatewayTests", in: "Gateways",
     [
-      "Core", "Crypto", "Files", "InteropPrograms", "KafkaGateway", "KafkaProtocol", "KafkaTestKit", "Log",
+      "Core", "Crypto", "Files", "TestKit", "KafkaGateway", "KafkaProtocol", "KafkaTestKit", "Log",
       "Observability", "Runtime",
     ]),
   tests(
-    "KafkaLogTests",
+    "KafkaLogTests", in: "Log",
     [
-      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Files", "InteropPrograms",
+      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Files", "TestKit",
       "KafkaClient",
       "KafkaLog", "Log", "Node",
       "Observability", "Projections", "Runtime", "varve",
     ]),
-  tests("KafkaProtocolTests", ["Core", "InteropPrograms", "KafkaProtocol", "KafkaTestKit"]),
+  tests("KafkaProtocolTests", in: "Gateways", ["Core", "TestKit", "KafkaProtocol", "KafkaTestKit"]),
   tests(
-    "LogGatewayTests",
+    "LogGatewayTests", in: "Gateways",
     [
-      "Core", "Files", "GRPC", "HTTPServer", "InteropPrograms", "Log", "LogClient", "LogGateway",
+      "Core", "Files", "GRPC", "HTTPServer", "TestKit", "Log", "LogClient", "LogGateway",
       "Observability", "Runtime",
     ]),
   tests(
-    "LogTests",
+    "LogTests", in: "Log",
     [
-      "Core", "Files", "FilesTesting", "InteropPrograms", "Log", "Observability", "Protobuf", "Runtime",
+      "Core", "Files", "FilesTesting", "TestKit", "Log", "Observability", "Protobuf", "Runtime",
       "log-crash-probe",
     ]),
   tests(
-    "MountTests",
+    "MountTests", in: "Gateways",
     [
-      "Core", "Files", "FilesProtocol", "FilesTestKit", "InteropPrograms", "Mount", "Namespace",
+      "Core", "Files", "FilesProtocol", "FilesTestKit", "TestKit", "Mount", "Namespace",
       "Observability",
       "Runtime", "mount-probe",
     ]),
-  tests("MySQLCaptureTests", ["MySQLCapture"]),
-  tests("MySQLTests", ["CBOR", "Core", "Crypto", "InteropPrograms", "MySQL", "Runtime", "TLS"]),
+  tests("MySQLCaptureTests", in: "Gateways", ["MySQLCapture"]),
+  tests("MySQLTests", in: "Platform", ["CBOR", "Core", "Crypto", "TestKit", "MySQL", "Runtime", "TLS"]),
   tests(
-    "NeedlesTests",
+    "NeedlesTests", in: "DataPlane",
     [
-      "Core", "ErasureCoding", "Files", "FilesTesting", "GRPC", "InteropPrograms", "Needles", "Observability",
+      "Core", "ErasureCoding", "Files", "FilesTesting", "GRPC", "TestKit", "Needles", "Observability",
       "Runtime", "VolumeProtocol", "needle-crash-probe",
     ]),
-  tests("ObservabilityTests", ["Core", "InteropPrograms", "Observability", "Runtime", "lifecycle-probe"]),
+  tests("ObservabilityTests", in: "Platform", ["Core", "TestKit", "Observability", "Runtime", "lifecycle-probe"]),
   tests(
-    "ProjectionsTests",
+    "ProjectionsTests", in: "Projections",
     [
-      "AccountsDomain", "Core", "Database", "Files", "FilesTesting", "InteropPrograms", "Log",
+      "AccountsDomain", "Core", "Database", "Files", "FilesTesting", "TestKit", "Log",
       "Observability", "Projections", "Protobuf", "Runtime", "projection-crash-probe",
     ]),
-  tests("ProtobufTests", ["CBOR", "Core", "InteropPrograms", "JSON", "Protobuf"]),
-  tests("ProtocGenVarveTests", ["Core", "EchoService", "GRPC", "Protobuf", "protoc-gen-varve"]),
-  tests("RedisTests", ["Core", "Redis"]),
-  tests("RuntimeTests", ["Core", "Runtime"]),
+  tests("ProtobufTests", in: "Platform", ["CBOR", "Core", "TestKit", "JSON", "Protobuf"]),
+  tests("ProtocGenVarveTests", in: "Program", ["Core", "EchoService", "GRPC", "Protobuf", "protoc-gen-varve"]),
+  tests("RedisTests", in: "Platform", ["Core", "Redis"]),
+  tests("RuntimeTests", in: "Platform", ["Core", "Runtime"]),
   tests(
-    "S3Tests",
+    "S3Tests", in: "Platform",
     [
-      "BucketTestKit", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "InteropPrograms",
+      "BucketTestKit", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "TestKit",
       "Observability", "Runtime", "S3", "TLS",
     ]),
   tests(
-    "SyncGatewayTests",
+    "SyncGatewayTests", in: "Gateways",
     [
       "BucketTestKit", "Core", "Crypto", "Database", "DomainTestKit", "Files", "FilesTesting", "HTTP",
-      "HTTPClient", "HTTPServer", "InteropPrograms", "JSON", "Observability", "Projections", "Runtime", "S3",
+      "HTTPClient", "HTTPServer", "TestKit", "JSON", "Observability", "Projections", "Runtime", "S3",
       "Sync", "SyncGateway", "SyncProtocol", "TokenTestKit", "WebSocket",
     ]),
-  tests("SyncProtocolTests", ["CBOR", "Core", "Crypto", "Protobuf", "SyncProtocol"]),
+  tests("SyncProtocolTests", in: "Gateways", ["CBOR", "Core", "Crypto", "Protobuf", "SyncProtocol"]),
   tests(
-    "SyncTests", ["Core", "Crypto", "Database", "DomainTestKit", "Log", "Projections", "Runtime", "Sync"]),
-  tests("TLSTests", ["COpenSSL", "Core", "Crypto", "InteropPrograms", "Runtime", "TLS"]),
+    "SyncTests", in: "Projections", ["Core", "Crypto", "Database", "DomainTestKit", "Log", "Projections", "Runtime", "Sync"]),
+  tests("TLSTests", in: "Platform", ["COpenSSL", "Core", "Crypto", "TestKit", "Runtime", "TLS"]),
   tests(
-    "VarveTests",
+    "VarveTests", in: "Program",
     [
-      "CommandLine", "Configuration", "DomainTestKit", "Files", "InteropPrograms", "Log", "Node",
+      "CommandLine", "Configuration", "DomainTestKit", "Files", "TestKit", "Log", "Node",
       "Projections", "Runtime", "Sync", "SyncGateway", "varve",
     ]),
   tests(
-    "VolumeGatewayTests",
+    "VolumeGatewayTests", in: "Gateways",
     [
       "Core", "Crypto", "Database", "DomainTestKit", "Files", "FilesTesting", "HTTP", "Images",
-      "InteropPrograms", "JSON", "Log", "Needles", "Observability", "Projections", "Runtime", "S3",
+      "TestKit", "JSON", "Log", "Needles", "Observability", "Projections", "Runtime", "S3",
       "VolumeGateway", "VolumeProtocol", "Volumes",
     ]),
   tests(
-    "VolumeScenarioTests",
+    "VolumeScenarioTests", in: "Program",
     [
-      "CommandLine", "Configuration", "Core", "Crypto", "Files", "GRPC", "InteropPrograms", "JSON", "Needles",
+      "CommandLine", "Configuration", "Core", "Crypto", "Files", "GRPC", "TestKit", "JSON", "Needles",
       "Node", "Observability", "Runtime", "TLS", "VolumeGateway", "VolumeProtocol", "varve",
     ]),
-  tests("VolumesTests", ["Database", "DomainTestKit", "Log", "Projections", "Runtime", "Volumes"]),
+  tests("VolumesTests", in: "Projections", ["Database", "DomainTestKit", "Log", "Projections", "Runtime", "Volumes"]),
   tests(
-    "WebSocketTests",
-    ["Core", "HTTPServer", "InteropPrograms", "Runtime", "TLS", "WebSocket", "websocket-probe"]),
-  // Programs that the tests run beside ours: peers from Debian and conda-forge, and clients in Python.
-  .target(
-    name: "InteropPrograms", path: "Tests/InteropPrograms",
-    exclude: [
-      "DebeziumPrinter.java", "KafkaClients.java", "free_port.py", "protobuf_peer.py", "grpc_client_peer.py",
-      "grpc_server_peer.py",
-      "kafka_access_peer.py", "kafka_client_peer.py",
-      "s3_client_peer.py",
-      "kafka_fault_proxy.py", "kafka_topics.py", "stalling_proxy.py",
-      "sync_client_peer.py", "sync_federation_peer.py", "volume_differences.py",
-    ],
-    swiftSettings: rules),
+    "WebSocketTests", in: "Platform",
+    ["Core", "HTTPServer", "TestKit", "Runtime", "TLS", "WebSocket", "websocket-probe"]),
+  support("TestKit", []),
   support("EchoService", ["Core", "GRPC", "Protobuf", "Runtime"]),
   support("AccountsDomain", ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
-  support("BucketTestKit", ["HTTPClient", "InteropPrograms", "Runtime", "S3"]),
+  support("BucketTestKit", ["HTTPClient", "TestKit", "Runtime", "S3"]),
   support(
-    "DomainTestKit", ["Core", "Database", "Files", "InteropPrograms", "Log", "Projections", "Runtime"]),
+    "DomainTestKit", ["Core", "Database", "Files", "TestKit", "Log", "Projections", "Runtime"]),
   support("FilesTestKit", ["Core", "Files", "FilesProtocol", "Namespace", "Runtime"]),
-  support("IdleClients", ["Core", "InteropPrograms", "Runtime", "TLS"]),
+  support("IdleClients", ["Core", "TestKit", "Runtime", "TLS"]),
   support("KafkaTestKit", ["Core", "KafkaProtocol", "Log", "Runtime"]),
   support("TokenTestKit", ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
   // Processes that tests start, signal and kill.
@@ -452,7 +441,7 @@ let suites: [Target] = [
   probe("needle-crash-probe", "NeedleCrashProbe", ["Core", "Files", "Needles", "Runtime"]),
   probe(
     "projection-crash-probe", "ProjectionCrashProbe",
-    ["AccountsDomain", "Core", "Database", "Files", "InteropPrograms", "Log", "Projections", "Runtime"]),
+    ["AccountsDomain", "Core", "Database", "Files", "TestKit", "Log", "Projections", "Runtime"]),
   probe(
     "websocket-probe", "WebSocketProbe",
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
@@ -470,7 +459,7 @@ let libraries: [Product] =
   (platform + log + dataPlane + projections + gateways + node).map(\.name).map {
     .library(name: $0, targets: [$0])
   }
-  + ["EchoService", "IdleClients", "InteropPrograms", "TokenTestKit"].map {
+  + ["EchoService", "IdleClients", "TestKit", "TokenTestKit"].map {
     .library(name: $0, targets: [$0])
   }
 

@@ -43,14 +43,14 @@ let package = Package(
     benchmark(
       "bench-net",
       of: [
-        "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "InteropPrograms",
+        "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "TestKit",
         "Observability", "Runtime", "TLS", "WebSocket",
       ],
       peers: ["CEchoPeer"]),
     benchmark(
       "bench-projections",
       of: [
-        "CommandLine", "Core", "Database", "Files", "InteropPrograms", "Log", "Observability", "Projections",
+        "CommandLine", "Core", "Database", "Files", "TestKit", "Log", "Observability", "Projections",
         "Protobuf", "Runtime", "Sync",
       ],
       peers: ["CProjectionPeer"]),
@@ -59,7 +59,7 @@ let package = Package(
     benchmark(
       "bench-sync",
       of: [
-        "Core", "Crypto", "HTTP", "HTTPServer", "IdleClients", "InteropPrograms", "Observability", "Runtime",
+        "Core", "Crypto", "HTTP", "HTTPServer", "IdleClients", "TestKit", "Observability", "Runtime",
         "Sync", "SyncGateway", "SyncProtocol", "TokenTestKit", "WebSocket",
       ],
       peers: ["CCryptoPeer", "CEchoPeer", "CProjectionPeer"]),

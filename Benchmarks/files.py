@@ -20,7 +20,7 @@ import tempfile
 import time
 
 HERE = pathlib.Path(__file__).parent
-sys.path.insert(0, str(HERE.parent / "Tests/InteropPrograms"))
+sys.path.insert(0, str(HERE.parent / "Tests/Support/TestKit"))
 from free_port import free_port  # noqa: E402
 
 EXAMPLES = "/usr/share/doc/libfuse3-dev/examples"
@@ -124,7 +124,7 @@ def start_weed(options, folder):
     """`weed server` with a filer on its embedded database, and `weed mount`, with their defaults."""
     weed = HERE.parent / ".peers/bin/weed"
     if not weed.exists():
-        fail(f"no {weed}: run ops/setup")
+        fail(f"no {weed}: run scripts/setup")
     for name in ("data", "mount", "cache"):
         (folder / name).mkdir()
     # It creates some hundreds of files a second.

@@ -20,7 +20,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 import noida_db
 
 HERE = pathlib.Path(__file__).parent
-sys.path.insert(0, str(HERE.parent / "Tests/InteropPrograms"))
+sys.path.insert(0, str(HERE.parent / "Tests/Support/TestKit"))
 from free_port import free_port  # noqa: E402
 
 

@@ -26,7 +26,7 @@ import urllib.request
 import grpc
 
 HERE = pathlib.Path(__file__).parent
-sys.path.insert(0, str(HERE.parent / "Tests/InteropPrograms"))
+sys.path.insert(0, str(HERE.parent / "Tests/Support/TestKit"))
 from free_port import free_port  # noqa: E402
 
 COOKIE = 0x637037D6

@@ -1,6 +1,6 @@
 import Foundation
-import InteropPrograms
 import Measure
+import TestKit
 
 /// A gRPC row: CPU time per unary call, compared with gRPC's servers for Python, which consist of its C core and a
 /// Python function.

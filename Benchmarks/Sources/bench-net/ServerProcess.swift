@@ -1,6 +1,6 @@
 import Foundation
 import IdleClients
-import InteropPrograms
+import TestKit
 
 struct BenchmarkFailure: Error, CustomStringConvertible {
   let description: String
@@ -34,11 +34,11 @@ final class ServerProcess {
     try waitUntilListening()
   }
 
-  /// Starts a Python program with a port as its last argument, in the environment that ops/setup installs.
+  /// Starts a Python program with a port as its last argument, in the environment that scripts/setup installs.
   static func python(_ script: String, _ arguments: [String] = [], port: Int) throws -> ServerProcess {
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     guard FileManager.default.isExecutableFile(atPath: python) else {
-      throw BenchmarkFailure("\(python) is missing: run ops/setup, which installs the peers, and ops/bench")
+      throw BenchmarkFailure("\(python) is missing: run scripts/setup, which installs the peers, and scripts/bench")
     }
     return try ServerProcess(python, ["-c", script] + arguments + ["\(port)"], port: port)
   }

@@ -1,5 +1,5 @@
 import Foundation
-import InteropPrograms
+import TestKit
 
 /// Our server and its peers, each started when the first row needs it.
 final class Servers {

@@ -3,13 +3,13 @@ import CommandLine
 import Core
 import Database
 import Files
-import InteropPrograms
 import Log
 import Measure
 import Observability
 import Projections
 import Runtime
 import Sync
+import TestKit
 
 /// Measures durable pushes of one record each through the sync domain, by callers that wait for replies. The baseline
 /// is C code that inserts the same rows durably into PostgreSQL through a pipeline of libpq.

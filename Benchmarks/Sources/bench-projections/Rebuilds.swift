@@ -3,11 +3,11 @@ import CommandLine
 import Database
 import Files
 import Glibc
-import InteropPrograms
 import Log
 import Measure
 import Projections
 import Runtime
+import TestKit
 
 /// Time and rows of one rebuild, or of a baseline's inserts.
 struct RowLoad {

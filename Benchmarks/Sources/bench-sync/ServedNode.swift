@@ -3,11 +3,11 @@ import Crypto
 import Foundation
 import HTTP
 import HTTPServer
-import InteropPrograms
 import Observability
 import Runtime
 import Sync
 import SyncProtocol
+import TestKit
 import TokenTestKit
 import WebSocket
 

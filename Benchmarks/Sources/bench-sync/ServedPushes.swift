@@ -1,11 +1,11 @@
 import CProjectionPeer
 import Core
 import IdleClients
-import InteropPrograms
 import Measure
 import Runtime
 import Sync
 import SyncProtocol
+import TestKit
 import WebSocket
 
 /// Measures pushes and pulls through the whole node: WebSocket, tokens, log, and tables. Server and clients share the

@@ -2,8 +2,8 @@ import Chunks
 import Core
 import Files
 import FilesTesting
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 /// Damaged chunks and failing disks: sections 3.6, 6.1 and 6.2 of the specification.

@@ -2,8 +2,8 @@ import Chunks
 import Core
 import Files
 import FilesTesting
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 /// Durability: what `sync` promises, and the recovery of metadata from chunks.

@@ -2,9 +2,9 @@ import Core
 import Files
 import FilesTesting
 import Foundation
-import InteropPrograms
 import Needles
 import Runtime
+import TestKit
 import Testing
 
 /// Power cuts at every call that changes the disk. Durable needles must remain, and no other data may be

@@ -1,9 +1,9 @@
 import Core
 import Files
 import Foundation
-import InteropPrograms
 import Needles
 import Runtime
+import TestKit
 import Testing
 
 /// Interop with SeaweedFS's command-line tools.

@@ -8,11 +8,11 @@ import FilesProtocol
 import FilesTestKit
 import Foundation
 import GRPC
-import InteropPrograms
 import Namespace
 import Observability
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 /// A served file system in memory, whose server can be lost and started again.

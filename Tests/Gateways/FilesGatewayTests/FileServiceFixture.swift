@@ -6,12 +6,12 @@ import FilesGateway
 import FilesProtocol
 import FilesTesting
 import Foundation
-import InteropPrograms
 import Log
 import Namespace
 import Observability
 import Projections
 import Runtime
+import TestKit
 
 /// A file service on a log, tables and disks in a temporary folder, which tests stop and start again.
 final class FileServiceFixture {

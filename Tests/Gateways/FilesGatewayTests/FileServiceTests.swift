@@ -7,10 +7,10 @@ import FilesGateway
 import FilesProtocol
 import FilesTestKit
 import Foundation
-import InteropPrograms
 import Namespace
 import Projections
 import Runtime
+import TestKit
 import Testing
 
 @Suite("File service") struct FileServiceTests {

@@ -1,6 +1,6 @@
 import Core
-import InteropPrograms
 import KafkaTestKit
+import TestKit
 import Testing
 
 @testable import KafkaProtocol

@@ -2,12 +2,12 @@ import Files
 import Foundation
 import GRPC
 import HTTPServer
-import InteropPrograms
 import Log
 import LogClient
 import LogGateway
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 /// A log in a temporary directory, served over gRPC.

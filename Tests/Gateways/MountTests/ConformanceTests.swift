@@ -1,10 +1,10 @@
 import Foundation
 import Glibc
-import InteropPrograms
 import Mount
+import TestKit
 import Testing
 
-/// Runs Tests/MountWorkload/posix.py on a local ext4 and on a mount: each call has the same result.
+/// Runs Tests/System/mount/posix.py on a local ext4 and on a mount: each call has the same result.
 @Suite(.enabled(if: MountedDirectory.isPossible, MountedDirectory.reason)) struct ConformanceTests {
   /// Lines that may differ.
   private static func exceptions(_ option: String) -> [String] {
@@ -29,7 +29,7 @@ import Testing
   }
 
   private static func results(in directory: String) async throws -> [String] {
-    let program = Repository.root.appendingPathComponent("Tests/MountWorkload/posix.py").path
+    let program = Repository.root.appendingPathComponent("Tests/System/mount/posix.py").path
     let output = try await onThread { try InteropProgram.run("python3", [program, directory]) }
     return String(decoding: output, as: UTF8.self).split(separator: "\n").map(String.init)
   }

@@ -4,11 +4,11 @@ import FilesProtocol
 import FilesTestKit
 import Foundation
 import Glibc
-import InteropPrograms
 import Mount
 import Namespace
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite(.enabled(if: MountedDirectory.isPossible, MountedDirectory.reason)) struct MountTests {
@@ -222,7 +222,7 @@ import Testing
     var options = MountOptions()
     if !option.isEmpty { #expect(try options.apply(option[...])) }
     try await MountedDirectory.with(options: options) { mounted in
-      let program = Repository.root.appendingPathComponent("Tests/MountWorkload/random_file.py").path
+      let program = Repository.root.appendingPathComponent("Tests/System/mount/random_file.py").path
       let output = try await onThread { [path = mounted.path] in
         try InteropProgram.run("python3", [program, path, "--count", "3000"])
       }

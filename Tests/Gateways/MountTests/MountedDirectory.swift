@@ -2,10 +2,10 @@ import FilesProtocol
 import FilesTestKit
 import Foundation
 import Glibc
-import InteropPrograms
 import Mount
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 /// A file system that a test has mounted.

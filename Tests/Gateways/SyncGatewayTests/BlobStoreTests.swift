@@ -2,9 +2,9 @@ import BucketTestKit
 import Core
 import Files
 import FilesTesting
-import InteropPrograms
 import Runtime
 import S3
+import TestKit
 import Testing
 
 @testable import SyncGateway

@@ -2,11 +2,11 @@ import Core
 import Files
 import Foundation
 import Glibc
-import InteropPrograms
 import KafkaClient
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 /// Kills `varve bridge run` at random times while records arrive on both sides.

@@ -1,12 +1,12 @@
 import Core
 import Files
 import Foundation
-import InteropPrograms
 import KafkaBridge
 import KafkaClient
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 /// An event log and a broker of another project.

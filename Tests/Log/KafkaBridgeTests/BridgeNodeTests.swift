@@ -1,8 +1,8 @@
-import InteropPrograms
 import KafkaClient
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Bridges of a node") struct BridgeNodeTests {

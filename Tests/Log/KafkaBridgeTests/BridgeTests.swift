@@ -1,10 +1,10 @@
 import Core
-import InteropPrograms
 import KafkaBridge
 import KafkaClient
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Bridges between the log and a Kafka broker") struct BridgeTests {

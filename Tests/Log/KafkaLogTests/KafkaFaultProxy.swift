@@ -1,5 +1,5 @@
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 /// A proxy for a Kafka broker that changes or withholds responses.
@@ -21,7 +21,7 @@ struct KafkaFaultProxy {
   private let program: InteropConversation
 
   init(_ port: UInt16, to broker: KafkaPeer) throws {
-    let script = Repository.root.appendingPathComponent("Tests/InteropPrograms/kafka_fault_proxy.py").path
+    let script = Repository.root.appendingPathComponent("Tests/System/clients/kafka_fault_proxy.py").path
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     let target = try #require(broker.address.split(separator: ":").last)
     program = try InteropConversation(python, [script, "\(port)", String(target)])

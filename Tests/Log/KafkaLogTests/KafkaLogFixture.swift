@@ -2,7 +2,6 @@ import AccountsDomain
 import Core
 import Database
 import Files
-import InteropPrograms
 import KafkaClient
 import KafkaLog
 import Log
@@ -10,6 +9,7 @@ import Node
 import Observability
 import Projections
 import Runtime
+import TestKit
 
 /// A broker with the events of a domain, and nodes with tables of their own.
 struct KafkaLogFixture: Sendable {

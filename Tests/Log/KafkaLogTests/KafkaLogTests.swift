@@ -1,11 +1,11 @@
 import AccountsDomain
 import CommandLine
 import Core
-import InteropPrograms
 import Log
 import Node
 import Projections
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Domains in a Kafka cluster", .timeLimit(.minutes(10))) struct KafkaLogTests {

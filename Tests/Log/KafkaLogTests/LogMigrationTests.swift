@@ -3,10 +3,10 @@ import CommandLine
 import Configuration
 import Core
 import Files
-import InteropPrograms
 import Log
 import Node
 import Projections
+import TestKit
 import Testing
 
 @Suite("Migration of the log", .timeLimit(.minutes(5))) struct LogMigrationTests {

@@ -1,7 +1,7 @@
 import CBOR
 import Core
-import InteropPrograms
 import Protobuf
+import TestKit
 import Testing
 
 @Suite("CBOR: interop with Python's cbor2") struct CBORInteropTests {

@@ -1,6 +1,6 @@
 import Core
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 /// The error that `body` throws.

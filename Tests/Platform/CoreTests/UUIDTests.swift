@@ -1,5 +1,5 @@
 import Core
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite struct UUIDTests {

@@ -1,7 +1,7 @@
 import Core
 import Crypto
-import InteropPrograms
 import JSON
+import TestKit
 import Testing
 
 @Suite("Interop with PyCA cryptography") struct PythonInteropTests {

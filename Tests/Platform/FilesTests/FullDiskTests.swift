@@ -4,8 +4,8 @@
 import Core
 import Files
 import FilesTesting
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @Suite struct FullDiskTests {

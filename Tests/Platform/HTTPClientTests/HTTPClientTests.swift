@@ -2,10 +2,10 @@ import Core
 import Foundation
 import HTTP
 import HTTPServer
-import InteropPrograms
 import Observability
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @testable import HTTPClient

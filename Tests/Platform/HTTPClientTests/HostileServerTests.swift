@@ -1,8 +1,8 @@
 import Core
 import Foundation
 import HTTP
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import HTTPClient

@@ -1,7 +1,7 @@
 import Foundation
 import Glibc
-import InteropPrograms
 import Runtime
+import TestKit
 
 /// A server of another project on a free port of 127.0.0.1.
 final class InteropServer {

@@ -2,9 +2,9 @@ import Core
 import Foundation
 import Glibc
 import HTTP
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @testable import HTTPClient

@@ -1,8 +1,8 @@
 import Foundation
 import HTTP
 import HTTPServer
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @Suite("HTTP/1.1 interop with curl and Python") struct ClientInteropTests {

@@ -2,9 +2,9 @@ import Core
 import Foundation
 import HTTP
 import HTTPServer
-import InteropPrograms
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite("File responses") struct FileResponseTests {
@@ -144,7 +144,7 @@ import Testing
     return String(line.dropFirst(6))
   }
 
-  @Test(.enabled(if: NginxServer.isInstalled, "nginx is not installed: ops/setup installs it"))
+  @Test(.enabled(if: NginxServer.isInstalled, "nginx is not installed: scripts/setup installs it"))
   func matchesNginx() async throws {
     let text = String((0..<1000).map { Character(Unicode.Scalar(UInt8(0x61 + $0 % 26))) })
     let before = "Sun, 06 Nov 1994 08:49:36 GMT"

@@ -1,9 +1,9 @@
 import Foundation
 import HTTP
 import HTTPServer
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @Suite("HTTP/2 interop with curl, nghttp and h2load") struct HTTP2InteropTests {

@@ -1,9 +1,9 @@
 import Core
 import HTTP
 import HTTPServer
-import InteropPrograms
 import JSON
 import Observability
+import TestKit
 import Testing
 
 @Suite("OpenAPI documents") struct OpenAPITests {

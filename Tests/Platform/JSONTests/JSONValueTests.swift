@@ -1,6 +1,6 @@
 import Core
-import InteropPrograms
 import JSON
+import TestKit
 import Testing
 
 @Suite struct JSONValueTests {

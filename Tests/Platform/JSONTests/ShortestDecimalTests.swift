@@ -1,5 +1,5 @@
 import Core
-import InteropPrograms
+import TestKit
 import Testing
 
 @testable import JSON

@@ -1,6 +1,6 @@
 import Crypto
-import InteropPrograms
 import TLS
+import TestKit
 import Testing
 
 @testable import MySQL

@@ -1,7 +1,7 @@
 import CBOR
 import Core
-import InteropPrograms
 import Runtime
+import TestKit
 
 @testable import MySQL
 

@@ -1,6 +1,6 @@
 import CBOR
 import Core
-import InteropPrograms
+import TestKit
 import Testing
 
 @testable import MySQL

@@ -1,9 +1,9 @@
 import Core
 import Foundation
 import Glibc
-import InteropPrograms
 import Runtime
 import Synchronization
+import TestKit
 import Testing
 
 @testable import Observability
@@ -238,8 +238,7 @@ func exposition(_ registry: MetricRegistry, _ format: ExpositionFormat = .promet
     let labels: [String]
   }
 
-  static let root = URL(fileURLWithPath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
-    .deletingLastPathComponent()
+  static let root = Repository.root
 
   /// Rows that begin with a name in backticks: name, kind, labels, meaning.
   static func documented() throws -> Set<Entry> {

@@ -1,7 +1,7 @@
 import Core
 import Foundation
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import Observability

@@ -1,6 +1,6 @@
 import Glibc
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import Observability

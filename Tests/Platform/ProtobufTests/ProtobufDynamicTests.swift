@@ -1,7 +1,7 @@
 import Core
-import InteropPrograms
 import JSON
 import Protobuf
+import TestKit
 import Testing
 
 /// Types of Schemas/testing with generated code.

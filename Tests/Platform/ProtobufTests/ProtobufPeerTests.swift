@@ -1,7 +1,7 @@
 import Core
 import Foundation
-import InteropPrograms
 import Protobuf
+import TestKit
 import Testing
 
 private typealias Everything = Varve_Testing_Everything

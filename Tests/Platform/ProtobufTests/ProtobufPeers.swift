@@ -1,11 +1,11 @@
-// Other protobuf implementations for interop tests: Google's Python protobuf (Tests/InteropPrograms/protobuf_peer.py)
+// Other protobuf implementations for interop tests: Google's Python protobuf (Tests/System/clients/protobuf_peer.py)
 // and protoc.
 
 import Core
 import Foundation
-import InteropPrograms
 import JSON
 import Protobuf
+import TestKit
 
 enum ProtobufPeers {
   /// Runs the Python peer: each request is one line, each response one or more.
@@ -14,7 +14,7 @@ enum ProtobufPeers {
     let types = folder.path("types")
     try describe(["testing/everything.proto"], in: types)
     let script = try String(
-      contentsOf: Repository.root.appendingPathComponent("Tests/InteropPrograms/protobuf_peer.py"),
+      contentsOf: Repository.root.appendingPathComponent("Tests/System/clients/protobuf_peer.py"),
       encoding: .utf8)
     return try InteropProgram.python(script, [types], input: requests).split(separator: "\n")
   }

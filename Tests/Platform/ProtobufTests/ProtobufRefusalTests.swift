@@ -1,6 +1,6 @@
 import Core
-import InteropPrograms
 import Protobuf
+import TestKit
 import Testing
 
 private typealias Everything = Varve_Testing_Everything

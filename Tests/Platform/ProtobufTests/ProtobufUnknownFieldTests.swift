@@ -1,6 +1,6 @@
 import Core
-import InteropPrograms
 import Protobuf
+import TestKit
 import Testing
 
 @Suite("Protobuf unknown fields") struct ProtobufUnknownFieldTests {

@@ -1,5 +1,5 @@
-import InteropPrograms
 import Protobuf
+import TestKit
 
 /// Generator of random encoded messages from descriptors, independent of the code under test. Fields occur in any
 /// order and repeatedly, packed or not, with unknown fields between them. Well-known types mostly get values with a

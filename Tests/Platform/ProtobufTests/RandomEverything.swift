@@ -1,4 +1,4 @@
-import InteropPrograms
+import TestKit
 
 /// Generator of random valid encodings of varve.testing.Everything, independent of the code under test. Fields occur
 /// in any order and repeatedly, packed or not, with incomplete map entries, unknown fields, and groups.

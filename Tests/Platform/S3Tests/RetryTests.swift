@@ -2,10 +2,10 @@ import Core
 import HTTP
 import HTTPClient
 import HTTPServer
-import InteropPrograms
 import Observability
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @testable import S3

@@ -2,8 +2,8 @@ import BucketTestKit
 import Core
 import HTTP
 import HTTPClient
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import S3

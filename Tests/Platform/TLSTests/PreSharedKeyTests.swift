@@ -2,8 +2,8 @@ import COpenSSL
 import Core
 import Crypto
 import Foundation
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import TLS

@@ -1,8 +1,8 @@
 import Core
 import Foundation
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @Suite("TLS certificate reload") struct ReloadTests {

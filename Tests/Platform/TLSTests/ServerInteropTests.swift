@@ -1,9 +1,9 @@
 import Core
 import Crypto
 import Foundation
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @Suite("TLS interop with OpenSSL and Python servers") struct ServerInteropTests {

@@ -1,9 +1,9 @@
 import Core
 import Foundation
 import Glibc
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 
 /// A certificate authority with server and client certificates, made by the openssl program.
 final class TestAuthority: Sendable {

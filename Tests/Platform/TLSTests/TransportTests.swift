@@ -1,9 +1,9 @@
 import Core
 import Foundation
 import Glibc
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @Suite struct TransportTests {

@@ -1,8 +1,8 @@
 import Core
 import Foundation
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @testable import WebSocket
@@ -120,7 +120,7 @@ import Testing
     }
     var port: UInt16?
     while port == nil {
-      try #require(process.isRunning, "the server ended early: run ops/setup, which installs the test peers")
+      try #require(process.isRunning, "the server ended early: run scripts/setup, which installs the test peers")
       let text = (try? String(contentsOf: file, encoding: .utf8)) ?? ""
       if text.hasSuffix("\n") { port = UInt16(text.dropLast()) }
       await Task.yield()
@@ -172,7 +172,7 @@ import Testing
   }
 }
 
-// Runs short groups of the Autobahn suite if VARVE_AUTOBAHN is 1; ops/autobahn runs all of it.
+// Runs short groups of the Autobahn suite if VARVE_AUTOBAHN is 1; Tests/System/websocket/autobahn runs all of it.
 
 @Suite struct AutobahnTests {
   static var isWanted: Bool { ProcessInfo.processInfo.environment["VARVE_AUTOBAHN"] == "1" }
@@ -180,7 +180,7 @@ import Testing
   @Test(
     .enabled(if: isWanted, "set VARVE_AUTOBAHN=1 to run it"), arguments: ["server", "client"])
   func passes(_ end: String) throws {
-    let script = Repository.root.appendingPathComponent("ops/autobahn").path
+    let script = Repository.root.appendingPathComponent("Tests/System/websocket/autobahn").path
     let output = try InteropProgram.run(
       script, ["--cases", "1.*,2.*,3.*,4.*,5.*,6.*,7.*,10.*,12.1.*,13.1.*", end])
     // Reports a skip if Python 2.7 is missing.

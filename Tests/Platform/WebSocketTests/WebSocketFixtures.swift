@@ -1,9 +1,9 @@
 import Core
 import Glibc
 import HTTPServer
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 
 @testable import WebSocket
 @testable import websocket_probe

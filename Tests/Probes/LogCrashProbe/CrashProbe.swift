@@ -4,7 +4,7 @@ import Log
 import Runtime
 
 /// Crash tests of the log: `simulate` uses a disk in memory that loses unsynced writes, `kill` real processes
-/// on a real disk. ops/crash-test runs both at length, LogTests briefly.
+/// on a real disk. scripts/crash-test runs both at length, LogTests briefly.
 @main
 struct CrashProbe {
   static let usage = """
@@ -33,7 +33,7 @@ struct CrashProbe {
         do {
           try await SimulatedRun(seed: seed, pool: pool).run()
         } catch {
-          fail("\(error)\nrepeat it with: ops/crash-test simulate --seed \(seed) --repeat 200")
+          fail("\(error)\nrepeat it with: scripts/crash-test simulate --seed \(seed) --repeat 200")
         }
       }
     }

@@ -20,7 +20,7 @@ struct KillRun {
         try run.run()
       } catch {
         fail(
-          "seed \(seed), log kept in \(directory): \(error)\nrepeat it with: ops/crash-test kill --seed \(seed)"
+          "seed \(seed), log kept in \(directory): \(error)\nrepeat it with: scripts/crash-test kill --seed \(seed)"
         )
       }
       try FileManager.default.removeItem(atPath: directory)

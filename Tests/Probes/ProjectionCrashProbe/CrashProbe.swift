@@ -1,9 +1,9 @@
 import AccountsDomain
 import Foundation
-import InteropPrograms
+import TestKit
 
 /// Crash tests of the projection engine: `projections` starts a process that submits commands and crashes,
-/// and compares log and tables with its acknowledgements. ops/crash-test runs it at length, ProjectionsTests
+/// and compares log and tables with its acknowledgements. scripts/crash-test runs it at length, ProjectionsTests
 /// briefly.
 @main
 struct CrashProbe {

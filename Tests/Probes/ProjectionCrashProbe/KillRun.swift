@@ -34,7 +34,7 @@ struct KillRun {
       } catch {
         fail(
           "seed \(seed), data kept in \(directory): \(error)\n"
-            + "repeat it with: ops/crash-test projections --store \(options.store) --seed \(seed)")
+            + "repeat it with: scripts/crash-test projections --store \(options.store) --seed \(seed)")
       }
     }
     print("\(options.count) seeds of killed engines on \(options.store): all invariants held")

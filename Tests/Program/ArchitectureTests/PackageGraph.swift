@@ -1,5 +1,5 @@
 import Foundation
-import InteropPrograms
+import TestKit
 
 /// The layers of the source tree, from the lowest.
 enum Layer {
@@ -17,7 +17,7 @@ struct PackageTarget {
 
   var layer: Layer {
     let parts = path.split(separator: "/")
-    if parts.first == "Tests" || parts.first == "Fuzz" { return .tests }
+    if parts.first == "Tests" { return .tests }
     if path.hasPrefix("Sources/Platform/System/") { return .system }
     return switch parts.dropFirst().first {
     case "Platform": .platform

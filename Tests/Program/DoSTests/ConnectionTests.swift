@@ -1,6 +1,6 @@
 import Foundation
 import IdleClients
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Connection floods and slow clients") struct ConnectionTests {

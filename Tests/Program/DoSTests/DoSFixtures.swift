@@ -1,6 +1,6 @@
 import Foundation
 import IdleClients
-import InteropPrograms
+import TestKit
 import Testing
 
 /// A server process under attack. Attacks block their thread, which tasks must not do.

@@ -1,7 +1,7 @@
 import CommandLine
 import Files
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import varve

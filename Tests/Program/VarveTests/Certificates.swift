@@ -1,7 +1,7 @@
 // Certificates for a node under test, made by the openssl program: an authority, and whatever it signs.
 
 import Foundation
-import InteropPrograms
+import TestKit
 
 /// A folder with an authority, `authority.pem`, and certificates that it signed.
 struct Certificates {

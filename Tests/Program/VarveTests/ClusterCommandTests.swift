@@ -1,7 +1,7 @@
 // `varve cluster` on the command line, alone and beside a running node.
 
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("The cluster from the command line") struct ClusterCommandTests {

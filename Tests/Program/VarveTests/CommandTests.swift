@@ -1,7 +1,7 @@
 // The built `varve` on the command line: output, messages and exit codes.
 
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("The varve command") struct CommandTests {

@@ -1,5 +1,5 @@
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Access of Kafka clients") struct KafkaAccessTests {
@@ -13,7 +13,7 @@ import Testing
       if name == "writer" { configuration += "      certificate: CN=writer\n      subject: user-7\n" }
     }
     let node = try KafkaProcess(["kafka.anonymous=none"] + settings, configuration: configuration)
-    let script = Repository.root.appendingPathComponent("Tests/InteropPrograms/kafka_access_peer.py").path
+    let script = Repository.root.appendingPathComponent("Tests/System/clients/kafka_access_peer.py").path
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     let output = try InteropProgram.run(python, [script, node.address, scenario] + arguments)
     #expect(String(decoding: output, as: UTF8.self) == "ok\n")

@@ -1,9 +1,9 @@
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Kafka clients as applications use them") struct KafkaClientTests {
-  /// Runs a source file with the libraries that `ops/setup` installs.
+  /// Runs a source file with the libraries that `scripts/setup` installs.
   private func java(_ file: String, _ arguments: [String] = []) throws -> [Substring] {
     let libraries = Repository.root.appendingPathComponent(".jars").path
     let output = try InteropProgram.run("java", ["-cp", "\(libraries)/*", file] + arguments)
@@ -12,7 +12,7 @@ import Testing
 
   @Test func javaClientsUseTheNodeAsABroker() throws {
     let node = try KafkaProcess()
-    let program = Repository.root.appendingPathComponent("Tests/InteropPrograms/KafkaClients.java").path
+    let program = Repository.root.appendingPathComponent("Tests/System/clients/KafkaClients.java").path
     let passed = try java(program, [node.address])
     #expect(passed.count == 14)
     #expect(passed.allSatisfy { $0.hasPrefix("passed: ") })

@@ -1,5 +1,5 @@
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 /// A running `varve` with a port for Kafka clients.

@@ -3,7 +3,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("A listener of the node", .serialized) struct ListenerTests {

@@ -1,7 +1,7 @@
 // Runs the built `varve` on a folder with a log. Output goes to files, so no command blocks on a full pipe.
 
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 struct CommandOutcome {

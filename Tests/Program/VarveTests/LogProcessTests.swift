@@ -2,7 +2,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Several processes on one log") struct LogProcessTests {

@@ -2,7 +2,7 @@
 // `import` carry it over.
 
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Records from the command line") struct LogRecordCommandTests {

@@ -2,7 +2,7 @@
 // command under `varve log` answers.
 
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Topics and consumers from the command line") struct LogTopicCommandTests {

@@ -1,5 +1,5 @@
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Manual pages") struct ManPageTests {

@@ -3,7 +3,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 
 /// A running `varve`.
 final class NodeProcess {

@@ -3,7 +3,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("A running node") struct NodeTests {

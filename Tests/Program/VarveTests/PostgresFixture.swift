@@ -1,7 +1,7 @@
 // A workbench whose read models are in a PostgreSQL database: a schema of its own on a server that tests share.
 
 import Foundation
-import InteropPrograms
+import TestKit
 
 /// A log of a test's own, with its tables on a server.
 struct PostgresFixture {

@@ -1,7 +1,7 @@
 // Read models in PostgreSQL, as an operator meets them: by configuration alone, with every command that knows the files.
 
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Read models in PostgreSQL") struct PostgresTests {

@@ -2,7 +2,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("A node from outside", .serialized) struct RemoteNodeTests {

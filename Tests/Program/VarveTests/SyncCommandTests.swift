@@ -2,7 +2,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("The sync server from the command line", .timeLimit(.minutes(5))) struct SyncCommandTests {

@@ -2,7 +2,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Sync servers among each other", .timeLimit(.minutes(5))) struct SyncFederationTests {

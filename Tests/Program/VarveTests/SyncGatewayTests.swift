@@ -2,7 +2,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Gateways to one log", .timeLimit(.minutes(5))) struct SyncGatewayTests {

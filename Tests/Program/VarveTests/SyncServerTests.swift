@@ -2,7 +2,7 @@
 
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("The sync server", .timeLimit(.minutes(5))) struct SyncServerTests {

@@ -3,12 +3,12 @@
 import CommandLine
 import DomainTestKit
 import Files
-import InteropPrograms
 import Log
 import Node
 import Projections
 import Runtime
 import Sync
+import TestKit
 import Testing
 
 @testable import varve

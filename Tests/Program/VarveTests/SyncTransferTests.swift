@@ -1,7 +1,7 @@
 // Import from a betterbase-sync database, and export into another.
 
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @Suite("Moving a sync server over", .timeLimit(.minutes(5))) struct SyncTransferTests {

@@ -1,7 +1,7 @@
 import Foundation
 import GRPC
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 import VolumeProtocol
 
@@ -131,7 +131,7 @@ private struct MixedCluster {
 
   /// Runs a step of an S3 client on the files in all buckets, which prints errors.
   private func files(_ step: String, at location: SourceLocation = #_sourceLocation) throws {
-    let program = Repository.root.appendingPathComponent("Tests/InteropPrograms/s3_client_peer.py")
+    let program = Repository.root.appendingPathComponent("Tests/System/clients/s3_client_peer.py")
     let errors = try InteropProgram.python(
       String(contentsOf: program, encoding: .utf8),
       ["http://\(gateway.address)", folder.path, step] + Self.buckets.values, input: "")

@@ -2,8 +2,8 @@ import Core
 import Foundation
 import GRPC
 import Glibc
-import InteropPrograms
 import Observability
+import TestKit
 import Testing
 import VolumeGateway
 import VolumeProtocol
@@ -107,7 +107,7 @@ import VolumeProtocol
 /// Random requests to both implementations at the same time.
 @Suite struct DifferenceTests {
   @Test func bothImplementationsRespondAlike() throws {
-    let program = Repository.root.appendingPathComponent("Tests/InteropPrograms/volume_differences.py").path
+    let program = Repository.root.appendingPathComponent("Tests/System/volume/differences.py").path
     // The program fails when the responses differ, and its output is part of the error.
     _ = try InteropProgram.run(
       Repository.root.appendingPathComponent(".venv/bin/python").path,

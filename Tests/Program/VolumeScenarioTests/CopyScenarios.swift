@@ -1,8 +1,8 @@
 import Core
 import Foundation
 import GRPC
-import InteropPrograms
 import Needles
+import TestKit
 import Testing
 import VolumeProtocol
 

@@ -2,7 +2,7 @@ import Core
 import Crypto
 import Foundation
 import GRPC
-import InteropPrograms
+import TestKit
 import Testing
 import VolumeProtocol
 

@@ -1,6 +1,6 @@
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 import VolumeProtocol
 

@@ -1,10 +1,10 @@
 import Foundation
 import GRPC
 import Glibc
-import InteropPrograms
 import Observability
 import Runtime
 import TLS
+import TestKit
 import Testing
 import VolumeGateway
 import VolumeProtocol

@@ -1,9 +1,9 @@
 import Core
 import Foundation
 import GRPC
-import InteropPrograms
 import Observability
 import Runtime
+import TestKit
 import Testing
 import VolumeGateway
 import VolumeProtocol

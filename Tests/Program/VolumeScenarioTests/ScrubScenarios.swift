@@ -1,7 +1,7 @@
 import Core
 import Foundation
 import GRPC
-import InteropPrograms
+import TestKit
 import Testing
 import VolumeProtocol
 

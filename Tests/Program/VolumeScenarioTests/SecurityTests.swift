@@ -2,10 +2,10 @@ import CommandLine
 import Configuration
 import Files
 import Foundation
-import InteropPrograms
 import Needles
 import Node
 import Runtime
+import TestKit
 import Testing
 import VolumeGateway
 

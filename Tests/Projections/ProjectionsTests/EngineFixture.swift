@@ -3,10 +3,10 @@ import Core
 import Database
 import Files
 import FilesTesting
-import InteropPrograms
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @testable import Projections

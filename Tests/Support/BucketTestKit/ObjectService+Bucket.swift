@@ -1,8 +1,8 @@
 import Foundation
 import HTTPClient
-public import InteropPrograms
 import Runtime
 public import S3
+public import TestKit
 
 extension ObjectService {
   /// Runs `body` with a bucket of a newly started S3 service.

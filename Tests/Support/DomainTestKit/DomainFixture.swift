@@ -2,10 +2,10 @@ import Core
 import Database
 import Files
 import Foundation
-public import InteropPrograms
 public import Log
 public import Projections
 public import Runtime
+public import TestKit
 
 /// The database of a test's tables.
 public enum StoreKind: CaseIterable, Sendable {

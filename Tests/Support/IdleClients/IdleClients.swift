@@ -1,9 +1,9 @@
 import Core
 import Foundation
 import Glibc
-import InteropPrograms
 import Runtime
 import TLS
+import TestKit
 
 // Idle clients in a process of their own, so that the server's memory can be measured apart: each connects,
 // sends one request, and stays connected. Parents control them by IdleClientsProcess.

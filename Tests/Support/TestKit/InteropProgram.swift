@@ -54,11 +54,11 @@ public enum InteropProgram {
     return try Data(contentsOf: outputFile)
   }
 
-  /// Runs a Python program with the packages that ops/setup installs, and returns its standard output.
+  /// Runs a Python program with the packages that scripts/setup installs, and returns its standard output.
   public static func python(_ script: String, _ arguments: [String] = [], input: String) throws -> String {
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     guard FileManager.default.isExecutableFile(atPath: python) else {
-      throw Failure("\(python) is missing: run ops/setup, which installs the test peers")
+      throw Failure("\(python) is missing: run scripts/setup, which installs the test peers")
     }
     return String(
       decoding: try run(python, ["-X", "utf8", "-c", script] + arguments, input: Data(input.utf8)),

@@ -4,7 +4,7 @@ public import Foundation
 public enum Repository {
   /// The top folder.
   public static let root = URL(fileURLWithPath: #filePath).deletingLastPathComponent()
-    .deletingLastPathComponent().deletingLastPathComponent()
+    .deletingLastPathComponent().deletingLastPathComponent().deletingLastPathComponent()
 }
 
 /// Paths of this package's programs.

@@ -52,7 +52,7 @@ def start_debezium(server, folder, database="shop", settings={}):
         "schema.history.internal.file.filename": f"{folder}/history", "converter.schemas.enable": "false",
     } | settings
     return subprocess.Popen(
-        ["java", "-cp", f"{ROOT}/.jars/*", f"{ROOT}/Tests/InteropPrograms/DebeziumPrinter.java"] + [f"{key}={value}" for key, value in settings.items()],
+        ["java", "-cp", f"{ROOT}/.jars/*", f"{ROOT}/Tests/System/clients/DebeziumPrinter.java"] + [f"{key}={value}" for key, value in settings.items()],
         stdin=subprocess.DEVNULL, stdout=open(f"{folder}/debezium", "wb"), stderr=open(f"{folder}/debezium.log", "wb"))
 
 

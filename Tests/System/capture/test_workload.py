@@ -32,7 +32,7 @@ import cbor2
 import pymysql
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, f"{ROOT}/Tests/InteropPrograms")
+sys.path.insert(0, f"{ROOT}/Tests/Support/TestKit")
 from free_port import free_port  # noqa: E402
 
 CLIENTS = 4

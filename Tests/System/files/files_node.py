@@ -9,7 +9,7 @@ import sys
 import time
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, f"{ROOT}/Tests/InteropPrograms")
+sys.path.insert(0, f"{ROOT}/Tests/Support/TestKit")
 from free_port import free_port  # noqa: E402
 
 # Only a test that fails waits so long.

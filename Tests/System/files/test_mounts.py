@@ -1,4 +1,4 @@
-"""Programs in the mounts of a node: its own, and those of `varve mount`. The programs are in Tests/MountWorkload."""
+"""Programs in the mounts of a node: its own, and those of `varve mount`. The programs are in Tests/System/mount."""
 
 import argparse
 import fcntl
@@ -21,7 +21,7 @@ POSIX_EXCEPTIONS = ("rmdir effects_of_rmdir, listing it",)
 
 
 def workload(name, *arguments):
-    return subprocess.Popen([sys.executable, f"{ROOT}/Tests/MountWorkload/{name}.py", *map(str, arguments)], stdin=subprocess.DEVNULL)
+    return subprocess.Popen([sys.executable, f"{ROOT}/Tests/System/mount/{name}.py", *map(str, arguments)], stdin=subprocess.DEVNULL)
 
 
 class Mounts:
@@ -91,7 +91,7 @@ def posix(mounts):
     """Each call has the result that it has on ext4."""
     def results(directory):
         os.mkdir(directory)
-        return subprocess.check_output([sys.executable, f"{ROOT}/Tests/MountWorkload/posix.py", directory], text=True, timeout=PATIENCE).splitlines()
+        return subprocess.check_output([sys.executable, f"{ROOT}/Tests/System/mount/posix.py", directory], text=True, timeout=PATIENCE).splitlines()
     if subprocess.check_output(["stat", "-f", "-c", "%T", mounts.folder]) != b"ext2/ext3\n":
         return print("skipped: needs temporary files on ext4")
     expected = results(f"{mounts.folder}/ext4")

@@ -29,7 +29,7 @@ import time
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../InteropPrograms"))
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../TestKit"))
 from free_port import free_port  # noqa: E402
 
 PARTITIONS = 3

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs tests of librdkafka and of kafka-python against the Kafka port. ops/kafka-suites.txt lists them, and docs/testing.md explains
+"""Runs tests of librdkafka and of kafka-python against the Kafka port. Tests/System/kafka/suites.txt lists them, and docs/testing.md explains
 the options. The sources are fetched and built in .peers/kafka-suites; without them the tests are skipped."""
 
 import argparse
@@ -16,7 +16,7 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-sys.path.insert(0, str(ROOT / "Tests/InteropPrograms"))
+sys.path.insert(0, str(ROOT / "Tests/Support/TestKit"))
 from free_port import free_port  # noqa: E402
 
 CACHE = ROOT / ".peers" / "kafka-suites"
@@ -82,7 +82,7 @@ def prepare_librdkafka(folder, log):
     # The suite creates some topics with Kafka's script.
     (folder / "kafka" / "bin").mkdir(parents=True)
     script = folder / "kafka" / "bin" / "kafka-topics.sh"
-    script.write_text(f'#!/bin/sh\nexec "{ROOT}/.venv/bin/python" "{ROOT}/Tests/InteropPrograms/kafka_topics.py" "$@"\n')
+    script.write_text(f'#!/bin/sh\nexec "{ROOT}/.venv/bin/python" "{ROOT}/Tests/System/clients/kafka_topics.py" "$@"\n')
     script.chmod(0o755)
 
 

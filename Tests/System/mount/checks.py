@@ -17,7 +17,7 @@ def run(*command, cwd=None, environment=None, expected=(0,), input=None):
             command, cwd=cwd, env=environment, input=input, stdin=subprocess.DEVNULL if input is None else None, stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT, text=True, errors="replace")
     except FileNotFoundError:
-        raise Failure(f"no program {command[0]}: run ops/setup") from None
+        raise Failure(f"no program {command[0]}: run scripts/setup") from None
     if done.returncode not in expected:
         raise Failure(f"{shlex.join(command)[:500]} ended with {done.returncode}:\n{done.stdout[-3000:]}")
     return done.stdout

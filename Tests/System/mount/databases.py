@@ -103,7 +103,7 @@ class Postgres:
 
     def __init__(self, turn):
         programs = sorted(glob.glob("/usr/lib/postgresql/*/bin"))
-        expect(programs, "no PostgreSQL: run ops/setup")
+        expect(programs, "no PostgreSQL: run scripts/setup")
         self.programs, self.data, self.outside, self.process = programs[-1], turn.folder / "data", turn.outside, None
         self.account = []
         if os.geteuid() == 0:

@@ -61,7 +61,7 @@ function run(name, args, read = () => {}) {
 }
 
 function freePort() {
-  const program = path.join(import.meta.dirname, "../InteropPrograms/free_port.py");
+  const program = path.join(import.meta.dirname, "../TestKit/free_port.py");
   return Number(execFileSync("python3", [program, "1"], { encoding: "utf8" }));
 }
 

@@ -10,7 +10,7 @@ enum DocumentationPage {
     return response
   }()
 
-  /// The page runs its own script and style only. `Tests/CanalWorkload/catalogue_openapi.py` prints their hashes after a change.
+  /// The page runs its own script and style only. `Tests/System/bangumi/openapi.py` prints their hashes after a change.
   private static let policy = [
     "default-src 'none'", "connect-src 'self'", "base-uri 'none'",
     "form-action 'none'", "frame-ancestors 'none'",

@@ -108,7 +108,7 @@ public enum EventCatalogue {
       return try ProtobufDescriptors(fileDescriptorSet: set.readable)
     } catch {
       // The text is generated and part of the program.
-      preconditionFailure("EventDescriptors.swift is damaged: run ops/schemas (\(error))")
+      preconditionFailure("EventDescriptors.swift is damaged: run scripts/schemas (\(error))")
     }
   }()
 }

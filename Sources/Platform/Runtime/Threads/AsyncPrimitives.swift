@@ -279,7 +279,7 @@ extension Result {
   ///
   /// Bind this result to a constant before you put it into a tuple. Of a tuple of `index` and an awaited
   /// value, the compiler (6.3) loses what it stores first, when the task's closure is optimized and returns
-  /// such a tuple from both a `do` and its `catch`: `index` is then uninitialized memory. ops/lint refuses a
+  /// such a tuple from both a `do` and its `catch`: `index` is then uninitialized memory. scripts/lint refuses a
   /// tuple with an `await` in it.
   @inlinable
   public init(_ work: () async throws(Failure) -> Success) async {

@@ -2,10 +2,10 @@ import Core
 import Files
 import Foundation
 import GRPC
-import InteropPrograms
 import Needles
 import Observability
 import Runtime
+import TestKit
 import Testing
 import VolumeProtocol
 

@@ -2,9 +2,9 @@ import Core
 import ErasureCoding
 import Files
 import Glibc
-import InteropPrograms
 import Needles
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Erasure-coded volumes") struct ShardTests {

@@ -1,8 +1,8 @@
 import Core
-import InteropPrograms
 import KafkaProtocol
 import Log
 import Runtime
+import TestKit
 import Testing
 
 @testable import KafkaGateway

@@ -1,10 +1,10 @@
 import Core
 import Files
-import InteropPrograms
 import KafkaProtocol
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @testable import KafkaGateway

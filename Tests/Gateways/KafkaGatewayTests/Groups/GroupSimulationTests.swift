@@ -1,8 +1,8 @@
 import Core
 import Foundation
-import InteropPrograms
 import KafkaProtocol
 import Runtime
+import TestKit
 import Testing
 
 @testable import KafkaGateway

@@ -1,7 +1,7 @@
 import Foundation
-import InteropPrograms
 import KafkaGateway
 import Runtime
+import TestKit
 import Testing
 
 /// Clients of other projects: confluent-kafka, kafka-python and aiokafka. The scenarios are functions of the Python program.
@@ -50,7 +50,7 @@ private struct KafkaPeer: Sendable {
   private let conversation: InteropConversation
 
   init(_ port: UInt16, _ scenario: String) throws {
-    let script = Repository.root.appendingPathComponent("Tests/InteropPrograms/kafka_client_peer.py").path
+    let script = Repository.root.appendingPathComponent("Tests/System/clients/kafka_client_peer.py").path
     conversation = try InteropConversation(
       Repository.root.appendingPathComponent(".venv/bin/python").path, [script, "\(port)", scenario])
   }

@@ -1,12 +1,12 @@
 import Core
 import Files
-import InteropPrograms
 import KafkaGateway
 import KafkaProtocol
 import KafkaTestKit
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 /// A broker on the event log of a folder, with its event loops.

@@ -1,7 +1,7 @@
 import Core
-import InteropPrograms
 import KafkaProtocol
 import KafkaTestKit
+import TestKit
 import Testing
 
 /// All calls in all versions that the server offers.

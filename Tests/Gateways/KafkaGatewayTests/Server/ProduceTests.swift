@@ -1,8 +1,8 @@
 import Core
-import InteropPrograms
 import KafkaProtocol
 import KafkaTestKit
 import Log
+import TestKit
 import Testing
 
 /// Appends with all kinds of acknowledgement, invalid batches, and producers with sequences.

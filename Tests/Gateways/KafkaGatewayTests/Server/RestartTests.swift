@@ -1,8 +1,8 @@
 import Core
-import InteropPrograms
 import KafkaProtocol
 import KafkaTestKit
 import Log
+import TestKit
 import Testing
 
 /// Groups, offsets and waiting requests when a node ends and starts again.

@@ -1,8 +1,8 @@
 import Foundation
 import HTTPServer
-import InteropPrograms
 import Runtime
 import SyncProtocol
+import TestKit
 import Testing
 
 @testable import SyncGateway

@@ -1,6 +1,6 @@
-import InteropPrograms
 import Observability
 import Runtime
+import TestKit
 import Testing
 import VolumeGateway
 import VolumeProtocol

@@ -2,8 +2,8 @@ import Core
 import Files
 import FilesTesting
 import Foundation
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log
@@ -250,7 +250,7 @@ func becomesOpen(_ partition: Partition) async {
   await until { partition.status == .open }
 }
 
-/// Short runs of the crash tests in Tests/LogCrashProbe. ops/crash-test runs them at length.
+/// Short runs of the crash tests in Tests/Probes/LogCrashProbe. scripts/crash-test runs them at length.
 @Suite("Crashes of the log") struct CrashTests {
   @Test func acknowledgedRecordsSurvivePowerCuts() throws { try crash("simulate", count: 60) }
 
@@ -266,7 +266,7 @@ func becomesOpen(_ partition: Partition) async {
         [mode, "--seed", String(seed), "--count", String(count), "--directory", folder.path])
       #expect(String(decoding: output, as: UTF8.self).hasSuffix("all invariants held\n"))
     } catch {
-      Issue.record("repeat it with: ops/crash-test \(mode) --seed \(seed) --count \(count)\n\(error)")
+      Issue.record("repeat it with: scripts/crash-test \(mode) --seed \(seed) --count \(count)\n\(error)")
     }
   }
 

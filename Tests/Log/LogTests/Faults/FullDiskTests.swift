@@ -1,8 +1,8 @@
 import Core
 import Files
 import FilesTesting
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log

@@ -1,7 +1,7 @@
 import Core
 import Files
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @testable import Log

@@ -1,6 +1,6 @@
 import Core
-import InteropPrograms
 import Log
+import TestKit
 import Testing
 
 @Suite struct BatchScannerTests {

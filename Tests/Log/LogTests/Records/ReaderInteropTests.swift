@@ -1,6 +1,6 @@
 import Core
-import InteropPrograms
 import Log
+import TestKit
 import Testing
 
 @Suite("Interop of record batches with kafka-python") struct ReaderInteropTests {

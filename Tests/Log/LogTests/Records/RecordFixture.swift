@@ -1,8 +1,8 @@
 // Construction of valid and invalid records and batches.
 
 import Core
-import InteropPrograms
 import Log
+import TestKit
 import Testing
 
 extension ByteBuffer {

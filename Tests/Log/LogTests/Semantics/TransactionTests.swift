@@ -1,6 +1,6 @@
 import Core
 import FilesTesting
-import InteropPrograms
+import TestKit
 import Testing
 
 @testable import Log

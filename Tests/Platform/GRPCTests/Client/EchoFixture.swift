@@ -4,9 +4,9 @@ import Foundation
 import GRPC
 import HTTP
 import HTTPServer
-import InteropPrograms
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 typealias Request = Varve_Testing_V1_EchoRequest

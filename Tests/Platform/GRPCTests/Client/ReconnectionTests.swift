@@ -2,8 +2,8 @@ import EchoService
 import Foundation
 import GRPC
 import HTTPServer
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @Suite("gRPC channel reconnection", .timeLimit(.minutes(2))) struct ReconnectionTests {

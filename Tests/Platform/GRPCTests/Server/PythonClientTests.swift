@@ -4,9 +4,9 @@ import Foundation
 import GRPC
 import HTTP
 import HTTPServer
-import InteropPrograms
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Interop with grpcio's client") struct PythonClientTests {

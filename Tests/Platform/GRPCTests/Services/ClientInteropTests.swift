@@ -2,9 +2,9 @@ import EchoService
 import Foundation
 import GRPC
 import HTTPServer
-import InteropPrograms
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 private typealias Echo = Varve_Testing_V1_EchoService

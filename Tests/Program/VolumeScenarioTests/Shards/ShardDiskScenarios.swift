@@ -1,7 +1,7 @@
 import Core
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 import Testing
 import VolumeProtocol
 

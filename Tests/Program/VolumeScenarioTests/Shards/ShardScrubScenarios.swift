@@ -1,6 +1,6 @@
 import Core
 import GRPC
-import InteropPrograms
+import TestKit
 import Testing
 import VolumeProtocol
 

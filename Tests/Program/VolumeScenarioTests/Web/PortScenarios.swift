@@ -1,7 +1,7 @@
 import Crypto
 import Foundation
-import InteropPrograms
 import JSON
+import TestKit
 import Testing
 
 /// Ports, status pages, methods and authorization.

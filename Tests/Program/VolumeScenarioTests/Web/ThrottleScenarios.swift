@@ -1,5 +1,5 @@
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 /// Limits for uploads and downloads in flight: 1 MB, and two seconds of waiting.

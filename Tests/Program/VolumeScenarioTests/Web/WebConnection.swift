@@ -1,6 +1,6 @@
 import Foundation
 import Glibc
-import InteropPrograms
+import TestKit
 
 /// A complete HTTP response.
 struct WebResponse {

@@ -1,7 +1,7 @@
 import Foundation
 import GRPC
-import InteropPrograms
 import Needles
+import TestKit
 import Testing
 import VolumeProtocol
 

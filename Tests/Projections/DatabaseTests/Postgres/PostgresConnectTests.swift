@@ -1,6 +1,6 @@
 import Foundation
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import Database

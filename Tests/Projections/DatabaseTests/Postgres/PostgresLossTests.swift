@@ -1,7 +1,7 @@
 import Foundation
 import Glibc
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import Database

@@ -1,5 +1,5 @@
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import Database

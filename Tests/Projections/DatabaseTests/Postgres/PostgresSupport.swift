@@ -1,8 +1,8 @@
 import Foundation
 import Glibc
-import InteropPrograms
 import Runtime
 import Synchronization
+import TestKit
 import Testing
 
 @testable import Database

@@ -1,5 +1,5 @@
 import Glibc
-import InteropPrograms
+import TestKit
 
 @testable import Database
 

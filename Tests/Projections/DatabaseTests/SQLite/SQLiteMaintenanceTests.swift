@@ -1,5 +1,5 @@
 import Foundation
-import InteropPrograms
+import TestKit
 import Testing
 
 @testable import Database

@@ -3,9 +3,9 @@ import Database
 import Files
 import FilesTesting
 import Foundation
-import InteropPrograms
 import Log
 import Runtime
+import TestKit
 import Testing
 
 @testable import Projections
@@ -201,7 +201,7 @@ private struct CrashedDisk {
   }
 }
 
-/// Short runs of the crash tests in Tests/ProjectionCrashProbe. ops/crash-test runs them at length.
+/// Short runs of the crash tests in Tests/Probes/ProjectionCrashProbe. scripts/crash-test runs them at length.
 @Suite("Crashes of the projection engine") struct CrashTests {
   @Test(
     arguments: [(StoreKind.sqlite, 3), (.postgres, 1)])
@@ -219,7 +219,7 @@ private struct CrashedDisk {
       #expect(String(decoding: output, as: UTF8.self).hasSuffix("all invariants held\n"))
     } catch {
       Issue.record(
-        "repeat it with: ops/crash-test projections --store \(kind) --seed \(seed) --count \(count)\n\(error)"
+        "repeat it with: scripts/crash-test projections --store \(kind) --seed \(seed) --count \(count)\n\(error)"
       )
     }
   }

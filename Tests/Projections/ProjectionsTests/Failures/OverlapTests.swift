@@ -4,8 +4,8 @@ import Database
 import Files
 import FilesTesting
 import Foundation
-import InteropPrograms
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log

@@ -3,10 +3,10 @@ import Core
 import Database
 import Files
 import Foundation
-import InteropPrograms
 import Log
 import Protobuf
 import Runtime
+import TestKit
 import Testing
 
 @testable import Projections

@@ -1,9 +1,9 @@
 import AccountsDomain
 import Core
 import Database
-import InteropPrograms
 import Log
 import Runtime
+import TestKit
 import Testing
 
 @testable import Projections

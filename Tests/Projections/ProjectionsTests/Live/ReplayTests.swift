@@ -2,9 +2,9 @@ import AccountsDomain
 import Core
 import Database
 import Files
-import InteropPrograms
 import Log
 import Runtime
+import TestKit
 import Testing
 
 @testable import Projections

@@ -19,7 +19,7 @@ public enum EchoPeer {
 
   static func source(_ script: String) throws -> String {
     try String(
-      contentsOf: Repository.root.appendingPathComponent("Tests/InteropPrograms/\(script)"), encoding: .utf8)
+      contentsOf: Repository.root.appendingPathComponent("Tests/System/clients/\(script)"), encoding: .utf8)
   }
 
   /// Generates the Python messages.

@@ -66,7 +66,7 @@ public final class MySQLServer: @unchecked Sendable {
     if version.isMariaDB { return "/usr/sbin/mariadbd" }
     let path = Repository.root.appendingPathComponent(".peers/\(version.rawValue)/bin/mysqld").path
     guard FileManager.default.isExecutableFile(atPath: path) else {
-      throw InteropProgram.Failure("\(path) is missing: run ops/setup, which installs it")
+      throw InteropProgram.Failure("\(path) is missing: run scripts/setup, which installs it")
     }
     return path
   }

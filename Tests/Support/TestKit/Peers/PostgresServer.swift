@@ -228,7 +228,7 @@ public final class PostgresServer: @unchecked Sendable {
       FileManager.default.isExecutableFile(atPath: "\(all)/\(version)/bin/initdb")
     }
     guard let newest else {
-      throw InteropProgram.Failure("no PostgreSQL server in \(all): run ops/setup, which installs it")
+      throw InteropProgram.Failure("no PostgreSQL server in \(all): run scripts/setup, which installs it")
     }
     return "\(all)/\(newest)/bin"
   }

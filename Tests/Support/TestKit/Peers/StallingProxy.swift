@@ -11,7 +11,7 @@ public final class StallingProxy {
   /// - target: the port of the server.
   /// - bytes: the number of bytes from clients after which nothing is forwarded.
   public init(to target: UInt16, stallingAfter bytes: Int) throws {
-    let script = Repository.root.appendingPathComponent("Tests/InteropPrograms/stalling_proxy.py").path
+    let script = Repository.root.appendingPathComponent("Tests/System/clients/stalling_proxy.py").path
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     program = try SeaweedServer.start(
       python, { [script, "\($0.port)", "\(target)", "\(bytes)"] }, until: { $0.logText.contains("listening") }

@@ -11,7 +11,7 @@ public final class SyncClient {
     /// Federation peers, and clients of their users.
     case federation = "sync_federation_peer.py"
 
-    var path: String { Repository.root.appendingPathComponent("Tests/InteropPrograms/\(rawValue)").path }
+    var path: String { Repository.root.appendingPathComponent("Tests/System/clients/\(rawValue)").path }
   }
 
   private let issuer: InteropConversation
