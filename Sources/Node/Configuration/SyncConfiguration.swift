@@ -28,6 +28,7 @@ package struct SyncConfiguration: ConfigurationSection {
   package var epochConflictTag = BeginEpochCall.Result.conflictTag
   package var connectionsPerMailboxMaximum = SyncLimits.connectionsPerMailboxMaximum
   package var waitingFramesMaximum = ConnectionLimits().outputFrames
+  package var disabledWorkarounds: [Workaround] = []
   package var files = SyncFilesConfiguration()
   package var federation = SyncFederationConfiguration()
 
@@ -79,6 +80,10 @@ package struct SyncConfiguration: ConfigurationSection {
     section.key(
       "waiting_frames_maximum", \.waitingFramesMaximum, .integer(2...65_536),
       "Maximum number of queued frames for a slow client, half of them responses. A client with more queued notifications is disconnected."
+    )
+    section.list(
+      "disabled_workarounds", \.disabledWorkarounds, of: .choice, count: 0...Workaround.allCases.count,
+      "Workarounds for the client of betterbase-sync to switch off, if no app needs them. With that client, changes are then delayed or lost."
     )
     section.section("files", \.files, "Storage of file contents.")
     section.section("federation", \.federation, "Federation with other sync servers.")

@@ -79,6 +79,7 @@ package final class SyncNodeService: Service {
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
     limits.connection.outputFrames = configuration.waitingFramesMaximum
+    limits.disabledWorkarounds = configuration.disabledWorkarounds
     limits.peers = configuration.federation.limits
     let hub = ConnectionHub(limits, on: group, metrics: metrics, logger: logger)
     var clientConfiguration = HTTPClient.Configuration(name: "sync")

@@ -22,6 +22,7 @@ public final class ConnectionHub: Sendable {
     public var random: any RandomSource = SystemRandom()
     /// Pseudonyms of connections in presence notifications.
     public var names = PresencePseudonyms()
+    public var disabledWorkarounds: [Workaround] = []
 
     public init() {}
   }
@@ -48,6 +49,7 @@ public final class ConnectionHub: Sendable {
   let logger: Logger
   let names: PresencePseudonyms
   let random: any RandomSource
+  private let disabledWorkarounds: [Workaround]
   private let loop: EventLoop
 
   /// - Parameter group: the loops of the connections, whose clock is used.
@@ -58,6 +60,7 @@ public final class ConnectionHub: Sendable {
     limits = configuration.connection
     random = configuration.random
     names = configuration.names
+    disabledWorkarounds = configuration.disabledWorkarounds
     self.logger = logger
     let metrics = SyncMetrics(metrics)
     self.metrics = metrics
@@ -69,6 +72,8 @@ public final class ConnectionHub: Sendable {
       configuration.connection, largeFrameBytes: configuration.largeFrameBytes, metrics)
     loop = group.loops[0]
   }
+
+  func uses(_ workaround: Workaround) -> Bool { !disabledWorkarounds.contains(workaround) }
 
   // MARK: Notifications
 

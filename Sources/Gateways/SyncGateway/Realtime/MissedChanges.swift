@@ -80,11 +80,12 @@ extension SyncConnection {
   /// The changes that a pull of the client has to repeat.
   func repetition(of space: SpaceID, since: SpaceCursor) -> MissedChanges.Repetition {
     guard let key = missedChangesKey(space) else { return MissedChanges.Repetition(since: since) }
-    return hub.missedChanges.withLock { $0.repetition(for: key, since: since, appStarts: !hasSubscribed) }
+    let appStarts = !hasSubscribed && hub.uses(.interruptedPulls)
+    return hub.missedChanges.withLock { $0.repetition(for: key, since: since, appStarts: appStarts) }
   }
 
   func noteConflicts(of call: PushCall, in space: SpaceID, areSolved: Bool) {
-    guard let key = missedChangesKey(space) else { return }
+    guard hub.uses(.conflictingRecords), let key = missedChangesKey(space) else { return }
     let records = call.changes.lazy.compactMap { UUID($0.id) }
     hub.missedChanges.withLock { changes in
       if areSolved { changes.accepted(records, key) } else { changes.conflicted(records, key) }

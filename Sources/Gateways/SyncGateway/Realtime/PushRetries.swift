@@ -45,6 +45,7 @@ extension SyncConnection {
   }
 
   private func repeatPush(of record: UUID, after error: ErrorCode) {
+    guard hub.uses(.refusedPushes) else { return }
     // Other clients resolve conflicts themselves.
     guard isBetterbaseClient || (remote.isClient && error == .keyGenerationStale),
       refusedRecords.count < Self.retriesMaximum, !refusedRecords.contains(record),

@@ -211,11 +211,11 @@ public final class SyncConnection: @unchecked Sendable {
     guard parts.count == 3, Int(parts[1]) != nil, parts[2].utf8.count == 8 else { return }
     isBetterbaseClient = true
     guard let mailbox, let session, !isDetached else { return }
-    guard hub.sessions.withLock({ $0.add(self, to: session) }) else {
+    if hub.uses(.connectionsPerToken), !hub.sessions.withLock({ $0.add(self, to: session) }) {
       perform(machine.end(.unused))
       return hub.renewConnection(of: session, on: loop)
     }
-    hub.closeUnusedConnections(of: mailbox, on: loop)
+    if hub.uses(.unusedConnections) { hub.closeUnusedConnections(of: mailbox, on: loop) }
   }
 
   private struct KeyChange {
@@ -230,7 +230,7 @@ public final class SyncConnection: @unchecked Sendable {
   /// Postpones notifications of changed records while the client rewraps the keys of a space. They could make it pull, and
   /// clients that learn of their own new key in this way lose the old one before they have rewrapped everything.
   func beginKeyChange(of space: SpaceID) {
-    if isDetached { return }
+    if isDetached || !hub.uses(.keyChanges) { return }
     let end = loop.now.advanced(by: Self.keyChangeTimeout)
     keyChanges[space] = KeyChange(end: end)
     loop.spawn { [self] in
@@ -251,6 +251,7 @@ public final class SyncConnection: @unchecked Sendable {
       keyChanges[broadcast.space]?.postponed = broadcast
       return nil
     }
+    guard hub.uses(.collectionPulls) else { return broadcast.message }
     return pulls.message(for: broadcast, at: cursor, now: loop.now)
   }
 
