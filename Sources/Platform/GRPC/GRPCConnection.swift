@@ -63,6 +63,9 @@ final class GRPCConnection: @unchecked Sendable {
       case .closed: throw GRPCStatus(.unavailable, "the channel is closed")
       case .idle: connect()
       case .connecting: break
+      // The kernel of a server that is stopping, or a proxy before one that is down, accepts connections
+      // and drops them. Only SETTINGS show that the server is there.
+      case .connected(let connection) where waitsForServer && !connection.hasBegun: break
       case .connected(let connection):
         if !connection.isOpen {
           // The connection is closing. Its calls continue while another is established.

@@ -35,7 +35,7 @@ package final class HTTP2ClientConnection: @unchecked Sendable {
   /// The time of a PING that was not acknowledged.
   var pingSentAt: MonotonicInstant?
   var idleSince: MonotonicInstant
-  private var lastReported = (streams: 0, isOpen: true)
+  private var lastReported = (streams: 0, isOpen: true, hasBegun: false)
 
   /// Called on the event loop when the number of available streams may have grown, or when no more will be
   /// accepted. It must not block.
@@ -159,10 +159,13 @@ package final class HTTP2ClientConnection: @unchecked Sendable {
     waiter.resume(returning: ())
   }
 
-  /// Calls `onChange` when streams have ended or no more will be accepted.
+  /// Calls `onChange` when the peer's first SETTINGS have arrived, streams have ended, or no more will be
+  /// accepted.
   func reportChange() {
-    let current = (streams: streamCount, isOpen: isOpen)
-    let isRelevant = current.streams < lastReported.streams || current.isOpen != lastReported.isOpen
+    let current = (streams: streamCount, isOpen: isOpen, hasBegun: hasBegun)
+    let isRelevant =
+      current.streams < lastReported.streams || current.isOpen != lastReported.isOpen
+      || current.hasBegun != lastReported.hasBegun
     lastReported = current
     if isRelevant { onChange?() }
   }
