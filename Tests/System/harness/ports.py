@@ -1,6 +1,6 @@
 """Ports for servers under test, reserved as in FreePort.swift.
 
-Usage: free_port.py COUNT     prints so many different ports, which are reserved only while it runs
+Usage: ports.py COUNT     prints so many different ports, which are reserved only while it runs
 """
 
 import random
@@ -24,6 +24,11 @@ def is_free(port):
         return binds(probe, port)
 
 
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
 def reserved_ports():
     """A block belongs to the process that has bound its first port for UDP."""
     blocks, reservations = list(range(12_000, 22_000, BLOCK_LENGTH)), []
@@ -33,7 +38,7 @@ def reserved_ports():
         if binds(reservation, first):
             reservations.append(reservation)
             yield from range(first, first + BLOCK_LENGTH)
-    raise SystemExit("all ports from 12000 to 22000 are reserved")
+    raise RuntimeError("all ports from 12000 to 22000 are reserved")
 
 
 PORTS, LOCK = reserved_ports(), threading.Lock()

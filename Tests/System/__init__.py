@@ -1,0 +1,1 @@
+"""Tests of the built program with real peers. docs/testing.md says how to run them."""

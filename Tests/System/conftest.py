@@ -1,0 +1,136 @@
+"""The options, markers and fixtures of all system tests."""
+
+import os
+import random
+import re
+import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from .harness import run
+from .harness.process import kill_processes
+
+# Otherwise pytest shows the values of a failed `assert` only in files that are named test_*.
+pytest.register_assert_rewrite(
+    *(
+        f"{__package__}.{path.parent.name}"
+        for path in Path(__file__).parent.glob("*/__init__.py")
+        if path.parent.name != "harness"
+    )
+)
+
+LONG_TIMEOUT_SECONDS = 3600
+ABILITIES = {"root": lambda: os.geteuid() == 0, "fuse": lambda: os.access("/dev/fuse", os.R_OK | os.W_OK)}
+
+
+def pytest_addoption(parser):
+    parser.addoption("--long", action="store_true", help="run the long tests too, and all tests at their full size")
+    parser.addoption("--seed", type=int, help="repeat the random choices of an earlier run")
+    parser.addoption("--seconds", type=int, help="how long the tests go on that run for a time")
+
+
+def pytest_collection_modifyitems(config, items):
+    if config.option.long or config.option.seconds:
+        for item in items:
+            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_SECONDS + 2 * (config.option.seconds or 0)))
+    if not config.option.long:
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
+        items[:] = [item for item in items if not item.get_closest_marker("long")]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    for marker in item.iter_markers("needs"):
+        for ability in marker.args:
+            if not ABILITIES[ability]():
+                pytest.skip(f"needs {ability}")
+
+
+@pytest.fixture(scope="session")
+def long(pytestconfig):
+    """True if a test is to run at its full size."""
+    return pytestconfig.option.long
+
+
+@pytest.fixture(scope="session")
+def duration(pytestconfig, long):
+    """`duration(10, 120)` is the number of seconds to run for: the first, the second with --long, or that of --seconds."""
+    return lambda short, full: pytestconfig.option.seconds or (full if long else short)
+
+
+@pytest.fixture(scope="session")
+def seed(pytestconfig):
+    """The seed for random choices. The report of a failed test names it."""
+    return random.SystemRandom().randrange(2**31) if pytestconfig.option.seed is None else pytestconfig.option.seed
+
+
+# Folders
+
+in_use, released, kept = set(), set(), set()
+
+
+def temporary_folder(name):
+    # The name is short because the path of a Unix socket has at most 107 bytes.
+    name = re.sub(r"\W+", "-", name.removeprefix("test_").removesuffix(".py"))[:20]
+    path = Path(tempfile.mkdtemp(prefix=f"varve-{name}-")).resolve()
+    # Some peers refuse to run as root, and their users have to get through.
+    path.chmod(0o755)
+    in_use.add(path)
+    yield path
+    released.add(path)
+    try:
+        kill_processes(path)
+    finally:
+        unmount_below(path)
+
+
+def unmount_below(path):
+    for line in reversed(Path("/proc/mounts").read_text().splitlines()):
+        _, target, kind, *_ = line.split()
+        if Path(target).is_relative_to(path):
+            # A mount whose server was just killed may vanish by itself, so the outcome counts and not the exit code.
+            result = run(["fusermount3", "-uz", target] if kind.startswith("fuse") else ["umount", "--lazy", target], code=None)
+            assert f" {target} " not in Path("/proc/mounts").read_text(), result.stderr
+
+
+@pytest.fixture
+def folder(request):
+    """An empty folder. Processes whose logs are in it are killed after the test, and it is kept if the test fails."""
+    yield from temporary_folder(request.node.name)
+
+
+@pytest.fixture(scope="module")
+def module_folder(request):
+    """The same for servers that the tests of a file share. Give those tests one `xdist_group`, so that they do share them."""
+    yield from temporary_folder(request.node.name)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item, call):
+    report = yield
+    if report.failed:
+        kept.update(in_use)
+        notes = [f"logs and data: {path}" for path in sorted(in_use)]
+        if "seed" in (getattr(item, "funcargs", None) or {}):
+            notes.append(f"to repeat: --seed {item.funcargs['seed']}")
+        if notes:
+            report.sections.append(("kept", "\n".join(notes)))
+    # Not earlier, since a fixture may still fail while it stops its server.
+    if call.when == "teardown":
+        remove_released_folders()
+    return report
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_sessionfinish():
+    remove_released_folders()
+
+
+def remove_released_folders():
+    for path in released - kept:
+        # What cannot be removed is left to the cleaning of the temporary directory, and is no reason to end the whole run.
+        shutil.rmtree(path, ignore_errors=True)
+    in_use.difference_update(released)
+    released.clear()

@@ -1,0 +1,90 @@
+"""The node under test."""
+
+import json
+from pathlib import Path
+
+from .ports import free_port
+from .process import VARVE, Process, run
+from .waiting import PATIENCE
+from .web import get
+
+
+class Node:
+    """`varve serve` in a folder of its own, which holds `data` and `node.log` and is the base of relative paths.
+
+    `settings` are keys of the configuration, and `options` are further arguments such as `--config`. Both may be changed
+    between starts. As a context, it kills the process at the end.
+    """
+
+    def __init__(self, folder, settings=None, options=(), program=VARVE):
+        self.folder = Path(folder).absolute()
+        self.folder.mkdir(parents=True, exist_ok=True)
+        self.data, self.log = self.folder / "data", self.folder / "node.log"
+        self.settings, self.options, self.program = dict(settings or {}), list(options), Path(program).absolute()
+        self.admin_port = free_port()
+        self.process = None
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        self.kill()
+
+    @property
+    def is_running(self):
+        return self.process is not None and self.process.poll() is None
+
+    def arguments(self, defaults=None):
+        """The options and settings for a command line. A setting that is not a string is written as JSON, which YAML includes."""
+        words = list(self.options)
+        for key, value in ((defaults or {}) | self.settings).items():
+            words.append(f"--set={key}={value if isinstance(value, str | Path) else json.dumps(value)}")
+        return words
+
+    def launch(self, prefix=(), env=None):
+        """Starts the process and does not wait. `prefix` is a command that runs it, such as `taskset`."""
+        assert not self.is_running, "the node is running already"
+        defaults = {"admin.listen": f"127.0.0.1:{self.admin_port}", "log.format": "json", "log.level": "info"}
+        command = [*prefix, self.program, "serve", "--quiet", *self.arguments(defaults)]
+        self.process = Process(command, self.log, cwd=self.folder, env=env)
+        return self
+
+    def start(self, prefix=(), env=None):
+        """Returns when all services have started and listen. They may still be catching up: see `is_ready`."""
+        self.launch(prefix, env)
+        self.wait_until("the node to start", lambda: self.lines("node ready"))
+        return self
+
+    def stop(self, seconds=PATIENCE):
+        self.process.stop(seconds=seconds)
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+
+    def wait_until(self, what, condition, seconds=PATIENCE, ignoring=()):
+        return self.process.wait_until(what, condition, seconds, ignoring)
+
+    def lines(self, message, **fields):
+        """The lines of the log since the last start that contain `message`, and whose fields contain the given texts."""
+        complete = self.process.output().split("\n")[:-1]
+        lines = [json.loads(line) for line in complete if line.startswith("{") and message in line]
+        return [line for line in lines if all(text in str(line.get(name)) for name, text in fields.items())]
+
+    def is_ready(self):
+        try:
+            get(self.admin_port, "/readyz")
+        except OSError:
+            return False
+        return True
+
+    def metrics(self):
+        """The value of each sample, by its name with the labels as they are printed."""
+        lines = get(self.admin_port, "/metrics").decode().splitlines()
+        samples = (line.rpartition(" ") for line in lines if line and not line.startswith("#"))
+        return {name: float(value) for name, _, value in samples}
+
+    def run(self, *arguments, **options):
+        """Runs a command of the program in the node's folder, where it finds `data` by default. See `process.run`."""
+        __tracebackhide__ = True
+        return run([self.program, *arguments], cwd=self.folder, **options)
