@@ -1,37 +1,74 @@
-"""A PostgreSQL server for tests."""
+"""A PostgreSQL server."""
 
-import glob
 import os
 import shutil
-import subprocess
-import tempfile
+import signal
+from pathlib import Path
 
-from workload import free_port
+from .ports import free_port
+from .process import Process, run
+from .waiting import PATIENCE, wait
 
 
 class Postgres:
-    """Its files are in a folder of its own, since it refuses to run as root."""
+    """A new server whose log is in `folder`. So is its data directory, unless `data` names another one.
 
-    def __init__(self):
-        self.programs = sorted(glob.glob("/usr/lib/postgresql/*/bin"))[-1]
-        self.folder, self.port = tempfile.mkdtemp(prefix="varve-pg-", dir="/tmp"), free_port()
+    `settings` are those of postgresql.conf, and `initdb` has further arguments for that program. As a context, the server starts
+    and stops.
+    """
+
+    def __init__(self, folder, data=None, settings=None, initdb=("--no-sync",)):
+        installed = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
+        assert installed, "PostgreSQL is missing: run scripts/setup"
+        self.programs, self.folder, self.port, self.process = installed[-1], Path(folder), free_port(), None
+        self.data = Path(data or self.folder / "data")
+        self.address = f"postgres://varve@127.0.0.1:{self.port}/postgres"
+        self.settings = {"listen_addresses": "127.0.0.1", "port": self.port, "unix_socket_directories": ""} | (settings or {})
+        self.folder.mkdir(parents=True, exist_ok=True)
+        self.data.mkdir(mode=0o700, parents=True, exist_ok=True)
+        # PostgreSQL refuses to run as root.
         self.account = []
         if os.geteuid() == 0:
-            self.account = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"]
-            shutil.chown(self.folder, "postgres")
-        self.run("initdb", "--username=varve", "--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync")
-        options = f"-c listen_addresses=127.0.0.1 -c port={self.port} -c unix_socket_directories={self.folder} -c max_connections=200"
-        self.run("pg_ctl", "-w", "-l", f"{self.folder}/log", "-o", options, "start")
+            self.account = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--pdeathsig=keep"]
+            shutil.chown(self.data, "postgres", "postgres")
+        self.run("initdb", f"--pgdata={self.data}", "--username=varve", "--auth=trust", "--encoding=UTF8", "--locale=C", *initdb)
 
-    @property
-    def address(self):
-        return f"postgres://varve@127.0.0.1:{self.port}/postgres"
+    def __enter__(self):
+        return self.start()
 
-    def run(self, program, *arguments):
-        subprocess.run(
-            [*self.account, f"{self.programs}/{program}", "-D", f"{self.folder}/data", *arguments], check=True, stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL, cwd="/")
+    def __exit__(self, *error):
+        # Unlike SIGKILL, an immediate shutdown removes the shared memory, which would outlive the test.
+        self.process.send_signal(signal.SIGQUIT)
+        self.process.wait(PATIENCE)
+
+    def run(self, program, *arguments, **options):
+        """Runs one of PostgreSQL's programs. Clients connect to this server."""
+        __tracebackhide__ = True
+        env = {"PGHOST": "127.0.0.1", "PGPORT": self.port, "PGUSER": "varve", "PGDATABASE": "postgres"}
+        return run([*self.account, self.programs / program, *arguments], env=env, cwd="/", **options)
+
+    def query(self, text):
+        return self.run("psql", "--no-psqlrc", "--tuples-only", "--no-align", f"--command={text}").stdout.strip()
+
+    def start(self):
+        settings = [f"--{name}={value}" for name, value in self.settings.items()]
+        command = [*self.account, self.programs / "postgres", "-D", self.data, *settings]
+        self.process = Process(command, self.folder / "postgres.log", cwd="/")
+        self.process.wait_until("PostgreSQL to start", lambda: self.run("pg_isready", code=None).returncode == 0)
+        return self
 
     def stop(self):
-        self.run("pg_ctl", "-m", "immediate", "-w", "stop")
-        shutil.rmtree(self.folder)
+        self.process.send_signal(signal.SIGINT)
+        self.process.finish()
+
+    def kill(self):
+        """Kills the server and its children, none of which has time to write anything."""
+        # Each child has a process group of its own. The server is stopped first, so that it neither starts nor reaps any.
+        os.kill(self.process.pid, signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        children = [int(word) for word in run(["pgrep", "--parent", self.process.pid], code=None).stdout.split()]
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            for child in children:
+                os.kill(child, number)
+        self.process.kill()
+        wait("PostgreSQL's children to end", lambda: not any(os.path.exists(f"/proc/{child}/cwd/.") for child in children))
