@@ -22,13 +22,24 @@ pytest.register_assert_rewrite(
 )
 
 LONG_TIMEOUT_SECONDS = 3600
-ABILITIES = {"root": lambda: os.geteuid() == 0, "fuse": lambda: os.access("/dev/fuse", os.R_OK | os.W_OK)}
+ABILITIES = {
+    "root": lambda: os.geteuid() == 0,
+    "fuse": lambda: os.access("/dev/fuse", os.R_OK | os.W_OK),
+    # For temporary files. stat(1) has one name for ext2, ext3 and ext4.
+    "ext4": lambda: run(["stat", "-f", "-c", "%T", tempfile.gettempdir()]).stdout == "ext2/ext3\n",
+}
 
 
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true", help="run the long tests too, and all tests at their full size")
     parser.addoption("--seed", type=int, help="repeat the random choices of an earlier run")
     parser.addoption("--seconds", type=int, help="how long the tests go on that run for a time")
+    parser.addoption(
+        "--autobahn",
+        metavar="PATTERNS",
+        default="1.*,2.*,3.*,4.*,5.*,6.*,7.*,10.*,12.1.*,13.1.*",
+        help="the cases of Autobahn, separated by commas; all of them ('*') take 20 minutes each for server and client",
+    )
 
 
 def pytest_collection_modifyitems(config, items):
