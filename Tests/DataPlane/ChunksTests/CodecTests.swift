@@ -3,7 +3,7 @@ import Core
 import ErasureCoding
 import Testing
 
-/// Erasure coding: section 1.4 of the specification.
+/// Erasure coding.
 struct CodecTests {
   /// Encodes and decodes content with some chunks missing.
   private static func roundTrip(
@@ -66,7 +66,7 @@ struct CodecTests {
 
   // MARK: Scenarios
 
-  @Test func `T-EC-01 content goes through chunk files and back`() throws {
+  @Test func `content goes through chunk files and back`() throws {
     let text = ByteBuffer("This is a test of erasure coding together with chunk files.")
     let codec = StripeCodec(try Self.coding(4, 2, 1024))
     let encoded = try codec.encode([text])
@@ -83,26 +83,26 @@ struct CodecTests {
   }
 
   @Test(arguments: [1, 15, 256, 512, 1024, 1500, 4096, 10000])
-  func `T-EC-02 T-EC-15 T-EC-22 content of various lengths is equal after decoding`(count: Int) throws {
+  func `content of various lengths is equal after decoding`(count: Int) throws {
     let content = content(count)
     #expect(try Self.roundTrip(content, Self.coding(4, 2, max((count + 3) / 4 * 4, 1024))) == content)
   }
 
   @Test(arguments: [[0], [4], [0, 4], [1, 2], [4, 5], [1, 4]])
-  func `T-EC-03 T-EC-16 up to two lost chunks of 4+2 are restored`(lost: [Int]) throws {
+  func `up to two lost chunks of 4+2 are restored`(lost: [Int]) throws {
     let content = content(1000)
     #expect(try Self.roundTrip(content, Self.coding(4, 2, 1024), losing: lost) == content)
   }
 
   @Test(arguments: [[0, 1, 4], [0, 1, 2], [0, 1, 2, 3]])
-  func `T-EC-03 T-EC-17 more lost chunks are an error`(lost: [Int]) throws {
+  func `more lost chunks are an error`(lost: [Int]) throws {
     #expect(throws: StripeCodecError.insufficientChunks(needed: 4, available: 6 - lost.count)) {
       try Self.roundTrip(content(1000), Self.coding(4, 2, 1024), losing: lost)
     }
   }
 
   @Test(arguments: [(2, 1, 1024), (3, 2, 1500), (4, 2, 2048), (6, 3, 2048), (8, 4, 4096), (10, 2, 2048)])
-  func `T-EC-04 each coding decodes from the data chunks alone`(data: Int, parity: Int, bytes: Int) throws {
+  func `each coding decodes from the data chunks alone`(data: Int, parity: Int, bytes: Int) throws {
     let content = content(bytes)
     let lost = Array(data..<(data + parity))
     #expect(try Self.roundTrip(content, Self.coding(data, parity, bytes), losing: lost) == content)
@@ -113,13 +113,13 @@ struct CodecTests {
     (200, 200, 1024, .tooManyChunks(dataChunks: 200, parityChunks: 200)),
     (.max, .max, 1024, .tooManyChunks(dataChunks: .max, parityChunks: .max)),
   ])
-  func `T-EC-05 T-EC-14 invalid codings are refused`(
+  func `invalid codings are refused`(
     data: Int, parity: Int, bytes: Int, error: InvalidStripeCoding
   ) {
     #expect(throws: error) { try Self.coding(data, parity, bytes) }
   }
 
-  @Test func `T-EC-05 T-EC-18 invalid data is refused`() throws {
+  @Test func `invalid data is refused`() throws {
     let codec = StripeCodec(try Self.coding(4, 2, 1024))
     #expect(throws: StripeCodecError.self) { try codec.encode([]) }
     #expect(throws: StripeCodecError.self) { try codec.encode([ByteBuffer()]) }
@@ -135,7 +135,7 @@ struct CodecTests {
     }
   }
 
-  @Test func `T-EC-06 T-EC-07 T-EC-19 T-EC-20 the availability of chunks`() throws {
+  @Test func `the availability of chunks`() throws {
     func availability(without lost: Set<Int>) -> ChunkAvailability {
       ChunkAvailability((0..<6).map { !lost.contains($0) }, dataChunks: 4)
     }
@@ -159,22 +159,22 @@ struct CodecTests {
     (StripeCoding.fourPlusTwo, 4, 2, 1 << 20), (.sixPlusThree, 6, 3, 2 << 20),
     (.eightPlusFour, 8, 4, 4 << 20),
   ])
-  func `T-EC-08 T-EC-21 the presets`(coding: StripeCoding, data: Int, parity: Int, bytes: Int) throws {
+  func `the presets`(coding: StripeCoding, data: Int, parity: Int, bytes: Int) throws {
     #expect(try coding == Self.coding(data, parity, bytes))
     #expect(try Self.roundTrip(content(1000), coding, losing: [0]) == content(1000))
   }
 
-  @Test func `T-EC-09 100 KiB with 6+3 and three lost chunks`() throws {
+  @Test func `100 KiB with 6+3 and three lost chunks`() throws {
     let content = content(100 << 10)
     #expect(try Self.roundTrip(content, Self.coding(6, 3, 100 << 10), losing: [1, 7, 8]) == content)
   }
 
   @Test(arguments: [1024, 1023, 1025])
-  func `T-EC-10 content that does not fill its chunks`(count: Int) throws {
+  func `content that does not fill its chunks`(count: Int) throws {
     #expect(try Self.roundTrip(content(count), Self.coding(4, 2, 1025), losing: [3]) == content(count))
   }
 
-  @Test func `T-EC-11 a corrupt shard decodes to wrong content`() throws {
+  @Test func `a corrupt shard decodes to wrong content`() throws {
     let codec = StripeCodec(try Self.coding(4, 2, 1024))
     var content = content(1000)
     content.withMutableReadableBytes { $0[10] = 0 }
@@ -185,7 +185,7 @@ struct CodecTests {
   }
 
   @Test(arguments: 0...4)
-  func `T-EC-12 random losses of 8+4`(count: Int) throws {
+  func `random losses of 8+4`(count: Int) throws {
     let content = content(3000)
     for pattern in 0..<5 {
       let lost = (0..<count).map { ($0 * 5 + pattern) % 12 }
@@ -193,7 +193,7 @@ struct CodecTests {
     }
   }
 
-  @Test func `T-EC-13 a coding of 4+2 and 1024 bytes`() throws {
+  @Test func `a coding of 4+2 and 1024 bytes`() throws {
     let coding = try Self.coding(4, 2, 1024)
     #expect(coding.chunks == 6 && coding.shardBytes == 256)
   }

@@ -6,7 +6,7 @@ import Runtime
 import TestKit
 import Testing
 
-/// Damaged chunks and failing disks: sections 3.6, 6.1 and 6.2 of the specification.
+/// Damaged chunks and failing disks.
 struct DamageTests {
   // MARK: Checks and repair
 
@@ -261,7 +261,7 @@ struct DamageTests {
 
   // MARK: Full disks
 
-  @Test(.enabled(if: SmallDisk.isPossible))
+  @Test(.enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))
   func `a disk that fills up is left out, and its chunks are read`() async throws {
     try await SmallDisk.withMounted(bytes: 1 << 20) { path in
       let folder = try TemporaryFolder()

@@ -5,7 +5,7 @@ import FilesTesting
 import Runtime
 import Testing
 
-/// Disk monitoring: section 3.6 of the specification.
+/// Disk monitoring.
 struct DiskTests {
   private static func disk(_ number: UInt32, id: String? = nil, path: FilePath? = nil) -> DiskConfiguration {
     DiskConfiguration(
@@ -15,13 +15,13 @@ struct DiskTests {
 
   private static let time = Timestamp(nanoseconds: 5)
 
-  @Test func `T-DM-01 the configuration of a disk`() {
+  @Test func `the configuration of a disk`() {
     let disk = DiskConfiguration(number: DiskNumber(3), id: "primary", path: "/data", minFreeBytes: 9)
     #expect(disk.id == "primary" && disk.path == "/data" && disk.minFreeBytes == 9)
     #expect(DiskConfiguration(number: DiskNumber(3), id: "a", path: "/").minFreeBytes == 1 << 30)
   }
 
-  @Test func `T-DM-02 T-DM-04 disks must differ`() throws {
+  @Test func `disks must differ`() throws {
     #expect(try DiskMonitor([Self.disk(2), Self.disk(1)]).disks.map(\.id) == ["disk1", "disk2"])
     #expect(throws: DiskError.self) { try DiskMonitor([]) }
     for other in [Self.disk(1), Self.disk(2, id: "disk1"), Self.disk(2, path: "/disk1")] {
@@ -29,7 +29,7 @@ struct DiskTests {
     }
   }
 
-  @Test func `T-DM-03 the state of a disk`() throws {
+  @Test func `the state of a disk`() throws {
     var monitor = try DiskMonitor([Self.disk(1)])
     #expect(monitor.disks[0].state == .offline && monitor.disks[0].usagePercent == 0)
     _ = monitor.checkFailed(DiskNumber(1), reason: "broken", at: Self.time)
@@ -56,7 +56,7 @@ struct DiskTests {
     #expect(succeed() == .validating)
   }
 
-  @Test func `T-DM-08 an unknown disk is an error`() async throws {
+  @Test func `an unknown disk is an error`() async throws {
     let store = try await StoreFixture(disks: 1).store
     #expect(throws: ChunkError.disk(.notFound(DiskNumber(9)))) { try store.removeDisk(DiskNumber(9)) }
     await #expect(throws: ChunkError.disk(.notFound(DiskNumber(9)))) {
@@ -64,7 +64,7 @@ struct DiskTests {
     }
   }
 
-  @Test func `T-DM-09 the defaults of monitoring`() {
+  @Test func `the defaults of monitoring`() {
     let policy = DiskMonitoringPolicy()
     #expect(policy.checkInterval == .seconds(30) && policy.failureThreshold == 3)
     #expect(policy.spaceAlertPercent == 90)
@@ -123,7 +123,7 @@ struct DiskTests {
 
   // MARK: On a file system
 
-  @Test func `T-DM-05 T-DM-06 T-DM-07 disks are available after their first initialization`() async throws {
+  @Test func `disks are available after their first initialization`() async throws {
     let fixture = try await StoreFixture(disks: 2, root: "/deep/down")
     #expect(fixture.store.disks.allSatisfy { $0.takesWrites })
     #expect(fixture.store.diskStatistics.online == 2 && fixture.store.diskStatistics.availableBytes > 0)

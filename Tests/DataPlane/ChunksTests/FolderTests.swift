@@ -6,7 +6,7 @@ import JSON
 import Runtime
 import Testing
 
-/// Folder hashes, folders and index files: sections 1.5 and 1.6 of the specification.
+/// Folder hashes, folders and index files.
 struct FolderTests {
   // MARK: Hashes
 
@@ -34,17 +34,17 @@ struct FolderTests {
   }
 
   @Test(arguments: [("abc1234567", 579), ("xyz9876543", 592)])
-  func `T-SL-14 top directories of version 1`(hash: String, number: Int) throws {
+  func `top directories of version 1`(hash: String, number: Int) throws {
     #expect(try FolderHash(hash, layout: .version1).topDirectory == number)
   }
 
   @Test(arguments: ["short", "a17characterhash1", "", "ABCDEFGHIJ", "../../../a", "abcdefghi\u{e4}"])
-  func `T-SL-09 T-SL-15 texts that are no hashes`(text: String) {
+  func `texts that are no hashes`(text: String) {
     #expect(throws: InvalidFolderHash.self) { try FolderHash(text) }
   }
 
   @Test(arguments: [FolderLayout.version1, .version2])
-  func `T-SL-01 T-SL-02 T-SL-13 hashes depend on the path alone, and differ`(layout: FolderLayout) {
+  func `hashes depend on the path alone, and differ`(layout: FolderLayout) {
     let paths = ["/a", "/b", "/a/b", "/test/file.txt", "/test/file2.txt", "/ä", "/a ", "/A"]
     let hashes = paths.map { FolderHash(ofPath: $0, layout: layout) }
     #expect(hashes == paths.map { FolderHash(ofPath: $0, layout: layout) })
@@ -52,7 +52,7 @@ struct FolderTests {
     #expect(hashes.allSatisfy { $0.text.utf8.count == 10 && 1...1000 ~= $0.topDirectory })
   }
 
-  @Test func `T-SL-03 no collisions in families of similar paths`() {
+  @Test func `no collisions in families of similar paths`() {
     func padded(_ number: Int, _ digits: Int) -> String {
       String(String(repeating: "0", count: digits).dropFirst("\(number)".count)) + "\(number)"
     }
@@ -76,7 +76,7 @@ struct FolderTests {
     #expect(counts.dropFirst().allSatisfy { 50...150 ~= $0 })
   }
 
-  @Test func `T-SL-24 digits of base 36`() {
+  @Test func `digits of base 36`() {
     for (number, digits) in [(0, "0"), (1, "1"), (35, "z"), (36, "10"), (1295, "zz")] {
       #expect(String(number, radix: 36) == digits)
     }
@@ -99,7 +99,7 @@ struct FolderTests {
     return index
   }
 
-  @Test func `T-SL-18 entries of an index`() throws {
+  @Test func `entries of an index`() throws {
     var index = Self.index(chunks: [256])
     let id = ChunkIndex.ChunkID(stripe: 0, chunk: 0)
     #expect(index.statistics.chunks == 1 && index.entries[id] == Self.entry(256))
@@ -108,7 +108,7 @@ struct FolderTests {
     #expect(index.remove(id, now: Self.now) == nil)
   }
 
-  @Test func `T-SL-19 totals do not fall below zero`() {
+  @Test func `totals do not fall below zero`() {
     var statistics = ChunkIndex.Statistics(updated: Self.now)
     for bytes in [100, 200] as [UInt64] { statistics.add(bytes) }
     statistics.remove(100)
@@ -117,7 +117,7 @@ struct FolderTests {
     #expect(statistics.chunks == 0 && statistics.bytes == 0)
   }
 
-  @Test func `T-SL-06 T-SL-20 an index is equal when read`() throws {
+  @Test func `an index is equal when read`() throws {
     var index = Self.index("/a \"quoted\" ü", chunks: [512, 512, 1, 2, 3, 4, 5, 6])
     var verified = Self.entry(9, "other name")
     verified.lastVerified = Timestamp(nanoseconds: 1)
@@ -189,7 +189,7 @@ struct FolderTests {
     func index(_ folder: String) throws -> ChunkIndex { try #require(try folders.folder(folder).index) }
   }
 
-  @Test func `T-SL-04 T-SL-17 T-SL-08 T-SL-22 the life of a folder`() async throws {
+  @Test func `the life of a folder`() async throws {
     let disk = try await Disk()
     var stripes = try await disk.store("/a", stripes: 6)
     let folder = stripes[0].folder
@@ -203,7 +203,7 @@ struct FolderTests {
     #expect(try disk.fixture.files.exists(disk.folders.root / FilePath(folder).parent.string))
   }
 
-  @Test func `T-SL-05 T-SL-21 T-SL-07 T-SL-23 folders and totals of a disk`() async throws {
+  @Test func `folders and totals of a disk`() async throws {
     let disk = try await Disk()
     #expect(try disk.folders.folders() == [])
     let files: [String: UInt64] = ["/1": 3, "/2": 2, "/3/4": 5]
@@ -214,7 +214,7 @@ struct FolderTests {
     #expect(disk.fixture.store.diskStatistics.availableBytes > 0)
   }
 
-  @Test func `T-SL-10 an index keeps any file names`() throws {
+  @Test func `an index keeps any file names`() throws {
     var index = Self.index(chunks: [])
     let names = ["chunk_0_0.dat", "data.bin", "a b", "x.tmp"]
     for (number, name) in names.enumerated() {
@@ -223,7 +223,7 @@ struct FolderTests {
     #expect(Set(try ChunkIndex(parsing: index.encoded()).entries.values.map(\.fileName)) == Set(names))
   }
 
-  @Test func `T-SL-09 a missing folder has no index, and its removal is no error`() async throws {
+  @Test func `a missing folder has no index, and its removal is no error`() async throws {
     let disk = try await Disk()
     let stripes = try await disk.store("/a", stripes: 1)
     for _ in 0..<2 { await disk.fixture.store.remove(stripes) }
@@ -232,7 +232,7 @@ struct FolderTests {
     #expect(disk.fixture.store.diskStatistics.online == 2)
   }
 
-  @Test func `T-SL-11 a folder that is written twice stays one`() async throws {
+  @Test func `a folder that is written twice stays one`() async throws {
     let disk = try await Disk()
     for _ in 0..<2 { try await disk.store("/a", stripes: 1) }
     #expect(try disk.folders.folders() == ["434/by5eb58eil"])
@@ -248,7 +248,7 @@ struct FolderTests {
     )
   }
 
-  @Test func `T-SL-12 T-SL-16 the root and the top directories`() async throws {
+  @Test func `the root and the top directories`() async throws {
     let files = SimulatedFileSystem()
     #expect(try await StoreFixture(disks: 1, files: files, isNew: false).store.diskStatistics.online == 0)
     #expect(try !files.exists("/disks/1"))

@@ -3,7 +3,7 @@ import Core
 import Runtime
 import Testing
 
-/// The format of chunk files: section 1.1 and 1.2 of the specification.
+/// The format of chunk files.
 struct FormatTests {
   /// The bytes of both vectors before and behind the fields in which they differ.
   private static let version1 =
@@ -40,14 +40,14 @@ struct FormatTests {
 
   // MARK: Scenarios
 
-  @Test func `T-CF-01 T-CF-16 a header of 4+2 keeps its fields`() throws {
+  @Test func `a header of 4+2 keeps its fields`() throws {
     let header = try Self.header(.version1, index: 0)
     #expect(header.format == .version1 && header.dataChunks == 4 && header.parityChunks == 2)
     #expect(header.chunkID.high == 0x1011_1213_1415_1617 && header.fileID.low == 0x3839_3a3b_3c3d_3e3f)
   }
 
   @Test(arguments: [(0, 2, 0), (4, 0, 0), (4, 2, 6), (4, 2, -1), (200, 200, 0), (255, 255, 254)])
-  func `T-CF-02 T-CF-20 impossible erasure parameters are refused`(data: Int, parity: Int, index: Int) {
+  func `impossible erasure parameters are refused`(data: Int, parity: Int, index: Int) {
     for format in [ChunkFormat.version1, .version2] {
       #expect(
         throws: ChunkFormatError.invalidErasureParameters(data: data, parity: parity, chunkIndex: index)
@@ -58,7 +58,7 @@ struct FormatTests {
   }
 
   @Test(arguments: [ChunkFormat.version1, .version2])
-  func `T-CF-03 T-CF-04 T-CF-17 a header is the same when read, and as long as declared`(
+  func `a header is the same when read, and as long as declared`(
     format: ChunkFormat
   ) throws {
     let header = try Self.header(format, index: 2, data: 6, parity: 3, start: 1000, end: 2000)
@@ -69,7 +69,7 @@ struct FormatTests {
   }
 
   @Test(arguments: [0, 3, 99, 255] as [UInt8])
-  func `T-CF-05 an unknown version is refused`(version: UInt8) throws {
+  func `an unknown version is refused`(version: UInt8) throws {
     var bytes = Self.bytes(of: try Self.header())
     bytes.withMutableReadableBytes { $0[0] = version }
     #expect(throws: ChunkFormatError.invalidVersion(expected: 2, found: version)) {
@@ -77,7 +77,7 @@ struct FormatTests {
     }
   }
 
-  @Test func `T-CF-06 equal data has equal checksums, and other data another`() throws {
+  @Test func `equal data has equal checksums, and other data another`() throws {
     func checksum(_ text: String) throws -> UInt32 {
       try ChunkFile(header: Self.header(), data: ByteBuffer(text)).header.dataChecksum
     }
@@ -87,7 +87,7 @@ struct FormatTests {
   }
 
   @Test(arguments: [ChunkFormat.version1, .version2])
-  func `T-CF-07 T-CF-13 T-CF-18 a chunk file is the same when read`(format: ChunkFormat) throws {
+  func `a chunk file is the same when read`(format: ChunkFormat) throws {
     for (data, parity, count) in [(4, 2, 1), (4, 2, 1000), (8, 4, 64 << 10)] {
       let data = try ChunkFile(header: Self.header(format, data: data, parity: parity), data: content(count))
       let read = try ChunkFile(parsing: data.encoded())
@@ -96,14 +96,14 @@ struct FormatTests {
     }
   }
 
-  @Test func `T-CF-08 T-CF-11 T-CF-21 a chunk without data is refused`() throws {
+  @Test func `a chunk without data is refused`() throws {
     let header = try Self.header()
     #expect(throws: ChunkFormatError.emptyData) { try ChunkFile(header: header, data: ByteBuffer()) }
     #expect(throws: ChunkFormatError.emptyData) { try ChunkFile.validate(header, ByteBuffer()) }
     #expect(throws: ChunkFormatError.emptyData) { try ChunkFile(parsing: Self.bytes(of: header)) }
   }
 
-  @Test func `T-CF-09 T-CF-10 T-CF-19 data is compared with its checksum`() throws {
+  @Test func `data is compared with its checksum`() throws {
     var file = try ChunkFile(header: Self.header(), data: ByteBuffer("123456789"))
     try ChunkFile.validate(file.header, file.data)
     file.header.dataChecksum = 0xdead_beef
@@ -112,7 +112,7 @@ struct FormatTests {
     }
   }
 
-  @Test func `T-CF-12 version 1 takes unknown compression for none, and version 2 refuses it`() throws {
+  @Test func `version 1 takes unknown compression for none, and version 2 refuses it`() throws {
     for (number, compression) in [(0, ChunkCompression.none), (255, .none), (1, .lz4), (2, .zstandard)] {
       var bytes = Self.bytes(of: try Self.header(.version1))
       bytes.withMutableReadableBytes { $0[78] = UInt8(number) }
@@ -129,14 +129,14 @@ struct FormatTests {
     }
   }
 
-  @Test func `T-CF-14 the chunks of a stripe share its ids`() throws {
+  @Test func `the chunks of a stripe share its ids`() throws {
     let headers = try (0..<6).map { try Self.header(index: $0) }
     #expect(Set(headers.map(\.stripeID)).count == 1 && Set(headers.map(\.fileID)).count == 1)
     #expect(headers.map(\.chunkIndex) == [0, 1, 2, 3, 4, 5])
   }
 
   @Test(arguments: [0, 1, 2, 3, 10, 82, 91])
-  func `T-CF-15 a header that is cut off is refused`(count: Int) throws {
+  func `a header that is cut off is refused`(count: Int) throws {
     for format in [ChunkFormat.version1, .version2] where count < format.headerBytesMinimum {
       let bytes = Self.bytes(of: try Self.header(format)).slice(from: 0, count: count)
       let length = count < 3 ? count : format.headerBytesMinimum
@@ -146,7 +146,7 @@ struct FormatTests {
     }
   }
 
-  // MARK: Sentences of section 1.2
+  // MARK: Damaged and unusual headers
 
   @Test(arguments: [
     (ChunkFormat.version1, 0), (.version1, 2), (.version1, 82), (.version1, 4097), (.version2, 83),

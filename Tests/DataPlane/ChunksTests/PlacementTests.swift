@@ -3,7 +3,7 @@ import Files
 import Runtime
 import Testing
 
-/// Placement over disks: section 3.5 of the specification.
+/// Placement over disks.
 struct PlacementTests {
   /// Disks with some free space of 1000 bytes each.
   private static func disks(_ free: [UInt64], minFree: UInt64 = 0) throws -> [DiskInfo] {
@@ -31,7 +31,7 @@ struct PlacementTests {
 
   private static func numbers(_ numbers: UInt32...) -> [DiskNumber] { numbers.map { DiskNumber($0) } }
 
-  @Test func `T-CP-01 T-CP-02 the policy`() {
+  @Test func `the policy`() {
     let policy = PlacementPolicy()
     #expect(policy.disksMinimum == 1 && policy.prefersMoreSpace && policy.attemptsMaximum == 10)
     #expect(!policy.allowsDegraded)
@@ -39,7 +39,7 @@ struct PlacementTests {
     #expect(throws: PlacementError.self) { try Self.strategy { $0.attemptsMaximum = 0 } }
   }
 
-  @Test func `T-CP-03 T-CP-08 4 chunks on 6 disks have one each`() throws {
+  @Test func `4 chunks on 6 disks have one each`() throws {
     var strategy = try Self.strategy()
     let placement = try strategy.place(chunks: 4, on: Self.disks([100, 600, 300, 500, 200, 400]))
     #expect(placement.disks == Self.numbers(2, 4, 6, 3))
@@ -47,14 +47,14 @@ struct PlacementTests {
     try placement.validate()
   }
 
-  @Test func `T-CP-04 4 chunks on 2 disks share them`() throws {
+  @Test func `4 chunks on 2 disks share them`() throws {
     var strategy = try Self.strategy { $0.allowsDegraded = true }
     let placement = try strategy.place(chunks: 4, on: Self.disks([200, 100]))
     #expect(placement.disks == Self.numbers(1, 1, 2, 2))
     #expect(placement.isDegraded && placement.distinctDisks == 2 && placement.quality == 0.4)
   }
 
-  @Test func `T-CP-05 too few disks are an error`() throws {
+  @Test func `too few disks are an error`() throws {
     var strategy = try Self.strategy { $0.disksMinimum = 3 }
     #expect(throws: PlacementError.tooFewDisks(needed: 3, available: 1)) {
       try strategy.place(chunks: 1, on: Self.disks([100]))
@@ -65,7 +65,7 @@ struct PlacementTests {
     }
   }
 
-  @Test func `T-CP-06 T-CP-07 disks that hold a chunk of the stripe get no other`() throws {
+  @Test func `disks that hold a chunk of the stripe get no other`() throws {
     var strategy = try Self.strategy()
     let disks = try Self.disks([900, 100, 100])
     let placement = try strategy.place(chunks: 2, on: disks, occupied: [DiskNumber(1)])
@@ -75,7 +75,7 @@ struct PlacementTests {
     }
   }
 
-  @Test func `T-CP-09 two chunks on a disk are a violation`() throws {
+  @Test func `two chunks on a disk are a violation`() throws {
     #expect(throws: PlacementError.severalChunks(on: DiskNumber(1))) {
       try ChunkPlacement(Self.numbers(1, 2)).validate(occupied: [DiskNumber(1)])
     }
@@ -84,7 +84,7 @@ struct PlacementTests {
     }
   }
 
-  @Test func `T-CP-10 figures of placements`() {
+  @Test func `figures of placements`() {
     var statistics = PlacementStatistics()
     #expect(statistics.averageQuality == 0)
     statistics.record(ChunkPlacement(Self.numbers(1, 2, 3, 4)))
@@ -93,14 +93,14 @@ struct PlacementTests {
     #expect(statistics.averageQuality == 0.7 && statistics.averageDisks == 3)
   }
 
-  @Test func `T-CP-11 a placement of 3 chunks on 2 disks`() {
+  @Test func `a placement of 3 chunks on 2 disks`() {
     let placement = ChunkPlacement(Self.numbers(1, 1, 2))
     #expect(placement.disks.count == 3 && placement.isDegraded)
     #expect(placement.quality > 0.533 && placement.quality < 0.534)
     #expect(placement.disk(ofChunk: 2) == DiskNumber(2) && placement.disk(ofChunk: 3) == nil)
   }
 
-  // MARK: Sentences of section 3.5
+  // MARK: Order and free space
 
   @Test func `each attempt has another order`() throws {
     var strategy = try Self.strategy { $0.attemptsMaximum = 6 }

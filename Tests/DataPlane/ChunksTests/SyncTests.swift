@@ -73,7 +73,7 @@ struct SyncTests {
     try await fixture.store.sync()
   }
 
-  @Test(.enabled(if: SmallDisk.isPossible))
+  @Test(.enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))
   func `one disk may fail to sync if there is parity`() async throws {
     try await SmallDisk.withMounted(bytes: 8 << 20) { path in
       let folder = try TemporaryFolder()
