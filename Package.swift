@@ -77,6 +77,7 @@ let systemLibraries: [Target] = [
   system("CSnappy", pkgConfig: "snappy", debian: "libsnappy-dev"),
   system("CZstd", pkgConfig: "libzstd", debian: "libzstd-dev"),
   system("CExpat", pkgConfig: "expat", debian: "libexpat1-dev"),
+  system("CXXHash", pkgConfig: "libxxhash", debian: "libxxhash-dev"),
   system("CZlib", pkgConfig: "zlib", debian: "zlib1g-dev"),
   system("CRdkafka", pkgConfig: "rdkafka", debian: "librdkafka-dev"),
   system("CPcre2", pkgConfig: "libpcre2-8", debian: "libpcre2-dev"),
@@ -97,11 +98,11 @@ let platform: [Target] = [
   library("Core", in: "Platform", ["CIsal"]),
   library("JSON", in: "Platform", ["Core"]),
   library("CBOR", in: "Platform", ["Core"]),
+  library("XML", in: "Platform", ["CExpat", "Core"]),
   library("Protobuf", in: "Platform", ["Core", "JSON"]),
   library("Crypto", in: "Platform", ["COpenSSL", "Core", "JSON"]),
   library("Runtime", in: "Platform", ["CLinux", "Core"]),
   library("Files", in: "Platform", ["CLinux", "Core", "Runtime"]),
-  library("FilesTesting", in: "Platform", ["CLinux", "Core", "Files", "Runtime"]),
   library("Configuration", in: "Platform", ["CYaml", "Core"]),
   library("CommandLine", in: "Platform", ["Core", "Runtime"]),
   library("Observability", in: "Platform", ["CLinux", "Core", "Runtime"]),
@@ -116,7 +117,8 @@ let platform: [Target] = [
     ["Core", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Protobuf", "Runtime", "TLS"]),
   library("MySQL", in: "Platform", ["CZlib", "CZstd", "Core", "Crypto", "Runtime", "TLS"]),
   library("Redis", in: "Platform", ["Core", "Runtime", "TLS"]),
-  library("S3", in: "Platform", ["Core", "Crypto", "HTTP", "HTTPClient", "Observability", "Runtime", "TLS"]),
+  library(
+    "S3", in: "Platform", ["Core", "Crypto", "HTTP", "HTTPClient", "Observability", "Runtime", "TLS", "XML"]),
 ]
 
 let log: [Target] = [
@@ -189,8 +191,9 @@ let gateways: [Target] = [
   library(
     "VolumeGateway", in: "Gateways",
     [
-      "Core", "Crypto", "Files", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Images", "JSON", "Needles",
-      "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol", "Volumes",
+      "CXXHash", "Core", "Crypto", "Files", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Images", "JSON",
+      "Needles", "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol",
+      "Volumes",
     ]),
   library(
     "FilesProtocol", in: "Gateways",
@@ -210,8 +213,8 @@ let gateways: [Target] = [
   library(
     "FilesHTTP", in: "Gateways",
     [
-      "CExpat", "Core", "Crypto", "Files", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace",
-      "Observability", "Runtime",
+      "Core", "Crypto", "Files", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace", "Observability",
+      "Runtime", "XML",
     ]),
   library(
     "Mount", in: "Gateways",
@@ -278,14 +281,14 @@ let suites: [Target] = [
     ["Chunks", "Core", "ErasureCoding", "Files", "FilesTesting", "TestKit", "JSON", "Runtime"]),
   tests(
     "ClusterTests", in: "Projections",
-    ["Cluster", "Core", "Database", "DomainTestKit", "Log", "Projections", "Protobuf", "Runtime"]),
-  tests("CommandLineTests", in: "Platform", ["CommandLine", "Runtime"]),
+    ["Cluster", "Core", "Database", "DomainTestKit", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
+  tests("CommandLineTests", in: "Platform", ["CommandLine", "Runtime", "TestKit"]),
   tests("ConfigurationTests", in: "Platform", ["Configuration"]),
   tests("CoreTests", in: "Platform", ["Core", "TestKit"]),
   tests("CryptoTests", in: "Platform", ["Core", "Crypto", "TestKit", "JSON", "Runtime"]),
   tests("DatabaseTests", in: "Projections", ["Core", "Database", "TestKit", "Runtime"]),
   tests("DoSTests", in: "Program", ["Core", "HTTP", "IdleClients", "TestKit", "dos-probe"]),
-  tests("ErasureCodingTests", in: "DataPlane", ["CIsal", "Core", "ErasureCoding", "Runtime"]),
+  tests("ErasureCodingTests", in: "DataPlane", ["CIsal", "Core", "ErasureCoding", "Runtime", "TestKit"]),
   tests(
     "FilesGatewayTests", in: "Gateways",
     [
@@ -300,7 +303,7 @@ let suites: [Target] = [
       "GRPC",
       "HTTPServer", "TestKit", "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
     ]),
-  tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime"]),
+  tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime", "XML"]),
   tests("FilesTests", in: "Platform", ["Core", "Files", "FilesTesting", "TestKit", "Runtime"]),
   tests(
     "GRPCTests", in: "Platform",
@@ -365,7 +368,8 @@ let suites: [Target] = [
       "Core", "ErasureCoding", "Files", "FilesTesting", "GRPC", "TestKit", "Needles", "Observability",
       "Runtime", "VolumeProtocol", "needle-crash-probe",
     ]),
-  tests("ObservabilityTests", in: "Platform", ["Core", "TestKit", "Observability", "Runtime", "lifecycle-probe"]),
+  tests(
+    "ObservabilityTests", in: "Platform", ["Core", "TestKit", "Observability", "Runtime", "lifecycle-probe"]),
   tests(
     "ProjectionsTests", in: "Projections",
     [
@@ -373,14 +377,15 @@ let suites: [Target] = [
       "Observability", "Projections", "Protobuf", "Runtime", "projection-crash-probe",
     ]),
   tests("ProtobufTests", in: "Platform", ["CBOR", "Core", "TestKit", "JSON", "Protobuf"]),
-  tests("ProtocGenVarveTests", in: "Program", ["Core", "EchoService", "GRPC", "Protobuf", "protoc-gen-varve"]),
+  tests(
+    "ProtocGenVarveTests", in: "Program", ["Core", "EchoService", "GRPC", "Protobuf", "protoc-gen-varve"]),
   tests("RedisTests", in: "Platform", ["Core", "Redis"]),
-  tests("RuntimeTests", in: "Platform", ["Core", "Runtime"]),
+  tests("RuntimeTests", in: "Platform", ["Core", "Runtime", "TestKit"]),
   tests(
     "S3Tests", in: "Platform",
     [
-      "BucketTestKit", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "TestKit",
-      "Observability", "Runtime", "S3", "TLS",
+      "BucketTestKit", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "TestKit", "Observability",
+      "Runtime", "S3", "TLS", "XML",
     ]),
   tests(
     "SyncGatewayTests", in: "Gateways",
@@ -391,7 +396,8 @@ let suites: [Target] = [
     ]),
   tests("SyncProtocolTests", in: "Gateways", ["CBOR", "Core", "Crypto", "Protobuf", "SyncProtocol"]),
   tests(
-    "SyncTests", in: "Projections", ["Core", "Crypto", "Database", "DomainTestKit", "Log", "Projections", "Runtime", "Sync"]),
+    "SyncTests", in: "Projections",
+    ["Core", "Crypto", "Database", "DomainTestKit", "Log", "Projections", "Runtime", "Sync"]),
   tests("TLSTests", in: "Platform", ["COpenSSL", "Core", "Crypto", "TestKit", "Runtime", "TLS"]),
   tests(
     "VarveTests", in: "Program",
@@ -412,17 +418,20 @@ let suites: [Target] = [
       "CommandLine", "Configuration", "Core", "Crypto", "Files", "GRPC", "TestKit", "JSON", "Needles",
       "Node", "Observability", "Runtime", "TLS", "VolumeGateway", "VolumeProtocol", "varve",
     ]),
-  tests("VolumesTests", in: "Projections", ["Database", "DomainTestKit", "Log", "Projections", "Runtime", "Volumes"]),
+  tests(
+    "VolumesTests", in: "Projections",
+    ["Database", "DomainTestKit", "Log", "Projections", "Runtime", "Volumes"]),
   tests(
     "WebSocketTests", in: "Platform",
     ["Core", "HTTPServer", "TestKit", "Runtime", "TLS", "WebSocket", "websocket-probe"]),
-  support("TestKit", []),
+  support("TestKit", ["Core", "Files", "Log", "Observability", "Runtime"]),
   support("EchoService", ["Core", "GRPC", "Protobuf", "Runtime"]),
-  support("AccountsDomain", ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
+  support("AccountsDomain", ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
   support("BucketTestKit", ["HTTPClient", "TestKit", "Runtime", "S3"]),
   support(
     "DomainTestKit", ["Core", "Database", "Files", "TestKit", "Log", "Projections", "Runtime"]),
-  support("FilesTestKit", ["Core", "Files", "FilesProtocol", "Namespace", "Runtime"]),
+  support("FilesTesting", ["CLinux", "Core", "Files", "Runtime", "TestKit"]),
+  support("FilesTestKit", ["Core", "Files", "FilesProtocol", "Namespace", "Runtime", "TestKit"]),
   support("IdleClients", ["Core", "TestKit", "Runtime", "TLS"]),
   support("KafkaTestKit", ["Core", "KafkaProtocol", "Log", "Runtime"]),
   support("TokenTestKit", ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
@@ -435,7 +444,7 @@ let suites: [Target] = [
       "WebSocket",
     ]),
   probe("lifecycle-probe", "LifecycleProbe", ["Observability", "Runtime"]),
-  probe("log-crash-probe", "LogCrashProbe", ["Core", "Files", "FilesTesting", "Log", "Runtime"]),
+  probe("log-crash-probe", "LogCrashProbe", ["Core", "Files", "FilesTesting", "Log", "Runtime", "TestKit"]),
   probe(
     "mount-probe", "MountProbe", ["FilesProtocol", "FilesTestKit", "Mount", "Observability", "Runtime"]),
   probe("needle-crash-probe", "NeedleCrashProbe", ["Core", "Files", "Needles", "Runtime"]),
@@ -447,10 +456,9 @@ let suites: [Target] = [
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
     "CBOR", "Canal", "Catalogue", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
-    "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP",
-    "Images", "JSON", "KafkaProtocol", "Log", "MySQL", "MySQLCapture", "Needles", "Node", "Observability",
-    "Protobuf", "Redis",
-    "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "WebSocket",
+    "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP", "Images", "JSON", "KafkaProtocol", "Log", "MySQL",
+    "MySQLCapture", "Needles", "Node", "Observability", "Protobuf", "Redis", "Runtime", "S3", "Sync",
+    "SyncGateway", "SyncProtocol", "TLS", "TestKit", "VolumeGateway", "WebSocket", "XML",
   ]),
 ]
 

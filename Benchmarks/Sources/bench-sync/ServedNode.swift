@@ -25,9 +25,9 @@ final class ServedNode {
   let endpoint: NodeEndpoint
   private let group: EventLoopGroup
   private let provider: HTTPServer
-  private let process = Process()
+  private let process: Subprocess
 
-  var pid: Int32 { process.processIdentifier }
+  var pid: Int32 { process.pid }
   /// The path of the sync projection's database.
   var tables: String {
     get throws {
@@ -51,19 +51,18 @@ final class ServedNode {
     let issuer = try Issuer("http://127.0.0.1:\(provider.address.port ?? 0)")
     let text = issuer.document()
     document.withLock { $0 = text }
-    let errors = Pipe()
-    process.executableURL = URL(fileURLWithPath: program)
-    process.arguments = [
-      "serve", "--data", folder.path("data"), "--quiet", "--set", "admin.listen=127.0.0.1:0", "--set",
-      "sync.http.listen=127.0.0.1:0", "--set", "sync.issuers=\(issuer.url)",
-    ]
-    process.standardError = errors
-    try InteropProgram.start(process)
+    process = try Subprocess(
+      program,
+      [
+        "serve", "--data", folder.path("data"), "--quiet", "--set", "admin.listen=127.0.0.1:0", "--set",
+        "sync.http.listen=127.0.0.1:0", "--set", "sync.issuers=\(issuer.url)",
+      ], input: .null, output: .descriptor(1), errors: .pipe)
     var output = ""
     while !output.contains("node ready") {
-      let more = errors.fileHandleForReading.available()
-      if more.isEmpty { throw BenchmarkFailure("the node did not start: \(output)") }
-      output += String(decoding: more, as: UTF8.self)
+      guard let line = try process.nextLine() else {
+        throw BenchmarkFailure("the node did not start: \(output)")
+      }
+      output += line + "\n"
     }
     guard
       let port = output.firstMatch(of: /module=sync msg=listening address=127\.0\.0\.1:(\d+)/).flatMap({
@@ -74,8 +73,7 @@ final class ServedNode {
   }
 
   func end() async {
-    kill(pid, SIGTERM)
-    process.waitUntilExit()
+    process.kill(SIGTERM)
     await provider.drain(within: .zero)
     await group.shutdown()
   }

@@ -1,18 +1,13 @@
 import Core
 import ErasureCoding
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Coding jobs") struct PassTests {
   private enum Failure: Error, Equatable {
     case broken(Int)
     case refused(PoolError)
-  }
-
-  private func withPool(_ threads: Int = 3, _ body: (BlockingPool) async throws -> Void) async throws {
-    let pool = try BlockingPool(name: "shards", threads: threads, queueLimit: 8)
-    try await body(pool)
-    await pool.shutdown()
   }
 
   @Test(arguments: [1, 4096, 5000, 100_000])
@@ -22,7 +17,7 @@ import Testing
     let byteCount = whole[0].count
     let output = LockedValue([[UInt8]](repeating: [UInt8](repeating: 0, count: byteCount), count: 2))
     let buffers = LockedValue<Set<ObjectIdentifier>>([])
-    try await withPool { pool in
+    try await withPool(threads: 3, queueLimit: 8) { pool in
       try await CodingJob(shardBytes: byteCount, shards: 6, rangeBytes: rangeBytes).run(
         on: pool, refusal: { Failure.refused($0) }
       ) { range, memory throws(Failure) in
@@ -47,7 +42,7 @@ import Testing
 
   @Test func failureEndsJob() async throws {
     let done = LockedValue(0)
-    try await withPool { pool in
+    try await withPool(threads: 3, queueLimit: 8) { pool in
       await #expect(throws: Failure.broken(30)) {
         try await CodingJob(shardBytes: 100_000, shards: 1, rangeBytes: 10).run(
           on: pool, refusal: { Failure.refused($0) }
@@ -79,11 +74,11 @@ import Testing
     let gate = ThreadSemaphore()
     async let busy: Void = pool.run { gate.wait() }
     async let waiting: Void = pool.run(whenFull: .wait) {}
-    while pool.statistics.running == 0 || pool.statistics.queued == 0 { await Task.yield() }
+    try await waitUntil { pool.statistics.running > 0 && pool.statistics.queued > 0 }
     async let job: Void = CodingJob(shardBytes: 100, shards: 1, rangeBytes: 10, threadsMaximum: 4).run(
       on: pool, refusal: { Failure.refused($0) }
     ) { _, _ throws(Failure) in }
-    while pool.statistics.queued < 2 { await Task.yield() }
+    try await waitUntil { pool.statistics.queued >= 2 }
     #expect(pool.statistics.queued == 2)
     gate.signal()
     _ = try await (busy, waiting, job)

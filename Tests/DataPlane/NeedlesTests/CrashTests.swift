@@ -166,13 +166,12 @@ import Testing
 }
 
 /// The writing process is killed at random moments: all acknowledged needles must be stored.
-/// `NEEDLE_KILLS=300` runs it at length.
 @Suite("Volumes after SIGKILL") struct KilledVolumeTests {
   @Test func acknowledgedNeedlesSurviveAndVolumeIsWritable() async throws {
     let folder = try TemporaryFolder()
     let paths = VolumePaths(id: 1, directory: FilePath(folder.path))
     let parts = VolumeDependencies(files: LocalFileSystem(), pool: VolumeFixture.pool)
-    let kills = ProcessInfo.processInfo.environment["NEEDLE_KILLS"].flatMap { Int($0) } ?? 10
+    let kills = TestLength.isLong ? 100 : 10
     for kill in 1...kills {
       // Starts again from time to time, because large volumes only take longer to open.
       if kill % 20 == 1 {
@@ -198,21 +197,15 @@ import Testing
 
   /// Starts the probe, kills it after `count` acknowledgements, and returns all acknowledged needles.
   private func fill(_ folder: String, from first: UInt64, until count: Int) throws -> [UInt64] {
-    let process = Process()
-    let output = Pipe()
-    process.executableURL = Self.probe
-    process.arguments = [folder, String(first)]
-    process.standardOutput = output
-    try InteropProgram.start(process)
+    let process = try Subprocess(BuiltProgram.url("needle-crash-probe").path, [folder, String(first)])
     var data = Data()
     while data.count < count * 8 {
-      let more = output.fileHandleForReading.available()
-      guard !more.isEmpty else { throw InteropProgram.Failure("the probe ended by itself") }
+      let more = try process.read()
+      guard !more.isEmpty else { throw TestFailure("the probe ended by itself") }
       data.append(more)
     }
-    kill(process.processIdentifier, SIGKILL)
-    process.waitUntilExit()
-    while case let more = output.fileHandleForReading.available(), !more.isEmpty { data.append(more) }
+    process.kill()
+    while case let more = try process.read(), !more.isEmpty { data.append(more) }
     return data.withUnsafeBytes { bytes in
       stride(from: 0, to: bytes.count / 8 * 8, by: 8).map {
         bytes.loadUnaligned(fromByteOffset: $0, as: UInt64.self)
@@ -220,11 +213,4 @@ import Testing
     }
   }
 
-  /// The probe's path, next to the test bundle.
-  private static let probe: URL = {
-    let bundle = CommandLine.arguments.first { $0.hasSuffix(".xctest") }
-    let program = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath()
-    return (bundle.map { URL(fileURLWithPath: $0) } ?? program).deletingLastPathComponent()
-      .appendingPathComponent("needle-crash-probe")
-  }()
 }

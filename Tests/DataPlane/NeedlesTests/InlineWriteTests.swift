@@ -2,6 +2,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 @testable import Needles
@@ -54,7 +55,7 @@ import Testing
         Needle(id: 3, cookie: 1, data: ByteBuffer([UInt8](repeating: 1, count: 300_000))))
       #expect(writes.take() == [false, false, false])
       // The thread that has completed the last write still looks for more.
-      while volume.changes.isDraining { await Task.yield() }
+      try await waitUntil { !volume.changes.isDraining }
       #expect(try await volume.delete(1) > 0)
       _ = try await volume.write(needle(4, "new"))
       #expect(writes.take() == [true, true])
@@ -85,7 +86,7 @@ import Testing
         for _ in 0..<count {
           id += 1
           // The thread that has completed the last write still looks for more.
-          while volume.changes.isDraining { await Task.yield() }
+          try await waitUntil { !volume.changes.isDraining }
           _ = try await volume.write(needle(NeedleID(rawValue: id), "x"))
         }
         #expect(writes.take() == onLoop)

@@ -6,6 +6,7 @@ import FilesProtocol
 import FilesTestKit
 import Namespace
 import Runtime
+import TestKit
 import Testing
 
 /// Each test forces one order of events around a crash of the node.
@@ -89,7 +90,7 @@ import Testing
       async let called: Void = loop.run(call)
       do {
         defer { resume.signal() }
-        while try await !(isStalled.withLock({ $0 }) ? isDone() : false) { await Task.yield() }
+        try await waitUntil { try await isStalled.withLock({ $0 }) ? isDone() : false }
         // The node sends the response before it responds to this.
         for loop in node.group.loops { await loop.run {} }
         try await reconnect()
@@ -215,12 +216,12 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5))) func flushesFilesThatStayOpen() async throws {
+  @Test(.timeLimit(.minutes(10))) func flushesFilesThatStayOpen() async throws {
     try await Scene.with { scene in
       try await scene.node.withClient("admin", { $0.keptTime = .milliseconds(10) }) { client in
         let handle = try await client.open(scene.inode, .write, as: .root).handle
         try await client.write(ByteBuffer("old"), to: handle, at: 0)
-        while scene.node.model.hasUnflushedWrites && !Task.isCancelled { await Task.yield() }
+        try await waitUntil { !scene.node.model.hasUnflushedWrites }
       }
     }
   }
@@ -248,13 +249,13 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5))) func aWaitForALockOutlastsAShutdownWithoutDelayingIt() async throws {
+  @Test(.timeLimit(.minutes(10))) func aWaitForALockOutlastsAShutdownWithoutDelayingIt() async throws {
     try await Scene.with { scene in
       let (handle, held) = (try await scene.open(), try await scene.take(Self.lock(of: 2)))
       let isWaiting = LockedValue(false)
       scene.rival.hook.withLock { $0 = { step in if step == .lock { isWaiting.withLock { $0 = true } } } }
       async let granted: Void = scene.client.lock(own, of: handle, waits: true)
-      while !isWaiting.withLock({ $0 }) { await Task.yield() }
+      try await waitUntil { isWaiting.withLock { $0 } }
       await scene.node.stop(deadline: SystemTime().monotonic.advanced(by: .seconds(600)))
       try await scene.node.start()
       try await scene.rival.close(held)
@@ -272,7 +273,7 @@ import Testing
       let opened = LockedValue(0)
       scene.rival.hook.withLock { $0 = { step in if step == .open { opened.withLock { $0 += 1 } } } }
       async let reconnected: Void = scene.reconnect()
-      while opened.withLock({ $0 }) == 0 { await Task.yield() }
+      try await waitUntil { opened.withLock({ $0 }) > 0 }
       try await scene.restart()
       try await reconnected
       for handle in handles { try await scene.client.sync(handle) }

@@ -7,6 +7,7 @@ import FilesTesting
 import Foundation
 import Namespace
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Acknowledged writes outlast failures") struct FailureTests {
@@ -83,7 +84,7 @@ import Testing
       for await _ in reading { break }
       async let closed: Void = client.close(handle)
       // The handle is gone when the close has begun.
-      while (try? await client.write(ByteBuffer(), to: handle, at: 0)) != nil { await Task.yield() }
+      try await waitUntil { (try? await client.write(ByteBuffer(), to: handle, at: 0)) == nil }
       gate.signal()
       _ = try await (written, closed)
       #expect(try await client.content(of: "file").slice(from: 0, count: 3) == ByteBuffer("new"))
@@ -102,7 +103,7 @@ import Testing
       let (handle, before) = (try await client.open("file"), fixture.chunkFiles())
       // A full stripe is stored in the background, and committed later.
       try await client.write(ByteBuffer([UInt8](repeating: 1, count: 500)), to: handle, at: 0)
-      while fixture.chunkFiles() < before + 3 { await Task.yield() }
+      try await waitUntil { fixture.chunkFiles() >= before + 3 }
       fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem]))
       await #expect(throws: FileOperationError.self) { try await client.syncDirectory(.root) }
       try await recover(fixture, service)

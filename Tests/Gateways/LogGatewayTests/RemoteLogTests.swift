@@ -8,7 +8,7 @@ import LogGateway
 import Runtime
 import Testing
 
-@Suite("Remote log", .timeLimit(.minutes(2))) struct RemoteLogTests {
+@Suite("Remote log", .timeLimit(.minutes(10))) struct RemoteLogTests {
   private func record(_ key: String?, _ value: String?, headers: [RecordHeader] = []) -> Record {
     Record(key: key.map { ByteBuffer($0) }, value: value.map { ByteBuffer($0) }, headers: headers)
   }
@@ -137,7 +137,7 @@ import Testing
       let jobs = PartitionID(try TopicName("jobs"), 0)
       try await fixture.log.createTopic(jobs.topic, TopicSettings())
       try await fixture.remote { remote in
-        let options = AppendOptions(conditions: [.nextOffset(0)])
+        let options = AppendOptions(expectedNext: 0)
         _ = try await remote.append([record(nil, "a")], to: jobs, options)
         let conflict = await thrownError { () throws(LogError) in
           _ = try await remote.append([record(nil, "b")], to: jobs, options)

@@ -30,7 +30,7 @@ import Testing
 
   private static func results(in directory: String) async throws -> [String] {
     let program = Repository.root.appendingPathComponent("Tests/System/mount/posix.py").path
-    let output = try await onThread { try InteropProgram.run("python3", [program, directory]) }
+    let output = try await blocking { try InteropProgram.run("python3", [program, directory]) }
     return String(decoding: output, as: UTF8.self).split(separator: "\n").map(String.init)
   }
 

@@ -2,6 +2,7 @@ import FilesTestKit
 import Glibc
 import Mount
 import Runtime
+import TestKit
 import Testing
 
 /// Locks that belong to an open file. close(2) does not wait for their release, and the kernel names their owner by an address that
@@ -31,7 +32,7 @@ import Testing
       }
     }
     try await MountedDirectory.with(model) { mounted in
-      let results = try await onThread { [path = mounted.path("file")] in
+      let results = try await blocking { [path = mounted.path("file")] in
         let flags = O_CREAT | O_RDWR | O_CLOEXEC
         let rival = open(path, flags, 0o600)
         defer { close(rival) }

@@ -52,7 +52,7 @@ import Testing
     let folder = try TemporaryFolder()
     let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 2))
     let mount = try await Mount(at: folder.path, of: ModelFileSystem(), on: group, logger: .disabled)
-    try await onThread { [path = folder.path("file")] in try Self.create(path) }
+    try await blocking { [path = folder.path("file")] in try Self.create(path) }
     await group.shutdown()
     await mount.ended
     #expect(try FileManager.default.contentsOfDirectory(atPath: folder.path) == [])
@@ -60,11 +60,11 @@ import Testing
 
   @Test func waitsForProgramsThatUseFiles() async throws {
     try await MountedDirectory.with { mounted in
-      let descriptor = try await onThread { [path = mounted.path("file")] in
+      let descriptor = try await blocking { [path = mounted.path("file")] in
         open(path, O_CREAT | O_RDWR, 0o600)
       }
       async let unmounted: Void = mounted.mount.unmount()
-      #expect(try await onThread { write(descriptor, "x", 1) } == 1)
+      #expect(try await blocking { write(descriptor, "x", 1) } == 1)
       close(descriptor)
       await unmounted
     }
@@ -74,7 +74,7 @@ import Testing
     var options = MountOptions()
     options.busyTimeout = .zero
     try await MountedDirectory.with(options: options) { mounted in
-      let descriptor = try await onThread { [path = mounted.path("file")] in
+      let descriptor = try await blocking { [path = mounted.path("file")] in
         open(path, O_CREAT | O_RDWR, 0o600)
       }
       defer { close(descriptor) }
@@ -89,8 +89,8 @@ import Testing
     let folder = try TemporaryFolder()
     let program = BuiltProgram.url("mount-probe").path
     for signal in [SIGKILL, SIGTERM] {
-      try await onThread { [path = folder.path] in
-        let probe = try InteropConversation(program, [path])
+      try await blocking { [path = folder.path] in
+        let probe = try Subprocess(program, [path])
         let process = try #require(pid_t(try probe.next(after: "mounted by ")))
         try Self.create("\(path)/file")
         kill(process, signal)
@@ -106,7 +106,7 @@ import Testing
 
   @Test func namesDotsFirst() async throws {
     try await MountedDirectory.with { mounted in
-      let names = try await onThread { [path = mounted.path] in
+      let names = try await blocking { [path = mounted.path] in
         for number in 0..<5 { try Self.create("\(path)/\(number)") }
         var names: [String] = []
         let stream = try #require(opendir(path))
@@ -132,7 +132,7 @@ import Testing
       }
     }
     try await MountedDirectory.with(files) { mounted in
-      try await onThread { [path = mounted.path("file")] in
+      try await blocking { [path = mounted.path("file")] in
         let descriptor = open(path, O_CREAT | O_RDWR, 0o600)
         #expect(error(of: write(descriptor, "x", 1)) == ENOSPC)
         #expect(error(of: ftruncate(descriptor, 10)) == 0)
@@ -149,7 +149,7 @@ import Testing
       if operation == .flush { throw FileOperationError(.noSpace) }
     }
     try await MountedDirectory.with(files) { mounted in
-      try await onThread { [path = mounted.path("file")] in
+      try await blocking { [path = mounted.path("file")] in
         let descriptor = open(path, O_CREAT | O_RDWR, 0o600)
         #expect(write(descriptor, "x", 1) == 1)
         #expect(error(of: close(descriptor)) == ENOSPC)
@@ -168,19 +168,19 @@ import Testing
       do { try await gate.acquire() } catch { throw FileOperationError(.interrupted) }
     }
     try await MountedDirectory.with(files) { mounted in
-      try await onThread { [path = mounted.path] in
+      try await blocking { [path = mounted.path] in
         for number in 0..<40 { try Self.create("\(path)/\(number)") }
       }
       try await withThrowingTaskGroup(of: String.self) { group in
         for number in 0..<40 {
           group.addTask {
-            try await onThread { [path = mounted.path] in
+            try await blocking { [path = mounted.path] in
               String(decoding: try Data(contentsOf: URL(fileURLWithPath: "\(path)/\(number)")), as: UTF8.self)
             }
           }
         }
-        try await onThread { [path = mounted.path] in
-          while reads.withLock({ $0 }) < 40 { sched_yield() }
+        try await blocking { [path = mounted.path] in
+          try blockUntil { reads.withLock({ $0 }) >= 40 }
           try Self.create("\(path)/another")
           #expect(try FileManager.default.contentsOfDirectory(atPath: path).count == 41)
         }
@@ -198,20 +198,20 @@ import Testing
     let other = model.anotherClient()
     try await MountedDirectory.with(model) { mounted in
       let path = mounted.path("file")
-      try await onThread { #expect(access(path, F_OK) != 0) }
+      try await blocking { #expect(access(path, F_OK) != 0) }
       let opened = try await other.createAndOpen(
         NewNode(.file, mode: 0o644), as: ByteBuffer("file"), in: .root, [.read, .write], as: .root)
-      try await onThread { while access(path, F_OK) != 0 { sched_yield() } }
+      try await blocking { try blockUntil { access(path, F_OK) == 0 } }
       for text in ["first", "a longer one", "short"] {
         _ = try await other.setAttributes(
           AttributeChange(size: 0), of: opened.attributes.inode, through: opened.handle, as: .root)
         try await other.write(ByteBuffer(text), to: opened.handle, at: 0)
-        try await onThread {
-          while try String(contentsOfFile: path, encoding: .utf8) != text { sched_yield() }
+        try await blocking {
+          try blockUntil { try String(contentsOfFile: path, encoding: .utf8) == text }
         }
       }
       try await other.unlink(ByteBuffer("file"), in: .root, as: .root)
-      try await onThread { while access(path, F_OK) == 0 { sched_yield() } }
+      try await blocking { try blockUntil { access(path, F_OK) != 0 } }
     }
   }
 
@@ -223,7 +223,7 @@ import Testing
     if !option.isEmpty { #expect(try options.apply(option[...])) }
     try await MountedDirectory.with(options: options) { mounted in
       let program = Repository.root.appendingPathComponent("Tests/System/mount/random_file.py").path
-      let output = try await onThread { [path = mounted.path] in
+      let output = try await blocking { [path = mounted.path] in
         try InteropProgram.run("python3", [program, path, "--count", "3000"])
       }
       #expect(String(decoding: output, as: UTF8.self).hasPrefix("3000 operations"))

@@ -46,12 +46,5 @@ struct MountedDirectory {
   func path(_ name: String) -> String { "\(path)/\(name)" }
 }
 
-/// Runs blocking calls on a thread of their own: one that waits for the mount must not occupy a thread that the test's tasks need.
-func onThread<Output: Sendable>(_ body: @escaping @Sendable () throws -> Output) async throws -> Output {
-  try await withCheckedThrowingContinuation { continuation in
-    Thread.detachNewThread { continuation.resume(with: Result(catching: body)) }
-  }
-}
-
 /// The errno of a call that returns -1 for an error; 0 if it returned something else.
 func error(of result: some SignedInteger) -> Int32 { result == -1 ? errno : 0 }

@@ -1,5 +1,6 @@
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @testable import VolumeGateway
@@ -18,15 +19,15 @@ import Testing
   }
 
   /// Runs the loop's other tasks until `count` of them wait.
-  private func untilWaiting(_ count: Int, at gate: ByteBudget, _ loop: EventLoop) async {
-    while gate.waitingCount < count { await loop.yield() }
+  private func untilWaiting(_ count: Int, at gate: ByteBudget) async {
+    do { try await waitUntil { gate.waitingCount >= count } } catch { Issue.record(error) }
   }
 
   @Test func oneRequestMayExceedLimit() async throws {
     try await with(10) { gate, loop, _ in
       #expect(await gate.enter(1000, waitingOn: loop) && gate.isExceeded)
       let next = loop.spawn { #expect(await gate.enter(5, waitingOn: loop)) }
-      await untilWaiting(1, at: gate, loop)
+      await untilWaiting(1, at: gate)
       gate.leave(1000)
       await next.value
       #expect(!gate.isExceeded && gate.excess == "5 > 10")
@@ -37,7 +38,7 @@ import Testing
     try await with(10) { gate, loop, time in
       gate.enter(11)
       let next = loop.spawn { #expect(await gate.enter(5, waitingOn: loop) == false) }
-      await untilWaiting(1, at: gate, loop)
+      await untilWaiting(1, at: gate)
       time.advance(by: .seconds(2))
       await next.value
       #expect(gate.excess == "11 > 10")
@@ -57,7 +58,7 @@ import Testing
       let waiting = (0..<ByteBudget.waitingMaximum).map { _ in
         loop.spawn { #expect(await gate.enter(0, waitingOn: loop)) }
       }
-      await untilWaiting(ByteBudget.waitingMaximum, at: gate, loop)
+      await untilWaiting(ByteBudget.waitingMaximum, at: gate)
       #expect(await gate.enter(0, waitingOn: loop) == false)
       gate.leave(1)
       for task in waiting { await task.value }

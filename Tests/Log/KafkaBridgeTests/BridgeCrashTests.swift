@@ -16,9 +16,7 @@ import Testing
   /// A large value, so that a round has several transactions.
   private static let padding = String(repeating: "0123456789abcdef", count: 500)
 
-  /// BRIDGE_KILLS sets the number of kills.
-  private static let kills =
-    ProcessInfo.processInfo.environment["BRIDGE_KILLS"].flatMap { Int($0) } ?? 5
+  private static let kills = TestLength.isLong ? 20 : 5
 
   @Test(arguments: KafkaPeer.Maker.allCases)
   func everyRecordArrivesOnceAndInOrder(maker: KafkaPeer.Maker) async throws {
@@ -43,14 +41,14 @@ import Testing
       try await produce(texts, client)
       // The last run ends by itself.
       let isLast = round == Self.kills
-      let status = try run(configuration, killAfter: isLast ? nil : Double.random(in: 0.05...1.5))
-      #expect(!isLast || status == 0)
+      let ending = try run(configuration, killAfter: isLast ? nil : Double.random(in: 0.05...1.5))
+      #expect(!isLast || ending == .exited(0))
     }
     let expected = (0..<(Self.kills + 1) * Self.recordsPerRound).map { String($0) }
     for partition in 0..<Self.partitions {
       let sent = try await KafkaContents.records(of: "local", partition, client)
       #expect(sent.map(\.number) == expected)
-      let received = try await withLog(in: folder) { log in
+      let received = try await withLog(at: folder.path("data/log")) { log in
         let partition = try log.partition(PartitionID(TopicName("remote"), partition))
         var subscription = try await partition.subscribe(from: .beginning)
         var numbers: [String] = []
@@ -61,20 +59,8 @@ import Testing
     }
   }
 
-  private func withLog<Result: Sendable>(
-    in folder: TemporaryFolder, _ body: (EventLog) async throws -> Result
-  ) async throws -> Result {
-    let pool = try BlockingPool(name: "test", threads: 2, queueLimit: 100)
-    let log = try await EventLog.open(
-      EventLog.Configuration(path: FilePath(folder.path("data/log"))), files: LocalFileSystem(), pool: pool)
-    let result = try await body(log)
-    try await log.close()
-    await pool.shutdown()
-    return result
-  }
-
   private func append(_ texts: [String], in folder: TemporaryFolder) async throws {
-    try await withLog(in: folder) { log in
+    try await withLog(at: folder.path("data/log")) { log in
       let name = try TopicName("local")
       if !log.topics.contains(where: { $0.name == name }) {
         var settings = TopicSettings()
@@ -92,7 +78,7 @@ import Testing
 
   private func produce(_ texts: [String], _ client: KafkaClientSettings) async throws {
     let producer = try KafkaProducer(client, transactionalID: "test", messageBytesMaximum: 1_000_000)
-    try await producer.fence(within: .seconds(10))
+    try await producer.fence(within: .seconds(Patience.seconds))
     for partition in 0..<Self.partitions {
       _ = try await producer.transact(
         texts.map { KafkaMessage(topic: "remote", partition: partition, record: Record("k", $0)) })
@@ -101,20 +87,15 @@ import Testing
   }
 
   /// Runs all bridges, to the end or until the process is killed.
-  private func run(_ configuration: URL, killAfter delay: Double?) throws -> Int32 {
-    let process = Process()
-    process.executableURL = BuiltProgram.url("varve")
-    process.arguments = ["bridge", "run", "--until-end", "-c", configuration.path]
-    process.environment = ["PATH": "/usr/bin:/bin"]
-    process.standardOutput = FileHandle.nullDevice
-    process.standardError = FileHandle.nullDevice
-    try InteropProgram.start(process)
+  private func run(_ configuration: URL, killAfter delay: Double?) throws -> Subprocess.Ending {
+    let process = try Subprocess(
+      BuiltProgram.url("varve").path, ["bridge", "run", "--until-end", "-c", configuration.path],
+      base: ["PATH": "/usr/bin:/bin"], input: .null, output: .null, errors: .null)
     if let delay {
       Thread.sleep(forTimeInterval: delay)  // lint:allow-sleep
-      kill(process.processIdentifier, SIGKILL)
+      process.kill()
     }
-    process.waitUntilExit()
-    return process.terminationStatus
+    return try process.wait()
   }
 }
 

@@ -53,23 +53,15 @@ struct BridgeFixture: Sendable {
   func run(
     _ bridge: KafkaBridge,
     until condition: @escaping @Sendable (KafkaBridge) async throws -> Bool = { $0.progress.isFinished },
-    at location: SourceLocation = #_sourceLocation
+    file: String = #filePath, line: Int = #line
   ) async throws {
     let task = Task { await bridge.run() }
-    let holds = try await eventually { try await condition(bridge) }
+    let outcome = await Swift.Result<Void, any Error> { () async throws in
+      try await waitUntil(file: file, line: line) { try await condition(bridge) }
+    }
     task.cancel()
     await task.value
-    try #require(holds, "\(bridge.progress.partitions)", sourceLocation: location)
-  }
-
-  /// Waits up to 30 seconds for a condition.
-  func eventually(_ condition: () async throws -> Bool) async throws -> Bool {
-    let end = SystemTime().monotonic.advanced(by: .seconds(30))
-    while SystemTime().monotonic < end {
-      if try await condition() { return true }
-      try await SystemTime().sleep(for: .milliseconds(20))
-    }
-    return false
+    if case .failure(let error) = outcome { throw TestFailure("\(error); \(bridge.progress.partitions)") }
   }
 
   /// True if a topic has at least `count` records on both sides.
@@ -126,7 +118,9 @@ enum KafkaContents {
     let outcome = await Swift.Result<[StoredRecord], any Error> { () async throws in
       try await consumer.assign([KafkaPosition(topic: topic, partition: partition, offset: 0)])
       var records: [StoredRecord] = []
+      var patience = Patience()
       while true {
+        try patience.check()
         for event in try await consumer.poll(maximum: 10_000, within: .seconds(1)) {
           switch event {
           case .record(let record): records.append(record.stored)

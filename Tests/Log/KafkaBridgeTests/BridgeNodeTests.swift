@@ -20,12 +20,12 @@ import Testing
     _ = try InteropProgram.python(Self.transactions, [node.address], input: "")
     let client = KafkaClientSettings(brokers: target.address, client: "test", logger: .disabled)
     var texts: [String] = []
-    for _ in 0..<100 where !texts.contains("last") {
-      try await SystemTime().sleep(for: .milliseconds(100))
+    try await waitUntil {
       let administrator = try KafkaAdministrator(client)
       let exists = try await administrator.topics()["jobs"] != nil
       await administrator.close()
       if exists { texts = try await KafkaContents.records(of: "jobs", 0, client).map(\.record.text) }
+      return texts.contains("last")
     }
     #expect(texts == ["committed 1", "committed 2", "late", "plain", "last"])
   }

@@ -83,17 +83,12 @@ import Testing
       try await fixture.produce([KafkaMessage(topic: "shared", partition: 0, record: Record("r", "remote 1"))]
       )
       try await topic.partitions[0].append([Record("l", "local 2")])
-      let arrived = try await fixture.eventually {
-        try await fixture.both("shared", "shared", have: 3)
-      }
-      #expect(arrived)
+      try await waitUntil { try await fixture.both("shared", "shared", have: 3) }
       // Another record each way: had there been a loop, copies would precede them.
       try await fixture.produce([KafkaMessage(topic: "shared", partition: 0, record: Record("r", "remote 2"))]
       )
       try await topic.partitions[0].append([Record("l", "local 3")])
-      _ = try await fixture.eventually {
-        try await fixture.both("shared", "shared", have: 5)
-      }
+      try await waitUntil { try await fixture.both("shared", "shared", have: 5) }
       for task in tasks { task.cancel() }
       for task in tasks { await task.value }
       let expected = ["local 1", "local 2", "local 3", "remote 1", "remote 2"]
@@ -292,10 +287,7 @@ import Testing
         fixture.broker.resume()
       }
       let count = expected.count
-      let arrived = try await fixture.eventually {
-        try await fixture.both("jobs", "orders", have: count)
-      }
-      #expect(arrived)
+      try await waitUntil { try await fixture.both("jobs", "orders", have: count) }
       for task in tasks { task.cancel() }
       for task in tasks { await task.value }
       #expect(try await fixture.localRecords("jobs").map(\.record.text) == expected)

@@ -18,13 +18,13 @@ struct KafkaFaultProxy {
     ["EndTxn 90", "InitProducerId lost"],
   ]
 
-  private let program: InteropConversation
+  private let program: Subprocess
 
   init(_ port: UInt16, to broker: KafkaPeer) throws {
     let script = Repository.root.appendingPathComponent("Tests/System/clients/kafka_fault_proxy.py").path
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     let target = try #require(broker.address.split(separator: ":").last)
-    program = try InteropConversation(python, [script, "\(port)", String(target)])
+    program = try Subprocess(python, [script, "\(port)", String(target)])
     _ = try program.next(after: "listening")
   }
 

@@ -76,9 +76,7 @@ struct KafkaLogFixture: Sendable {
   func withLog<Result>(_ name: String, _ body: (EventLog) async throws -> Result) async throws -> Result {
     let log = try await EventLog.open(
       EventLog.Configuration(path: folder / name), files: LocalFileSystem(), pool: pool)
-    let outcome = await Swift.Result<Result, any Error> { () async throws in try await body(log) }
-    try await log.close()
-    return try outcome.get()
+    return try await TestKit.withLog(log, body)
   }
 
   /// Opens the domain as a node does.

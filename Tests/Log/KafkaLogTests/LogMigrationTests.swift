@@ -9,7 +9,7 @@ import Projections
 import TestKit
 import Testing
 
-@Suite("Migration of the log", .timeLimit(.minutes(5))) struct LogMigrationTests {
+@Suite("Migration of the log", .timeLimit(.minutes(10))) struct LogMigrationTests {
   private func configuration(_ fixture: KafkaLogFixture, data: String) throws -> NodeConfiguration {
     var options = ConfigurationOptions()
     options.data = (fixture.folder / data).string

@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Observability
 import Runtime
+import TestKit
 
 @testable import Log
 
@@ -26,15 +27,7 @@ struct LogFixture {
   /// Opens the log, runs `body`, and closes it.
   @discardableResult
   func withLog<Result>(_ body: (EventLog) async throws -> Result) async throws -> Result {
-    let log = try await open()
-    do {
-      let result = try await body(log)
-      try await log.close()
-      return result
-    } catch {
-      try await log.close()
-      throw error
-    }
+    try await TestKit.withLog(open(), body)
   }
 }
 

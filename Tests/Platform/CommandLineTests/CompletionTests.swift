@@ -1,34 +1,20 @@
 import CommandLine
 import Foundation
+import TestKit
 import Testing
 
-/// Runs a program with a script as its argument and returns what it prints; `nil` if it is not installed.
-private func run(_ shell: String, _ arguments: [String], in folder: URL? = nil) throws -> String? {
-  let paths = ["/usr/bin/\(shell)", "/bin/\(shell)"]
-  guard let path = paths.first(where: FileManager.default.isExecutableFile) else { return nil }
-  let process = Process()
-  let pipe = Pipe()
-  process.executableURL = URL(fileURLWithPath: path)
-  process.arguments = arguments
-  process.currentDirectoryURL = folder
-  process.standardOutput = pipe
-  process.standardError = pipe
-  process.standardInput = FileHandle.nullDevice
-  try process.run()
-  let output = String(decoding: pipe.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
-  process.waitUntilExit()
-  return process.terminationStatus == 0 ? output : output + "\nexit \(process.terminationStatus)"
+/// Runs a shell, and returns what it prints.
+private func run(_ shell: String, _ arguments: [String], in folder: URL? = nil) throws -> String {
+  try Subprocess(shell, arguments, in: folder?.path, input: .null, errors: .pipe).rest()
 }
 
 /// Runs `body` with a temporary folder that contains a file and a folder.
-private func withFolder<Result>(_ body: (URL) throws -> Result) throws -> Result {
-  let folder = FileManager.default.temporaryDirectory.appendingPathComponent(
-    "completions-\(UUID().uuidString)")
-  try FileManager.default.createDirectory(
-    at: folder.appendingPathComponent("some folder"), withIntermediateDirectories: true)
-  try Data().write(to: folder.appendingPathComponent("some file"))
-  defer { try? FileManager.default.removeItem(at: folder) }
-  return try body(folder)
+private func withFolder(_ body: (URL) throws -> Void) throws {
+  let folder = try TemporaryFolder()
+  defer { withExtendedLifetime(folder) {} }
+  try FileManager.default.createDirectory(at: folder.url("some folder"), withIntermediateDirectories: true)
+  try Data().write(to: folder.url("some file"))
+  try body(URL(fileURLWithPath: folder.path))
 }
 
 /// Command lines, of which the last word is completed, with the expected completions.
@@ -67,7 +53,7 @@ private let lines: [(words: [String], offered: [String])] = [
         _varve
         printf '%s\\n' "${COMPREPLY[@]-}"
         """
-      let output = try #require(try run("bash", ["--norc", "-c", script], in: folder))
+      let output = try run("bash", ["--norc", "-c", script], in: folder)
       #expect(output.split(separator: "\n").map(String.init).sorted() == offered.sorted())
     }
   }
@@ -86,7 +72,7 @@ private let lines: [(words: [String], offered: [String])] = [
       try Data(fixture.completionScript(for: .fish).utf8).write(to: file)
       for (line, offered) in cases {
         let script = "source varve.fish; complete -C '\(line)'"
-        guard let output = try run("fish", ["--no-config", "-c", script], in: folder) else { return }
+        let output = try run("fish", ["--no-config", "-c", script], in: folder)
         let words = output.split(separator: "\n").map { String($0.prefix { $0 != "\t" }) }
         #expect(words.sorted() == offered.sorted(), "\(line): \(output)")
       }
@@ -98,7 +84,7 @@ private let lines: [(words: [String], offered: [String])] = [
       for (shell, name) in [(Shell.zsh, "zsh"), (.fish, "fish"), (.bash, "bash")] {
         let file = folder.appendingPathComponent("script")
         try Data(fixture.completionScript(for: shell).utf8).write(to: file)
-        if let output = try run(name, ["-n", file.path]) { #expect(output == "", "\(name)") }
+        #expect(try run(name, ["-n", file.path]) == "", "\(name)")
       }
     }
   }

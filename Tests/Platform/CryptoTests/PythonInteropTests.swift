@@ -15,7 +15,7 @@ import Testing
   private static func privateKey(_ jwk: String) throws -> PrivateKey {
     let text = hex(jwk)
     guard case .privateKey(let key) = try JWK(parsing: text.span.bytes).material else {
-      throw InteropProgram.Failure("not a private key")
+      throw TestFailure("not a private key")
     }
     return key
   }
@@ -25,7 +25,7 @@ import Testing
     var expected: [String] = []
     let made = try PythonPeer.run([["make", "rsa"]])
     guard case .rsa(let rsa) = try Self.privateKey(made[0]) else {
-      throw InteropProgram.Failure("not an RSA key")
+      throw TestFailure("not an RSA key")
     }
     for index in 0..<8 {
       let message = Self.message(index)
@@ -133,7 +133,7 @@ enum PythonPeer {
       $0 == "-" ? "" : String($0)
     }
     guard lines.count == commands.count else {
-      throw InteropProgram.Failure("\(commands.count) commands, \(lines.count) outputs")
+      throw TestFailure("\(commands.count) commands, \(lines.count) outputs")
     }
     return lines
   }

@@ -2,6 +2,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 @Suite struct AsyncFileTests {
@@ -10,9 +11,9 @@ import Testing
     _ body: (SimulatedFileSystem, AsyncFileSystem) async throws -> Void
   ) async throws {
     let simulated = SimulatedFileSystem()
-    let pool = try BlockingPool(name: "files", threads: threads, queueLimit: queueLimit)
-    try await body(simulated, AsyncFileSystem(simulated, pool: pool))
-    await pool.shutdown()
+    try await TestKit.withPool(threads: threads, queueLimit: queueLimit) { pool in
+      try await body(simulated, AsyncFileSystem(simulated, pool: pool))
+    }
   }
 
   @Test func cachedReadsBypassPool() async throws {

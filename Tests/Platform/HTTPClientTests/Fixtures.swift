@@ -4,29 +4,10 @@ import HTTPServer
 import Observability
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @testable import HTTPClient
-
-/// Runs `body` with a loop group that is shut down afterwards.
-func withGroup<Result: Sendable>(
-  loops count: Int = 1, time: any TimeSource = SystemTime(),
-  _ body: @escaping @Sendable (EventLoopGroup) async throws -> Result
-) async throws -> Result {
-  var configuration = EventLoopGroup.Configuration(loops: count)
-  configuration.poolThreads = 2
-  configuration.name = "client-test"
-  configuration.time = time
-  let group = try EventLoopGroup(configuration)
-  do {
-    let result = try await body(group)
-    await group.shutdown()
-    return result
-  } catch {
-    await group.shutdown()
-    throw error
-  }
-}
 
 /// Runs `body` with our server.
 func withServer<Result: Sendable>(
@@ -59,7 +40,7 @@ func withServerOnOwnLoop<Result: Sendable>(
   configure: @Sendable @escaping (inout HTTPServer.Configuration) -> Void = { _ in },
   _ body: @escaping @Sendable (HTTPServer) async throws -> Result
 ) async throws -> Result {
-  try await withGroup { group in try await withServer(handler, on: group, configure: configure, body) }
+  try await withLoops { group in try await withServer(handler, on: group, configure: configure, body) }
 }
 
 /// Responds by a closure.
@@ -168,7 +149,7 @@ func withRawPeer<Result: Sendable>(
   _ peer: @escaping @Sendable (inout RawPeer) async throws(NetworkError) -> Void,
   client: @escaping @Sendable (EventLoop, SocketAddress) async throws -> Result
 ) async throws -> Result {
-  try await withGroup(time: time) { group in
+  try await withLoops(time: time) { group in
     let loop = group.next()
     return try await loop.run { () async throws in
       let socket = try ListeningSocket(.ip(.loopbackV4, port: 0))

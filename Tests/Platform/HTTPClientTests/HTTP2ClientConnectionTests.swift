@@ -3,6 +3,7 @@ import HTTP
 import HTTPServer
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @testable import HTTPClient
@@ -35,7 +36,7 @@ import Testing
     configure: @Sendable @escaping (inout HTTPServer.Configuration) -> Void = { _ in },
     _ body: @escaping @Sendable (EventLoop, HTTP2ClientConnection) async throws -> Result
   ) async throws -> Result {
-    try await withGroup { group in
+    try await withLoops { group in
       try await withServer(handler, on: group, configure: configure) { server in
         let (loop, address) = (group.next(), server.address)
         return try await loop.run { () async throws in
@@ -215,7 +216,7 @@ import Testing
   }
 
   @Test func unsentStreamIsSafeToRetry() async throws {
-    try await withGroup { group in
+    try await withLoops { group in
       let loop = group.next()
       try await loop.run { () async throws in
         // Nothing runs the connection, so nothing is sent.
@@ -249,7 +250,7 @@ import Testing
       try await withHTTP2Connection(to: address, on: loop) { connection in
         #expect(connection.streamsMaximum == 100)
         let changed = AsyncCondition(loop)
-        while connection.streamsMaximum != 2 { await loop.yield() }
+        try await waitUntil { connection.streamsMaximum == 2 }
         let first = try connection.open(self.head(.get, "/"), hasBody: false)
         let second = try connection.open(self.head(.get, "/"), hasBody: false)
         let error = await thrown { () throws(HTTPClientError) in
@@ -294,7 +295,7 @@ import Testing
     } client: { loop, address in
       try await withHTTP2Connection(to: address, on: loop) { connection in
         let stream = try connection.open(self.head(.post, "/"), hasBody: true)
-        while !connection.hasEnded { await loop.yield() }
+        try await waitUntil { connection.hasEnded }
         #expect(try await stream.response(until: loop.later).status == 200)
         #expect(try await self.text(stream, loop) == "whole")
         let error = await thrown { () throws(HTTPClientError) in
@@ -372,7 +373,7 @@ import Testing
     } client: { loop, address in
       try await withHTTP2Connection(to: address, on: loop) { connection in
         let stream = try connection.open(self.head(.post, "/"), hasBody: true)
-        while !gate.withLock({ $0 }) { await loop.yield() }
+        try await waitUntil { gate.withLock { $0 } }
         let deadline = loop.deadline(in: .milliseconds(200))
         loop.spawn {
           await loop.yield()
@@ -458,7 +459,7 @@ import Testing
       try stream.finish()
       #expect(try await stream.response(until: loop.later).status == 200)
       #expect(try await text(stream, loop) == "still here")
-      while !connection.hasEnded { await loop.yield() }
+      try await waitUntil { connection.hasEnded }
     }
   }
 
@@ -477,7 +478,7 @@ import Testing
           let stream = try connection.open(self.head(.post, "/echo"), hasBody: true)
           #expect(try await stream.response(until: loop.later).status == 200)
           opening.finish()
-          while connection.isOpen { await loop.yield() }
+          try await waitUntil { !connection.isOpen }
           try await stream.write(ByteBuffer("last"), until: loop.later)
           try stream.finish()
           #expect(try await self.text(stream, loop) == "last")
@@ -506,16 +507,16 @@ import Testing
     } client: { loop, address in
       try await withHTTP2Connection(to: address, on: loop, options: wanted) { connection in
         let stream = try connection.open(self.head(.get, "/"), hasBody: false)
-        while !connection.session.hasBegun { await loop.yield() }
+        try await waitUntil { connection.session.hasBegun }
         // Before the keepalive interval.
         time.advance(by: .seconds(9))
         for _ in 0..<10 { await loop.yield() }
         #expect(pings.withLock { $0 } == 0)
         time.advance(by: .seconds(1))
-        while pings.withLock({ $0 }) == 0 || connection.pingSentAt != nil { await loop.yield() }
+        try await waitUntil { pings.withLock({ $0 }) > 0 && connection.pingSentAt == nil }
         // The first ping is acknowledged, the second is not.
         time.advance(by: .seconds(10))
-        while connection.pingSentAt == nil { await loop.yield() }
+        try await waitUntil { connection.pingSentAt != nil }
         #expect(!connection.hasEnded)
         time.advance(by: .seconds(5))
         let error = await thrown { () throws(HTTPClientError) in
@@ -546,12 +547,12 @@ import Testing
       left.withLock { $0 = received }
     } client: { loop, address in
       try await withHTTP2Connection(to: address, on: loop, options: wanted) { connection in
-        while !connection.session.hasBegun { await loop.yield() }
+        try await waitUntil { connection.session.hasBegun }
         time.advance(by: .seconds(29))
         for _ in 0..<5 { await loop.yield() }
         #expect(connection.isOpen)
         time.advance(by: .seconds(1))
-        while !left.withLock({ $0 }) { await loop.yield() }
+        try await waitUntil { left.withLock { $0 } }
         #expect(!connection.isOpen)
       }
     }
@@ -561,7 +562,7 @@ import Testing
       try await withHTTP2Connection(to: address, on: loop) { connection in
         await loop.yield()
         time.advance(by: .seconds(10))
-        while !connection.hasEnded { await loop.yield() }
+        try await waitUntil { connection.hasEnded }
         #expect(connection.disconnectReason == .network(.timedOut))
       }
     }

@@ -82,7 +82,7 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
     }
     let (serverContext, clientContext) = (tls, trust)
     // One loop, since several would need a port that is free for each of them.
-    try await withGroup(loops: 2) { group in
+    try await withLoops(2) { group in
       try await withServerOnOwnLoop(
         handler,
         configure: {
@@ -377,7 +377,7 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
   }
 
   @Test func reportsUnreachableServers() async throws {
-    try await withGroup { group in
+    try await withLoops { group in
       var configuration = HTTPClient.Configuration(name: "test")
       configuration.retries.backoff = .milliseconds(1)
       let metrics = MetricRegistry()

@@ -157,7 +157,7 @@ import Testing
         "server.py": Data(Self.script.utf8), "cases.json": try JSONSerialization.data(withJSONObject: table),
       ])
     let port = shared.server.port
-    try await withGroup { group in
+    try await withLoops { group in
       var configuration = HTTPClient.Configuration(name: "test")
       configuration.limits.bodyBytesMaximum = 1000
       // The server closes reused connections.

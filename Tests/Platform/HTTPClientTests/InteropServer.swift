@@ -7,7 +7,7 @@ import TestKit
 final class InteropServer {
   let port: UInt16
   let folder: TemporaryFolder
-  private let process = Process()
+  private let process: Subprocess
 
   /// Starts `program` and waits until it listens. `@port` and `@folder` in its arguments are replaced.
   init(
@@ -21,27 +21,18 @@ final class InteropServer {
         at: place.deletingLastPathComponent(), withIntermediateDirectories: true)
       try data.write(to: place)
     }
-    let output = folder.url("output")
-    try Data().write(to: output)
-    process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    let (port, path) = (self.port, folder.path)
-    process.arguments =
-      [program]
-      + arguments.map {
-        $0.replacingOccurrences(of: "@port", with: "\(port)").replacingOccurrences(of: "@folder", with: path)
-      }
-    process.currentDirectoryURL = URL(fileURLWithPath: path)
-    // Some servers end with their input.
-    process.standardInput = Pipe()
-    process.standardOutput = try FileHandle(forWritingTo: output)
-    process.standardError = try FileHandle(forWritingTo: output)
-    try InteropProgram.start(process)
-    while !Self.listens(port) {
+    let (port, path, output) = (self.port, folder.path, folder.path("output"))
+    let arguments = arguments.map {
+      $0.replacingOccurrences(of: "@port", with: "\(port)").replacingOccurrences(of: "@folder", with: path)
+    }
+    // Some servers end with their input, so it is a pipe that stays open.
+    let process = try Subprocess(program, arguments, in: path, output: .file(output), errors: .file(output))
+    self.process = process
+    try blockUntil {
       guard process.isRunning else {
-        throw InteropProgram.Failure(
-          "\(program) ended: \(String(decoding: try Data(contentsOf: output), as: UTF8.self))")
+        throw TestFailure("\(program) ended: \(try String(contentsOfFile: output, encoding: .utf8))")
       }
-      usleep(10_000)  // lint:allow-sleep: the program does not report when it listens
+      return Self.listens(port)
     }
   }
 
@@ -60,18 +51,7 @@ final class InteropServer {
     }
   }
 
-  deinit {
-    // SIGTERM may be blocked, which the program inherits from our thread.
-    kill(process.processIdentifier, SIGKILL)
-    process.waitUntilExit()
-  }
-}
-
-/// Runs blocking `body` on a new thread.
-func blocking<Result: Sendable>(_ body: @escaping @Sendable () throws -> Result) async throws -> Result {
-  try await withCheckedThrowingContinuation { continuation in
-    Thread.detachNewThread { continuation.resume(with: Swift.Result { try body() }) }
-  }
+  deinit { process.kill() }
 }
 
 /// A server that a test's tasks share.

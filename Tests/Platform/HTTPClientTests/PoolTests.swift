@@ -4,6 +4,7 @@ import HTTPServer
 import Observability
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @testable import HTTPClient
@@ -94,7 +95,7 @@ final class ConnectionBox: @unchecked Sendable {
     serve: @escaping @Sendable (Int, inout Connection) async throws(NetworkError) -> Void,
     _ body: @escaping @Sendable (EventLoop, HTTPClient, ScriptedServer) async throws -> Void
   ) async throws {
-    try await withGroup(time: time) { group in
+    try await withLoops(time: time) { group in
       let loop = group.next()
       var configuration = HTTPClient.Configuration(name: "test")
       configuration.retries.backoff = .zero
@@ -249,7 +250,7 @@ final class ConnectionBox: @unchecked Sendable {
       },
       serve: { _, connection throws(NetworkError) in
         while try await connection.receiveRequest() {
-          while !gate.withLock({ $0 }) { await connection.loop.yield() }
+          do { try await waitUntil { gate.withLock { $0 } } } catch { Issue.record(error) }
           try await connection.sendText(Self.fine)
         }
       }
@@ -266,7 +267,7 @@ final class ConnectionBox: @unchecked Sendable {
           }
         }
       }
-      while server.connectionCount < 2 { await loop.yield() }
+      try await waitUntil { server.connectionCount >= 2 }
       // Two are served, three wait, and one is too many.
       expectCase(
         { if case .limitExceeded(.waitingRequests, limit: 3)? = $0 { true } else { false } },
@@ -278,10 +279,10 @@ final class ConnectionBox: @unchecked Sendable {
       }
       #expect(try scraped("varve_http_client_waiting_requests{client=\"test\"} 3"))
       gate.withLock { $0 = true }
-      while responses.withLock({ $0 }) < 5 { await loop.yield() }
+      try await waitUntil { responses.withLock({ $0 }) >= 5 }
       #expect(server.connectionCount == 2)
       // One idle connection is kept.
-      while try !scraped("varve_http_client_connections{client=\"test\"} 1") { await loop.yield() }
+      try await waitUntil { try scraped("varve_http_client_connections{client=\"test\"} 1") }
       #expect(try scraped("varve_http_client_waiting_requests{client=\"test\"} 0"))
     }
   }
@@ -292,7 +293,7 @@ final class ConnectionBox: @unchecked Sendable {
       configure: { $0.connections.connectionsMaximum = 1 },
       serve: { _, connection throws(NetworkError) in
         while try await connection.receiveRequest() {
-          while !gate.withLock({ $0 }) { await connection.loop.yield() }
+          do { try await waitUntil { gate.withLock { $0 } } } catch { Issue.record(error) }
           try await connection.sendText(Self.fine)
         }
       }
@@ -317,15 +318,6 @@ final class ConnectionBox: @unchecked Sendable {
   }
 
   // MARK: Time
-
-  /// Advances the clock by `step` until `isDone`.
-  private func move(_ time: ManualTime, by step: Duration, _ loop: EventLoop, until isDone: () -> Bool) async
-  {
-    while !isDone() {
-      for _ in 0..<20 { await loop.yield() }
-      time.advance(by: step)
-    }
-  }
 
   @Test(arguments: [HTTPClientError.Phase.head, .body, .sending, .connection, .request])
   func eachPhaseHasItsTimeout(_ phase: HTTPClientError.Phase) async throws {
@@ -359,7 +351,7 @@ final class ConnectionBox: @unchecked Sendable {
           body: phase == .sending ? .producer(endless) : .none)
         error.withLock { $0 = found }
       }
-      await move(time, by: .milliseconds(100), loop) { error.withLock { $0 } != nil }
+      try await time.advance(by: .milliseconds(5), on: [loop]) { error.withLock { $0 } != nil }
       await task.value
       blocker?.cancel()
       expectCase(
@@ -382,7 +374,7 @@ final class ConnectionBox: @unchecked Sendable {
         let found = await failure(client, server, timeout: .milliseconds(500))
         error.withLock { $0 = found }
       }
-      await move(time, by: .milliseconds(100), loop) { error.withLock { $0 } != nil }
+      try await time.advance(by: .milliseconds(5), on: [loop]) { error.withLock { $0 } != nil }
       expectCase({ if case .timedOut(.request, _)? = $0 { true } else { false } }, error.withLock { $0 })
     }
   }
@@ -405,7 +397,7 @@ final class ConnectionBox: @unchecked Sendable {
         }
         error.withLock { $0 = found }
       }
-      await move(time, by: .milliseconds(500), loop) { error.withLock { $0 } != nil }
+      try await time.advance(by: .milliseconds(25), on: [loop]) { error.withLock { $0 } != nil }
       expectCase(
         { if case .timedOut(.handshake, false)? = $0 { true } else { false } }, error.withLock { $0 })
     }
@@ -439,7 +431,7 @@ final class ConnectionBox: @unchecked Sendable {
       await loop.yield()
       _ = try await sendRequest(client, server)
       #expect(server.connectionCount == 2)
-      await move(time, by: .seconds(10), loop) { open.withLock { $0 } == 0 }
+      try await time.advance(by: .seconds(10), on: [loop]) { open.withLock { $0 } == 0 }
     }
   }
 
@@ -457,35 +449,37 @@ final class ConnectionBox: @unchecked Sendable {
         let found = await failure(client, server)
         error.withLock { $0 = found }
       }
-      while server.connectionCount == 0 { await loop.yield() }
+      try await waitUntil { server.connectionCount > 0 }
       task.cancel()
       await task.value
       expectCase({ if case .cancelled? = $0 { true } else { false } }, error.withLock { $0 })
-      while !ended.withLock({ $0 }) { await loop.yield() }
+      try await waitUntil { ended.withLock { $0 } }
     }
   }
 
   @Test func shutdownFinishesRequestsInFlight() async throws {
     let gate = LockedValue(false)
-    try await withGroup { group in
+    try await withLoops { group in
       let loop = group.next()
       let client = HTTPClient(HTTPClient.Configuration(name: "test"), on: group)
       let server = try await loop.run { () async throws in
         try ScriptedServer(on: loop) { _, connection throws(NetworkError) in
           while try await connection.receiveRequest() {
-            while !gate.withLock({ $0 }) { await connection.loop.yield() }
+            do { try await waitUntil { gate.withLock { $0 } } } catch { Issue.record(error) }
             try await connection.sendText(Self.fine)
           }
         }
       }
       async let response = sendRequest(client, server)
-      while server.connectionCount == 0 { await loop.run { await loop.yield() } }
-      async let cut = client.shutDown(within: .seconds(20))
-      async let again = client.shutDown(within: .seconds(20))
+      try await waitUntil { server.connectionCount > 0 }
+      async let cut = client.shutDown(within: .seconds(Patience.seconds))
+      async let again = client.shutDown(within: .seconds(Patience.seconds))
       // New requests are refused.
-      while true {
-        let error = await failure(client, server, timeout: .milliseconds(20))
-        if case .shutDown? = error { break }
+      try await waitUntil {
+        guard case .shutDown? = await failure(client, server, timeout: .milliseconds(20)) else {
+          return false
+        }
+        return true
       }
       gate.withLock { $0 = true }
       #expect(try await response == "200 ok")
@@ -493,7 +487,7 @@ final class ConnectionBox: @unchecked Sendable {
       #expect(await again == 0)
     }
     // Requests that exceed the deadline are aborted.
-    try await withGroup { group in
+    try await withLoops { group in
       let loop = group.next()
       let client = HTTPClient(HTTPClient.Configuration(name: "test"), on: group)
       let server = try await loop.run { () async throws in
@@ -502,7 +496,7 @@ final class ConnectionBox: @unchecked Sendable {
         }
       }
       async let error = failure(client, server, .post)
-      while server.connectionCount == 0 { await loop.run { await loop.yield() } }
+      try await waitUntil { server.connectionCount > 0 }
       let cut = await client.shutDown(within: .milliseconds(1))
       let found = await error
       switch found {

@@ -21,7 +21,7 @@ import Testing
     configure: @Sendable @escaping (inout HTTPClient.Configuration) throws -> Void = { _ in },
     _ body: @escaping @Sendable (HTTPClient) async throws -> Void
   ) async throws {
-    try await withGroup(loops: 2) { group in
+    try await withLoops(2) { group in
       var configuration = HTTPClient.Configuration(name: "test")
       try configure(&configuration)
       let client = HTTPClient(configuration, on: group)
@@ -35,7 +35,7 @@ import Testing
     return (response, try await response.collect(limit: 10_000_000))
   }
 
-  @Test(.enabled(if: access("/usr/sbin/nginx", X_OK) == 0)) func nginx() async throws {
+  @Test func nginx() async throws {
     let configuration = """
       \(getuid() == 0 ? "user root;" : "")
       daemon off; master_process off; pid nginx.pid; error_log stderr notice;

@@ -144,8 +144,7 @@ import Testing
     return String(line.dropFirst(6))
   }
 
-  @Test(.enabled(if: NginxServer.isInstalled, "nginx is not installed: scripts/setup installs it"))
-  func matchesNginx() async throws {
+  @Test func matchesNginx() async throws {
     let text = String((0..<1000).map { Character(Unicode.Scalar(UInt8(0x61 + $0 % 26))) })
     let before = "Sun, 06 Nov 1994 08:49:36 GMT"
     let after = "Sun, 06 Nov 1994 08:49:38 GMT"

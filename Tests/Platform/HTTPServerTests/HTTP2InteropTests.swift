@@ -14,13 +14,8 @@ import Testing
   ) async throws -> String {
     let port = try #require(fixture.server.address.port)
     let all = arguments.map { $0.replacingOccurrences(of: "@", with: "\(scheme)://127.0.0.1:\(port)") }
-    return try await withCheckedThrowingContinuation { continuation in
-      Thread.detachNewThread {
-        continuation.resume(
-          with: Swift.Result {
-            String(decoding: try InteropProgram.run(program, all, input: Data(input.utf8)), as: UTF8.self)
-          })
-      }
+    return try await blocking {
+      String(decoding: try InteropProgram.run(program, all, input: Data(input.utf8)), as: UTF8.self)
     }
   }
 

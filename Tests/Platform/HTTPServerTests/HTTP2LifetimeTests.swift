@@ -2,6 +2,7 @@ import Core
 import HTTP
 import HTTPServer
 import Runtime
+import TestKit
 import Testing
 
 /// Writes or reads endlessly, and records the number of bytes and the error.
@@ -50,7 +51,7 @@ private struct LateHandler: HTTPHandler {
         try await client.run { stream.response != nil }
         client.session.reset(stream, .cancel)
         try await client.flush()
-        while handler.errors.withLock({ $0.isEmpty }) { try await client.loop.sleep(for: .milliseconds(1)) }
+        try await waitUntil { !handler.errors.withLock { $0.isEmpty } }
       }
       #expect(handler.errors.withLock { $0 } == ["connection_lost"])
     }
@@ -71,7 +72,7 @@ private struct LateHandler: HTTPHandler {
 
   /// Runs `client` while the clock advances.
   private func whileClockAdvances(
-    _ handler: some HTTPHandler, by step: Duration = .milliseconds(50),
+    _ handler: some HTTPHandler,
     configure: (inout HTTPServer.Configuration) -> Void = { _ in },
     _ client: @escaping @Sendable (HTTP2Client) async throws -> Void
   ) async throws {
@@ -82,10 +83,7 @@ private struct LateHandler: HTTPHandler {
         defer { isDone.withLock { $0 = true } }
         try await fixture.connectHTTP2(client)
       }()
-      while !isDone.withLock({ $0 }) {
-        time.advance(by: step)
-        await Task.yield()
-      }
+      try await time.advance(by: .milliseconds(250), on: fixture.group.loops) { isDone.withLock { $0 } }
       try await result
     }
   }
@@ -105,10 +103,10 @@ private struct LateHandler: HTTPHandler {
 
   @Test func keepaliveKeepsWaitingClient() async throws {
     // With a keepalive of a minute the client would be dropped just before its response. The interval is
-    // longer here, since the clock does not wait for a client whose thread has no core.
+    // longer here, since the clock runs on while the client answers.
     let timeout = Duration.seconds(239)
     try await whileClockAdvances(
-      LateHandler(), by: .milliseconds(10), configure: { $0.timeouts.keepaliveTimeout = timeout }
+      LateHandler(), configure: { $0.timeouts.keepaliveTimeout = timeout }
     ) { client in
       let stream = try client.sendRequest("GET", "/")
       #expect(try await client.response(to: stream).text == "late")
@@ -156,10 +154,7 @@ private struct LateHandler: HTTPHandler {
           return try await client.receiveToEnd().utf8.count
         }
       }()
-      while !isDone.withLock({ $0 }) {
-        time.advance(by: .milliseconds(50))
-        await Task.yield()
-      }
+      try await time.advance(by: .milliseconds(250), on: fixture.group.loops) { isDone.withLock { $0 } }
       let found1 = try await response
       #expect(found1 > 0)
       #expect(time.monotonic.since(began) >= .seconds(10))
@@ -219,7 +214,7 @@ private struct LateHandler: HTTPHandler {
         #expect(client.goAway?.code == .noError)
         return response.text
       }
-      while !isWaiting.withLock({ $0 }) { await Task.yield() }
+      try await waitUntil { isWaiting.withLock { $0 } }
       let found2 = await fixture.server.drain(within: .seconds(60))
       #expect(found2 == 0)
       let found3 = try await text
@@ -236,7 +231,7 @@ private struct LateHandler: HTTPHandler {
         try await client.run { client.hasEnded }
         return client.goAway
       }
-      while !isOpen.withLock({ $0 }) { await Task.yield() }
+      try await waitUntil { isOpen.withLock { $0 } }
       let found4 = await fixture.server.drain(within: .seconds(60))
       #expect(found4 == 0)
       let found5 = try await goAway

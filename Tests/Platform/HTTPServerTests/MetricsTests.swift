@@ -3,6 +3,7 @@ import HTTP
 import HTTPServer
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite("HTTP server metrics and access log") struct MetricsTests {
@@ -14,7 +15,7 @@ import Testing
         "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 7\r\n\r\n1234567"
           + "GET /nothing HTTP/1.1\r\nHost: a\r\n\r\n" + "GET / HTTP/9.9\r\n\r\n")
       // The connection's task ends a moment after the client has seen its end.
-      while fixture.server.statistics.open > 0 { await Task.yield() }
+      try await waitUntil { fixture.server.statistics.open == 0 }
       let scrape = fixture.scrape
       for line in [
         "varve_http_requests_total{server=\"test\",status=\"2xx\"} 1",
@@ -45,7 +46,7 @@ import Testing
       _ = try await fixture.send(
         "GET /hello?a=b HTTP/1.1\r\nHost: a\r\nX-Request-Id: r-1\r\nUser-Agent: tester\r\nConnection: close\r\n\r\n"
       )
-      while fixture.server.statistics.open > 0 { await Task.yield() }
+      try await waitUntil { fixture.server.statistics.open == 0 }
       _ = fixture.logs.flush(within: .seconds(10))
       let line = fixture.sink.lines.first { $0.contains("msg=request ") }
       guard let level else {

@@ -3,6 +3,7 @@ import HTTP
 import HTTPServer
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Trusted proxies") struct ProxyTests {
@@ -54,7 +55,7 @@ import Testing
         let response = try await fixture.send(request(forwarded, closes: true))
         #expect(response.hasSuffix("\r\n\r\n127.0.0.1 http\n"))
         _ = fixture.logs.flush(within: .seconds(10))
-        while fixture.server.statistics.open > 0 { await Task.yield() }
+        try await waitUntil { fixture.server.statistics.open == 0 }
         #expect(!fixture.sink.lines.contains { $0.contains("client=") || $0.contains("scheme=") })
       }
     }

@@ -4,6 +4,7 @@ import HTTPServer
 import JSON
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite struct RoutingTests {
@@ -243,7 +244,7 @@ import Testing
       for path in ["/files/1", "/files/2", "/files/x", "/nothing"] {
         _ = try await fixture.send(Self.get(path))
       }
-      while fixture.server.statistics.open > 0 { await Task.yield() }
+      try await waitUntil { fixture.server.statistics.open == 0 }
       var buffer = ByteBuffer()
       metrics.render(into: &buffer)
       let scrape = String(validating: buffer) ?? ""

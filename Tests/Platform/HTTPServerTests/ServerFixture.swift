@@ -5,6 +5,7 @@ import HTTP
 import HTTPServer
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 /// A server with its loop group, metrics and log.
@@ -158,11 +159,4 @@ final class UnnamedFile: Sendable {
   }
 
   deinit { close(descriptor) }
-}
-
-/// Runs blocking `body` on a new thread.
-func blocking<Result: Sendable>(_ body: @escaping @Sendable () throws -> Result) async throws -> Result {
-  try await withCheckedThrowingContinuation { continuation in
-    Thread.detachNewThread { continuation.resume(with: Swift.Result { try body() }) }
-  }
 }

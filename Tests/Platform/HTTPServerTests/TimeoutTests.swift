@@ -2,6 +2,7 @@ import Core
 import HTTP
 import HTTPServer
 import Runtime
+import TestKit
 import Testing
 
 @Suite("HTTP/1.1 timeouts") struct TimeoutTests {
@@ -19,10 +20,7 @@ import Testing
         defer { isDone.withLock { $0 = true } }
         return try await fixture.connect(client)
       }()
-      while !isDone.withLock({ $0 }) {
-        time.advance(by: .milliseconds(50))
-        await Task.yield()
-      }
+      try await time.advance(by: .milliseconds(250), on: fixture.group.loops) { isDone.withLock { $0 } }
       return (try await response, time.monotonic.since(began))
     }
   }

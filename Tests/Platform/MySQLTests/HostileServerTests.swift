@@ -61,7 +61,7 @@ import Testing
     let folder = try TemporaryFolder()
     try Data(Self.script.utf8).write(to: folder.url("server.py"))
     try Data(input.utf8).write(to: folder.url("responses"))
-    let server = try InteropConversation(
+    let server = try Subprocess(
       "sh", ["-c", "exec python3 \(folder.path("server.py")) <\(folder.path("responses"))"])
     let port = try #require(UInt16(try server.next()))
     let group = try EventLoopGroup()

@@ -55,7 +55,7 @@ extension ByteBuffer {
       return
     }
     guard let data = Data(base64Encoded: String(word)) else {
-      throw InteropProgram.Failure("not base64: \(word.prefix(80))")
+      throw TestFailure("not base64: \(word.prefix(80))")
     }
     self.init(data)
   }

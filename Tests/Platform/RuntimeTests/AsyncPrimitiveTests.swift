@@ -1,3 +1,4 @@
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -12,20 +13,20 @@ import Testing
         // Lost, since no task waits.
         condition.wake()
         loop.spawn {
-          while !condition.isAwaited { await loop.yield() }
+          do { try await waitUntil { condition.isAwaited } } catch { Issue.record(error) }
           condition.wake()
           condition.wake()
         }
         let first = await condition.wait(until: loop.deadline(in: .seconds(5)))
         loop.spawn {
-          while !condition.isAwaited { await loop.yield() }
+          do { try await waitUntil { condition.isAwaited } } catch { Issue.record(error) }
           time.advance(by: .seconds(5))
         }
         let second = await condition.wait(until: loop.deadline(in: .seconds(5)))
         return [first, second, await condition.wait(until: loop.now)]
       }
       #expect(outcomes == [.woken, .timedOut, .timedOut])
-      await waitUntil { loop.statistics.timers == 0 }
+      try await waitUntil { loop.statistics.timers == 0 }
     }
   }
 
@@ -39,7 +40,7 @@ import Testing
           let ended = await condition.wait(until: MonotonicInstant(nanoseconds: .max))
           outcome.withLock { $0 = ended }
         }
-        while !condition.isAwaited { await loop.yield() }
+        try await waitUntil { condition.isAwaited }
         task.cancel()
         await task.value
         #expect(!condition.isAwaited)
@@ -55,7 +56,7 @@ import Testing
         let condition = AsyncCondition(loop)
         return await withTaskGroup(of: AsyncCondition.Outcome.self) { tasks in
           tasks.addTask { await condition.wait(until: MonotonicInstant(nanoseconds: .max)) }
-          while !condition.isAwaited { await loop.yield() }
+          do { try await waitUntil { condition.isAwaited } } catch { Issue.record(error) }
           tasks.cancelAll()
           return await tasks.reduce(into: []) { $0.append($1) }
         }
@@ -78,7 +79,7 @@ import Testing
           try await semaphore.acquire()
           order.withLock { $0.append(index) }
         })
-      await waitUntil { semaphore.waiting == index + 1 }
+      try await waitUntil { semaphore.waiting == index + 1 }
     }
     for index in 0..<3 {
       #expect(order.withLock { $0.count } == index)
@@ -92,9 +93,9 @@ import Testing
     let semaphore = AsyncSemaphore(permits: 10)
     try await semaphore.acquire(6)
     let large = Task { try await semaphore.acquire(7) }
-    await waitUntil { semaphore.waiting == 1 }
+    try await waitUntil { semaphore.waiting == 1 }
     let small = Task { try await semaphore.acquire(1) }
-    await waitUntil { semaphore.waiting == 2 }
+    try await waitUntil { semaphore.waiting == 2 }
     semaphore.release(6)
     try await large.value
     try await small.value
@@ -104,9 +105,9 @@ import Testing
   @Test func cancelledWaiterTakesNoPermit() async throws {
     let semaphore = AsyncSemaphore(permits: 0)
     let cancelled = Task { try await semaphore.acquire() }
-    await waitUntil { semaphore.waiting == 1 }
+    try await waitUntil { semaphore.waiting == 1 }
     let other = Task { try await semaphore.acquire() }
-    await waitUntil { semaphore.waiting == 2 }
+    try await waitUntil { semaphore.waiting == 2 }
     cancelled.cancel()
     await #expect(throws: CancellationError.self) { try await cancelled.value }
     semaphore.release()

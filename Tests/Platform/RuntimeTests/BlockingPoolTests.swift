@@ -1,5 +1,6 @@
 import Glibc
 import Runtime
+import TestKit
 import Testing
 
 @Suite struct BlockingPoolTests {
@@ -12,25 +13,22 @@ import Testing
       started.add()
       gate.wait()
     }
-    func waitUntilStarted() async {
-      while started.value == 0 { await Task.yield() }
+    func waitUntilStarted() async throws {
+      try await waitUntil { started.value > 0 }
     }
     func release() { gate.signal() }
   }
 
-  private func occupy(_ pool: BlockingPool, _ blocker: Blocker) async -> Task<Result<Void, PoolError>, Never>
-  {
+  private func occupy(_ pool: BlockingPool, _ blocker: Blocker) async throws -> Task<
+    Result<Void, PoolError>, Never
+  > {
     let task = Task<Result<Void, PoolError>, Never> {
       do throws(PoolError) { return .success(try await pool.run { blocker.block() }) } catch {
         return .failure(error)
       }
     }
-    await blocker.waitUntilStarted()
+    try await blocker.waitUntilStarted()
     return task
-  }
-
-  private func waitUntil(_ condition: () -> Bool) async {
-    while !condition() { await Task.yield() }
   }
 
   @Test func runsWork() async throws {
@@ -66,9 +64,9 @@ import Testing
   @Test func refusesWhenTheQueueIsFull() async throws {
     let pool = try BlockingPool(name: "t", threads: 1, queueLimit: 1)
     let blocker = Blocker()
-    let first = await occupy(pool, blocker)
+    let first = try await occupy(pool, blocker)
     let second = Task { try await pool.run { 2 } }
-    await waitUntil { pool.statistics.queued == 1 }
+    try await waitUntil { pool.statistics.queued == 1 }
     await #expect(throws: PoolError.saturated(queued: 1)) { try await pool.run { 3 } }
     #expect(pool.statistics.refused == 1)
     blocker.release()
@@ -81,12 +79,12 @@ import Testing
     let pool = try BlockingPool(name: "t", threads: 1, queueLimit: 0)
     let blocker = Blocker()
     let order = LockedValue<[Int]>([])
-    let first = await occupy(pool, blocker)
+    let first = try await occupy(pool, blocker)
     var waiting: [Task<Void, any Error>] = []
     for index in 0..<8 {
       waiting.append(
         Task { try await pool.run(whenFull: .wait) { order.withLock { $0.append(index) } } })
-      await waitUntil { pool.statistics.queued == index + 1 }
+      try await waitUntil { pool.statistics.queued == index + 1 }
     }
     await #expect(throws: PoolError.saturated(queued: 8)) { try await pool.run { 3 } }
     blocker.release()
@@ -101,11 +99,11 @@ import Testing
     let pool = try BlockingPool(name: "t", threads: 1, queueLimit: 8)
     let blocker = Blocker()
     let order = LockedValue<[Int]>([])
-    let first = await occupy(pool, blocker)
+    let first = try await occupy(pool, blocker)
     var waiting: [Task<Void, any Error>] = []
     for index in 0..<3 {
       waiting.append(Task { try await pool.run { order.withLock { $0.append(index) } } })
-      await waitUntil { pool.statistics.queued == index + 1 }
+      try await waitUntil { pool.statistics.queued == index + 1 }
     }
     waiting[1].cancel()
     // It returns although the only thread is still blocked.
@@ -135,7 +133,7 @@ import Testing
   @Test func cancellationDoesNotInterruptStartedWork() async throws {
     let pool = try BlockingPool(name: "t", threads: 1, queueLimit: 8)
     let blocker = Blocker()
-    let task = await occupy(pool, blocker)
+    let task = try await occupy(pool, blocker)
     task.cancel()
     blocker.release()
     #expect(await task.value == .success(()))
@@ -145,7 +143,7 @@ import Testing
   @Test func startIgnoresQueueLimit() async throws {
     let pool = try BlockingPool(name: "t", threads: 1, queueLimit: 0)
     let blocker = Blocker()
-    let occupied = await occupy(pool, blocker)
+    let occupied = try await occupy(pool, blocker)
     let done = TestCounter()
     for _ in 0..<5 { try pool.start { done.add() } }
     #expect(done.value == 0)
@@ -160,13 +158,14 @@ import Testing
   @Test func shutdownRunsQueuedWork() async throws {
     let pool = try BlockingPool(name: "t", threads: 1, queueLimit: 1)
     let blocker = Blocker()
-    let first = await occupy(pool, blocker)
+    let first = try await occupy(pool, blocker)
     let queued = Task { try await pool.run { "ran" } }
-    await waitUntil { pool.statistics.queued == 1 }
+    try await waitUntil { pool.statistics.queued == 1 }
     async let stopped: Void = pool.shutdown()
     var refusedOnce = false
+    var patience = Patience()
     while !refusedOnce {
-      await Task.yield()
+      try await patience.pause()
       do throws(PoolError) { _ = try await pool.run { 0 } } catch { refusedOnce = error == .shutDown }
     }
     blocker.release()

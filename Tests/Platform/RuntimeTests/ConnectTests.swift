@@ -1,5 +1,6 @@
 import Core
 import Glibc
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -7,7 +8,7 @@ import Testing
 @Suite("Connecting") struct ConnectTests {
   /// A local address without a listener.
   static func unusedAddress() throws -> SocketAddress {
-    try ListeningSocket(.ip(.loopbackV4, port: 0)).address
+    .ip(.loopbackV4, port: try freePort())
   }
 
   /// A listener with a full backlog, which does not respond to further connects.
@@ -55,13 +56,14 @@ import Testing
           _ = try await loop.connect(to: silent.socket.address, until: loop.deadline(in: .seconds(3)))
         }
       }
-      await waitUntil { loop.statistics.timers == 1 }
+      try await waitUntil { loop.statistics.timers == 1 }
       var steps = 0
+      var patience = Patience()
       while loop.statistics.tasks > 0 {
         time.advance(by: .milliseconds(100))
         steps += 1
         await loop.run {}
-        await Task.yield()
+        try await patience.pause()
       }
       #expect(steps >= 30)
       await #expect(throws: NetworkError.timedOut) { try await task.value }
@@ -86,12 +88,13 @@ import Testing
           #expect(connection.peerAddress == socket.address)
         }
       }
-      await waitUntil { loop.statistics.timers == 1 }
+      try await waitUntil { loop.statistics.timers == 1 }
+      var patience = Patience()
       while loop.statistics.tasks > 0 {
         // Small steps leave the last address about ninety loop iterations to respond.
         time.advance(by: .milliseconds(50))
         await loop.run {}
-        await Task.yield()
+        try await patience.pause()
       }
       try await task.value
       await #expect(

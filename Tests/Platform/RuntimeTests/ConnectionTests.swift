@@ -1,5 +1,6 @@
 import Core
 import Glibc
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -150,7 +151,7 @@ import Testing
       }
       #expect(loop.core.pointee.counts.sockets == 2)
       kept.drop()
-      await waitUntil { loop.statistics.sockets == 0 }
+      try await waitUntil { loop.statistics.sockets == 0 }
     }
   }
 
@@ -200,7 +201,7 @@ import Testing
       let progress = Progress()
       async let written: Void = Self.write(total, on: pair.takeLeft(), progress)
       // The writer waits with most of its data unsent.
-      while !progress.isWaiting { await loop.yield() }
+      try await waitUntil { progress.isWaiting }
       #expect(progress.flushed < total / 2)
       var received = 0
       while true {

@@ -1,5 +1,6 @@
 import Core
 import Glibc
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -19,7 +20,7 @@ import Testing
           outcome.withLock { $0 = error }
         }
       }
-      await waitUntil { loop.statistics.timers == 1 }
+      try await waitUntil { loop.statistics.timers == 1 }
       time.advance(by: .seconds(4))
       await loop.run {}
       #expect(outcome.withLock { $0 } == nil)
@@ -48,7 +49,7 @@ import Testing
           outcome.withLock { $0 = error }
         }
       }
-      await waitUntil { loop.statistics.timers == 1 }
+      try await waitUntil { loop.statistics.timers == 1 }
       time.advance(by: .seconds(5))
       await task.value
       #expect(outcome.withLock { $0 } == .timedOut)
@@ -65,7 +66,7 @@ import Testing
           _ = try await listener.accept(until: loop.deadline(in: .seconds(1)))
         }
       }
-      await waitUntil { loop.statistics.timers == 1 }
+      try await waitUntil { loop.statistics.timers == 1 }
       time.advance(by: .seconds(1))
       await #expect(throws: NetworkError.timedOut) { try await task.value }
     }
@@ -176,9 +177,11 @@ import Testing
           }
           return isTracked ? await loop.withTrackedCancellation(read) : await read()
         }
-        while loop.core.pointee.descriptors[stream.descriptor].pointee.reading.waiter == nil {
-          await loop.yield()
-        }
+        do {
+          try await waitUntil {
+            loop.core.pointee.descriptors[stream.descriptor].pointee.reading.waiter != nil
+          }
+        } catch { Issue.record(error) }
         tasks.cancelAll()
         return await tasks.next()
       }
@@ -243,7 +246,7 @@ import Testing
           outcomes.withLock { $0.append("sleep: cancelled") }
         }
       }
-      await waitUntil { waiting.value == 4 }
+      try await waitUntil { waiting.value == 4 }
     }
     #expect(
       outcomes.withLock { $0 }.sorted()

@@ -1,3 +1,4 @@
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -48,7 +49,7 @@ import Testing
           try await loop.sleep(for: .seconds(3600))
         }
       }
-      await waitUntil { started.value == 1 }
+      try await waitUntil { started.value == 1 }
       task.cancel()
       await #expect(throws: CancellationError.self) { try await task.value }
     }
@@ -72,7 +73,7 @@ import Testing
           }
         }
       }
-      await waitUntil { seen.withLock { $0.count } == 7 }
+      try await waitUntil { seen.withLock { $0.count } == 7 }
     }
     let late = ["asked for meanwhile", "asked for meanwhile"]
     #expect(seen.withLock { $0 } == ["at once, on no loop", "job", "job", "after", "after"] + late)
@@ -92,7 +93,7 @@ import Testing
         }
       }
       await loop.run {}
-      await waitUntil { seen.withLock { seen in seen.values.reduce(0) { $0 + $1.count } } == 2_000 }
+      try await waitUntil { seen.withLock { seen in seen.values.reduce(0) { $0 + $1.count } } == 2_000 }
       let all = seen.withLock { $0 }
       for sender in 0..<4 { #expect(all[sender] == Array(0..<500)) }
     }

@@ -1,30 +1,9 @@
 import Core
 import Glibc
 import Synchronization
+import TestKit
 
 @testable import Runtime
-
-/// Runs `body` with a loop group of its own and shuts it down, so that a leaked task hangs this test and not
-/// another.
-@discardableResult
-func withLoops<Result>(
-  _ count: Int = 1, time: any TimeSource = SystemTime(),
-  _ body: (EventLoopGroup) async throws -> Result
-) async throws -> Result {
-  var configuration = EventLoopGroup.Configuration(loops: count)
-  configuration.poolThreads = 2
-  configuration.name = "test"
-  configuration.time = time
-  let group = try EventLoopGroup(configuration)
-  do {
-    let result = try await body(group)
-    await group.shutdown()
-    return result
-  } catch {
-    await group.shutdown()
-    throw error
-  }
-}
 
 /// Sends back what it receives until the peer has finished, then finishes too.
 @Sendable func echo(_ connection: consuming Connection) async {
@@ -50,11 +29,6 @@ extension Connection {
     input.clear()
     return bytes
   }
-}
-
-/// Yields to other tasks until `condition` holds.
-func waitUntil(_ condition: () -> Bool) async {
-  while !condition() { await Task.yield() }
 }
 
 /// A unique path.

@@ -1,3 +1,4 @@
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -14,14 +15,14 @@ import Testing
           order.withLock { $0.append(number) }
         }
       }
-      await waitUntil { loop.statistics.timers == 3 }
+      try await waitUntil { loop.statistics.timers == 3 }
       time.advance(by: .seconds(9))
       await loop.run {}
       #expect(order.withLock { $0 } == [])
       time.advance(by: .seconds(1))
-      await waitUntil { order.withLock { $0 } == [2] }
+      try await waitUntil { order.withLock { $0 } == [2] }
       time.advance(by: .seconds(60))
-      await waitUntil { order.withLock { $0.count } == 3 }
+      try await waitUntil { order.withLock { $0.count } == 3 }
       #expect(order.withLock { $0 } == [2, 3, 1])
       #expect(loop.statistics.timers == 0 || loop.statistics.tasks == 0)
     }
@@ -35,10 +36,10 @@ import Testing
         do { try await loop.sleep(for: .seconds(30)) } catch { return }
         Issue.record("the cancelled sleep completed")
       }
-      await waitUntil { loop.statistics.timers == 1 }
+      try await waitUntil { loop.statistics.timers == 1 }
       task.cancel()
       await task.value
-      await waitUntil { loop.statistics.timers == 0 }
+      try await waitUntil { loop.statistics.timers == 0 }
     }
   }
 
@@ -70,7 +71,7 @@ import Testing
     let time = ManualTime()
     let sleeper = Task { try await time.sleep(for: .seconds(5)) }
     let cancelled = Task { try await time.sleep(for: .seconds(5)) }
-    await waitUntil { time.sleeperCount == 2 }
+    try await waitUntil { time.sleeperCount == 2 }
     cancelled.cancel()
     await #expect(throws: CancellationError.self) { try await cancelled.value }
     #expect(time.sleeperCount == 1)

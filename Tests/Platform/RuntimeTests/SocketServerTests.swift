@@ -1,5 +1,6 @@
 import Core
 import Glibc
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -64,7 +65,7 @@ import Testing
       }
       let clients = (0..<20).map { client(group, server.address, text: $0 % 2 == 0 ? "" : "hello ") }
       // Data sent during the close may be lost, so all of it is echoed first.
-      await waitUntil { server.statistics.accepted == 20 && echoed.value == 10 }
+      try await waitUntil { server.statistics.accepted == 20 && echoed.value == 10 }
       #expect(await server.drain(within: .seconds(60)) == 0)
       #expect(server.statistics.open == 0)
       for (index, client) in clients.enumerated() {
@@ -83,14 +84,14 @@ import Testing
       let server = try SocketServer(
         listeningAt: .ip(.loopbackV4, port: 0), on: group, handler: Self.ignoreDraining)
       let clients = (0..<7).map { _ in client(group, server.address) }
-      await waitUntil { server.statistics.open == 7 }
+      try await waitUntil { server.statistics.open == 7 }
       async let cut = server.drain(within: .seconds(30))
-      await waitUntil { group.loops.contains { $0.statistics.timers > 0 } }
+      try await waitUntil { group.loops.contains { $0.statistics.timers > 0 } }
       #expect(server.statistics.open == 7)
       time.advance(by: .seconds(30))
       #expect(await cut == 7)
       for client in clients { #expect(await client.value == []) }
-      await waitUntil { server.statistics.open == 0 }
+      try await waitUntil { server.statistics.open == 0 }
     }
   }
 
@@ -166,7 +167,7 @@ import Testing
         await Self.echoUntilDraining(connection)
       }
       let first = [client(group, server.address), client(group, server.address)]
-      await waitUntil { server.statistics.open == 2 }
+      try await waitUntil { server.statistics.open == 2 }
       #expect(await client(group, server.address).value == [])
       #expect(server.statistics.refused == 1)
       await server.drain(within: .seconds(60))
@@ -202,7 +203,7 @@ import Testing
   @Test func survivesDescriptorExhaustion() async throws {
     await #expect(processExitsWith: .success) {
       // Kills the child if it hangs.
-      alarm(60)
+      alarm(UInt32(Patience.seconds))
       let group = try EventLoopGroup(.init(loops: 1))
       let server = try SocketServer(listeningAt: .ip(.loopbackV4, port: 0), on: group, handler: echo)
       // Opened before the limit is set, so that only accepting fails.
@@ -232,7 +233,7 @@ import Testing
       precondition(recv(client, &received, 5, Int32(MSG_WAITALL)) == 5)
       precondition(received == Array("hello".utf8))
       close(client)
-      let cut = await server.drain(within: .seconds(5))
+      let cut = await server.drain(within: .seconds(Patience.seconds))
       precondition(cut == 0)
       await group.shutdown()
       exit(0)

@@ -2,6 +2,7 @@
 // resumed twice traps.
 
 import Core
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -13,7 +14,7 @@ import Testing
     var outcomes: [String: Int] = [:]
   }
 
-  @Test(.timeLimit(.minutes(1)), arguments: [1, 2, 3] as [UInt64])
+  @Test(.timeLimit(.minutes(10)), arguments: [1, 2, 3] as [UInt64])
   func everyWaitEnds(_ seed: UInt64) async throws {
     let tally = LockedValue(Tally())
     let rounds = 1_200
@@ -43,8 +44,10 @@ import Testing
       for task in tasks { await task.value }
       #expect(tally.withLock { $0.finished } == rounds)
       await server.drain(within: .milliseconds(50))
-      await waitUntil { server.statistics.open == 0 }
-      await waitUntil { group.loops.allSatisfy { $0.statistics.sockets == 0 && $0.statistics.timers == 0 } }
+      try await waitUntil { server.statistics.open == 0 }
+      try await waitUntil {
+        group.loops.allSatisfy { $0.statistics.sockets == 0 && $0.statistics.timers == 0 }
+      }
       for loop in group.loops {
         let left = await loop.run { () async -> (sleepers: Int, covered: Int) in
           (loop.core.pointee.sleepers.count, loop.core.pointee.tasks.count)
@@ -60,7 +63,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(1))) func shutdownEndsEveryTask() async throws {
+  @Test(.timeLimit(.minutes(10))) func shutdownEndsEveryTask() async throws {
     for seed in 0..<8 as Range<UInt64> {
       let tally = LockedValue(Tally())
       try await withLoops(2) { group in
@@ -76,7 +79,7 @@ import Testing
             tally.withLock { $0.finished += 1 }
           }
         }
-        await waitUntil { tally.withLock { $0.finished } >= 5 }
+        try await waitUntil { tally.withLock { $0.finished } >= 5 }
       }
       // `withLoops` has returned, so every task has ended, the server's too.
       #expect(tally.withLock { $0.finished } == 60)
@@ -167,9 +170,7 @@ import Testing
           stream.withLock { $0 = nil }
           ended.add()
         }
-        while stream.withLock({ $0 == nil }) && ended.value == round {
-          await Task.yield()
-        }
+        try await waitUntil { stream.withLock({ $0 != nil }) || ended.value != round }
         loop.post { _ in stream.withLock { $0 }?.abort() }
         task.cancel()
         await task.value

@@ -1,4 +1,5 @@
 import Glibc
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -104,7 +105,7 @@ import Testing
           try await watch.wait(for: .readable, until: loop.deadline(in: .seconds(3)))
         }
       }
-      await waitUntil { loop.statistics.timers == 1 }
+      try await waitUntil { loop.statistics.timers == 1 }
       time.advance(by: .seconds(3))
       await #expect(throws: NetworkError.timedOut) { try await task.value }
     }
@@ -120,11 +121,11 @@ import Testing
           try await watch.wait(for: .readable, until: nil)
         }
       }
-      await waitUntil { loop.statistics.sockets == 1 }
+      try await waitUntil { loop.statistics.sockets == 1 }
       task.cancel()
       await #expect(throws: NetworkError.cancelled) { try await task.value }
       await loop.run {}
-      await waitUntil { loop.statistics.sockets == 0 }
+      try await waitUntil { loop.statistics.sockets == 0 }
     }
   }
 
@@ -165,7 +166,7 @@ import Testing
       }
       #expect(watch?.loop === loop)
       watch = nil
-      await waitUntil { loop.statistics.sockets == 0 }
+      try await waitUntil { loop.statistics.sockets == 0 }
     }
   }
 }

@@ -103,7 +103,7 @@ import Testing
     try await withLoops { group in
       let server = try Self.serve(on: group, context, outcomes: Outcomes())
       let port = server.address.port ?? 0
-      let printed = try await group.blocking { try Self.client(port, entry.arguments) }
+      let printed = try await blocking { try Self.client(port, entry.arguments) }
       #expect(printed.contains("\n\(entry.expected)\n"), "\(printed)")
       if !entry.arguments.contains("-psk") { #expect(printed.contains("Verify return code: 0 (ok)")) }
     }
@@ -117,9 +117,9 @@ import Testing
       let server = try Self.serve(on: group, context, outcomes: Outcomes())
       let port = server.address.port ?? 0
       let file = "\(version).session"
-      let first = try await group.blocking { try Self.client(port, [version, "-sess_out", file]) }
+      let first = try await blocking { try Self.client(port, [version, "-sess_out", file]) }
       #expect(first.contains(" full\n"))
-      let second = try await group.blocking { try Self.client(port, [version, "-sess_in", file]) }
+      let second = try await blocking { try Self.client(port, [version, "-sess_in", file]) }
       #expect(second.contains(" resumed\n"))
       #expect(second.contains("Reused, "))
     }
@@ -137,8 +137,8 @@ import Testing
       let outcomes = Outcomes()
       let server = try Self.serve(on: group, context, outcomes: outcomes)
       let port = server.address.port ?? 0
-      await #expect(throws: InteropProgram.Failure.self) {
-        _ = try await group.blocking { try Self.client(port, arguments) }
+      await #expect(throws: TestFailure.self) {
+        _ = try await blocking { try Self.client(port, arguments) }
       }
       let failure = await outcomes.firstFailure()
       guard case .tls(.handshake(_, let sent)) = failure else {
@@ -158,13 +158,13 @@ import Testing
       let server = try Self.serve(on: group, context, outcomes: Outcomes())
       let port = server.address.port ?? 0
       let key = "000102030405060708090a0b0c0d0e0f"
-      let printed = try await group.blocking {
+      let printed = try await blocking {
         try Self.client(port, ["-psk_identity", "alice", "-psk", key])
       }
       #expect(printed.contains("psk=alice full\n"))
       for arguments in [["-psk_identity", "mallory", "-psk", key], []] {
-        await #expect(throws: InteropProgram.Failure.self) {
-          _ = try await group.blocking { try Self.client(port, arguments) }
+        await #expect(throws: TestFailure.self) {
+          _ = try await blocking { try Self.client(port, arguments) }
         }
       }
     }
@@ -198,7 +198,7 @@ import Testing
       let server = try EchoServer(on: group, context)
       let port = server.port
       let file = try authority().path("authority.pem")
-      let printed = try await group.blocking {
+      let printed = try await blocking {
         String(
           decoding: try InteropProgram.run("python3", ["-c", script, "\(port)", file, version]), as: UTF8.self
         )
@@ -209,10 +209,9 @@ import Testing
   }
 }
 
-/// Runs testssl.sh against our server. It takes minutes, so it needs VARVE_TESTSSL.
-
+/// Runs testssl.sh against our server. It takes minutes.
 @Suite("TLS weaknesses") struct WeaknessTests {
-  @Test(.enabled(if: ProcessInfo.processInfo.environment["VARVE_TESTSSL"] != nil))
+  @Test(.enabled(if: TestLength.isLong, "long"))
   func testsslFindsNone() async throws {
     let authority = try authority()
     let context = try serverContext { configuration in
@@ -226,7 +225,7 @@ import Testing
       let folder = try TemporaryFolder()
       let report = folder.path("report.json")
       let file = authority.path("authority.pem")
-      _ = try await group.blocking {
+      _ = try await blocking {
         // Protocols, ciphers, server defaults, vulnerabilities. It ends with the number of findings.
         try InteropProgram.run(
           "bash",

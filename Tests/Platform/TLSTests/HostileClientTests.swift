@@ -1,6 +1,7 @@
 import Core
 import Runtime
 import TLS
+import TestKit
 import Testing
 
 @Suite("TLS with hostile clients") struct HostileClientTests {
@@ -58,10 +59,7 @@ import Testing
           }
         }
       }
-      while !isOver.withLock({ $0 }) {
-        time.advance(by: .milliseconds(20))
-        await Task.yield()
-      }
+      try await time.advance(by: .milliseconds(20), on: group.loops) { isOver.withLock { $0 } }
       try await client.value
       #expect(await server.outcomes.firstFailure() == .timedOut)
     }

@@ -91,9 +91,9 @@ import Testing
       }
       for round in 0..<8 {
         try install(round % 2 == 0 ? "chained" : "server", in: folder)
-        try await group.blocking { try server.reload() }
+        try await blocking { try server.reload() }
         let before = seen.withLock { $0.values.reduce(0, +) }
-        while seen.withLock({ $0.values.reduce(0, +) }) < before + 8 { await Task.yield() }
+        try await waitUntil { seen.withLock({ $0.values.reduce(0, +) }) >= before + 8 }
       }
       isOver.withLock { $0 = true }
       try await load.value

@@ -8,15 +8,15 @@ import Testing
 
 @Suite("TLS interop with OpenSSL and Python servers") struct ServerInteropTests {
   /// Starts OpenSSL's server, which returns each line reversed.
-  private static func openSSL(_ arguments: [String]) throws -> (peer: InteropConversation, port: UInt16) {
+  private static func openSSL(_ arguments: [String]) throws -> (peer: Subprocess, port: UInt16) {
     let authority = try authority()
     let arguments = arguments.map { argument in
       argument.hasSuffix(".pem") || argument.hasSuffix(".key") ? authority.path(argument) : argument
     }
-    let peer = try InteropConversation("openssl", ["s_server", "-accept", "127.0.0.1:0", "-rev"] + arguments)
+    let peer = try Subprocess("openssl", ["s_server", "-accept", "127.0.0.1:0", "-rev"] + arguments)
     let address = try peer.next(after: "ACCEPT ")
     guard let port = UInt16(address.split(separator: ":").last ?? "") else {
-      throw InteropProgram.Failure("s_server listens at \(address)")
+      throw TestFailure("s_server listens at \(address)")
     }
     return (peer, port)
   }
@@ -69,7 +69,7 @@ import Testing
       }
     }
     try await withLoops { group in
-      let (peer, port) = try await group.blocking { try Self.openSSL(entry.arguments) }
+      let (peer, port) = try await blocking { try Self.openSSL(entry.arguments) }
       defer { withExtendedLifetime(peer) {} }
       let info = try await group.next().run { () async throws(NetworkError) in
         try await Self.sendRequest(port, context)
@@ -88,7 +88,7 @@ import Testing
     let key = SecretBytes(randomCount: 16)
     let context = try clientContext { $0.preSharedKey = try TLSPreSharedKey(identity: "alice", key: key) }
     try await withLoops { group in
-      let (peer, port) = try await group.blocking {
+      let (peer, port) = try await blocking {
         try Self.openSSL(["-nocert", "-psk_identity", "alice", "-psk", "000102030405060708090a0b0c0d0e0f"])
       }
       defer { withExtendedLifetime(peer) {} }
@@ -107,7 +107,7 @@ import Testing
 
   /// A Python server that closes the connection as its first argument says.
   private static let pythonServer = """
-    import socket, ssl, sys
+    import select, socket, ssl, sys
     how, certificate, key = sys.argv[1:]
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
@@ -127,25 +127,30 @@ import Testing
     tls.sendall(b"x" * 100_000)
     if how == "polite":
         tls.unwrap()
+    if how == "reset":
+        # Closing a socket that has unread bytes resets the connection.
+        select.select([tls], [], [])
     tls.close()
     """
 
-  @Test(arguments: ["polite", "abrupt"]) func distinguishesCloseNotifyFromTruncation(_ how: String)
+  @Test(arguments: ["polite", "abrupt", "reset"]) func distinguishesCloseNotifyFromTruncation(_ how: String)
     async throws
   {
     let context = try clientContext()
     let authority = try authority()
     try await withLoops { group in
-      let peer = try InteropConversation(
+      let peer = try Subprocess(
         "python3",
         ["-c", Self.pythonServer, how, authority.path("server.pem"), authority.path("server.key")])
-      let port = try await group.blocking { UInt16(try peer.next(after: "ACCEPT ")) ?? 0 }
+      defer { peer.kill() }
+      let port = try await blocking { UInt16(try peer.next(after: "ACCEPT ")) ?? 0 }
       let result = await group.next().run { () async -> Result<[UInt8], NetworkError> in
         do throws(NetworkError) {
           var transport = try await connect(.ip(.loopbackV4, port: port), context)
           let bytes = try await transport.receiveAll(100_000)
-          // In the polite case the server waits for our close_notify.
-          try await transport.finishWriting()
+          // Two servers wait for our close_notify. The abrupt one gets none: if that arrived before it closes, it
+          // would reset the connection instead of ending it.
+          if how != "abrupt" { try await transport.finishWriting() }
           return .success(bytes + (try await transport.receiveAll()))
         } catch {
           return .failure(error)
@@ -154,7 +159,8 @@ import Testing
       if how == "polite" {
         #expect(try result.get().count == 100_000)
       } else {
-        #expect(throws: NetworkError.tls(.truncated)) { try result.get() }
+        let expected: NetworkError = how == "abrupt" ? .tls(.truncated) : .closed
+        #expect(throws: expected) { try result.get() }
       }
     }
   }
@@ -163,10 +169,11 @@ import Testing
     let context = try clientContext()
     let authority = try authority()
     try await withLoops { group in
-      let peer = try InteropConversation(
+      let peer = try Subprocess(
         "python3",
         ["-c", Self.pythonServer, "http", authority.path("server.pem"), authority.path("server.key")])
-      let port = try await group.blocking { UInt16(try peer.next(after: "ACCEPT ")) ?? 0 }
+      defer { peer.kill() }
+      let port = try await blocking { UInt16(try peer.next(after: "ACCEPT ")) ?? 0 }
       await #expect(throws: NetworkError.tls(.notTLS(found: "data that is not a TLS record"))) {
         try await group.next().run { () async throws(NetworkError) in
           _ = try await connect(.ip(.loopbackV4, port: port), context)
@@ -180,10 +187,11 @@ import Testing
     let authority = try authority()
     let time = ManualTime()
     try await withLoops(time: time) { group in
-      let peer = try InteropConversation(
+      let peer = try Subprocess(
         "python3",
         ["-c", Self.pythonServer, "silent", authority.path("server.pem"), authority.path("server.key")])
-      let port = try await group.blocking { UInt16(try peer.next(after: "ACCEPT ")) ?? 0 }
+      defer { peer.kill() }
+      let port = try await blocking { UInt16(try peer.next(after: "ACCEPT ")) ?? 0 }
       let isOver = LockedValue(false)
       let loop = group.next()
       let task = Task {
@@ -192,10 +200,7 @@ import Testing
           _ = try await connect(.ip(.loopbackV4, port: port), context)
         }
       }
-      while !isOver.withLock({ $0 }) {
-        time.advance(by: .milliseconds(100))
-        await Task.yield()
-      }
+      try await time.advance(by: .milliseconds(100), on: group.loops) { isOver.withLock { $0 } }
       await #expect(throws: NetworkError.timedOut) { try await task.value }
     }
   }

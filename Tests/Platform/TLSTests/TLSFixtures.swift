@@ -161,25 +161,6 @@ struct SessionPair: ~Copyable {
   }
 }
 
-/// Runs `body` with a loop group of its own and shuts it down, so that a leaked task hangs this test.
-func withLoops<Result>(
-  _ count: Int = 1, time: any TimeSource = SystemTime(), _ body: (EventLoopGroup) async throws -> Result
-) async throws -> Result {
-  var configuration = EventLoopGroup.Configuration(loops: count)
-  configuration.poolThreads = 4
-  configuration.name = "tls"
-  configuration.time = time
-  let group = try EventLoopGroup(configuration)
-  do {
-    let result = try await body(group)
-    await group.shutdown()
-    return result
-  } catch {
-    await group.shutdown()
-    throw error
-  }
-}
-
 /// The results of a server's handshakes and connections.
 actor Outcomes {
   private var failures: [NetworkError] = []
@@ -291,13 +272,5 @@ func pattern(_ count: Int, seed: UInt64 = 1) -> [UInt8] {
   return [UInt8](unsafeUninitializedCapacity: count) { bytes, initialized in
     random.fill(UnsafeMutableRawBufferPointer(bytes))
     initialized = count
-  }
-}
-
-extension EventLoopGroup {
-  /// Runs blocking `work` on a thread of the pool.
-  func blocking<Output: Sendable>(_ work: @escaping @Sendable () throws -> Output) async throws -> Output {
-    let result: Result<Output, any Error> = try await pool.run { Result { try work() } }
-    return try result.get()
   }
 }

@@ -158,7 +158,7 @@ import Testing
           _ = try await transport.receive(until: deadline)
         }
       }
-      while !isWaiting.withLock({ $0 }) { await Task.yield() }
+      try await waitUntil { isWaiting.withLock { $0 } }
       time.advance(by: .seconds(6))
       await #expect(throws: NetworkError.timedOut) { try await task.value }
       let other = Task {

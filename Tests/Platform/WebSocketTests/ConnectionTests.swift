@@ -1,5 +1,6 @@
 import Core
 import HTTPServer
+import TestKit
 import Testing
 
 @testable import Runtime
@@ -37,7 +38,7 @@ import Testing
       #expect(
         closeStatus
           == WebSocketCloseStatus(code: .init(rawValue: 4321), reason: "", isClean: true, error: nil))
-      let served = await closeStatuses.wait(for: 1)
+      let served = try await closeStatuses.wait(for: 1)
       #expect(
         served == [
           WebSocketCloseStatus(code: .init(rawValue: 4321), reason: "enough", isClean: true, error: nil)
@@ -57,21 +58,21 @@ import Testing
     } _: { loop, address, _, _ in
       var first = try await RawPeer(to: address, on: loop)
       try await first.send(.binary, Array(repeating: 1, count: 200_000))
-      _ = await received.wait(for: 1)
+      _ = try await received.wait(for: 1)
       let second = Task {
         try await loop.run { () async throws in
           var peer = try await RawPeer(to: address, on: loop)
           try await peer.send(.binary, Array(repeating: 2, count: 250_000))
           // Small messages need no shared memory.
           try await peer.send(.binary, [3])
-          _ = await received.wait(for: 3)
+          _ = try await received.wait(for: 3)
         }
       }
-      while memory.free.waiting == 0 { await Task.yield() }
+      try await waitUntil { memory.free.waiting > 0 }
       #expect(received.all == [200_000])
       // The first message is handled, which frees its memory.
       for _ in 0..<3 { handled.release() }
-      #expect(await received.wait(for: 3) == [200_000, 250_000, 1])
+      #expect(try await received.wait(for: 3) == [200_000, 250_000, 1])
       try await second.value
     }
   }
@@ -87,7 +88,7 @@ import Testing
       try await peer.send(.text, Array("unheard".utf8))
       try await peer.send(.close, [0x03, 0xe8])
       #expect(try await peer.next() == nil)
-      #expect(await closeStatuses.wait(for: 1).first?.isClean == true)
+      #expect(try await closeStatuses.wait(for: 1).first?.isClean == true)
     }
   }
 
@@ -130,7 +131,7 @@ import Testing
       }
       #expect(frame.code == code)
       try await peer.connection.finishWriting()
-      let closeStatus = await closeStatuses.wait(for: 1)[0]
+      let closeStatus = try await closeStatuses.wait(for: 1)[0]
       #expect(!closeStatus.isClean && closeStatus.code == .abnormal && closeStatus.error?.closeCode == code)
     }
   }
@@ -142,7 +143,7 @@ import Testing
         try await peer.send(.text, Array("hi".utf8))
         _ = try await peer.next()
       }
-      let closeStatus = await closeStatuses.wait(for: 1)[0]
+      let closeStatus = try await closeStatuses.wait(for: 1)[0]
       #expect(closeStatus.error == .network(.closed) && closeStatus.code == .abnormal && !closeStatus.isClean)
     }
   }
@@ -194,8 +195,8 @@ import Testing
             })
         } catch { Issue.record(error) }
       }
-      _ = await first.wait(for: 1)
-      #expect(await server.drain(within: .seconds(20)) == 0)
+      _ = try await first.wait(for: 1)
+      #expect(await server.drain(within: .seconds(Patience.seconds)) == 0)
       await client.value
       #expect(ended.all.first?.code == .goingAway)
       #expect(closeStatuses.all.first?.isClean == true)

@@ -62,11 +62,11 @@ import Testing
       }
     ) { loop, address, _, closeStatuses in
       let port = "\(address.port ?? 0)"
-      let printed = try await Self.offTheLoop {
+      let printed = try await blocking {
         try InteropProgram.python(script, [port, authority], input: "")
       }
       #expect(printed == "ok\n")
-      let all = await closeStatuses.wait(for: 5)
+      let all = try await closeStatuses.wait(for: 5)
       #expect(all.allSatisfy { $0.isClean && $0.code.rawValue == 4000 && $0.reason == "done" }, "\(all)")
     }
     // Keeps the certificate's file for Python.
@@ -107,23 +107,15 @@ import Testing
     let file = folder.url("port")
     let certificate = isSecure ? try TestCertificate() : nil
     let client = certificate?.client
-    let process = Process()
-    process.executableURL = python
-    process.arguments = ["-c", Self.server, file.path] + (certificate.map { [$0.path, $0.keyPath] } ?? [])
-    let input = Pipe()
-    process.standardInput = input
-    try InteropProgram.start(process)
-    defer {
-      // Closing its input ends the server.
-      try? input.fileHandleForWriting.close()
-      process.waitUntilExit()
-    }
+    let process = try Subprocess(
+      python.path, ["-c", Self.server, file.path] + (certificate.map { [$0.path, $0.keyPath] } ?? []))
+    defer { process.kill() }
     var port: UInt16?
-    while port == nil {
-      try #require(process.isRunning, "the server ended early: run scripts/setup, which installs the test peers")
+    try await waitUntil {
+      guard process.isRunning else { throw TestFailure("the server ended early: run scripts/setup") }
       let text = (try? String(contentsOf: file, encoding: .utf8)) ?? ""
       if text.hasSuffix("\n") { port = UInt16(text.dropLast()) }
-      await Task.yield()
+      return port != nil
     }
     let found = try #require(port)
     try await withLoops { group in
@@ -162,28 +154,4 @@ import Testing
     }
   }
 
-  /// Runs blocking `body` on a new thread.
-  private static func offTheLoop<Output: Sendable>(
-    _ body: @escaping @Sendable () throws -> Output
-  ) async throws -> Output {
-    try await withCheckedThrowingContinuation { continuation in
-      Thread.detachNewThread { continuation.resume(with: Result { try body() }) }
-    }
-  }
-}
-
-// Runs short groups of the Autobahn suite if VARVE_AUTOBAHN is 1; Tests/System/websocket/autobahn runs all of it.
-
-@Suite struct AutobahnTests {
-  static var isWanted: Bool { ProcessInfo.processInfo.environment["VARVE_AUTOBAHN"] == "1" }
-
-  @Test(
-    .enabled(if: isWanted, "set VARVE_AUTOBAHN=1 to run it"), arguments: ["server", "client"])
-  func passes(_ end: String) throws {
-    let script = Repository.root.appendingPathComponent("Tests/System/websocket/autobahn").path
-    let output = try InteropProgram.run(
-      script, ["--cases", "1.*,2.*,3.*,4.*,5.*,6.*,7.*,10.*,12.1.*,13.1.*", end])
-    // Reports a skip if Python 2.7 is missing.
-    print(String(decoding: output, as: UTF8.self))
-  }
 }

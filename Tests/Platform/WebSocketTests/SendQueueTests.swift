@@ -55,9 +55,9 @@ import Testing
       }
     ) { loop, address, _, closeStatuses in
       let peer = try await RawPeer(to: address, on: loop)
-      #expect(await refused.wait(for: 1) == [false])
+      #expect(try await refused.wait(for: 1) == [false])
       peer.connection.reader.abort()
-      let closeStatus = await closeStatuses.wait(for: 1)[0]
+      let closeStatus = try await closeStatuses.wait(for: 1)[0]
       let consumer = try #require(consumers.all.first)
       #expect(consumers.count == 1 && consumer.queuedBytes >= 1 << 20 && consumer.queuedBytes < 2 << 20)
       #expect(consumer.offeredBytes == 64 << 10 && consumer.dropped == 0)
@@ -118,7 +118,7 @@ import Testing
           } catch { Issue.record(error) }
         }
       }
-      let all = await sockets.wait(for: 20)
+      let all = try await sockets.wait(for: 20)
       await withTaskGroup(of: Void.self) { senders in
         for _ in 0..<4 {
           senders.addTask { @concurrent in

@@ -1,6 +1,7 @@
 import Core
 import HTTPServer
 import Runtime
+import TestKit
 import Testing
 
 @testable import WebSocket
@@ -135,8 +136,10 @@ import Testing
           _ = try await connect(to: address, on: loop) { _ throws(WebSocketError) in }
         } catch { outcome.put(error) }
       }
-      _ = await accepted.wait(for: 1)
+      _ = try await accepted.wait(for: 1)
+      var patience = Patience()
       while outcome.count == 0 {
+        try patience.check()
         time.advance(by: .seconds(1))
         await loop.run { for _ in 0..<20 { await loop.yield() } }
       }
@@ -159,11 +162,11 @@ import Testing
             })
         } catch { Issue.record(error) }
       }
-      _ = await opened.wait(for: 1)
+      _ = try await opened.wait(for: 1)
       task.cancel()
       await task.value
       #expect(ended.all.first?.error == .network(.cancelled))
-      #expect(await closeStatuses.wait(for: 1)[0].code == .abnormal)
+      #expect(try await closeStatuses.wait(for: 1)[0].code == .abnormal)
     }
   }
 }

@@ -8,24 +8,6 @@ import TestKit
 @testable import WebSocket
 @testable import websocket_probe
 
-/// Runs `body` with a loop group of its own and shuts it down, so that a leaked task hangs this test.
-func withLoops(
-  _ count: Int = 1, time: any TimeSource = SystemTime(), _ body: (EventLoopGroup) async throws -> Void
-) async throws {
-  var configuration = EventLoopGroup.Configuration(loops: count)
-  configuration.poolThreads = 1
-  configuration.name = "test"
-  configuration.time = time
-  let group = try EventLoopGroup(configuration)
-  do {
-    try await body(group)
-    await group.shutdown()
-  } catch {
-    await group.shutdown()
-    throw error
-  }
-}
-
 /// Values that the tasks of a test report, and for which the test waits.
 final class ValueCollector<Value: Sendable>: Sendable {
   private let content = LockedValue<[Value]>([])
@@ -35,8 +17,8 @@ final class ValueCollector<Value: Sendable>: Sendable {
   var count: Int { content.withLock { $0.count } }
 
   /// Returns once `count` values are there.
-  func wait(for count: Int) async -> [Value] {
-    while self.count < count { await Task.yield() }
+  func wait(for count: Int) async throws -> [Value] {
+    try await waitUntil { self.count >= count }
     return all
   }
 }

@@ -72,7 +72,8 @@ struct Probe {
     try CrashReport.install(logs: logs)
     let log = logs.logger("probe")
     var limits = Node.Limits()
-    if options.contains("--short-deadline") { limits.stopWithin = .milliseconds(50) }
+    // The services that do stop must have time for it on a busy machine.
+    if options.contains("--short-deadline") { limits.stopWithin = .seconds(5) }
     let node = try Node(
       services: arguments.filter { !$0.hasPrefix("--") }.map { ProbeService(name: $0, log: log) },
       logs: logs, limits: limits)

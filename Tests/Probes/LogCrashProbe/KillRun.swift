@@ -3,6 +3,7 @@ import Files
 import Foundation
 import Log
 import Runtime
+import TestKit
 
 /// The crash test with processes: a child appends and reports acknowledgements on a pipe until it is killed
 /// at a random moment; another one lists the recovered log. This repeats on one directory.
@@ -45,30 +46,21 @@ struct KillRun {
     let child = try start("append", session)
     let acknowledgementsUntilKill = Int(random.next(below: 400))
     var acknowledgements = 0
-    var rest = ""
     // Some children are killed while they create or recover the log.
     if random.next(below: 8) == 0 {
       // There is no event to wait for: the delay is random.
       for _ in 0..<random.next(below: 40) { usleep(500) }  // lint:allow-sleep
-      kill(child.process.processIdentifier, SIGKILL)
+      child.signal(SIGKILL)
     }
-    while true {
-      let bytes = child.output.availableData
-      if bytes.isEmpty { break }
-      rest += String(decoding: bytes, as: UTF8.self)
-      var lines = rest.split(separator: "\n", omittingEmptySubsequences: false)
-      // The remainder is empty or an incomplete line.
-      rest = String(lines.removeLast())
-      for line in lines {
-        try recordAcknowledgement(line)
-        acknowledgements += 1
-        if acknowledgements == acknowledgementsUntilKill { kill(child.process.processIdentifier, SIGKILL) }
-      }
+    while let line = try child.nextLine() {
+      try recordAcknowledgement(line[...])
+      acknowledgements += 1
+      if acknowledgements == acknowledgementsUntilKill { child.signal(SIGKILL) }
     }
-    child.process.waitUntilExit()
-    let status = child.process.terminationStatus
-    let wasKilled = child.process.terminationReason == .uncaughtSignal && status == SIGKILL
-    if !wasKilled && status != 0 { throw Violation("the appending process ended with \(status)") }
+    let ending = try child.wait()
+    if ending != .signalled(SIGKILL) && ending != .exited(0) {
+      throw Violation("the appending process \(ending)")
+    }
   }
 
   /// Parses a line of the child, `durable producer/number count first`.
@@ -88,13 +80,10 @@ struct KillRun {
 
   private mutating func reconcile(_ session: Int) throws {
     let child = try start("list", session)
-    let lines = child.output.readDataToEndOfFile()
-    child.process.waitUntilExit()
-    guard child.process.terminationStatus == 0 else {
-      throw Violation("the log did not open in order: \(String(decoding: lines, as: UTF8.self))")
-    }
+    let lines = try child.readToEnd()
+    guard try child.wait() == .exited(0) else { throw Violation("the log did not open in order: \(lines)") }
     var found: [StoredRecord] = []
-    for line in String(decoding: lines, as: UTF8.self).split(separator: "\n") {
+    for line in lines.split(separator: "\n") {
       let words = line.split(separator: " ")
       guard words.count == 2, let offset = Int64(words[0]) else { throw Violation("listed: \(line)") }
       found.append(
@@ -103,16 +92,9 @@ struct KillRun {
     try ledger.reconcile(with: found)
   }
 
-  private func start(_ mode: String, _ session: Int) throws -> (process: Process, output: FileHandle) {
-    let process = Process()
-    let pipe = Pipe()
-    process.executableURL = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath()
-    process.arguments = [
-      mode, "--seed", String(seed), "--session", String(session), "--directory", directory,
-    ]
-    process.standardOutput = pipe.fileHandleForWriting
-    try process.run()
-    try pipe.fileHandleForWriting.close()
-    return (process, pipe.fileHandleForReading)
+  private func start(_ mode: String, _ session: Int) throws -> Subprocess {
+    try Subprocess(
+      URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath().path,
+      [mode, "--seed", String(seed), "--session", String(session), "--directory", directory])
   }
 }

@@ -4,6 +4,7 @@ import Foundation
 import Log
 import Projections
 import Runtime
+import TestKit
 
 /// The parent process of one seed: a child submits commands, prints the acknowledgements and crashes; then
 /// the parent checks log and tables. This repeats on the same data.
@@ -78,45 +79,30 @@ struct KillRun {
   // MARK: A session
 
   private mutating func runSession(_ session: Int, _ end: Termination) throws {
-    let process = Process()
-    let pipe = Pipe()
-    process.executableURL = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath()
-    process.arguments = [
+    var arguments = [
       "command", "--seed", String(seed), "--session", String(session), "--directory", directory, "--store",
       options.store.rawValue, "--postgres", options.postgres, "--schema", schema,
     ]
     var acknowledgementsUntilKill = 0
     switch end {
-    case .crashPoint(let arguments): process.arguments? += arguments
+    case .crashPoint(let more): arguments += more
     case .killed(let acknowledgements, _): acknowledgementsUntilKill = acknowledgements
     }
-    process.standardOutput = pipe.fileHandleForWriting
-    try process.run()
-    try pipe.fileHandleForWriting.close()
+    let process = try Subprocess(
+      URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath().path, arguments)
     if case .killed(acknowledgements: 0, let halfMilliseconds) = end {
       // There is no event to wait for: the delay is random.
       usleep(UInt32(halfMilliseconds * 500))  // lint:allow-sleep
-      kill(process.processIdentifier, SIGKILL)
+      process.signal(SIGKILL)
     }
     var acknowledgements = 0
-    var rest = ""
-    while true {
-      let bytes = pipe.fileHandleForReading.availableData
-      if bytes.isEmpty { break }
-      rest += String(decoding: bytes, as: UTF8.self)
-      var lines = rest.split(separator: "\n", omittingEmptySubsequences: false)
-      // The remainder is empty or an incomplete line.
-      rest = String(lines.removeLast())
-      for line in lines {
-        if try record(line) == .seen { continue }
-        acknowledgements += 1
-        if acknowledgements == acknowledgementsUntilKill { kill(process.processIdentifier, SIGKILL) }
-      }
+    while let line = try process.nextLine() {
+      if try record(line[...]) == .seen { continue }
+      acknowledgements += 1
+      if acknowledgements == acknowledgementsUntilKill { process.signal(SIGKILL) }
     }
-    process.waitUntilExit()
-    let status = process.terminationStatus
-    let wasKilled = process.terminationReason == .uncaughtSignal && status == SIGKILL
-    if !wasKilled && status != 0 { throw Violation("the process ended with \(status)") }
+    let ending = try process.wait()
+    if ending != .signalled(SIGKILL) && ending != .exited(0) { throw Violation("the process \(ending)") }
   }
 
   /// The kind of a printed line.

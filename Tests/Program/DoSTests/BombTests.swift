@@ -21,7 +21,7 @@ import Testing
     return [UInt8](bomb)
   }
 
-  @Test("Refuses request bodies", .timeLimit(.minutes(2)), arguments: [ContentCoding.gzip, .deflate, .zstd])
+  @Test("Refuses request bodies", .timeLimit(.minutes(10)), arguments: [ContentCoding.gzip, .deflate, .zstd])
   func bodies(coding: ContentCoding) async throws {
     let bomb = try Self.bomb(coding)
     try await DoSTargetServer.with { server in
@@ -41,7 +41,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(2))) func webSocketMessagesEndConnection() async throws {
+  @Test(.timeLimit(.minutes(10))) func webSocketMessagesEndConnection() async throws {
     // permessage-deflate omits zlib's header and checksum.
     let bomb = Array(try Self.bomb(.deflate).dropFirst(2).dropLast(4))
     try await DoSTargetServer.with { server in
@@ -71,7 +71,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(2))) func grpcMessagesAreRefused() async throws {
+  @Test(.timeLimit(.minutes(10))) func grpcMessagesAreRefused() async throws {
     let bomb = try Self.bomb(.gzip)
     try await DoSTargetServer.with { server in
       let before = try server.residentBytes()

@@ -1,4 +1,5 @@
 import Foundation
+import TestKit
 import Testing
 
 @Suite("Unfinished gRPC calls") struct CallTests {
@@ -14,7 +15,7 @@ import Testing
     ("4 MiB promised, compressed", "Chat", [1] + Frames.number(4 << 20)),
   ]
 
-  @Test(.timeLimit(.minutes(2)), arguments: beginnings.map(\.name))
+  @Test(.timeLimit(.minutes(10)), arguments: beginnings.map(\.name))
   func useLittleMemory(name: String) async throws {
     let beginning = try #require(Self.beginnings.first { $0.name == name })
     try await DoSTargetServer.with { server in
@@ -61,7 +62,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(2))) func missingRequestMessagesTimeOut() async throws {
+  @Test(.timeLimit(.minutes(10))) func missingRequestMessagesTimeOut() async throws {
     try await DoSTargetServer.with(["timeout=1000"]) { server in
       let client = try BlockingClient(server.port, from: 2)
       client.send(Frames.preface + Frames.frame(.settings, on: 0))

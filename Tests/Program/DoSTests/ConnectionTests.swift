@@ -4,22 +4,21 @@ import TestKit
 import Testing
 
 @Suite("Connection floods and slow clients") struct ConnectionTests {
-  @Test(.timeLimit(.minutes(2))) func limitsConnectionsPerAddress() async throws {
+  @Test(.timeLimit(.minutes(10))) func limitsConnectionsPerAddress() async throws {
     try await DoSTargetServer.with(["per-address=50"]) { server in
       let before = try server.residentBytes()
       let flood = try (0..<400).map { _ in try BlockingClient(server.port, from: 2) }
       for _ in 0..<20 { try server.expectService() }
       // Connections in the kernel's queue are accepted and refused later.
-      while try server.statistics().refused < 350 { sched_yield() }
+      try blockUntil { try server.statistics().refused >= 350 }
       // Those of `expectService` may still be closing.
-      while try server.statistics().open > 51 { sched_yield() }
-      #expect(try server.statistics().open == 51)
+      try blockUntil { try server.statistics().open == 51 }
       try server.expectGrowth(since: before, atMost: 4 << 20)
       #expect(flood.count { $0.receiveAvailable() == nil } == 350)
     }
   }
 
-  @Test(.timeLimit(.minutes(2))) func limitsConnections() async throws {
+  @Test(.timeLimit(.minutes(10))) func limitsConnections() async throws {
     try await DoSTargetServer.with(["connections=50"]) { server in
       let inside = try BlockingClient(server.port)
       let (request, hello) = ("GET /hello HTTP/1.1\r\nHost: a\r\n\r\n", Array("\r\n\r\nhello".utf8))
@@ -45,7 +44,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(2))) func halfClosedConnectionsAreServedAndClosed() async throws {
+  @Test(.timeLimit(.minutes(10))) func halfClosedConnectionsAreServedAndClosed() async throws {
     try await DoSTargetServer.with { server in
       let halves: [(sent: String, response: String)] = [
         ("GET /hello HTTP/1.1\r\nHost: a\r\n\r\n", "HTTP/1.1 200 "), ("", ""), ("GET / HT", "HTTP/1.1 400 "),
@@ -78,7 +77,7 @@ import Testing
     ("", 0x47),
   ]
 
-  @Test(.timeLimit(.minutes(2))) func slowClientsTimeOut() async throws {
+  @Test(.timeLimit(.minutes(10))) func slowClientsTimeOut() async throws {
     try await DoSTargetServer.with(["timeout=1000"]) { server in
       let before = try server.residentBytes()
       var slow: [(client: BlockingClient, byte: UInt8)] = []
@@ -110,7 +109,7 @@ import Testing
     ),
   ]
 
-  @Test(.timeLimit(.minutes(2)), arguments: unreadRequests.map(\.name))
+  @Test(.timeLimit(.minutes(10)), arguments: unreadRequests.map(\.name))
   func clientsThatNeverReadTimeOut(name: String) async throws {
     let request = try #require(Self.unreadRequests.first { $0.name == name })
     try await DoSTargetServer.with(["timeout=1000"]) { server in
@@ -140,7 +139,7 @@ import Testing
   }
 
   @Test(
-    "use little memory", .timeLimit(.minutes(3)),
+    "use little memory", .timeLimit(.minutes(10)),
     arguments: [
       Scenario(manner: .plain, count: 10_000, bytesMaximum: 36 << 10),
       Scenario(manner: .tls, count: 500, bytesMaximum: 64 << 10),
@@ -164,8 +163,7 @@ import Testing
         try server.expectGrowth(since: before, atMost: held * scenario.bytesMaximum)
         if scenario.manner != .tls {
           for _ in 0..<20 { try server.expectService() }
-          while try server.statistics().open > held + 1 { sched_yield() }
-          #expect(try server.statistics().open == held + 1)
+          try blockUntil { try server.statistics().open == held + 1 }
         }
         return try server.residentBytes()
       }

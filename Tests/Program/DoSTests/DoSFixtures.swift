@@ -9,7 +9,7 @@ final class DoSTargetServer: Sendable {
   let port: UInt16
 
   private init(_ settings: [String]) throws {
-    process = try IdleClientsProcess(try Self.probe(), ["serve"] + settings)
+    process = try IdleClientsProcess(BuiltProgram.url("dos-probe").path, ["serve"] + settings)
     port = UInt16(try process.number())
   }
 
@@ -17,15 +17,10 @@ final class DoSTargetServer: Sendable {
   static func with<Result: Sendable>(
     _ settings: [String] = [], _ body: @escaping @Sendable (DoSTargetServer) throws -> Result
   ) async throws -> Result {
-    try await withCheckedThrowingContinuation { continuation in
-      Thread.detachNewThread {
-        continuation.resume(
-          with: Swift.Result {
-            let server = try DoSTargetServer(settings)
-            defer { server.process.end() }
-            return try body(server)
-          })
-      }
+    try await blocking {
+      let server = try DoSTargetServer(settings)
+      defer { server.process.end() }
+      return try body(server)
     }
   }
 
@@ -34,7 +29,8 @@ final class DoSTargetServer: Sendable {
     -> IdleClientsProcess
   {
     try IdleClientsProcess(
-      try Self.probe(), ["idle", "\(count)", "\(port)", manner.rawValue] + (authority.map { [$0] } ?? []))
+      BuiltProgram.url("dos-probe").path,
+      ["idle", "\(count)", "\(port)", manner.rawValue] + (authority.map { [$0] } ?? []))
   }
 
   /// The server's resident memory.
@@ -81,24 +77,15 @@ final class DoSTargetServer: Sendable {
 
   /// Waits until no other connection is open.
   func waitUntilOthersClosed() throws {
-    while try statistics().open > 1 { sched_yield() }
+    try blockUntil { try statistics().open <= 1 }
   }
 
-  /// The folder of the program that runs the tests holds the build's other products.
-  private static func probe() throws -> String {
-    let own = try #require(
-      CommandLine.arguments.first { $0.hasSuffix(".xctest") } ?? CommandLine.arguments.first)
-    let probe = URL(fileURLWithPath: own).deletingLastPathComponent().appendingPathComponent("dos-probe")
-      .path
-    try #require(access(probe, X_OK) == 0, "\(probe) is missing: build it with the tests")
-    return probe
-  }
 }
 
 /// A blocking client that may send any bytes, half-close its connection, or not read. It closes on deinit.
 final class BlockingClient {
   /// Longer than any operation takes.
-  private static let timeoutSeconds = 60
+  private static let timeoutSeconds = Patience.seconds
 
   let descriptor: Int32
 

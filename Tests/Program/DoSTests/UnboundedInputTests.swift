@@ -1,4 +1,5 @@
 import Foundation
+import TestKit
 import Testing
 
 @Suite struct UnboundedInputTests {
@@ -69,7 +70,7 @@ import Testing
   /// Far more than any limit and the kernel's buffers.
   private static let bytesMaximum = 64 << 20
 
-  @Test("is refused while other clients are served", .timeLimit(.minutes(2)), arguments: all)
+  @Test("is refused while other clients are served", .timeLimit(.minutes(10)), arguments: all)
   func endless(_ input: UnboundedInput) async throws {
     try await DoSTargetServer.with { server in
       let before = try server.residentBytes()

@@ -46,59 +46,38 @@ struct LogCommandFixture {
 
   /// Runs `varve`, to its end.
   func run(_ arguments: [String], input: Data = Data()) throws -> CommandOutcome {
-    let name = UUID().uuidString
-    let files = ["in", "out", "err"].map { folder.url("\(name).\($0)") }
-    try input.write(to: files[0])
-    for file in files[1...] { try Data().write(to: file) }
-    let process = Process()
-    process.executableURL = NodeProcess.executable
-    process.arguments = arguments
-    process.environment = NodeProcess.environment
-    process.standardInput = try FileHandle(forReadingFrom: files[0])
-    process.standardOutput = try FileHandle(forWritingTo: files[1])
-    process.standardError = try FileHandle(forWritingTo: files[2])
-    try InteropProgram.start(process)
-    process.waitUntilExit()
-    let texts = try files[1...].map { String(decoding: try Data(contentsOf: $0), as: UTF8.self) }
-    return CommandOutcome(code: process.terminationStatus, output: texts[0], errors: texts[1])
+    let outcome = try InteropProgram.outcome(
+      NodeProcess.executable.path, arguments, input: input, environment: NodeProcess.environment)
+    return CommandOutcome(
+      code: outcome.ending.code, output: String(decoding: outcome.output, as: UTF8.self),
+      errors: String(decoding: outcome.errors, as: UTF8.self))
   }
 }
 
-/// A `varve` that runs beside the test: lines in, lines out.
+extension Subprocess.Ending {
+  /// The exit code, or the signal's number below zero.
+  fileprivate var code: Int32 {
+    switch self {
+    case .exited(let code): code
+    case .signalled(let number): -number
+    }
+  }
+}
+
+/// A `varve` that runs beside the test: lines in, lines out. A wait that reaches its limit fails the test.
 final class LogProcess {
-  private let process = Process()
-  private let input = Pipe()
-  private let output = Pipe()
+  private let process: Subprocess
   private let errorFile: URL
-  private var pending = Data()
 
   /// - Parameter file: what it reads; nil: what the test writes.
   init(_ arguments: [String], in folder: TemporaryFolder, reading file: URL? = nil) throws {
     errorFile = folder.url("\(UUID().uuidString).err")
-    try Data().write(to: errorFile)
-    process.executableURL = NodeProcess.executable
-    process.arguments = arguments
-    process.environment = ["PATH": "/usr/bin:/bin", "TERM": "dumb"].merging(
-      ProcessInfo.processInfo.environment.filter { $0.key.hasSuffix("SAN_OPTIONS") }
-    ) { $1 }
-    if let file {
-      process.standardInput = try FileHandle(forReadingFrom: file)
-    } else {
-      process.standardInput = input
-    }
-    process.standardOutput = output
-    process.standardError = try FileHandle(forWritingTo: errorFile)
-    try InteropProgram.start(process)
+    process = try Subprocess(
+      NodeProcess.executable.path, arguments, base: NodeProcess.environment,
+      input: file.map { Subprocess.Stream.file($0.path) } ?? .pipe, errors: .file(errorFile.path))
   }
 
-  deinit {
-    if process.isRunning {
-      kill(process.processIdentifier, SIGKILL)
-      process.waitUntilExit()
-    }
-  }
-
-  var pid: pid_t { process.processIdentifier }
+  var pid: Int32 { process.pid }
   var errors: String {
     do {
       return String(decoding: try Data(contentsOf: errorFile), as: UTF8.self)
@@ -107,29 +86,30 @@ final class LogProcess {
     }
   }
 
-  func write(_ text: String) throws { try input.fileHandleForWriting.write(contentsOf: Data(text.utf8)) }
-  func stopReading() throws { try output.fileHandleForReading.close() }
-  func closeInput() throws { try input.fileHandleForWriting.close() }
+  func write(_ text: String) throws { try process.write(text) }
+  func stopReading() throws { try process.closeOutput() }
+  func closeInput() throws { try process.closeInput() }
 
   /// The next line of its output; nil at the end. Waits for it.
   func nextLine() -> String? {
-    while true {
-      if let end = pending.firstIndex(of: UInt8(ascii: "\n")) {
-        let line = String(decoding: pending[pending.startIndex..<end], as: UTF8.self)
-        pending = Data(pending[(end + 1)...])
-        return line
-      }
-      let more = output.fileHandleForReading.available()
-      if more.isEmpty { return nil }
-      pending.append(more)
+    do {
+      return try process.nextLine()
+    } catch {
+      Issue.record(error, "\(errors)")
+      return nil
     }
   }
 
-  func signal(_ number: Int32) { kill(pid, number) }
+  func signal(_ number: Int32) { process.signal(number) }
 
   /// Waits for the end, and returns the exit code, or the signal's number below zero.
   func wait() -> Int32 {
-    process.waitUntilExit()
-    return process.terminationReason == .exit ? process.terminationStatus : -process.terminationStatus
+    do {
+      return try process.wait().code
+    } catch {
+      Issue.record(error, "\(errors)")
+      process.kill()
+      return -SIGKILL
+    }
   }
 }

@@ -41,7 +41,7 @@ struct PostgresFixture {
   func must(_ arguments: String...) throws -> CommandOutcome {
     let outcome = try bench.run(arguments + place)
     guard outcome.code == 0 else {
-      throw InteropProgram.Failure("\(arguments): \(outcome.code) \(outcome.errors)")
+      throw TestFailure("\(arguments): \(outcome.code) \(outcome.errors)")
     }
     return outcome
   }
@@ -59,14 +59,14 @@ struct PostgresFixture {
     guard let line = node.waitForError(containing: "msg=listening"),
       let port = line.firstMatch(of: /address=127\.0\.0\.1:(\d+)/).flatMap({ UInt16($0.1) }),
       node.waitForError(containing: "node ready") != nil
-    else { throw InteropProgram.Failure("it did not get ready: \(node.errorLines)") }
+    else { throw TestFailure("it did not get ready: \(node.errorLines)") }
     return (node, port)
   }
 
   static func get(_ path: String, _ port: UInt16) throws -> RawClient.Response {
     let client = try RawClient(port: port)
     try client.send("GET \(path) HTTP/1.1\r\nHost: test\r\n\r\n")
-    guard let answer = try client.receive() else { throw InteropProgram.Failure("no answer to \(path)") }
+    guard let answer = try client.receive() else { throw TestFailure("no answer to \(path)") }
     return answer
   }
 
@@ -74,7 +74,9 @@ struct PostgresFixture {
   static func get(_ path: String, _ port: UInt16, until isIt: (RawClient.Response) -> Bool) throws
     -> RawClient.Response
   {
+    var patience = Patience()
     while true {
+      try patience.check()
       let answer = try get(path, port)
       if isIt(answer) { return answer }
     }

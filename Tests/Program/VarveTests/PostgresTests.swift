@@ -77,22 +77,15 @@ import Testing
   @Test func onlyOneVerificationOfAProjectionRunsAtATime() throws {
     let bench = try PostgresFixture()
     try lake(bench)
-    let input = Pipe()
-    let other = Process()
-    other.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    other.arguments = ["psql", "-X", "-q", "-A", "-t", "-d", bench.server.address()]
-    other.standardInput = input.fileHandleForReading
-    let output = Pipe()
-    other.standardOutput = output
-    try other.run()
+    let other = try Subprocess("psql", ["-X", "-q", "-A", "-t", "-d", bench.server.address()])
     let name = "scratch \(bench.schema)_cluster_verify"
-    try input.fileHandleForWriting.write(
-      contentsOf: Data("SELECT pg_advisory_lock(hashtextextended('\(name)', 0)) IS NULL;\n".utf8))
-    _ = output.fileHandleForReading.available()
+    try other.say("SELECT pg_advisory_lock(hashtextextended('\(name)', 0)) IS NULL;")
+    _ = try other.next()
     let busy = try bench.run("replay", "--verify")
     #expect(busy.code == 75 && busy.errors.contains("cluster_verify"), "\(busy.errors)")
-    try input.fileHandleForWriting.close()
-    other.waitUntilExit()
+    // The server would release the lock only some time after psql has ended.
+    try other.say("SELECT pg_advisory_unlock(hashtextextended('\(name)', 0));")
+    #expect(try other.next() == "t")
     try bench.must("replay", "--verify")
   }
 

@@ -3,6 +3,7 @@
 
 import Foundation
 import Glibc
+import TestKit
 
 struct ClientFailure: Error, CustomStringConvertible {
   let description: String
@@ -38,7 +39,7 @@ final class RawClient {
       throw failure
     }
     // A server that never answers must fail the test, not hang it.
-    var timeout = timeval(tv_sec: 20, tv_usec: 0)
+    var timeout = timeval(tv_sec: Patience.seconds, tv_usec: 0)
     setsockopt(socket, SOL_SOCKET, SO_RCVTIMEO, &timeout, socklen_t(MemoryLayout<timeval>.size))
   }
 

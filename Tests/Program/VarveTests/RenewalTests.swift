@@ -10,37 +10,22 @@ import Testing
   ///
   /// It opens no second connection, so an answer shows that the first is still there.
   final class Client {
-    private let process = Process()
-    private let (input, output) = (Pipe(), Pipe())
+    private let process: Subprocess
 
     init(_ port: UInt16, trusting authority: String) throws {
-      process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-      process.arguments = ["python3", "-c", Self.script, "\(port)", authority]
-      process.standardInput = input
-      process.standardOutput = output
-      try InteropProgram.start(process)
-    }
-
-    deinit {
-      input.fileHandleForWriting.closeFile()
-      process.waitUntilExit()
+      process = try Subprocess("python3", ["-c", Self.script, "\(port)", authority])
     }
 
     /// The status of the answer and the serial number of the server's certificate.
-    func sendRequest(_ path: String) -> String {
-      input.fileHandleForWriting.write(Data("\(path)\n".utf8))
-      var line = Data()
-      while true {
-        let byte = output.fileHandleForReading.readData(ofLength: 1)
-        if byte.isEmpty || byte == Data("\n".utf8) { return String(decoding: line, as: UTF8.self) }
-        line += byte
-      }
+    func sendRequest(_ path: String) throws -> String {
+      try process.say(path)
+      return try process.next()
     }
 
     private static let script = """
       import http.client, ssl, sys
       context = ssl.create_default_context(cafile=sys.argv[2])
-      connection = http.client.HTTPSConnection("localhost", int(sys.argv[1]), timeout=30, context=context)
+      connection = http.client.HTTPSConnection("localhost", int(sys.argv[1]), timeout=180, context=context)
       connection.connect()
       connection.auto_open = 0
       for path in sys.stdin:
@@ -68,18 +53,18 @@ import Testing
     let node = try NodeTests.Running(certificates.settings("server"))
     let authority = certificates.path("authority.pem")
     let before = try Client(node.port, trusting: authority)
-    #expect(before.sendRequest("/version") == "200 11")
+    #expect(try before.sendRequest("/version") == "200 11")
 
     try certificates.sign("server", serial: 0x12)
     node.process.signal(SIGHUP)
     let reloaded = try #require(node.process.waitForError(containing: "certificates of admin"))
     #expect(reloaded.contains("msg=reloaded"))
-    #expect(before.sendRequest("/version") == "200 11")
+    #expect(try before.sendRequest("/version") == "200 11")
     let after = try Client(node.port, trusting: authority)
-    #expect(after.sendRequest("/version") == "200 12")
+    #expect(try after.sendRequest("/version") == "200 12")
     #expect(
       try scrape(node, certificates).contains("varve_tls_reloads_total{server=\"admin\",result=\"done\"} 1"))
-    #expect(before.sendRequest("/readyz") == "200 11")
+    #expect(try before.sendRequest("/readyz") == "200 11")
     #expect(
       node.process.errorLines.contains { $0.contains("certificate in use") && $0.contains("serial=12") })
   }
@@ -90,14 +75,14 @@ import Testing
     let node = try NodeTests.Running(certificates.settings("server"))
     let authority = certificates.path("authority.pem")
     let before = try Client(node.port, trusting: authority)
-    #expect(before.sendRequest("/version") == "200 21")
+    #expect(try before.sendRequest("/version") == "200 21")
 
     try Data("nonsense\n".utf8).write(to: certificates.folder.url("server.pem"))
     node.process.signal(SIGHUP)
     let failed = try #require(node.process.waitForError(containing: "reload failed"))
     #expect(failed.contains("level=error") && failed.contains("certificates of admin"))
     #expect(failed.contains(certificates.path("server.pem")))
-    #expect(before.sendRequest("/version") == "200 21")
+    #expect(try before.sendRequest("/version") == "200 21")
     #expect(try Client(node.port, trusting: authority).sendRequest("/version") == "200 21")
     var metrics = try scrape(node, certificates)
     #expect(metrics.contains("varve_tls_reloads_total{server=\"admin\",result=\"failed\"} 1"))

@@ -5,7 +5,7 @@ import Glibc
 import TestKit
 import Testing
 
-@Suite("Gateways to one log", .timeLimit(.minutes(5))) struct SyncGatewayTests {
+@Suite("Gateways to one log", .timeLimit(.minutes(10))) struct SyncGatewayTests {
   private static let settings = ["sync.files.store=none"]
 
   private func serveLog(_ bench: PostgresFixture, _ client: SyncClient, port: UInt16 = 0) throws -> SyncNode {

@@ -14,7 +14,7 @@ struct SyncNode {
   init(_ arguments: [String], environment: [String: String] = [:]) throws {
     process = try NodeProcess(arguments, environment: environment)
     guard process.waitForError(containing: "node ready") != nil else {
-      throw InteropProgram.Failure("it did not get ready: \(process.errorLines)")
+      throw TestFailure("it did not get ready: \(process.errorLines)")
     }
     port = try Self.port(of: "sync", process)
   }

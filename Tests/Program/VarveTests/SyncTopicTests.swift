@@ -16,14 +16,8 @@ import Testing
 @Suite("The topic of sync") struct SyncTopicTests {
   private func withLog(_ body: (EventLog) async throws -> Void) async throws {
     let folder = try TemporaryFolder()
-    let pool = try BlockingPool(name: "test", threads: 2, queueLimit: 64)
-    let log = try await EventLog.open(
-      .init(path: FilePath(folder.path("log"))), files: LocalFileSystem(), pool: pool)
-    do { try await body(log) } catch {
-      try await log.close()
-      throw error
-    }
-    try await log.close()
+    defer { withExtendedLifetime(folder) {} }
+    try await TestKit.withLog(at: folder.path("log"), body)
   }
 
   @Test func itIsMadeWithRoomForAPush() async throws {

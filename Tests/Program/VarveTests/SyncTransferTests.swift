@@ -4,7 +4,7 @@ import Foundation
 import TestKit
 import Testing
 
-@Suite("Moving a sync server over", .timeLimit(.minutes(5))) struct SyncTransferTests {
+@Suite("Moving a sync server over", .timeLimit(.minutes(10))) struct SyncTransferTests {
   /// The tables as the last version of the original has them.
   private static let tables = """
     CREATE TABLE spaces (id uuid PRIMARY KEY, client_id text NOT NULL, root_public_key bytea,

@@ -42,7 +42,7 @@ private struct MixedCluster {
   }
 
   func end() {
-    for server in [gateway, filer, theirs, near, far] { server.stop(SIGKILL) }
+    for server in [gateway, filer, theirs, near, far] { server.kill() }
   }
 
   func run() throws {
@@ -53,7 +53,7 @@ private struct MixedCluster {
     try files("fill")
 
     // With one of the servers stopped, and after its restart.
-    near.stop(SIGKILL)
+    near.kill()
     try files("compare")
     try near.start()
     try files("change")
@@ -61,7 +61,7 @@ private struct MixedCluster {
     try useClients()
 
     // The disk of a server is lost; the other servers have copies of all data.
-    near.stop(SIGKILL)
+    near.kill()
     for file in try FileManager.default.contentsOfDirectory(atPath: near.folder.path("data")) {
       try FileManager.default.removeItem(at: near.folder.url("data/\(file)"))
     }
@@ -70,7 +70,7 @@ private struct MixedCluster {
     let copied = try shell(["volume.fix.replication -apply"])
     #expect(copied.contains("to dataNode \(near.address)"), "\(copied)")
     try inspect()
-    theirs.stop(SIGKILL)
+    theirs.kill()
     try files("compare")
   }
 
@@ -168,7 +168,7 @@ private struct MixedCluster {
       try Implementation.varve.start(of: master, ["-rack=r2", "-max=50"]),
       try Implementation.seaweed.start(of: master, ["-rack=r3", "-max=50"]),
     ]
-    defer { for server in servers { server.stop(SIGKILL) } }
+    defer { for server in servers { server.kill() } }
     func shell(_ command: String) throws -> String {
       try WeedProgram.shell(["lock", command, "unlock"], master: master)
     }

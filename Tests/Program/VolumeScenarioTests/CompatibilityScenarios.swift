@@ -97,7 +97,7 @@ import VolumeProtocol
         if index > 0 {
           #expect(try server.sendRequest("DELETE", "/\(names.removeFirst())").status == 202)
         }
-        server.stop(signal)
+        try server.stop(signal)
       }
       #expect(names.count == 1)
     }
@@ -107,10 +107,11 @@ import VolumeProtocol
 /// Random requests to both implementations at the same time.
 @Suite struct DifferenceTests {
   @Test func bothImplementationsRespondAlike() throws {
-    let program = Repository.root.appendingPathComponent("Tests/System/volume/differences.py").path
+    let tests = Repository.root.appendingPathComponent("Tests").path
+    let python = Repository.root.appendingPathComponent(".venv/bin/python").path
+    let options = [BuiltProgram.url("varve").path, "--requests", "1500", "--seed", "1"]
     // The program fails when the responses differ, and its output is part of the error.
     _ = try InteropProgram.run(
-      Repository.root.appendingPathComponent(".venv/bin/python").path,
-      [program, WeedProgram.path, BuiltProgram.url("varve").path, "--requests", "1500", "--seed", "1"])
+      "env", ["PYTHONPATH=\(tests)", python, "-m", "System.volume.differences"] + options)
   }
 }

@@ -18,7 +18,7 @@ import VolumeProtocol
 
   private static let flags = ["-eventLog=events"]
   /// The time after which an event is missing. Failed writes are repeated after 5 seconds.
-  private static let timeout = Duration.seconds(60)
+  private static let timeout = Duration.seconds(Patience.seconds)
 
   private func events(_ server: SeaweedServer) -> String { server.folder.path("events") }
 
@@ -69,7 +69,7 @@ import VolumeProtocol
 
       // The last report is written before the server ends.
       try await scenario.allocate(9)
-      #expect(server.stop(SIGTERM) == 0)
+      #expect(try server.stop(SIGTERM) == 0)
       #expect(try map(in: events(server)).map(\.volume) == [1, 3, 9])
       #expect(try varve("replay", "--verify", in: events(server)).contains("volumes.volumes"))
       try server.start()
@@ -97,10 +97,10 @@ import VolumeProtocol
       let server = scenario.server
       for id in 1...8 { try await scenario.allocate(UInt32(id)) }
       _ = try await scenario.calls.volumeDelete(.of(5))
-      server.stop(SIGKILL)
+      server.kill()
       try server.start()
       try expectMap(of: server, [1, 2, 3, 4, 6, 7, 8].map { "\($0) writable" })
-      server.stop(SIGTERM)
+      try server.stop(SIGTERM)
       #expect(!(try varve("replay", "--verify", in: events(server)).contains("NO")))
     }
   }
@@ -154,7 +154,7 @@ import VolumeProtocol
       #expect(shown.contains("copied from  \(first.address)\n"))
       try await scenario.deleteShards(Scenario.allShards, of: 1, in: "c")
       try expectMap(of: first, ["1 writable"])
-      #expect(first.stop(SIGTERM) == 0)
+      #expect(try first.stop(SIGTERM) == 0)
       #expect(!(try varve("replay", "--verify", in: events(first)).contains("NO")))
       let history = try varve(
         "log", "cat", "volumes", "--event", "varve.volumes.VolumeEncoded.v1", in: events(first))
@@ -175,18 +175,14 @@ import VolumeProtocol
         print('held', flush=True)
         sys.stdin.read()
         """
-      let (process, input, output) = (Process(), Pipe(), Pipe())
-      process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-      process.arguments = ["python3", "-c", holder, tables]
-      (process.standardInput, process.standardOutput) = (input, output)
-      try InteropProgram.start(process)
-      #expect(try output.fileHandleForReading.read(upToCount: 5) == Data("held\n".utf8))
+      let process = try Subprocess("python3", ["-c", holder, tables])
+      #expect(try process.next() == "held")
       for id in 2...5 { try await scenario.allocate(UInt32(id)) }
       try await scenario.put(1, in: 5, "hello")
       #expect(try await scenario.needles(of: 5) == ["hello"])
       #expect(try map(in: events(scenario.server)).map(\.volume) == [1])
-      try input.fileHandleForWriting.close()
-      process.waitUntilExit()
+      try process.closeInput()
+      try process.wait()
       try expectMap(of: scenario.server, (1...5).map { "\($0) writable" })
     }
   }
@@ -217,7 +213,7 @@ import VolumeProtocol
       #expect(try sendRequest("/readyz").contains("volume changes are not recorded"))
       #expect(!(try sendRequest("/metrics").contains("varve_volume_map_waiting_seconds 0\n")))
       try FileManager.default.removeItem(atPath: folder.path("events"))
-      while !(try sendRequest("/readyz").contains("\"status\":\"ok\"")) {}
+      try blockUntil { try sendRequest("/readyz").contains("\"status\":\"ok\"") }
       #expect(try sendRequest("/metrics").contains("varve_volume_map_waiting_seconds 0\n"))
     }
   }

@@ -19,10 +19,10 @@ import VolumeProtocol
       let servers = try zip(Implementation.allCases, ports).map { implementation, port in
         try implementation.start(of: master, ["-metricsPort=\(port)"])
       }
-      defer { for server in servers { server.stop(SIGKILL) } }
+      defer { for server in servers { server.kill() } }
       try generateMetrics(master, servers)
       // Some metrics appear after the next heartbeat.
-      while !(try page(ports[1]).contains("SeaweedFS_volumeServer_total_disk_size{")) {}
+      try blockUntil { try page(ports[1]).contains("SeaweedFS_volumeServer_total_disk_size{") }
       let (ours, theirs) = (try families(ports[0]), try families(ports[1]))
       #expect(theirs.count > 25)
       for (name, family) in theirs {
@@ -45,7 +45,7 @@ import VolumeProtocol
       #expect(page.contains("SeaweedFS_volumeServer_ec_rebuild_total{result=\"success\"} 1\n"))
       #expect(page.contains("SeaweedFS_volumeServer_ec_rebuild_seconds_count{result=\"success\"} 1\n"))
       // SeaweedFS counts shards at its next heartbeat.
-      while try !self.page(port).contains("_volumes{collection=\"c\",type=\"ec_shards\"} 3\n") {}
+      try blockUntil { try self.page(port).contains("_volumes{collection=\"c\",type=\"ec_shards\"} 3\n") }
     }
   }
 

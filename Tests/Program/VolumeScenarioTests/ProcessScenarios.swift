@@ -14,16 +14,19 @@ import VolumeProtocol
   @Test func stoppingServerRespondsDuringPreStopDelay() async throws {
     try await Scenario.with(.varve, flags: ["-preStopSeconds=600"]) { scenario in
       scenario.server.signal(SIGTERM)
-      while scenario.master.get("/dir/status").contains(scenario.server.address) {}
+      try await waitUntil { !scenario.master.get("/dir/status").contains(scenario.server.address) }
       let state = try await scenario.calls.getState(.init())
       #expect(state.hasState)
       // A second signal ends the delay.
-      #expect(scenario.server.stop(SIGINT) == 130)
+      #expect(try scenario.server.stop(SIGINT) == 130)
     }
   }
 
   @Test func serverWithoutDelayExitsWithZero() async throws {
-    try await Scenario.with(.varve) { scenario in #expect(scenario.server.stop(SIGINT) == 0) }
+    try await Scenario.with(.varve) { scenario in
+      let status = try scenario.server.stop(SIGINT)
+      #expect(status == 0)
+    }
   }
 
   @Test func reloadsSettingsAndVolumes() async throws {
@@ -35,9 +38,9 @@ import VolumeProtocol
       _ = try await scenario.calls.volumeUnmount(.of(1))
       try Data("[guard]\nwhite_list = \"10.0.0.1\"".utf8).write(to: folder.url("security.toml"))
       scenario.server.signal(SIGHUP)
-      while true {
-        do throws(GRPCStatus) { _ = try await scenario.calls.volumeStatus(.of(1)) } catch { continue }
-        break
+      try await waitUntil {
+        do throws(GRPCStatus) { _ = try await scenario.calls.volumeStatus(.of(1)) } catch { return false }
+        return true
       }
       let status = await #expect(throws: GRPCStatus.self) { try await scenario.allocate(2) }
       #expect(status == GRPCStatus(.permissionDenied, "not authorized: 127.0.0.1"))
@@ -64,8 +67,8 @@ import VolumeProtocol
       """
     try Data(text.utf8).write(to: folder.url("volume.toml"))
     try await Scenario.with(.varve, flags: ["-config_dir=\(folder.path)"]) { scenario in
-      while !scenario.server.logText.contains("disk is failing, hiding its volumes from the master") {
-        await Task.yield()
+      try await waitUntil {
+        scenario.server.logText.contains("disk is failing, hiding its volumes from the master")
       }
     }
   }
@@ -82,7 +85,7 @@ import VolumeProtocol
           "volume", "-ip=127.0.0.1", "-dir=\(copy.path)", "-master=\(scenario.master.address)",
           "-preStopSeconds=0",
         ])
-      #expect(second.wait() == 1)
+      #expect(try second.wait() == 1)
       #expect(second.logText.contains("duplicate volume directories"))
     }
   }

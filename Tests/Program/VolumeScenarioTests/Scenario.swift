@@ -77,7 +77,7 @@ struct Scenario: Sendable {
       let outcome: Result<Void, any Error>
       do { outcome = .success(try await body(scenario)) } catch { outcome = .failure(error) }
       for channel in open { await channel.close(within: .zero) }
-      for server in servers { server.stop(SIGKILL) }
+      for server in servers { server.kill() }
       if case .failure = outcome { for server in servers { print(server.logText.suffix(3000)) } }
       try outcome.get()
     }

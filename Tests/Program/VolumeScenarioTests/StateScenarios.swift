@@ -33,7 +33,7 @@ import VolumeProtocol
       await expectFailure("version mismatch") { _ = try await scenario.calls.setState(request) }
       #expect(try await scenario.calls.setState(.init()).state == changed)
       // The state survives a restart.
-      scenario.server.stop()
+      try scenario.server.stop()
       try scenario.server.start()
       #expect(try await scenario.calls.getState(.init()).state == changed)
     }
@@ -110,7 +110,7 @@ import VolumeProtocol
   {
     try await Scenario.with(implementation) { scenario in
       for _ in 0..<2 { _ = try await scenario.calls.volumeServerLeave(.init()) }
-      while scenario.master.get("/dir/status").contains(scenario.server.address) {}
+      try await waitUntil { !scenario.master.get("/dir/status").contains(scenario.server.address) }
       #expect(try await scenario.calls.getState(.init()).hasState)
     }
   }

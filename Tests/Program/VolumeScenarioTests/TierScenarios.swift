@@ -64,7 +64,7 @@ import VolumeProtocol
 
       for isRestarted in [false, true] {
         if isRestarted {
-          scenario.server.stop()
+          try scenario.server.stop()
           try scenario.server.start()
         }
         #expect(scenario.has(Self.names[0]) && scenario.has(Self.names[2]))
@@ -82,7 +82,7 @@ import VolumeProtocol
       #expect(try tier.service.contents().objects.isEmpty)
       _ = try await scenario.calls.volumeMarkWritable(.of(1))
       #expect(try scenario.server.upload("/1,0912345678", "this is 1,0912345678").status == 201)
-      scenario.server.stop()
+      try scenario.server.stop()
       try scenario.server.start()
       #expect([Self.names[0], Self.names[2], "1,0912345678"].allSatisfy(scenario.has))
       #expect(try scenario.server.sendRequest("GET", "/\(Self.names[1])").status == 404)
@@ -123,7 +123,7 @@ import VolumeProtocol
           "-i", BuiltProgram.url("varve").path, "volume", "-ip=127.0.0.1", "-dir=\(folder.path)",
           "-master=\(master.address)",
         ])
-      #expect(server.wait() == 69)
+      #expect(try server.wait() == 69)
       #expect(
         server.logText.contains("[storage.backend.s3.default] in master.toml: there is no access key"),
         "\(server.logText)")
@@ -155,7 +155,7 @@ import VolumeProtocol
           #expect(try scenario.server.sendRequest("GET", "/\(Self.names[2])").status == 404)
           #expect(try tier.service.contents().objects.isEmpty)
         }
-        scenario.server.stop()
+        try scenario.server.stop()
       }
     }
   }
@@ -238,7 +238,7 @@ import VolumeProtocol
       let before = try await scenario.file(".dat", of: 1)
       let move = Task { try await scenario.moveToRemote(1) }
       try proxy.waitUntilStalled()
-      scenario.server.stop(signal)
+      try scenario.server.stop(signal)
       await expectFailure("") { try await move.value }
       #expect(try service.contents().uploads.count == 1)
       try proxy.goOn()
@@ -247,7 +247,7 @@ import VolumeProtocol
       #expect(Self.names.allSatisfy(scenario.has))
       #expect(try await scenario.file(".dat", of: 1) == before)
       #expect(try scenario.server.upload("/1,7712345678", "this is 1,7712345678").status == 201)
-      let end = ContinuousClock.now + .seconds(60)
+      let end = ContinuousClock.now + .seconds(Patience.seconds)
       while try !service.contents().uploads.isEmpty {
         try #require(ContinuousClock.now < end, "what was left of the upload is still there")
       }

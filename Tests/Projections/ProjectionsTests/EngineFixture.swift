@@ -78,15 +78,7 @@ final class EngineFixture {
 
   /// Runs `body` with an event loop.
   func withLoop<Result>(_ body: (EventLoop) async throws -> Result) async throws -> Result {
-    let loop = try EventLoop.start(name: "test", pool: pool)
-    do {
-      let result = try await body(loop)
-      await loop.shutdown()
-      return result
-    } catch {
-      await loop.shutdown()
-      throw error
-    }
+    try await TestKit.withLoop(pool: pool, body)
   }
 
   /// The settings of the schemas' server.

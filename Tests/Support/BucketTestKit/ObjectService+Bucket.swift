@@ -10,24 +10,21 @@ extension ObjectService {
     _ maker: Maker, secret: String? = nil, storageClass: String? = nil,
     _ body: (Bucket, ObjectService) async throws -> Void
   ) async throws {
-    let service = try await withCheckedThrowingContinuation { done in
-      // Starting processes blocks.
-      Thread.detachNewThread { done.resume(with: Result { try ObjectService(maker) }) }
+    let service = try await blocking { try ObjectService(maker) }
+    try await withLoops(2) { group in
+      let client = try HTTPClient.forObjects(name: "test", on: group)
+      var configuration = Bucket.Configuration(
+        try BucketAddress("volumes", endpoint: service.endpoint, region: "us-east-1"), region: "us-east-1",
+        key: AccessKey(id: service.key.id, secret: secret ?? service.key.secret))
+      configuration.storageClass = storageClass
+      let outcome: Result<Void, any Error>
+      do {
+        outcome = .success(try await body(Bucket(configuration, client: client, on: group), service))
+      } catch {
+        outcome = .failure(error)
+      }
+      await client.shutDown(within: .zero)
+      try outcome.get()
     }
-    let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 2))
-    let client = try HTTPClient.forObjects(name: "test", on: group)
-    var configuration = Bucket.Configuration(
-      try BucketAddress("volumes", endpoint: service.endpoint, region: "us-east-1"), region: "us-east-1",
-      key: AccessKey(id: service.key.id, secret: secret ?? service.key.secret))
-    configuration.storageClass = storageClass
-    let outcome: Result<Void, any Error>
-    do {
-      outcome = .success(try await body(Bucket(configuration, client: client, on: group), service))
-    } catch {
-      outcome = .failure(error)
-    }
-    await client.shutDown(within: .zero)
-    await group.shutdown()
-    try outcome.get()
   }
 }

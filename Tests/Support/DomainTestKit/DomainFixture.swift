@@ -43,7 +43,7 @@ public final class DomainFixture<Decider: Domain> {
     guard kind == .postgres else { return try await body(directory()) }
     var settings = try PostgresSettings(try PostgresServer.shared.get().address())
     settings.schema = prefix
-    return try await withLoop { loop in
+    return try await withLoop(pool: pool) { loop in
       let schemas = try await ReadModelSchemas(settings, on: loop)
       do {
         let result = try await body(schemas)
@@ -56,32 +56,15 @@ public final class DomainFixture<Decider: Domain> {
     }
   }
 
-  private func withLoop<Result>(_ body: (EventLoop) async throws -> Result) async throws -> Result {
-    let loop = try EventLoop.start(name: "test", pool: pool)
-    do {
-      let result = try await body(loop)
-      await loop.shutdown()
-      return result
-    } catch {
-      await loop.shutdown()
-      throw error
-    }
-  }
-
   private func withLog<Result>(_ body: (EventLog) async throws -> Result) async throws -> Result {
     let log = try await EventLog.open(
       EventLog.Configuration(path: FilePath(folder.path("log"))), files: LocalFileSystem(), pool: pool,
       time: time)
-    do {
+    return try await TestKit.withLog(log) { log in
       if !log.topics.contains(where: { $0.name == domain.topic }) {
         _ = try await log.createTopic(domain.topic, domain.topicSettings)
       }
-      let result = try await body(log)
-      try await log.close()
-      return result
-    } catch {
-      try await log.close()
-      throw error
+      return try await body(log)
     }
   }
 
@@ -111,7 +94,7 @@ public final class DomainFixture<Decider: Domain> {
   public func verify() async throws -> Verification {
     try await withLog { log in
       try await withReadModels { models in
-        try await withLoop { loop in
+        try await withLoop(pool: pool) { loop in
           try await models.verify(domain, from: LocalEventSource(log), on: loop)
         }
       }
@@ -121,7 +104,7 @@ public final class DomainFixture<Decider: Domain> {
   /// Compares the tables in two directories, row by row. They must be closed.
   public func compare(_ first: ReadModelDirectory, _ second: ReadModelDirectory) async throws -> Verification
   {
-    try await withLoop { loop in
+    try await withLoop(pool: pool) { loop in
       var stores: [Store] = []
       for directory in [first, second] {
         guard let current = try directory.current(of: domain.name) else {

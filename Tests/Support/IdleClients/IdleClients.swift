@@ -222,27 +222,14 @@ extension ArraySlice<UInt8> {
 ///
 /// `@unchecked Sendable`: only the process changes, and one thread at a time uses it.
 public final class IdleClientsProcess: @unchecked Sendable {
-  private let process = Process()
-  private let input = Pipe()
-  private let output = Pipe()
+  private let process: Subprocess
   /// The first line of output.
-  public private(set) var greeting = ""
+  public let greeting: String
 
   /// Starts a program, and waits for its first line.
   public init(_ program: String, _ arguments: [String]) throws {
-    process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    // env replaces itself by the program, so the identifier is the program's.
-    process.arguments = [program] + arguments
-    process.standardInput = input
-    process.standardOutput = output
-    try InteropProgram.start(process)
-    var line = Data()
-    while line.last != UInt8(ascii: "\n") {
-      let more = output.fileHandleForReading.availableData
-      if more.isEmpty { throw IdleClientsError("\(program) \(arguments) ended at once") }
-      line.append(more)
-    }
-    greeting = String(decoding: line.dropLast(), as: UTF8.self)
+    process = try Subprocess(program, arguments)
+    greeting = try process.next()
   }
 
   /// The last number in the first line of output: the port, or the number of clients.
@@ -254,7 +241,7 @@ public final class IdleClientsProcess: @unchecked Sendable {
   }
 
   /// The resident memory of the process in bytes.
-  public func residentBytes() throws -> Int { try Self.residentBytes(of: process.processIdentifier) }
+  public func residentBytes() throws -> Int { try Self.residentBytes(of: process.pid) }
 
   /// The resident memory of a process in bytes.
   public static func residentBytes(of process: Int32) throws -> Int {
@@ -266,11 +253,5 @@ public final class IdleClientsProcess: @unchecked Sendable {
   }
 
   /// Kills the process and waits for its exit.
-  public func end() {
-    // SIGTERM may be blocked, which the process inherits from the thread that started it.
-    if process.isRunning { kill(process.processIdentifier, SIGKILL) }
-    process.waitUntilExit()
-  }
-
-  deinit { if process.isRunning { end() } }
+  public func end() { process.kill() }
 }

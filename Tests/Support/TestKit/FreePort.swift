@@ -26,12 +26,15 @@ private func reserveBlock() throws -> Range<UInt16> {
     if withLoopback(first, { bind(socket, $0, $1) }) == 0 { return first..<first + length }
   }
   close(socket)
-  throw InteropProgram.Failure("all ports from 12000 to 22000 are reserved")
+  throw TestFailure("all ports from 12000 to 22000 are reserved")
 }
 
 private func isFree(_ port: UInt16) -> Bool {
   let socket = Glibc.socket(AF_INET, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
   defer { close(socket) }
+  // A child process that is being started holds a copy of the socket for a moment, which must not keep the server out.
+  var isOn: Int32 = 1
+  setsockopt(socket, SOL_SOCKET, SO_REUSEADDR, &isOn, socklen_t(MemoryLayout<Int32>.size))
   return withLoopback(port) { bind(socket, $0, $1) } == 0
 }
 

@@ -72,7 +72,7 @@ public enum SmallDisk {
     guard errno == ENOSPC else { throw failure("write") }
   }
 
-  private static func failure(_ call: String) -> InteropProgram.Failure {
-    InteropProgram.Failure("\(call) failed with \(errno)")
+  private static func failure(_ call: String) -> TestFailure {
+    TestFailure("\(call) failed with \(errno)")
   }
 }

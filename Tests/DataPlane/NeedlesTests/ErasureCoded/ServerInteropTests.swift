@@ -63,7 +63,7 @@ import VolumeProtocol
 
   /// Reads every needle from the server. It serves shards only after its master has registered them.
   private func expectAll(_ server: SeaweedServer, except deleted: Set<Int>) {
-    let end = Date(timeIntervalSinceNow: 30)
+    let end = Date(timeIntervalSinceNow: TimeInterval(Patience.seconds))
     while server.get("/7,0112345678").contains(" 500 "), Date() < end {}
     for (index, length) in Self.lengths.enumerated() {
       let response = server.get("/7,0\(index + 1)12345678")

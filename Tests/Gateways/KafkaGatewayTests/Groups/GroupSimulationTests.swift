@@ -87,8 +87,7 @@ import Testing
     }
   }
 
-  private static let seedCount =
-    ProcessInfo.processInfo.environment["GROUP_SEEDS"].flatMap { UInt64($0) } ?? 400
+  private static let seedCount: UInt64 = TestLength.isLong ? 4000 : 400
 
   @Test(arguments: 0..<8)
   func groupsBecomeStableWhateverHappened(part: UInt64) throws {

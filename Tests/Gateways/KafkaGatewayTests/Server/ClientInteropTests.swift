@@ -47,11 +47,11 @@ import Testing
 
 /// A running Python program. It is read on a thread of its own, because that blocks.
 private struct KafkaPeer: Sendable {
-  private let conversation: InteropConversation
+  private let conversation: Subprocess
 
   init(_ port: UInt16, _ scenario: String) throws {
     let script = Repository.root.appendingPathComponent("Tests/System/clients/kafka_client_peer.py").path
-    conversation = try InteropConversation(
+    conversation = try Subprocess(
       Repository.root.appendingPathComponent(".venv/bin/python").path, [script, "\(port)", scenario])
   }
 
@@ -61,11 +61,8 @@ private struct KafkaPeer: Sendable {
 
   func rest() async throws -> String { try await read { try $0.rest() } }
 
-  private func read(_ body: @escaping @Sendable (InteropConversation) throws -> String) async throws -> String
-  {
+  private func read(_ body: @escaping @Sendable (Subprocess) throws -> String) async throws -> String {
     let conversation = conversation
-    return try await withCheckedThrowingContinuation { continuation in
-      Thread.detachNewThread { continuation.resume(with: Result { try body(conversation) }) }
-    }
+    return try await blocking { try body(conversation) }
   }
 }

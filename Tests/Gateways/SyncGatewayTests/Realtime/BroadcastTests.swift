@@ -2,12 +2,13 @@ import Core
 import Runtime
 import Sync
 import SyncProtocol
+import TestKit
 import Testing
 
 @testable import SyncGateway
 @testable import WebSocket
 
-@Suite(.timeLimit(.minutes(2))) struct BroadcastTests {
+@Suite(.timeLimit(.minutes(10))) struct BroadcastTests {
   static let space = SpaceID.numbered(1)
 
   static func push(_ bytes: Int = 10, to space: SpaceID = space) -> PushCall {

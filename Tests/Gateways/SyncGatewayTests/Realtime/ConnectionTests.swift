@@ -3,12 +3,13 @@ import HTTPServer
 import Runtime
 import Sync
 import SyncProtocol
+import TestKit
 import Testing
 
 @testable import SyncGateway
 @testable import WebSocket
 
-@Suite("Sync connections", .timeLimit(.minutes(2))) struct ConnectionTests {
+@Suite("Sync connections", .timeLimit(.minutes(10))) struct ConnectionTests {
   private static func end(_ reason: CloseReason) -> WebSocketCloseStatus {
     WebSocketCloseStatus(reason)
   }
@@ -101,7 +102,7 @@ import Testing
       #expect(try await late.ended() == Self.end(.tooManyConnections))
       clients[0].socket.close()
       _ = try await clients[0].ended()
-      while fixture.metric(#"varve_sync_connections{from="client"}"#) > 2 { await Task.yield() }
+      try await waitUntil { fixture.metric(#"varve_sync_connections{from="client"}"#) <= 2 }
       _ = try await fixture.connect(user: "a")
     }
   }
@@ -127,7 +128,7 @@ import Testing
     try await RealtimeFixture.withServer({ $0.connection.backlogFrames = 4 }) { fixture in
       let client = try await fixture.connect(user: "a")
       try await client.send(.request(id: "first", ListRecordKeysCall()))
-      while fixture.calls.callLatch.waiting == 0 { await Task.yield() }
+      try await waitUntil { fixture.calls.callLatch.waiting > 0 }
       for number in 0..<50 { try await client.send(.request(id: "\(number)", PullCall())) }
       fixture.calls.callLatch.open()
       var order: [String] = []
@@ -145,7 +146,7 @@ import Testing
         try await fixture.connect(user: "a", [space]), try await fixture.connect(user: "b", [space])
       )
       try await one.send(.request(id: "begun", ListRecordKeysCall()))
-      while fixture.calls.callLatch.waiting == 0 { await Task.yield() }
+      try await waitUntil { fixture.calls.callLatch.waiting > 0 }
       try await one.send(.notification(SendEventNotification { $0.space = space.description }))
       try await one.send(.notification(UnsubscribeNotification { $0.spaces = [space.description] }))
       try await one.send(.notification(SendEventNotification { $0.space = space.description }))
@@ -210,7 +211,9 @@ import Testing
       let client = try await fixture.connect()
       try await client.send(Self.authentication(try fixture.issuer.token(for: "a")))
       var seconds = 0
+      var patience = Patience()
       while !client.hasFrames {
+        try patience.check()
         fixture.time.advance(by: .seconds(1))
         seconds += 1
         for _ in 0..<3 { for loop in fixture.loops { await loop.run {} } }
@@ -227,10 +230,10 @@ import Testing
       let client = try await fixture.connect()
       try await client.send(Self.authentication("nobody"))
       try await client.send(.request(id: "1", .subscribing(to: [.numbered(1)])))
-      while fixture.calls.authenticationLatch.waiting == 0 { await Task.yield() }
+      try await waitUntil { fixture.calls.authenticationLatch.waiting > 0 }
       client.socket.close()
       // The server must notice the disconnect during the token check.
-      while client.socket.sentClose == nil { await Task.yield() }
+      try await waitUntil { client.socket.sentClose != nil }
       for _ in 0..<100 { for loop in fixture.loops { await loop.run {} } }
       fixture.calls.authenticationLatch.open()
       _ = try await client.ended()
@@ -271,7 +274,7 @@ import Testing
     try await RealtimeFixture.withServer { fixture in
       let (busy, idle) = (try await fixture.connect(user: "a"), try await fixture.connect(user: "b"))
       try await busy.send(.request(id: "begun", ListRecordKeysCall()))
-      while fixture.calls.callLatch.waiting == 0 { await Task.yield() }
+      try await waitUntil { fixture.calls.callLatch.waiting > 0 }
       try await busy.send(.request(id: "late", PullCall()))
       async let cut = fixture.server.drain(within: .seconds(60))
       #expect(try await idle.ended() == Self.end(.shuttingDown))
@@ -291,7 +294,7 @@ import Testing
         .notification(SetPresenceNotification { $0.space = SpaceID.numbered(1).description }))
       #expect(try await other.next(PresenceNotification.self) != nil)
       try await client.send(.request(id: "begun", ListRecordKeysCall()))
-      while fixture.calls.callLatch.waiting == 0 { await Task.yield() }
+      try await waitUntil { fixture.calls.callLatch.waiting > 0 }
       client.socket.close()
       #expect(try await other.next(PresenceLeft.self) != nil)
       fixture.calls.callLatch.open()

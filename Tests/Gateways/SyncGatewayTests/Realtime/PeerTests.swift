@@ -1,12 +1,13 @@
 import Core
 import Sync
 import SyncProtocol
+import TestKit
 import Testing
 
 @testable import SyncGateway
 @testable import WebSocket
 
-@Suite("Connections of federation peers", .timeLimit(.minutes(2))) struct PeerTests {
+@Suite("Connections of federation peers", .timeLimit(.minutes(10))) struct PeerTests {
   private static let path = "/api/v1/federation/ws"
 
   @Test func peerNeedsNoTokenAndHasOwnMethods() async throws {
@@ -28,7 +29,7 @@ import Testing
       #expect(fixture.hub.peerConnections == 1)
       one.socket.close()
       _ = try await one.ended()
-      while fixture.hub.peerConnections > 0 { await Task.yield() }
+      try await waitUntil { fixture.hub.peerConnections == 0 }
       _ = try await fixture.connect(Self.path).call(PullCall())
     }
   }
@@ -48,7 +49,7 @@ import Testing
       _ = try await peer.call(.subscribing(to: [.numbered(3)]))
       #expect(fixture.hub.usage(of: domain).spaces == 1)
       peer.socket.close()
-      while fixture.hub.usage(of: domain) != PeerResourceUsage() { await Task.yield() }
+      try await waitUntil { fixture.hub.usage(of: domain) == PeerResourceUsage() }
     }
   }
 

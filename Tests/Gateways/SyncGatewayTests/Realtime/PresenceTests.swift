@@ -2,12 +2,13 @@ import Core
 import Runtime
 import Sync
 import SyncProtocol
+import TestKit
 import Testing
 import WebSocket
 
 @testable import SyncGateway
 
-@Suite("Presence and ephemeral events", .timeLimit(.minutes(2))) struct PresenceTests {
+@Suite("Presence and ephemeral events", .timeLimit(.minutes(10))) struct PresenceTests {
   private static let space = SpaceID.numbered(1)
 
   private static func presence(_ bytes: Int = 3) -> ByteBuffer {

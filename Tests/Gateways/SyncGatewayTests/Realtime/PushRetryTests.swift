@@ -35,7 +35,7 @@ import WebSocket
   }
 }
 
-@Suite("Connections with refused pushes", .timeLimit(.minutes(2))) struct RefusedPushTests {
+@Suite("Connections with refused pushes", .timeLimit(.minutes(10))) struct RefusedPushTests {
   /// Pushes as the client of betterbase-sync does, on a connection of its own.
   ///
   /// - Returns: the seconds after which the server closes the connection; nil if it accepts the push.

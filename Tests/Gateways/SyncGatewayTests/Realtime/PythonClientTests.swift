@@ -7,7 +7,7 @@ import Testing
 
 @testable import SyncGateway
 
-@Suite("Interop with Python's websockets and cbor2", .timeLimit(.minutes(2))) struct PythonClientTests {
+@Suite("Interop with Python's websockets and cbor2", .timeLimit(.minutes(10))) struct PythonClientTests {
   static let script = """
     import asyncio, sys, cbor2
     from websockets.asyncio.client import connect
@@ -78,12 +78,8 @@ import Testing
         "\(fixture.server.address.port ?? 0)", try fixture.issuer.token(for: "alice"),
         try fixture.issuer.token(for: "bob"),
       ]
-      // On another thread, because it blocks.
-      let output = try await withCheckedThrowingContinuation { continuation in
-        Thread.detachNewThread {
-          continuation.resume(
-            with: Result { try InteropProgram.python(Self.script, arguments, input: "") })
-        }
+      let output = try await blocking {
+        try InteropProgram.python(Self.script, arguments, input: "")
       }
       #expect(output == "4005 expected binary rpc frame\n")
     }

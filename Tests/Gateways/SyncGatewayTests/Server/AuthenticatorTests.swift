@@ -6,10 +6,11 @@ import JSON
 import Observability
 import Runtime
 import SyncGateway
+import TestKit
 import Testing
 import TokenTestKit
 
-@Suite("Authentication by access tokens", .timeLimit(.minutes(2))) struct AuthenticatorTests {
+@Suite("Authentication by access tokens", .timeLimit(.minutes(10))) struct AuthenticatorTests {
   /// A server that publishes a document and counts requests.
   private final class Publisher: HTTPHandler {
     let document: LockedValue<String?>

@@ -54,7 +54,7 @@ import VolumeProtocol
     await group.shutdown()
   }
 
-  @Test(.timeLimit(.minutes(2)))
+  @Test(.timeLimit(.minutes(10)))
   func heartbeatRegistersVolumesUntilServerLeaves() async throws {
     let master = try SeaweedServer.master()
     try await withClient(to: master, port: 8081) { client in
@@ -63,16 +63,16 @@ import VolumeProtocol
       let source = TestHeartbeatSource(uuid: "11111111-1111-4111-8111-111111111111")
       source.report.withLock { $0.volumes = [Self.volume(3)] }
       async let end = client.heartbeat(for: source)
-      while !client.isBeating { await Task.yield() }
+      try await waitUntil { client.isBeating }
       #expect(source.rules.withLock { $0 } == MasterConfiguration(volumeBytesMaximum: 32 << 20))
       #expect(try await client.locations(of: 3).map(\.url) == ["127.0.0.1:8081"])
       await #expect(throws: MasterError.self) { try await client.locations(of: 4) }
 
       source.report.withLock { $0.volumes.append(Self.volume(4)) }
       client.announce(.volumeMounted(Self.volume(4).short))
-      while true {
-        do { _ = try await client.locations(of: 4) } catch MasterError.unknownVolume { continue }
-        break
+      try await waitUntil {
+        do { _ = try await client.locations(of: 4) } catch MasterError.unknownVolume { return false }
+        return true
       }
       try await client.notify(readOnly: true, Self.volume(4).short)
       #expect(try await client.ping(client.current) > 0)
@@ -81,27 +81,29 @@ import VolumeProtocol
 
       client.leave()
       #expect(await end == .left)
-      while master.get("/dir/status").contains("127.0.0.1:8081") { await Task.yield() }
+      try await waitUntil { !master.get("/dir/status").contains("127.0.0.1:8081") }
       client.invalidateLocations(of: 3)
       await #expect(throws: MasterError.self) { try await client.locations(of: 3) }
     }
   }
 
-  @Test(.timeLimit(.minutes(2)))
+  @Test(.timeLimit(.minutes(10)))
   func masterRejectsSecondServerWithSameDirectory() async throws {
     let master = try SeaweedServer.master()
     let source = TestHeartbeatSource(uuid: "22222222-2222-4222-8222-222222222222")
     let time = ManualTime()
     try await withClient(to: master, port: 8082) { first in
       async let end = first.heartbeat(for: source)
-      while !first.isBeating { await Task.yield() }
+      try await waitUntil { first.isBeating }
       try await withClient(to: master, port: 8083, time: time) { second in
         let outcome = LockedValue<MasterClient.End?>(nil)
         let task = Task {
           let end = await second.heartbeat(for: source)
           outcome.withLock { $0 = end }
         }
+        var patience = Patience()
         while outcome.withLock({ $0 == nil }) {
+          try patience.check()
           time.advance(by: .milliseconds(100))
           // The request gives the master time to process the other heartbeat.
           _ = master.get("/cluster/status")

@@ -25,8 +25,8 @@ struct FaultSweepTests {
     #expect(await faultless.run() == nil)
     let calls = faultless.files.faults.calls
     #expect(calls > 100, "the scenario does what it is to try")
-    // Each run tests a sample of the calls, or all of them when VARVE_EVERY_CALL is set.
-    let step = ProcessInfo.processInfo.environment["VARVE_EVERY_CALL"] == nil ? 24 : 1
+    // A short run tests a sample of the calls.
+    let step = TestLength.isLong ? 1 : 24
     for call in stride(from: Int.random(in: 1...step), through: calls, by: step) {
       let scenario = FaultScenario(
         files: SimulatedFileSystem(seed: UInt64(call)), preallocation: preallocation, pool: pool)
@@ -114,7 +114,7 @@ struct FaultSweepTests {
       }
       // The next segment is preallocated when more than half of this one is used.
       for index in 0..<5 { try await append("\(index)") }
-      await until {
+      try await waitUntil {
         files.faults.record.contains { $0.operation == .sync && $0.path.string.contains(".tmp-") }
       }
       files.faults.add(FaultRule(.fail(.noSpace), on: [.syncData], of: .suffix(".log"), at: .call(1)))
@@ -236,18 +236,9 @@ final class FaultScenario: Sendable {
   }
 }
 
-/// Yields until `holds` returns true. Fails after `turns` attempts.
-func until(_ holds: () -> Bool, turns: Int = 2_000_000) async {
-  for _ in 0..<turns {
-    if holds() { return }
-    await Task.yield()
-  }
-  Issue.record("the condition did not become true")
-}
-
 /// Waits until the partition accepts appends again.
 func becomesOpen(_ partition: Partition) async {
-  await until { partition.status == .open }
+  do { try await waitUntil { partition.status == .open } } catch { Issue.record(error) }
 }
 
 /// Short runs of the crash tests in Tests/Probes/LogCrashProbe. scripts/crash-test runs them at length.
@@ -262,7 +253,7 @@ func becomesOpen(_ partition: Partition) async {
     let folder = try TemporaryFolder()
     do {
       let output = try InteropProgram.run(
-        Self.probe.path,
+        BuiltProgram.url("log-crash-probe").path,
         [mode, "--seed", String(seed), "--count", String(count), "--directory", folder.path])
       #expect(String(decoding: output, as: UTF8.self).hasSuffix("all invariants held\n"))
     } catch {
@@ -270,11 +261,4 @@ func becomesOpen(_ partition: Partition) async {
     }
   }
 
-  /// The probe's path, next to the test bundle.
-  private static let probe: URL = {
-    let bundle = CommandLine.arguments.first { $0.hasSuffix(".xctest") }
-    let program = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath()
-    return (bundle.map { URL(fileURLWithPath: $0) } ?? program).deletingLastPathComponent()
-      .appendingPathComponent("log-crash-probe")
-  }()
 }

@@ -54,7 +54,7 @@ struct FullDiskTests {
       appended = before
 
       try files.remove(base / "ballast")
-      await until {
+      try await waitUntil {
         log.runMaintenance()
         return partition.status == .open
       }

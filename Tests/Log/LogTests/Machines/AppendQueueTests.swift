@@ -1,5 +1,6 @@
 import Core
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log
@@ -32,7 +33,6 @@ import Testing
       "\(receipt.first)+\(receipt.count)\(receipt.isDuplicate ? " again" : "")"
         + "\(isPending ? " pending" : "")\(schedule ? " tell" : "")"
     case .noCapacity: "full"
-    case .needsKeys: "needs keys"
     case .refused(let error): "refused: \(error)"
     }
   }
@@ -102,17 +102,13 @@ import Testing
   @Test func refusedAppendsLeaveNoState() throws {
     var queue = try queue()
     let stamp = ProducerSequence(id: 9, sequence: 0)
-    let conditions: [AppendCondition] = [.nextOffset(99)]
     #expect(
-      append(&queue, [Record("a")], AppendOptions(conditions: conditions, producer: stamp))
+      append(&queue, [Record("a")], AppendOptions(expectedNext: 99, producer: stamp))
         == "refused: append conflict on events-0: expected offset 99, next is 100")
     #expect(append(&queue, []) == "refused: an append needs at least one record")
     #expect(
       append(&queue, [Record(String(repeating: "x", count: 1500))], AppendOptions(producer: stamp))
         .hasPrefix("refused: a record of 1509 bytes"))
-    #expect(
-      append(&queue, [Record("a")], AppendOptions(conditions: [.lastOffset(nil, ofKey: ByteBuffer("k"))]))
-        == "needs keys")
     #expect(queue.arena.isEmpty && queue.nextOffset == 100 && queue.producers.entries.isEmpty)
     queue.beginClosing()
     #expect(append(&queue, [Record("a")]) == "refused: the log is closed")
@@ -128,12 +124,12 @@ import Testing
           let attempt = [Record(text)].withUnsafeBufferPointer { records in
             queue.withLock { $0.append(records, .durable, waiter: .task(waiter), wall: 0, now: Self.now) }
           }
-          if !Self.text(attempt).contains("pending") { waiter.resume(returning: .needsKeys) }
+          if !Self.text(attempt).contains("pending") { waiter.resume(returning: .failed(.cancelled)) }
         }
       }
     }
     let first = outcome("a")
-    await until { queue.withLock { $0.readiness(now: Self.now) } == .now }
+    try await waitUntil { queue.withLock { $0.readiness(now: Self.now) } == .now }
     let waiters = queue.withLock { queue in
       var spare = BatchArena(capacity: 64)
       return queue.take(&spare).durableWaiters
@@ -145,7 +141,7 @@ import Testing
       return
     }
     let second = outcome("b")
-    await until { queue.withLock { $0.readiness(now: Self.now) } == .now }
+    try await waitUntil { queue.withLock { $0.readiness(now: Self.now) } == .now }
     let left = queue.withLock { $0.refuse(with: .closed).durableWaiters }
     for waiter in left { waiter.completion.resume(returning: .failed(.closed)) }
     guard case .failed(.closed) = await second.value else {
@@ -168,7 +164,7 @@ import Testing
         }
       }
     }
-    await until { tickets.withLock { $0.count } == 2 }
+    try await waitUntil { tickets.withLock { $0.count } == 2 }
     #expect(queue.withLock { $0.readiness(now: Self.now) } == .now)
     let line = tickets.withLock { $0 }
     #expect(Set(line).count == 2)

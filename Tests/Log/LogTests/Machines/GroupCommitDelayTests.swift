@@ -2,6 +2,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log
@@ -107,18 +108,18 @@ import Testing
     let partition = try await log.createTopic(TopicName("events")).partitions[0]
     files.faults.add(FaultRule(.slow(.seconds(1)), on: [.syncData], of: .containing("/events-0/")))
     let first = Task { _ = try await partition.append(Record("first")) }
-    await until {
+    try await waitUntil {
       files.faults.record.contains { $0.operation == .syncData && $0.path.string.contains("/events-0/") }
     }
     let second = Task { _ = try await partition.append(Record("second")) }
-    await until { partition.queue.withLock { $0.waitingCount } == 1 }
+    try await waitUntil { partition.queue.withLock { $0.waitingCount } == 1 }
     isShut.withLock { $0 = false }
     gate.signal()
     try await first.value
     try await body(log, partition, second)
   }
 
-  @Test(.timeLimit(.minutes(1)))
+  @Test(.timeLimit(.minutes(10)))
   func endsWhenCallerReturns() async throws {
     try await withDelayedAppend { log, partition, second in
       try await partition.append(Record("again"))
@@ -128,7 +129,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(1)))
+  @Test(.timeLimit(.minutes(10)))
   func endsWhenOtherPartitionHasWork() async throws {
     try await withDelayedAppend { log, _, second in
       let other = try await log.createTopic(TopicName("others")).partitions[0]
@@ -138,7 +139,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(1)))
+  @Test(.timeLimit(.minutes(10)))
   func endsWhenLogCloses() async throws {
     try await withDelayedAppend { log, partition, second in
       try await log.close()

@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log
@@ -355,15 +356,7 @@ struct MaintenanceFixture {
   func withLog<Result>(
     registry: MetricRegistry = MetricRegistry(), _ body: (EventLog) async throws -> Result
   ) async throws -> Result {
-    let log = try await open(registry: registry)
-    do {
-      let result = try await body(log)
-      try await log.close()
-      return result
-    } catch {
-      try await log.close()
-      throw error
-    }
+    try await TestKit.withLog(open(registry: registry), body)
   }
 }
 

@@ -2,6 +2,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log
@@ -44,7 +45,7 @@ struct WaitingTests {
   private func fill(_ partition: Partition, _ gate: Latch) async throws -> Task<LogOffset, any Error> {
     gate.shut()
     let held = Task { try await partition.append(Record("held")).first }
-    await until {
+    try await waitUntil {
       gate.faulty.faults.record.contains {
         $0.operation == .syncData && $0.path.string.contains("/events-0/")
       }
@@ -100,7 +101,7 @@ struct WaitingTests {
     }
     await Task.yield()
     let closing = Task { try await log.close() }
-    await until { partition.status != .open }
+    try await waitUntil { partition.status != .open }
     gate.open()
     try await closing.value
     #expect(try await held.value == 0)
@@ -118,7 +119,7 @@ struct WaitingTests {
       let partition = try await log.createTopic(Self.name(), smallQueue()).partitions[0]
       gate.shut()
       let durable = Task { try await partition.append(Record("one")) }
-      await until { partition.extent(.written).end == 1 }
+      try await waitUntil { partition.extent(.written).end == 1 }
       #expect(partition.extent(.durable).end == 0)
       #expect(try partition.contents() == [])
       var options = BatchReader.Options()
@@ -141,7 +142,7 @@ struct WaitingTests {
             return try await subscription.next().records()[0].text
           }
         }
-        await until { partition.table.waiting == 3000 }
+        try await waitUntil { partition.table.waiting == 3000 }
         try await partition.append(Record("event"))
         var count = 0
         for try await text in group {
@@ -165,7 +166,7 @@ struct WaitingTests {
     let partition = try await log.createTopic(Self.name(), smallSegments()).partitions[0]
     let doomed = try await log.createTopic(TopicName("doomed")).partitions[0]
     let (cancelled, deleted, closed) = (subscriber(partition), subscriber(doomed), subscriber(partition))
-    await until { partition.table.waiting == 2 && doomed.table.waiting == 1 }
+    try await waitUntil { partition.table.waiting == 2 && doomed.table.waiting == 1 }
     cancelled.cancel()
     await #expect(throws: LogError.cancelled) { try await cancelled.value }
     try await log.deleteTopic(TopicName("doomed"))

@@ -3,6 +3,7 @@ import Files
 import Foundation
 import Log
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Tools beside a running log")
@@ -145,13 +146,7 @@ final class TemporaryLog: Sendable {
   func withLog(_ body: (EventLog) async throws -> Void) async throws {
     let log = try await EventLog.open(
       EventLog.Configuration(path: path), files: LocalFileSystem(), pool: pool)
-    do {
-      try await body(log)
-      try await log.close()
-    } catch {
-      try await log.close()
-      throw error
-    }
+    try await TestKit.withLog(log, body)
   }
 }
 

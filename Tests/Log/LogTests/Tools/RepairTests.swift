@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Foundation
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log
@@ -157,9 +158,6 @@ struct RepairTests {
     var testDescription: String { "salvage \(salvage), \(model), durable end \(knowsDurableEnd)" }
   }
 
-  /// VARVE_EVERY_CALL cuts the power at every call, which takes minutes.
-  private static let triesEveryCall = ProcessInfo.processInfo.environment["VARVE_EVERY_CALL"] != nil
-
   static let crashes: [Crash] = [false, true].flatMap { salvage in
     [
       Crash(salvage: salvage, model: .hostile, knowsDurableEnd: true, every: 7),
@@ -181,7 +179,7 @@ struct RepairTests {
     let sound = try fixture.soundBatches(in: [fixture.directory])
     let wanted = try fixture.on(fixture.files.copy()).repair(salvage: crash.salvage)
     var runs = 0
-    for run in CrashExplorer(of: fixture.files, every: Self.triesEveryCall ? 1 : crash.every) {
+    for run in CrashExplorer(of: fixture.files, every: TestLength.isLong ? 1 : crash.every) {
       runs += 1
       try run.attempt { _ = try fixture.on(run.files).repair(salvage: crash.salvage) }
       for survivor in run.survivors(random: 1) {

@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Log
 import Runtime
+import TestKit
 
 /// A log with one topic on a simulated disk, which tests fill and then damage.
 struct ToolsFixture {
@@ -42,15 +43,7 @@ struct ToolsFixture {
   }
 
   func withLog<Result>(_ body: (EventLog) async throws -> Result) async throws -> Result {
-    let log = try await open()
-    do {
-      let result = try await body(log)
-      try await log.close()
-      return result
-    } catch {
-      try await log.close()
-      throw error
-    }
+    try await TestKit.withLog(open(), body)
   }
 
   /// Appends `value 0` and so on, one record per batch.

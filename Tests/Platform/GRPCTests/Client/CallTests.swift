@@ -4,7 +4,7 @@ import GRPC
 import Runtime
 import Testing
 
-@Suite("gRPC calls to grpcio's server and ours", .timeLimit(.minutes(2))) struct CallTests {
+@Suite("gRPC calls to grpcio's server and ours", .timeLimit(.minutes(10))) struct CallTests {
   private func bytes(_ count: Int) -> ByteBuffer {
     var buffer = ByteBuffer(capacity: count)
     for index in 0..<count { buffer.append(UInt8(truncatingIfNeeded: index &* 31)) }

@@ -99,13 +99,6 @@ private struct Echoing: GRPCInterceptor {
   }
 }
 
-/// Runs blocking `body` on a new thread.
-func blocking<Result: Sendable>(_ body: @escaping @Sendable () throws -> Result) async throws -> Result {
-  try await withCheckedThrowingContinuation { continuation in
-    Thread.detachNewThread { continuation.resume(with: Swift.Result { try body() }) }
-  }
-}
-
 /// The status that `body` throws; nil when it does not.
 func status(_ body: () async throws(GRPCStatus) -> Void) async -> GRPCStatus? {
   do throws(GRPCStatus) {

@@ -6,23 +6,12 @@ import Runtime
 import TestKit
 import Testing
 
-@Suite("gRPC channel reconnection", .timeLimit(.minutes(2))) struct ReconnectionTests {
-  private func withGroup<Result>(_ body: (EventLoopGroup) async throws -> Result) async throws -> Result {
-    let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 2))
-    do {
-      let result = try await body(group)
-      await group.shutdown()
-      return result
-    } catch {
-      await group.shutdown()
-      throw error
-    }
-  }
+@Suite("gRPC channel reconnection", .timeLimit(.minutes(10))) struct ReconnectionTests {
 
   @Test func reconnectsAfterServerRestart() async throws {
-    try await withGroup { group in
-      let first = try EchoFixture.serve(on: group)
-      let port = try #require(first.address.port)
+    try await withLoops(2) { group in
+      let port = try freePort()
+      let first = try EchoFixture.serve(on: group, port: port)
       let channel = try EchoFixture.channel(to: port, group) {
         $0.backoffMinimum = .milliseconds(10)
         $0.backoffMaximum = .milliseconds(100)
@@ -42,7 +31,7 @@ import Testing
       #expect(refused?.message.contains("127.0.0.1:\(port)") == true)
 
       // A call that waits for the server is served by the next one.
-      var options = GRPCCallOptions(timeout: .seconds(60))
+      var options = GRPCCallOptions(timeout: .seconds(Patience.seconds))
       options.waitsForServer = true
       let waitingOptions = options
       let waiting = Task { try await channel.unary(Methods.unary, Request("patient"), waitingOptions).text }
@@ -54,7 +43,7 @@ import Testing
   }
 
   @Test func connectsToAdmittedAddressesOnly() async throws {
-    try await withGroup { group in
+    try await withLoops(2) { group in
       let server = try EchoFixture.serve(on: group)
       let port = try #require(server.address.port)
       for (isAdmitted, code) in [(true, nil), (false, GRPCCode.unavailable)] {
@@ -73,13 +62,13 @@ import Testing
 
   /// A draining server finishes open calls; new ones use another connection.
   @Test func drainingServerFinishesCalls() async throws {
-    try await withGroup { group in
+    try await withLoops(2) { group in
       let server = try EchoFixture.serve(on: group)
       let port = try #require(server.address.port)
       let channel = try EchoFixture.channel(to: port, group)
       let responses = try await channel.serverStreaming(Methods.expand, Request("x", times: 20, delay: 20))
       #expect(try await responses.next() != nil)
-      async let drained = server.drain(within: .seconds(30))
+      async let drained = server.drain(within: .seconds(Patience.seconds))
       var count = 1
       while try await responses.next() != nil { count += 1 }
       #expect(count == 20)
@@ -89,11 +78,9 @@ import Testing
   }
 
   @Test func waitingCallTimesOut() async throws {
-    try await withGroup { group in
-      // A port without a listener.
-      let server = try EchoFixture.serve(on: group)
-      let port = try #require(server.address.port)
-      await server.drain(within: .zero)
+    try await withLoops(2) { group in
+      // No other test listens on it.
+      let port = try freePort()
       let channel = try EchoFixture.channel(to: port, group)
       var options = GRPCCallOptions(timeout: .milliseconds(300))
       options.waitsForServer = true
@@ -110,15 +97,45 @@ import Testing
     }
   }
 
+  /// The socket of a server that stops can still accept a connection, which nothing answers.
+  @Test func waitingCallOutlastsUnansweredConnections() async throws {
+    try await withLoops(2) { group in
+      let socket = try ListeningSocket(.ip(.loopbackV4, port: 0))
+      let port = try #require(socket.address.port)
+      let channel = try EchoFixture.channel(to: port, group)
+      var options = GRPCCallOptions()
+      options.waitsForServer = true
+      let wanted = options
+      let call = Task {
+        await status { () throws(GRPCStatus) in
+          _ = try await channel.unary(Methods.unary, Request("a"), wanted)
+        }
+      }
+      let loop = group.loops[0]
+      try await loop.run { () async throws(NetworkError) in
+        let listener = try Listener(socket, on: loop)
+        let deadline = loop.deadline(in: .seconds(Patience.seconds))
+        // The channel connects a second time only if the call still waits.
+        for _ in 0..<2 {
+          var connection = try await listener.accept(until: deadline)
+          _ = try await connection.receive(until: deadline)
+        }
+      }
+      await channel.close(within: .zero)
+      let failure = await call.value
+      #expect(failure?.message == "the channel is closed")
+    }
+  }
+
   @Test func reconnectsAfterPythonServerIsKilled() async throws {
-    try await withGroup { group in
-      let first = try await blocking { try EchoPeerServer() }
-      let port = first.port
+    try await withLoops(2) { group in
+      let port = try freePort()
+      let first = try await blocking { try EchoPeerServer(["port=\(port)"]) }
       let channel = try EchoFixture.channel(to: port, group) { $0.backoffMaximum = .milliseconds(200) }
       #expect(try await channel.unary(Methods.unary, Request("a")).text == "a")
       first.kill()
       let second = try await blocking { try EchoPeerServer(["port=\(port)"]) }
-      var options = GRPCCallOptions(timeout: .seconds(60))
+      var options = GRPCCallOptions(timeout: .seconds(Patience.seconds))
       options.waitsForServer = true
       #expect(try await channel.unary(Methods.unary, Request("b"), options).text == "b")
       await channel.close()

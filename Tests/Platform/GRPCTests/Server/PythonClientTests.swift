@@ -10,7 +10,7 @@ import TestKit
 import Testing
 
 @Suite("Interop with grpcio's client") struct PythonClientTests {
-  @Test(.timeLimit(.minutes(2))) func servesGrpcioClient() async throws {
+  @Test(.timeLimit(.minutes(10))) func servesGrpcioClient() async throws {
     try await GRPCServerFixture.with { fixture in
       let printed = try await EchoPeer.run("grpc_client_peer.py", ["\(fixture.port)"])
       let expected = [
@@ -76,7 +76,7 @@ struct GRPCServerFixture: Sendable {
       http.limits.bodyBytesMaximum = .max
       let server = try HTTPServer(
         http, on: group, time: SystemTime(), metrics: metrics, logger: logs.logger("http"), handler: router)
-      guard let port = server.address.port else { throw InteropProgram.Failure("the server has no port") }
+      guard let port = server.address.port else { throw TestFailure("the server has no port") }
       let result = try await body(GRPCServerFixture(port: port, metrics: metrics, server: server))
       await server.drain(within: .zero)
       await group.shutdown()

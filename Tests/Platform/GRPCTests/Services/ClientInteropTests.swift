@@ -71,15 +71,6 @@ private struct HealthEcho: Sendable {
     }
   }
 
-  /// Runs blocking `body` on a new thread.
-  private func blocking<Result: Sendable>(
-    _ body: @escaping @Sendable () throws -> Result
-  ) async throws -> Result {
-    try await withCheckedThrowingContinuation { continuation in
-      Thread.detachNewThread { continuation.resume(with: Swift.Result { try body() }) }
-    }
-  }
-
   /// A client that learns the messages by reflection.
   private static let reflecting = """
     import sys, grpc

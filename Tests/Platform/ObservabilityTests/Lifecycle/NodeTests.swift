@@ -1,6 +1,7 @@
 import Core
 import Runtime
 import Synchronization
+import TestKit
 import Testing
 
 @testable import Observability
@@ -72,7 +73,7 @@ private struct Idle: Service {
         #expect(!health.report.isReady && health.report.isLive)
       },
       onRun: {
-        while !health.report.isReady { await Task.yield() }
+        try await waitUntil { health.report.isReady }
         stopper.withLock { $0 }?.stop()
         try await Task.sleep(for: .seconds(3600))
       })

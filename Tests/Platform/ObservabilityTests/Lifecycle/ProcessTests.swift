@@ -1,4 +1,5 @@
 import Glibc
+import TestKit
 import Testing
 
 @testable import Observability
@@ -95,10 +96,7 @@ import Testing
     let folder = try #require(mkdtemp(strdup("/tmp/varve-lifecycle-XXXXXX")).map { String(cString: $0) })
     let log = folder + "/varve.log"
     let child = try ProbeProcess(["--file=\(log)", "first"])
-    while true {
-      if access(log, F_OK) == 0, try contents(log).contains("node ready") { break }
-      sched_yield()
-    }
+    try blockUntil { try access(log, F_OK) == 0 && contents(log).contains("node ready") }
     #expect(rename(log, log + ".1") == 0)
     child.send(SIGHUP)
     try child.wait(for: "reloaded")
@@ -117,7 +115,7 @@ import Testing
     ] as [(String, Int32, String)])
   func dying(service: String, signal: Int32, name: String) throws {
     let child = try ProbeProcess(["first", service])
-    #expect(try child.end() == .killed(signal: signal))
+    #expect(try child.end() == .signalled(signal))
     let fatal = try #require(child.lines.first { $0.hasPrefix("varve: fatal: ") })
     #expect(fatal.hasPrefix("varve: fatal: signal \(signal) (\(name))"))
     if service == "segfaults" { #expect(fatal.hasSuffix(" at address 0x10 in thread faulty")) }
@@ -128,9 +126,12 @@ import Testing
   }
 
   @Test func closedStandardErrorIsIgnored() throws {
-    let pipes = try ProbeProcess.pipe()
+    var pipes: [Int32] = [-1, -1]
+    let type = Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue)
+    let status = socketpair(AF_UNIX, type, 0, &pipes)
+    try #require(status == 0)
     close(pipes[0])
-    let child = try ProbeProcess(["first", "crashes"], standardError: pipes[1])
+    let child = try ProbeProcess(["first", "crashes"], errors: .descriptor(pipes[1]))
     close(pipes[1])
     #expect(try child.end() == .exited(70))
   }

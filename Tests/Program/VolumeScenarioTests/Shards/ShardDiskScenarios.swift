@@ -35,7 +35,7 @@ import VolumeProtocol
     for (index, text) in Self.texts.enumerated() {
       var response = try server.sendRequest("GET", "/1,0\(index + 1)12345678")
       // SeaweedFS serves shards only after its master has registered them.
-      let end = Date(timeIntervalSinceNow: 30)
+      let end = Date(timeIntervalSinceNow: TimeInterval(Patience.seconds))
       while response.status == 500, Date() < end {
         response = try server.sendRequest("GET", "/1,0\(index + 1)12345678")
       }
@@ -57,7 +57,7 @@ import VolumeProtocol
       _ = try await scenario.calls.volumeDelete(.of(1))
       try expectAll(scenario.server)
 
-      scenario.server.stop(SIGINT)
+      try scenario.server.stop(SIGINT)
       for shard in ["00", "01", "02", "03", "04", "05", "06"] {
         try FileManager.default.moveItem(
           at: first.appendingPathComponent("1.ec\(shard)"), to: other.appendingPathComponent("1.ec\(shard)"))
@@ -69,7 +69,7 @@ import VolumeProtocol
       #expect(try scenario.server.sendRequest("DELETE", "/1,0212345678").status == 202)
       try expectAll(scenario.server, except: 2)
 
-      scenario.server.stop(SIGINT)
+      try scenario.server.stop(SIGINT)
       try FileManager.default.removeItem(at: first.appendingPathComponent("1.ec09"))
       try scenario.server.start()
       #expect(try await scenario.calls.volumeEcShardsRebuild(.of(1), .waitingForReady).rebuiltShardIds == [9])
@@ -88,7 +88,7 @@ import VolumeProtocol
       let first = try #require(try disks.first { try !files($0, "1.dat").isEmpty })
       let other = try #require(disks.first { $0 != first })
       try await scenario.encode(1, opening: [])
-      scenario.server.stop(SIGINT)
+      try scenario.server.stop(SIGINT)
       for file in ["1.ec01", "1.ecx", "1.vif"] {
         try FileManager.default.copyItem(
           at: first.appendingPathComponent(file), to: other.appendingPathComponent(file))

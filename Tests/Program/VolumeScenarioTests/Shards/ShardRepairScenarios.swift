@@ -53,7 +53,9 @@ import VolumeProtocol
       }
       await expectFailure("no .ecx index") { try await scenario.mount([0], of: 1) }
       // The master may not have registered the shards yet.
-      while !scenario.master.get("/dir/lookup?volumeId=1").contains("\"\(scenario.servers[1].address)\"") {}
+      try await waitUntil {
+        scenario.master.get("/dir/lookup?volumeId=1").contains("\"\(scenario.servers[1].address)\"")
+      }
       var request = VolumeServerPb_VolumeEcShardsMountRequest.of(1)
       (request.shardIds, request.recoverMissingIndex) = (Scenario.allShards, true)
       _ = try await scenario.calls.volumeEcShardsMount(request)
@@ -69,7 +71,7 @@ import VolumeProtocol
     try await Scenario.with(implementation, flags: ["-dir=\(folder.path)"]) { scenario in
       try await scenario.allocate(1)
       try scenario.upload("1,0112345678", Self.text)
-      scenario.server.stop(SIGINT)
+      try scenario.server.stop(SIGINT)
       let file = folder.url("1.vif")
       let description = try String(contentsOf: file, encoding: .utf8).replacing(
         /"ecShardConfig": *null/, with: #""ecShardConfig":{"dataShards":4,"parityShards":2}"#)

@@ -336,7 +336,7 @@ import VolumeProtocol
       for (index, text) in Self.texts.enumerated() {
         // Masters learn of shards by heartbeats, and servers cache their locations.
         var response = try server.sendRequest("GET", "/1,0\(index + 1)12345678")
-        let end = Date(timeIntervalSinceNow: 30)
+        let end = Date(timeIntervalSinceNow: TimeInterval(Patience.seconds))
         while !deleted.contains(index + 1), response.status != 200, Date() < end {
           response = try server.sendRequest("GET", "/1,0\(index + 1)12345678")
         }

@@ -79,7 +79,7 @@ import Testing
     try await Scenario.with(implementation) { scenario in
       let server = scenario.server
       try await scenario.allocate(1)
-      server.stop()
+      try server.stop()
       let settings = """
         [jwt.signing]
         key = "volume-server-write-key"

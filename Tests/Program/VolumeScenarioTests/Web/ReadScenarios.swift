@@ -234,12 +234,7 @@ import Testing
 extension SeaweedServer {
   /// Repeats a request until the response satisfies `isGood`.
   func until(_ path: String, _ isGood: (WebResponse) -> Bool) async throws {
-    let end = ContinuousClock.now + .seconds(20)
-    while ContinuousClock.now < end {
-      if isGood(try sendRequest("GET", path)) { return }
-      await Task.yield()
-    }
-    throw InteropProgram.Failure("\(path) did not come to be as it should")
+    try await waitUntil { isGood(try sendRequest("GET", path)) }
   }
 }
 
@@ -280,7 +275,7 @@ extension SeaweedServer {
       let output = try WeedProgram.shell(
         ["lock", "volume.copy -source=\(first.address) -target=\(third.address) -volumeId=1", "unlock"],
         master: scenario.master)
-      first.stop(SIGKILL)
+      first.kill()
       try await scenario.master.until("/dir/lookup?volumeId=1") { $0.text.contains(third.address) }
       #expect(try second.sendRequest("GET", "/1,01637037d6").text == "far away", "\(output)")
     }

@@ -105,6 +105,6 @@ extension SeaweedServer {
   fileprivate func untilRefused(_ path: String) async throws {
     for attempt in 0..<1000 where try upload("\(path)?ts=\(attempt + 1)", "attempt \(attempt)").status == 429
     { return }
-    throw InteropProgram.Failure("no upload was refused")
+    throw TestFailure("no upload was refused")
   }
 }

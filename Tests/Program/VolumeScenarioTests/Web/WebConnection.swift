@@ -30,7 +30,7 @@ final class WebConnection {
     if var receiveBytes {
       setsockopt(socket, SOL_SOCKET, SO_RCVBUF, &receiveBytes, socklen_t(MemoryLayout<Int32>.size))
     }
-    var timeout = timeval(tv_sec: 20, tv_usec: 0)
+    var timeout = timeval(tv_sec: Patience.seconds, tv_usec: 0)
     setsockopt(socket, SOL_SOCKET, SO_RCVTIMEO, &timeout, socklen_t(MemoryLayout<timeval>.size))
     var address = sockaddr_in()
     address.sin_family = sa_family_t(AF_INET)
@@ -41,7 +41,7 @@ final class WebConnection {
         connect(socket, $0, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0
       }
     }
-    guard isConnected else { throw InteropProgram.Failure("no server listens at port \(port)") }
+    guard isConnected else { throw TestFailure("no server listens at port \(port)") }
   }
 
   deinit { close(socket) }
@@ -50,7 +50,7 @@ final class WebConnection {
     var rest = data[...]
     while !rest.isEmpty {
       let count = rest.withUnsafeBytes { Glibc.send(socket, $0.baseAddress, $0.count, Int32(MSG_NOSIGNAL)) }
-      guard count > 0 else { throw InteropProgram.Failure("the server takes no more") }
+      guard count > 0 else { throw TestFailure("the server takes no more") }
       rest = rest.dropFirst(count)
     }
   }
@@ -78,7 +78,7 @@ final class WebConnection {
         }
         return (status, Dictionary(fields) { first, _ in first })
       }
-      guard try receive() else { throw InteropProgram.Failure("the server gave no answer") }
+      guard try receive() else { throw TestFailure("the server gave no answer") }
     }
   }
 
@@ -112,7 +112,7 @@ final class WebConnection {
   private func receive() throws -> Bool {
     var piece = [UInt8](repeating: 0, count: 1 << 16)
     let count = recv(socket, &piece, piece.count, 0)
-    guard count >= 0 else { throw InteropProgram.Failure("the server is silent: \(errno)") }
+    guard count >= 0 else { throw TestFailure("the server is silent: \(errno)") }
     input += piece[..<count]
     return count > 0
   }

@@ -123,7 +123,7 @@ import VolumeProtocol
 
       switch state {
       case .stopped:
-        scenario.servers[1].stop(SIGKILL)
+        scenario.servers[1].kill()
         try await scenario.master.until("/dir/lookup?volumeId=1") {
           $0.text.components(separatedBy: "\"url\"").count == 2
         }
@@ -227,7 +227,7 @@ import VolumeProtocol
     try await Scenario.with(implementation) { scenario in
       #expect(scenario.server.get("/healthz").contains(" 200 "))
       _ = try await scenario.calls.volumeServerLeave(.init())
-      while !scenario.server.get("/healthz").contains(" 503 ") {}
+      try await waitUntil { scenario.server.get("/healthz").contains(" 503 ") }
       #expect(scenario.server.get("/status").contains(" 200 "))
     }
   }

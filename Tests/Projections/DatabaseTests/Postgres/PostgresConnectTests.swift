@@ -159,10 +159,10 @@ import Testing
       }
       // The first address gets half of the timeout, the second the rest.
       for _ in 0..<2 {
-        while loop.statistics.timers == 0 { await Task.yield() }
+        try await waitUntil { loop.statistics.timers > 0 }
         let before = loop.statistics.timersFired
         time.advance(by: .seconds(5))
-        while loop.statistics.timersFired == before { await Task.yield() }
+        try await waitUntil { loop.statistics.timersFired != before }
       }
       let error = await task.value
       guard case .cannotOpen(_, "connection timed out")? = error else {
@@ -182,7 +182,7 @@ import Testing
           await failure { try await connect("postgres://u@127.0.0.1:\(silent.port)/d", on: loop).close() }
         }
       }
-      while loop.statistics.sockets == 0 { await Task.yield() }
+      try await waitUntil { loop.statistics.sockets > 0 }
       task.cancel()
       #expect(await task.value == .cancelled)
     }

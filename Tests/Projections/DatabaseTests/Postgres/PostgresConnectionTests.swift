@@ -319,7 +319,7 @@ import Testing
 
   @Test func setsSessionParameters() async throws {
     try await withConnection(change: {
-      $0.statementTimeout = .milliseconds(1500)
+      $0.statementTimeout = .milliseconds(180_500)
       $0.lockTimeout = .zero
     }) { connection, schema in
       let rows = try await connection.query(
@@ -327,7 +327,7 @@ import Testing
         SELECT current_setting('application_name'), current_setting('statement_timeout'),
           current_setting('lock_timeout'), current_schema(), current_setting('client_encoding')
         """, [])
-      #expect(rows == [[.text("varve"), .text("1500ms"), .text("0"), .text(schema.name), .text("UTF8")]])
+      #expect(rows == [[.text("varve"), .text("180500ms"), .text("0"), .text(schema.name), .text("UTF8")]])
     }
   }
 }

@@ -72,7 +72,7 @@ import Testing
           }
         }
       }
-      while waiting.count == 0 { await Task.yield() }
+      try await waitUntil { waiting.count > 0 }
       task.cancel()
       #expect(Self.isLoss(await task.value))
       await loop.run {}
@@ -101,12 +101,8 @@ import Testing
           return
         }
       }
-      while stopped.count == 0 { await Task.yield() }
-      while stopped.count == 1 {
-        time.advance(by: .seconds(9))
-        await loop.run {}
-        await Task.yield()
-      }
+      try await waitUntil { stopped.count > 0 }
+      try await time.advance(by: .seconds(9), on: [loop]) { stopped.count != 1 }
       await task.value
       #expect(loop.statistics.sockets == 0)
     }

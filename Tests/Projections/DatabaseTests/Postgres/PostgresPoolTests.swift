@@ -83,7 +83,7 @@ import Testing
           let error = await failure { try await pool.withConnection { _ in } }
           #expect(error == .cancelled)
         }
-        while pool.state.waiting == 0 { await pool.loop.yield() }
+        do { try await waitUntil { pool.state.waiting > 0 } } catch { Issue.record(error) }
         waiting.cancel()
         await waiting.value
         #expect(pool.state.waiting == 0)
@@ -125,11 +125,7 @@ import Testing
         try PostgresSettings("postgres://u@127.0.0.1:1/d"), limits: limits, on: loop,
         random: SeededRandom(seed: 1))
       let task = Task { await failure { try await dead.withConnection { _ in } } }
-      while dead.state.refusals == 0 {
-        time.advance(by: .milliseconds(50))
-        await loop.run {}
-        await Task.yield()
-      }
+      try await time.advance(by: .milliseconds(50), on: [loop]) { dead.state.refusals != 0 }
       let error = await task.value
       guard case .cannotOpen(_, let reason)? = error else {
         Issue.record("\(String(describing: error))")
@@ -142,7 +138,7 @@ import Testing
       try await pool.withConnection { _ in }
       #expect(pool.state.idle == 1)
       time.advance(by: .seconds(30))
-      while pool.state.idle == 1 { await Task.yield() }
+      try await waitUntil { pool.state.idle != 1 }
       await loop.run {}
       #expect(loop.statistics.sockets == 0)
       await pool.shutdown()

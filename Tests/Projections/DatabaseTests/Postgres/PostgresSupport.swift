@@ -31,26 +31,6 @@ struct TestSchema: Sendable {
   }
 }
 
-/// Runs `body` with an event loop group, and shuts the group down.
-func withLoops<Result>(
-  _ count: Int = 1, time: any TimeSource = SystemTime(),
-  _ body: (EventLoopGroup) async throws -> Result
-) async throws -> Result {
-  var configuration = EventLoopGroup.Configuration(loops: count)
-  configuration.poolThreads = 2
-  configuration.name = "test"
-  configuration.time = time
-  let group = try EventLoopGroup(configuration)
-  do {
-    let result = try await body(group)
-    await group.shutdown()
-    return result
-  } catch {
-    await group.shutdown()
-    throw error
-  }
-}
-
 /// Runs `body` on an event loop, with a connection to a new schema in which `script` was run.
 func withConnection(
   _ script: String = "", change: @Sendable (inout PostgresSettings) -> Void = { _ in },

@@ -147,7 +147,12 @@ import Testing
   }
 
   @Test func cancelsStatementAfterTimeout() async throws {
-    try await withTwo(change: { $0.statementTimeout = .milliseconds(50) }) { first, _ in
+    try await withConnection { patient, schema in
+      // Only this connection has the timeout, which creating the schema could exceed.
+      var settings = schema.settings
+      settings.statementTimeout = .milliseconds(500)
+      let first = try await PostgresConnection.connect(settings, on: patient.loop)
+      defer { first.close() }
       let error = await failure { _ = try await first.query("SELECT pg_sleep(60)", []) }
       guard case .overloaded? = error else {
         Issue.record("\(String(describing: error))")

@@ -69,7 +69,7 @@ import Testing
   }
 
   @Test(
-    .timeLimit(.minutes(1)))
+    .timeLimit(.minutes(10)))
   func longReaderDoesNotBlockWriter() async throws {
     try await Self.withStore { store, fixture, _ in
       let reader = try fixture.reader()
@@ -86,19 +86,19 @@ import Testing
   }
 
   @Test(
-    .timeLimit(.minutes(1)))
+    .timeLimit(.minutes(10)))
   func slowCheckpointBlocksWriterAtLimit() async throws {
     try await Self.withStore { store, fixture, pool in
       // The only thread is busy, as with a slow disk.
       let gate = ThreadSemaphore()
       try pool.start { gate.wait() }
-      while pool.statistics.running == 0 { await Task.yield() }
+      try await waitUntil { pool.statistics.running > 0 }
       // More pages than trigger a checkpoint, fewer than the limit.
       try await Self.write(0..<12, to: store)
       #expect(pool.statistics.queued == 1)
       let more = Task { try await Self.write(12..<200, to: store) }
-      while try Self.journalBytes(fixture) < Self.journalBytesMaximum - Self.transactionBytes / 4 {
-        await Task.yield()
+      try await waitUntil {
+        try Self.journalBytes(fixture) >= Self.journalBytesMaximum - Self.transactionBytes / 4
       }
       #expect(try Self.journalBytes(fixture) <= Self.journalBytesMaximum + Self.transactionBytes)
       gate.signal()

@@ -46,11 +46,7 @@ import Testing
     let fixture = try SQLiteFixture()
     let writer = try fixture.writer { $0.busyTimeout = .milliseconds(10) }
     try writer.run(script: "CREATE TABLE t (a INTEGER) STRICT")
-    let peer = Process()
-    let (toPeer, fromPeer) = (Pipe(), Pipe())
-    peer.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    peer.arguments = [
-      "python3", "-c",
+    let script =
       """
       import sqlite3, sys
       file = sqlite3.connect(sys.argv[1], isolation_level=None)
@@ -59,22 +55,14 @@ import Testing
       print("writing", flush=True)
       sys.stdin.readline()
       file.execute("COMMIT")
-      """, fixture.path,
-    ]
-    (peer.standardInput, peer.standardOutput) = (toPeer, fromPeer)
-    try peer.run()
-    var output = Data()
-    while !output.contains(UInt8(ascii: "\n")) {
-      let more = fromPeer.fileHandleForReading.available()
-      try #require(!more.isEmpty, "the peer ended")
-      output += more
-    }
+      """
+    let peer = try Subprocess("python3", ["-c", script, fixture.path])
+    #expect(try peer.next() == "writing")
     #expect(errorName { try writer.begin(.write) } == "busy")
     // Reading does not wait.
     #expect(try writer.count("t") == 0)
-    try toPeer.fileHandleForWriting.write(contentsOf: Data("go\n".utf8))
-    peer.waitUntilExit()
-    #expect(peer.terminationStatus == 0)
+    try peer.say("go")
+    #expect(try peer.wait() == .exited(0))
     try writer.begin(.write)
     try writer.statement("INSERT INTO t VALUES (2)").execute()
     try writer.commit()

@@ -1,5 +1,6 @@
 import Runtime
 import Synchronization
+import TestKit
 import Testing
 
 @testable import Database
@@ -130,7 +131,7 @@ import Testing
           Task {
             try await readers.read { _ throws(DatabaseError) in served.withLock { $0.append(number) } }
           })
-        while readers.load.waiting < number + 1 { await Task.yield() }
+        try await waitUntil { readers.load.waiting >= number + 1 }
       }
       let refused = Task { try await readers.read { _ throws(DatabaseError) in } }
       #expect(await name(of: refused) == "overloaded")
@@ -153,13 +154,13 @@ import Testing
       await begun.wait()
       for _ in 0..<20 {
         let waiting = Task { try await readers.read { _ throws(DatabaseError) in } }
-        while readers.load.waiting == 0 { await Task.yield() }
+        try await waitUntil { readers.load.waiting > 0 }
         waiting.cancel()
         #expect(await name(of: waiting) == "cancelled")
         #expect(readers.load == (0, 1))
       }
       let last = Task { try await Self.countItems(readers) }
-      while readers.load.waiting == 0 { await Task.yield() }
+      try await waitUntil { readers.load.waiting > 0 }
       proceed.set()
       try await first.value
       #expect(try await last.value == 10)
@@ -202,7 +203,7 @@ import Testing
       }
       await begun.wait()
       let waiting = Task { try await readers.read { _ throws(DatabaseError) in } }
-      while readers.load.waiting == 0 { await Task.yield() }
+      try await waitUntil { readers.load.waiting > 0 }
       let closing = Task { try await readers.close() }
       #expect(await name(of: waiting) == "closed")
       #expect(await name(of: Task { try await readers.read { _ throws(DatabaseError) in } }) == "closed")

@@ -28,9 +28,9 @@ import Testing
     let seed = UInt64.random(in: 1..<1 << 32)
     let changeCount = try await CrashedDisk(seed: seed).countChanges()
     #expect(changeCount > 40)
-    // Each run tests a sample of the calls, or all of them when VARVE_EVERY_CALL is 1.
-    let isEvery = ProcessInfo.processInfo.environment["VARVE_EVERY_CALL"] == "1"
-    let calls = isEvery ? Array(0..<changeCount) : (0..<6).map { _ in Int.random(in: 0..<changeCount) }
+    // A short run tests a sample of the calls.
+    let calls =
+      TestLength.isLong ? Array(0..<changeCount) : (0..<6).map { _ in Int.random(in: 0..<changeCount) }
     for call in calls {
       do {
         try await CrashedDisk(seed: seed).run(cutAfter: call)
@@ -215,7 +215,7 @@ private struct CrashedDisk {
     ]
     if kind == .postgres { arguments += ["--postgres", try PostgresServer.shared.get().address()] }
     do {
-      let output = try InteropProgram.run(Self.probe.path, arguments)
+      let output = try InteropProgram.run(BuiltProgram.url("projection-crash-probe").path, arguments)
       #expect(String(decoding: output, as: UTF8.self).hasSuffix("all invariants held\n"))
     } catch {
       Issue.record(
@@ -224,11 +224,4 @@ private struct CrashedDisk {
     }
   }
 
-  /// The probe's path, next to the test bundle.
-  private static let probe: URL = {
-    let bundle = CommandLine.arguments.first { $0.hasSuffix(".xctest") }
-    let program = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath()
-    return (bundle.map { URL(fileURLWithPath: $0) } ?? program).deletingLastPathComponent()
-      .appendingPathComponent("projection-crash-probe")
-  }()
 }

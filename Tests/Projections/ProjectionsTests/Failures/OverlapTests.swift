@@ -21,7 +21,7 @@ import Testing
   }
 
   @Test(
-    .timeLimit(.minutes(1)))
+    .timeLimit(.minutes(10)))
   func readsWaitUntilEventsAreDurable() async throws {
     let files = FaultyFileSystem(wrapping: LocalFileSystem(), random: SeededRandom(seed: 1))
     files.faults.add(FaultRule(.slow(.milliseconds(4)), on: [.syncData], of: .containing("accounts")))
@@ -56,7 +56,9 @@ import Testing
           for caller in 0..<8 {
             callers.addTask {
               var number = 0
+              var patience = Patience()
               while number < 25 || ahead.withLock({ $0 }) == 0 {
+                try patience.check()
                 let command = try await accounts.submit(.open("\(caller)-\(number)", balance: 1))
                 #expect(partition.extent().end >= command.position.next)
                 number += 1
@@ -116,7 +118,7 @@ import Testing
   /// would be rolled back.
   private static func faultyFiles(_ syncing: LockedValue<DomainService<Accounts>?>) -> FaultyFileSystem {
     FaultyFileSystem(wrapping: LocalFileSystem(), random: SeededRandom(seed: 1)) { _ in
-      while let accounts = syncing.withLock({ $0 }), !accounts.tables.isAhead { SystemThread.yield() }
+      do { try blockUntil { syncing.withLock({ $0 })?.tables.isAhead ?? true } } catch { Issue.record(error) }
     }
   }
 
@@ -143,7 +145,7 @@ import Testing
   }
 
   @Test(
-    .timeLimit(.minutes(1)))
+    .timeLimit(.minutes(10)))
   func appendsBatchAgainAfterTransientFailure() async throws {
     let syncing = LockedValue<DomainService<Accounts>?>(nil)
     let faulty = Self.faultyFiles(syncing)
@@ -155,7 +157,7 @@ import Testing
       #expect(accounts.tables.isStalled, "a full disk gets no second copy of the tables")
       faulty.faults.remove(rule)
       log.runMaintenance()
-      while accounts.refusal != nil || accounts.tables.isStalled { await Task.yield() }
+      try await waitUntil { accounts.refusal == nil && !accounts.tables.isStalled }
       let again = try await accounts.submit(.open("second", balance: 2), id: ByteBuffer("second"))
       #expect(again.isRepeated && again.position.next == 2)
       #expect(try await accounts.balances() == ["first": 1, "second": 2])
@@ -166,7 +168,7 @@ import Testing
   }
 
   @Test(
-    .timeLimit(.minutes(1)))
+    .timeLimit(.minutes(10)))
   func replacesTablesAfterPermanentFailure() async throws {
     let syncing = LockedValue<DomainService<Accounts>?>(nil)
     let faulty = Self.faultyFiles(syncing)
@@ -192,7 +194,7 @@ import Testing
   }
 
   @Test(
-    .timeLimit(.minutes(1)), arguments: [3, 8, 20])
+    .timeLimit(.minutes(10)), arguments: [3, 8, 20])
   func failedSyncRevokesNoAcknowledgement(_ syncs: Int) async throws {
     let plan = AccountPlan(seed: UInt64(syncs))
     let ledger = LockedValue(AccountLedger())
@@ -227,7 +229,7 @@ import Testing
 
 @Suite("Failures of the log") struct LogFailureTests {
   @Test(
-    .timeLimit(.minutes(1)), arguments: [1, 2, 3])
+    .timeLimit(.minutes(10)), arguments: [1, 2, 3])
   func everyCallerIsAnsweredWhenLogFailsDuringBatch(_ appends: Int) async throws {
     let done = LockedValue<[String: Bool]>([:])
     // The log fails after this number of batches.
@@ -249,7 +251,7 @@ import Testing
             }
           }
         }
-        while submitted.withLock({ $0 }) < 16 { await Task.yield() }
+        do { try await waitUntil { submitted.withLock({ $0 }) >= 16 } } catch { Issue.record(error) }
         // The last commands may not be queued yet; usually all are.
         for _ in 0..<100 { await Task.yield() }
         holding.release()

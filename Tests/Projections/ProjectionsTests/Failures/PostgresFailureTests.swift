@@ -60,7 +60,7 @@ import Testing
         }
         for round in 1...3 {
           // At one of the first 300 of some 400 acknowledgements.
-          while ledger.withLock({ $0.acknowledgements.count }) < 70 * round { await Task.yield() }
+          try await waitUntil { ledger.withLock({ $0.acknowledgements.count }) >= 70 * round }
           try server.kill()
           try server.restart()
         }
@@ -96,7 +96,7 @@ import Testing
       let waiting = """
         SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid = \(key) AND NOT granted
         """
-      while try server.psql(waiting).isEmpty { await Task.yield() }
+      try await waitUntil { try !server.psql(waiting).isEmpty }
       #expect(try server.psql("SELECT pg_terminate_backend(pid) FROM (\(waiting)) AS waiting") == "t")
       try await holder.release()
       let result = await outcome
@@ -109,7 +109,7 @@ import Testing
         #expect(try log.events(of: fixture.topic).count == 1)
       case .afterAppend: #expect(try result.get().position.next == 2)
       }
-      while accounts.refusal != nil { await Task.yield() }
+      try await waitUntil { accounts.refusal == nil }
       let again = try await accounts.submit(.open("b", balance: 2), id: ByteBuffer("b"))
       #expect(again.isRepeated == (moment == .afterAppend))
       #expect(try log.events(of: fixture.topic).count == 2)
@@ -129,6 +129,7 @@ import Testing
       try server.stop(.fast)
       try server.startAsStandby()
       var refusal: EngineError?
+      var patience = Patience()
       while refusal == nil {
         do throws(CommandError<AccountError>) {
           try await accounts.submit(.move(from: "a", to: "b", cents: 7))
@@ -136,12 +137,12 @@ import Testing
           guard case .unavailable(.database(let cause), isCertain: true) = error else { throw error }
           // The first error is the lost connection, the next one the standby's.
           if case .storage = cause { refusal = .database(cause) }
-          await Task.yield()
+          try await patience.pause()
         }
       }
       #expect(try log.events(of: fixture.topic).count == 2)
       try server.promote()
-      while accounts.refusal != nil { await Task.yield() }
+      try await waitUntil { accounts.refusal == nil }
       let done = try await accounts.submit(.move(from: "a", to: "b", cents: 7))
       #expect(try await totals.totals(atLeast: done.position) == ["a": 7])
       let lastErrors = engine.statuses.compactMap(\.lastError)
@@ -168,6 +169,7 @@ import Testing
       let schema = try await schema(fixture)
       try strike(state, times: 2, moment.trigger(calling: "\(schema).strike"), in: schema, server)
       var accepted: AcceptedCommand<Varve_Testing_V1_AccountReply>?
+      var patience = Patience()
       while accepted == nil {
         do throws(CommandError<AccountError>) {
           accepted = try await accounts.submit(.open("b", balance: 2), id: ByteBuffer("b"))
@@ -175,7 +177,7 @@ import Testing
           guard case .unavailable(.database, isCertain: true) = error, moment == .beforeAppend else {
             throw error
           }
-          await Task.yield()
+          try await patience.pause()
         }
       }
       let position = try #require(accepted).position
@@ -201,7 +203,7 @@ import Testing
       try await accounts.submit(.open("a", balance: 100))
       try await accounts.submit(.open("b", balance: 0))
       try await accounts.submit(.move(from: "a", to: "b", cents: 7))
-      while try server.psql("SELECT is_called FROM \(schema).strikes") == "f" { await Task.yield() }
+      try await waitUntil { try server.psql("SELECT is_called FROM \(schema).strikes") != "f" }
       // A later event must not make the follower skip the failed one.
       let last = try await accounts.submit(.move(from: "a", to: "b", cents: 5))
       #expect(try await totals.totals(atLeast: last.position) == ["a": 12])

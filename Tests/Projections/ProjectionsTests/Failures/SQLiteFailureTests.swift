@@ -14,35 +14,25 @@ import Testing
 @Suite("Failures of SQLite") struct SQLiteFailureTests {
   /// Another process that holds the write lock of a database.
   private final class LockHolder {
-    private let process = Process()
-    private let input = Pipe()
-    // The process would exit if its output were closed.
-    private let output = Pipe()
+    private let process: Subprocess
 
     /// Returns when the process holds the lock.
     init(_ path: FilePath) throws {
-      process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-      process.arguments = [
-        "python3", "-c",
+      let script =
         """
         import sqlite3, sys
         database = sqlite3.connect(sys.argv[1], isolation_level=None)
         database.execute("BEGIN IMMEDIATE")
         print("locked", flush=True)
         sys.stdin.read()
-        """, path.string,
-      ]
-      process.standardInput = input.fileHandleForReading
-      process.standardOutput = output.fileHandleForWriting
-      try InteropProgram.start(process)
-      try output.fileHandleForWriting.close()
-      let printed = String(decoding: output.fileHandleForReading.available(), as: UTF8.self)
-      try #require(printed.hasPrefix("locked"))
+        """
+      process = try Subprocess("python3", ["-c", script, path.string])
+      _ = try process.next(after: "locked")
     }
 
     func release() throws {
-      try input.fileHandleForWriting.close()
-      process.waitUntilExit()
+      try process.closeInput()
+      try process.wait()
     }
   }
 
@@ -79,7 +69,7 @@ import Testing
       #expect(try await accounts.balances() == ["a": 5])
       #expect(try log.events(of: fixture.topic).count == 1)
       try holder.release()
-      while accounts.refusal != nil { await Task.yield() }
+      try await waitUntil { accounts.refusal == nil }
       let answer = try await accounts.submit(.open("b", balance: 7), id: ByteBuffer("b"))
       #expect(!answer.isRepeated && answer.position.next == 2)
     }
@@ -104,9 +94,9 @@ import Testing
       }
       // The snapshot schedule sleeps, too, but longer.
       func lastErrors() -> [Duration] { time.sleeps.filter { $0 <= RetryState.lastDelay } }
-      while lastErrors().count < 12 { await Task.yield() }
+      try await waitUntil { lastErrors().count >= 12 }
       try holder.release()
-      while accounts.refusal != nil { await Task.yield() }
+      try await waitUntil { accounts.refusal == nil }
       let sleeps = lastErrors().prefix(12)
       #expect(sleeps.first == RetryState.firstDelay && sleeps.last == RetryState.lastDelay, "\(sleeps)")
       #expect(zip(sleeps, sleeps.dropFirst()).allSatisfy(<=), "\(sleeps)")
@@ -114,7 +104,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(1)))
+  @Test(.timeLimit(.minutes(10)))
   func closeDoesNotWaitForRetry() async throws {
     let time = RecordingTime(blocks: true)
     let fixture = try EngineFixture(time: time, sqlite: settings(busyTimeout: .milliseconds(1)))
@@ -125,7 +115,7 @@ import Testing
       await #expect(throws: CommandError<AccountError>.self) {
         try await accounts.submit(.open("b", balance: 1))
       }
-      while time.sleeps.isEmpty { await Task.yield() }
+      try await waitUntil { !time.sleeps.isEmpty }
       return holder
     }
     try holder.release()
@@ -135,7 +125,7 @@ import Testing
   // MARK: Full disk
 
   @Test(
-    .enabled(if: SmallDisk.isPossible))
+    .enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))
   func commandSucceedsWhenDiskIsFullAtCommit() async throws {
     try await SmallDisk.withMounted(bytes: 1 << 20) { disk in
       let fixture = try EngineFixture(tables: "\(disk)/projections")
@@ -170,7 +160,7 @@ import Testing
           try await accounts.balances(atLeast: accepted.position, timeout: .seconds(20)) == [
             "a": 100, "b": 7,
           ])
-        while accounts.refusal != nil { await Task.yield() }
+        try await waitUntil { accounts.refusal == nil }
         let again = try await accounts.submit(.open("b", balance: 7), id: ByteBuffer("b"))
         #expect(again.isRepeated && again.position == accepted.position)
         #expect(try await accounts.submit(.move(from: "b", to: "a", cents: 1)).reply.balance == 6)

@@ -4,6 +4,7 @@ import Database
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @testable import Projections
@@ -33,8 +34,10 @@ import Testing
         for index in 0..<4 {
           group.addTask {
             var done = 0
+            var patience = Patience()
             // Continues until three swaps have happened.
             while done < 40 || rebuilds.withLock({ $0 }) < 3 {
+              try patience.check()
               let id = ByteBuffer("\(index) \(done)")
               let moved = try await accounts.submit(.move(from: "a", to: "b", cents: 1), id: id)
               // An accepted change is visible at once, in the old and the new tables.
@@ -145,7 +148,7 @@ import Testing
       try await accounts.submit(.open("b", balance: 0))
       // The second transfer stops the totals.
       for cents in [1, 13, 2] { try await accounts.submit(.move(from: "a", to: "b", cents: Int64(cents))) }
-      while totals.lastErrors.isEmpty { await Task.yield() }
+      try await waitUntil { !totals.lastErrors.isEmpty }
       var text = ByteBuffer()
       registry.render(into: &text)
       let lines = Set(try #require(String(validating: text)).split(separator: "\n").map(String.init))

@@ -3,6 +3,7 @@ import Core
 import Database
 import Log
 import Runtime
+import TestKit
 import Testing
 
 @testable import Projections
@@ -50,7 +51,7 @@ import Testing
       try await accounts.submit(.open("a", balance: 100))
       try await accounts.submit(.open("b", balance: 0))
       for cents in [1, 13, 2] { try await accounts.submit(.move(from: "a", to: "b", cents: Int64(cents))) }
-      while totals.lastErrors.isEmpty { await Task.yield() }
+      try await waitUntil { !totals.lastErrors.isEmpty }
       // Earlier events are applied, and the domain continues.
       #expect(try await totals.totals() == ["a": 1])
       let failure = try #require(totals.stoppedAt(partition))
@@ -62,12 +63,12 @@ import Testing
     let last = try await fixture.withEngine { engine, _ in
       let accounts = try await engine.open(fixture.domain)
       let totals = try await engine.follow(MoveTotals(topic: fixture.topic))
-      while totals.lastErrors.isEmpty { await Task.yield() }
+      try await waitUntil { !totals.lastErrors.isEmpty }
       #expect(totals.stoppedAt(partition)?.offset == 3)
       try await engine.skip("move_totals", past: 3, of: partition, reason: "known to be wrong")
       let last = try await accounts.submit(.move(from: "a", to: "b", cents: 8))
       #expect(try await totals.totals(atLeast: last.position) == ["a": 15])
-      while !totals.lastErrors.isEmpty { await Task.yield() }
+      try await waitUntil { totals.lastErrors.isEmpty }
       #expect(try await totals.tables.storedFailure(partition) == nil)
       return last
     }
@@ -96,7 +97,7 @@ import Testing
       let headers = type.isEmpty ? [] : [RecordHeader(key: "ce_type", value: ByteBuffer(type))]
       try await log.topic(fixture.topic).partitions[0].append(
         Record(key: ByteBuffer("a"), value: ByteBuffer([0xff, 0xff, 0xff]), headers: headers))
-      while totals.lastErrors.isEmpty { await Task.yield() }
+      try await waitUntil { !totals.lastErrors.isEmpty }
       let failure = try #require(totals.stoppedAt(partition))
       #expect(failure.offset == 1 && failure.cause.contains(reason), "\(failure)")
       // The domain reads the same topic, so it stops, too, and its commands fail.
@@ -105,7 +106,7 @@ import Testing
       }
       try await engine.skip("move_totals", past: 1, of: partition, reason: "not ours")
       try await engine.skip("accounts", past: 1, of: partition, reason: "not ours")
-      while accounts.refusal != nil { await Task.yield() }
+      try await waitUntil { accounts.refusal == nil }
       let opened = try await accounts.submit(.open("b", balance: 1))
       #expect(try await accounts.tables.storedFailure(partition) == nil)
       #expect(try await totals.totals(atLeast: opened.position).isEmpty)

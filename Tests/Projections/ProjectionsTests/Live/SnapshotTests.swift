@@ -73,7 +73,7 @@ import Testing
     let engine = ProjectionEngine(configuration, log: log, pool: fixture.pool)
     let accounts = try await engine.open(fixture.domain)
     for number in 0..<6 { try await accounts.submit(.open("\(number)", balance: 1)) }
-    while try fixture.directory.snapshotList(of: "accounts").isEmpty { await Task.yield() }
+    try await waitUntil { try !fixture.directory.snapshotList(of: "accounts").isEmpty }
     try await engine.close()
     try await log.close()
   }

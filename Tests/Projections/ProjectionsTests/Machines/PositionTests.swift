@@ -1,6 +1,7 @@
 import Database
 import Log
 import Runtime
+import TestKit
 import Testing
 
 @testable import Projections
@@ -57,12 +58,12 @@ import Testing
     #expect(watch.next == 7)
   }
 
-  @Test func waitEndsByTimeoutOrCancellation() async {
+  @Test func waitEndsByTimeoutOrCancellation() async throws {
     let time = ManualTime()
     let watch = PositionNotifier(0, time: time)
     async let late = watch.wait(for: 1, timeout: .seconds(1))
     // The clock wakes only tasks that sleep already.
-    while time.sleeperCount == 0 { await Task.yield() }
+    try await waitUntil { time.sleeperCount > 0 }
     time.advance(by: .seconds(1))
     #expect(await !late)
     let task = Task { await watch.wait(for: 1, timeout: .seconds(60)) }

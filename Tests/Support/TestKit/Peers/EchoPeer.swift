@@ -1,5 +1,4 @@
 import Foundation
-import Glibc
 
 /// A Python program with grpcio and the Echo service, as client or server.
 public enum EchoPeer {
@@ -9,11 +8,7 @@ public enum EchoPeer {
     try writeMessages(to: folder)
     let source = try self.source(script)
     let all = [folder.url("").path] + arguments
-    let output = try await withCheckedThrowingContinuation { continuation in
-      Thread.detachNewThread {
-        continuation.resume(with: Swift.Result { try InteropProgram.python(source, all, input: "") })
-      }
-    }
+    let output = try await blocking { try InteropProgram.python(source, all, input: "") }
     return output.split(separator: "\n").map { String($0) }
   }
 
@@ -35,9 +30,7 @@ public enum EchoPeer {
 /// `@unchecked Sendable`: only the process changes, and any thread may end it.
 public final class EchoPeerServer: @unchecked Sendable {
   private let folder: TemporaryFolder
-  private let process = Process()
-  private let input = Pipe()
-  private let output = Pipe()
+  private let process: Subprocess
   /// The server's port on 127.0.0.1.
   public let port: UInt16
 
@@ -47,29 +40,15 @@ public final class EchoPeerServer: @unchecked Sendable {
   public init(_ arguments: [String] = []) throws {
     folder = try TemporaryFolder()
     try EchoPeer.writeMessages(to: folder)
-    process.executableURL = Repository.root.appendingPathComponent(".venv/bin/python")
-    process.arguments =
-      ["-X", "utf8", "-c", try EchoPeer.source("grpc_server_peer.py"), folder.url("").path] + arguments
-    process.standardInput = input
-    process.standardOutput = output
-    try InteropProgram.start(process)
-    var line = Data()
-    while line.last != UInt8(ascii: "\n") {
-      let more = output.fileHandleForReading.available()
-      if more.isEmpty { throw InteropProgram.Failure("the Python server did not start") }
-      line.append(more)
-    }
-    guard let port = UInt16(String(decoding: line.dropLast(), as: UTF8.self)) else {
-      throw InteropProgram.Failure("the Python server printed no port")
+    process = try Subprocess(
+      Repository.root.appendingPathComponent(".venv/bin/python").path,
+      ["-X", "utf8", "-c", try EchoPeer.source("grpc_server_peer.py"), folder.url("").path] + arguments)
+    guard let port = UInt16(try process.next()) else {
+      throw TestFailure("the Python server printed no port")
     }
     self.port = port
   }
 
   /// Kills the server.
-  public func kill() {
-    if process.isRunning { Glibc.kill(process.processIdentifier, SIGKILL) }
-    process.waitUntilExit()
-  }
-
-  deinit { kill() }
+  public func kill() { process.kill() }
 }

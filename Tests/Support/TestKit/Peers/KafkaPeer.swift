@@ -44,7 +44,7 @@ public final class KafkaPeer: Sendable {
     }
   }
 
-  deinit { server.stop(SIGKILL) }
+  deinit { server.kill() }
 
   /// Lets the server no longer respond.
   public func pause() { server.signal(SIGSTOP) }
@@ -53,7 +53,7 @@ public final class KafkaPeer: Sendable {
 
   /// Kills the server and starts it again, with its data if it has any on disk.
   public func restart() throws {
-    server.stop(SIGKILL)
+    server.kill()
     try server.start()
   }
 }

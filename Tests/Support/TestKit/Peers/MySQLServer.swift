@@ -20,8 +20,8 @@ public final class MySQLServer: @unchecked Sendable {
   /// The port on 127.0.0.1. The user root has no password.
   public let port: UInt16
   private let options: [String]
-  private let lifeline: FileHandle
-  private var process: Process?
+  private let lifeline: Subprocess
+  private var process: Subprocess?
 
   /// Creates a server with a binlog as change data capture needs it, and starts it.
   ///
@@ -31,7 +31,7 @@ public final class MySQLServer: @unchecked Sendable {
     self.options = options
     // TMPDIR may be too long for the path of a socket.
     var template = Array("/tmp/varve-mysql-XXXXXX".utf8CString)
-    guard mkdtemp(&template) != nil else { throw InteropProgram.Failure("mkdtemp failed with \(errno)") }
+    guard mkdtemp(&template) != nil else { throw TestFailure("mkdtemp failed with \(errno)") }
     let folder = String(decoding: template.dropLast().map(UInt8.init(bitPattern:)), as: UTF8.self)
     self.folder = folder
     port = try freePort()
@@ -56,17 +56,13 @@ public final class MySQLServer: @unchecked Sendable {
     try start()
   }
 
-  deinit {
-    do { try lifeline.close() } catch { print("the watchdog of \(folder) could not be told: \(error)") }
-  }
-
   private var redoLog: [String] { ["--innodb-redo-log-capacity=64M"] }
 
   private func program() throws -> String {
     if version.isMariaDB { return "/usr/sbin/mariadbd" }
     let path = Repository.root.appendingPathComponent(".peers/\(version.rawValue)/bin/mysqld").path
     guard FileManager.default.isExecutableFile(atPath: path) else {
-      throw InteropProgram.Failure("\(path) is missing: run scripts/setup, which installs it")
+      throw TestFailure("\(path) is missing: run scripts/setup, which installs it")
     }
     return path
   }
@@ -86,37 +82,29 @@ public final class MySQLServer: @unchecked Sendable {
       version.isMariaDB
       ? ["--log-bin=binlog", "--binlog-format=ROW"]
       : ["--mysqlx=OFF", "--gtid-mode=ON", "--enforce-gtid-consistency", "--performance-schema=OFF"] + redoLog
-    let process = Process()
-    process.executableURL = URL(fileURLWithPath: try program())
-    process.arguments = arguments + options
-    process.standardInput = FileHandle.nullDevice
-    process.standardOutput = FileHandle.nullDevice
-    process.standardError = FileHandle.nullDevice
-    try InteropProgram.start(process)
+    let process = try Subprocess(
+      try program(), arguments + options, input: .null, output: .null, errors: .null)
     self.process = process
-    let deadline = Date(timeIntervalSinceNow: 60)
-    while process.isRunning && Date() < deadline {
-      do {
-        _ = try sql("SELECT 1")
-        return
-      } catch { usleep(50_000) }  // lint:allow-sleep: the server does not tell when it is ready
-    }
+    try blockUntil { try !process.isRunning || answers() }
+    if process.isRunning { return }
     let log = try String(contentsOfFile: "\(folder)/log", encoding: .utf8)
-    throw InteropProgram.Failure("\(version.rawValue) did not start: \(log.suffix(2000))")
+    throw TestFailure("\(version.rawValue) did not start: \(log.suffix(2000))")
+  }
+
+  private func answers() throws -> Bool {
+    do {
+      try sql("SELECT 1")
+      return true
+    } catch is TestFailure {
+      return false
+    }
   }
 
   /// Stops the server, and waits for its end.
-  public func stop() { end(SIGTERM) }
+  public func stop() { process?.kill(SIGTERM) }
 
   /// Kills the server, and waits for its end.
-  public func kill() { end(SIGKILL) }
-
-  private func end(_ signal: Int32) {
-    guard let process else { return }
-    Glibc.kill(process.processIdentifier, signal)
-    process.waitUntilExit()
-    self.process = nil
-  }
+  public func kill() { process?.kill() }
 
   // MARK: Statements
 

@@ -7,19 +7,17 @@ public final class NginxServer {
     FileManager.default.isExecutableFile(atPath: $0)
   }
 
-  /// True when nginx is installed.
-  public static var isInstalled: Bool { program != nil }
-
   private let folder: TemporaryFolder
-  private let process = Process()
-  private let log = Pipe()
+  private let process: Subprocess
 
   /// The path of the Unix socket.
   public var socket: String { folder.path("socket") }
 
   /// Starts an nginx that serves `text` as a file with a modification time, and waits until it listens.
   public init(file: String, text: String, modifiedSeconds: Int64) throws {
-    guard let program = Self.program else { throw InteropProgram.Failure("nginx is not installed") }
+    guard let program = Self.program else {
+      throw TestFailure("nginx is missing: run scripts/setup, which installs it")
+    }
     folder = try TemporaryFolder()
     try Data(text.utf8).write(to: folder.url(file))
     try FileManager.default.setAttributes(
@@ -40,26 +38,19 @@ public final class NginxServer {
       }
       """
     try Data(configuration.utf8).write(to: folder.url("nginx.conf"))
-    process.executableURL = URL(fileURLWithPath: program)
-    process.arguments = ["-p", folder.path, "-c", folder.path("nginx.conf"), "-e", "stderr"]
-    process.standardError = log
-    try InteropProgram.start(process)
+    let log = folder.path("log")
+    let process = try Subprocess(
+      program, ["-p", folder.path, "-c", folder.path("nginx.conf"), "-e", "stderr"], input: .null,
+      output: .null, errors: .file(log))
+    self.process = process
     // The log reports the first worker; the socket exists before that.
-    var output = Data()
-    while output.range(of: Data("start worker process".utf8)) == nil {
-      let more = log.fileHandleForReading.available()
-      guard !more.isEmpty else {
-        throw InteropProgram.Failure("nginx ended: \(String(decoding: output, as: UTF8.self))")
-      }
-      output.append(more)
+    try blockUntil {
+      let text = try String(contentsOfFile: log, encoding: .utf8)
+      guard process.isRunning else { throw TestFailure("nginx ended: \(text)") }
+      return text.contains("start worker process")
     }
   }
 
-  deinit {
-    process.terminate()
-    // Otherwise nginx would wait until its log is read.
-    log.fileHandleForReading.readabilityHandler = { _ = $0.available() }
-    process.waitUntilExit()
-    log.fileHandleForReading.readabilityHandler = nil
-  }
+  // The worker would survive SIGKILL to the master.
+  deinit { process.kill(SIGTERM) }
 }

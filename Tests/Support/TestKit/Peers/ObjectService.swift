@@ -36,7 +36,7 @@ public final class ObjectService: Sendable {
     _ = try InteropProgram.python(Self.bucketScript, [endpoint, key.id, key.secret, bucket], input: "")
   }
 
-  deinit { for server in servers.reversed() { server.stop(SIGKILL) } }
+  deinit { for server in servers.reversed() { server.kill() } }
 
   /// The process that serves S3.
   public var server: SeaweedServer { servers[servers.count - 1] }
@@ -68,7 +68,7 @@ public final class ObjectService: Sendable {
       }, until: { $0.get("/moto-api/").contains("200 OK") })
     let words = try InteropProgram.python(userScript, ["http://127.0.0.1:\(server.port)"], input: "")
       .split(whereSeparator: \.isWhitespace)
-    guard words.count == 2 else { throw InteropProgram.Failure("moto has made no user: \(server.logText)") }
+    guard words.count == 2 else { throw TestFailure("moto has made no user: \(server.logText)") }
     return ([server], Key(id: String(words[0]), secret: String(words[1])))
   }
 

@@ -38,7 +38,7 @@ public final class PostgresServer: @unchecked Sendable {
   private let programs: String
   private let account: [String]
   /// The watchdog stops the server and removes the folder when this is closed.
-  private let lifeline: FileHandle
+  private let lifeline: Subprocess
 
   /// Creates a server, and starts it.
   public init(_ access: Access = .open) throws {
@@ -49,12 +49,12 @@ public final class PostgresServer: @unchecked Sendable {
       ? ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"] : []
     // TMPDIR may be too long for the path of a socket.
     var template = Array("/tmp/varve-pg-XXXXXX".utf8CString)
-    guard mkdtemp(&template) != nil else { throw InteropProgram.Failure("mkdtemp failed with \(errno)") }
+    guard mkdtemp(&template) != nil else { throw TestFailure("mkdtemp failed with \(errno)") }
     let folder = String(decoding: template.dropLast().map(UInt8.init(bitPattern:)), as: UTF8.self)
     self.folder = folder
     if !account.isEmpty, let postgres = getpwnam("postgres") {
       guard chown(folder, postgres.pointee.pw_uid, postgres.pointee.pw_gid) == 0 else {
-        throw InteropProgram.Failure("chown of \(folder) failed with \(errno)")
+        throw TestFailure("chown of \(folder) failed with \(errno)")
       }
     }
     port = try freePort()
@@ -69,10 +69,6 @@ public final class PostgresServer: @unchecked Sendable {
     try start()
   }
 
-  deinit {
-    do { try lifeline.close() } catch { print("the watchdog of \(folder) could not be told: \(error)") }
-  }
-
   // MARK: Start and stop
 
   /// Starts the server, and waits until it accepts connections.
@@ -80,13 +76,15 @@ public final class PostgresServer: @unchecked Sendable {
     _ = try InteropProgram.run(
       "env",
       ["-C", folder, "bash", "-c", Watchdog.lettingGo + "exec \"$@\"", "start"] + account + [
-        "\(programs)/pg_ctl", "-D", "\(folder)/data", "-l", "\(folder)/log", "-w", "-t", "60", "-s", "start",
+        "\(programs)/pg_ctl", "-D", "\(folder)/data", "-l", "\(folder)/log", "-w", "-t",
+        "\(Patience.seconds)", "-s", "start",
       ])
   }
 
   /// Stops the server, and waits for its end.
   public func stop(_ how: Stop) throws {
-    try run("pg_ctl", ["-D", "\(folder)/data", "-m", how.rawValue, "-w", "-t", "60", "-s", "stop"])
+    try run(
+      "pg_ctl", ["-D", "\(folder)/data", "-m", how.rawValue, "-w", "-t", "\(Patience.seconds)", "-s", "stop"])
   }
 
   /// Starts the stopped server as a standby without a primary, which is read-only.
@@ -97,34 +95,33 @@ public final class PostgresServer: @unchecked Sendable {
 
   /// Makes a standby writable.
   public func promote() throws {
-    try run("pg_ctl", ["-D", "\(folder)/data", "-w", "-t", "60", "-s", "promote"])
+    try run("pg_ctl", ["-D", "\(folder)/data", "-w", "-t", "\(Patience.seconds)", "-s", "promote"])
   }
 
   /// Sends SIGKILL to the postmaster, and returns at once. Its children end when they notice.
   public func kill() throws {
     guard Glibc.kill(try process(), SIGKILL) == 0 else {
-      throw InteropProgram.Failure("the server could not be killed: \(errno)")
+      throw TestFailure("the server could not be killed: \(errno)")
     }
   }
 
   /// Starts the server after `kill`, with retries while old processes still run.
   public func restart() throws {
-    var last: any Error = InteropProgram.Failure("never tried")
-    for _ in 0..<100 {
+    var patience = Patience()
+    while true {
       do {
         return try start()
-      } catch {
-        last = error
+      } catch let failure {
+        do { try patience.block() } catch { throw failure }
       }
     }
-    throw last
   }
 
   /// The process id of the postmaster.
   public func process() throws -> pid_t {
     let text = try String(contentsOfFile: "\(folder)/data/postmaster.pid", encoding: .utf8)
     guard let number = text.split(separator: "\n").first.flatMap({ pid_t($0) }) else {
-      throw InteropProgram.Failure("\(folder)/data/postmaster.pid names no process")
+      throw TestFailure("\(folder)/data/postmaster.pid names no process")
     }
     return number
   }
@@ -203,7 +200,7 @@ public final class PostgresServer: @unchecked Sendable {
         certificate,
       ])
     guard chmod(key, 0o600) == 0 && chmod(certificate, 0o644) == 0 else {
-      throw InteropProgram.Failure("chmod failed with \(errno)")
+      throw TestFailure("chmod failed with \(errno)")
     }
   }
 
@@ -212,7 +209,7 @@ public final class PostgresServer: @unchecked Sendable {
     try Data(text.utf8).write(to: URL(fileURLWithPath: path), options: [])
     if !account.isEmpty, let postgres = getpwnam("postgres") {
       guard chown(path, postgres.pointee.pw_uid, postgres.pointee.pw_gid) == 0, chmod(path, 0o600) == 0 else {
-        throw InteropProgram.Failure("chown of \(path) failed with \(errno)")
+        throw TestFailure("chown of \(path) failed with \(errno)")
       }
     }
   }
@@ -228,7 +225,7 @@ public final class PostgresServer: @unchecked Sendable {
       FileManager.default.isExecutableFile(atPath: "\(all)/\(version)/bin/initdb")
     }
     guard let newest else {
-      throw InteropProgram.Failure("no PostgreSQL server in \(all): run scripts/setup, which installs it")
+      throw TestFailure("no PostgreSQL server in \(all): run scripts/setup, which installs it")
     }
     return "\(all)/\(newest)/bin"
   }

@@ -21,9 +21,10 @@ public final class SeaweedServer: @unchecked Sendable {
   private var arguments: [String] = []
   private let readiness: (SeaweedServer) -> Bool
   private let lock = NSLock()
-  private let output = ProcessOutput()
-  private var process: Process?
-  private var lifeline: FileHandle?
+  /// Apart from `folder`, which holds only what the server puts there.
+  private let logFolder: TemporaryFolder
+  private var process: Subprocess?
+  private var lifeline: Subprocess?
 
   // MARK: Which
 
@@ -89,7 +90,7 @@ public final class SeaweedServer: @unchecked Sendable {
     _ program: String, _ arguments: (SeaweedServer) throws -> [String],
     until readiness: @escaping (SeaweedServer) -> Bool, environment: [String: String] = [:]
   ) throws -> SeaweedServer {
-    var last: any Error = InteropProgram.Failure("never tried")
+    var last: any Error = TestFailure("never tried")
     // A port that was free may be taken a moment later.
     for _ in 0..<3 {
       do {
@@ -111,72 +112,70 @@ public final class SeaweedServer: @unchecked Sendable {
     self.environment = environment
     self.readiness = readiness
     folder = try TemporaryFolder()
+    logFolder = try TemporaryFolder()
     port = try freePort()
     self.arguments = try arguments(self)
   }
 
-  deinit { stop(SIGKILL) }
+  deinit { kill() }
 
   /// Starts it again, after `stop`, on the same ports and files, and returns when it is ready.
   public func start() throws {
-    let process = Process()
-    process.executableURL = URL(fileURLWithPath: program)
-    process.arguments = arguments
-    process.environment = ProcessInfo.processInfo.environment.merging(environment) { $1 }
-    process.currentDirectoryURL = folder.url("")
-    let output = output.newPipe()
-    process.standardInput = FileHandle.nullDevice
-    process.standardOutput = output
-    process.standardError = output
-    try InteropProgram.start(process)
-    lock.withLock { self.process = process }
+    let log = Subprocess.Stream.file(logFolder.path("log"))
+    let process = try Subprocess(
+      program, arguments, environment: environment, in: folder.path, input: .null, output: log, errors: log)
     // The kernel reuses process ids, so the watchdog is told when the server has ended.
-    let lifeline = try Watchdog.start(
-      "[ -n \"$(cat)\" ] || kill -9 \"$1\"", ["\(process.processIdentifier)"])
-    lock.withLock { self.lifeline = lifeline }
-    let end = Date(timeIntervalSinceNow: 30)
-    while !readiness(self) {
-      guard process.isRunning && Date() < end else {
-        stop(SIGKILL)
-        throw InteropProgram.Failure(
-          "\(program) \(arguments.joined(separator: " ")) was not ready: \(logText)")
+    let lifeline = try Watchdog.start("[ -n \"$(cat)\" ] || kill -9 \"$1\"", ["\(process.pid)"])
+    lock.withLock { (self.process, self.lifeline) = (process, lifeline) }
+    do {
+      try blockUntil {
+        if readiness(self) { return true }
+        guard process.isRunning else { throw TestFailure("it has ended") }
+        return false
       }
-      self.output.waitForMore()
+    } catch {
+      kill()
+      throw TestFailure("\(program) \(arguments.joined(separator: " ")) was not ready, \(error): \(logText)")
     }
   }
 
   /// Its process.
-  public var processIdentifier: pid_t? { lock.withLock { process?.processIdentifier } }
+  public var processIdentifier: pid_t? { lock.withLock { process?.pid } }
 
-  public var logText: String { output.text }
-
-  /// Returns when it prints something, or has been silent for a moment.
-  func waitForOutput() { output.waitForMore() }
+  /// The output of all its runs.
+  public var logText: String {
+    String(decoding: FileManager.default.contents(atPath: logFolder.path("log")) ?? Data(), as: UTF8.self)
+  }
 
   /// Sends it a signal.
-  public func signal(_ number: Int32) {
-    if let process = processIdentifier { kill(process, number) }
-  }
+  public func signal(_ number: Int32) { lock.withLock { process }?.signal(number) }
 
   /// Returns when it has ended by itself.
   ///
   /// - Returns: its exit status, or the signal that ended it; nil when it was not running.
-  public func wait() -> Int32? { stop(0) }
+  public func wait() throws -> Int32? { try stop(0) }
 
   /// Sends it a signal, and returns when it has ended.
   ///
   /// - Returns: its exit status, or the signal that ended it; nil when it was not running.
   @discardableResult
-  public func stop(_ signal: Int32 = SIGINT) -> Int32? {
+  public func stop(_ signal: Int32 = SIGINT) throws -> Int32? {
     let (running, lifeline) = lock.withLock {
       defer { (process, self.lifeline) = (nil, nil) }
       return (process, self.lifeline)
     }
     guard let running else { return nil }
-    if running.isRunning { kill(running.processIdentifier, signal) }
-    running.waitUntilExit()
-    lifeline?.write(Data("stopped".utf8))
-    return running.terminationStatus
+    running.signal(signal)
+    let ending = try running.wait()
+    try lifeline?.write("stopped")
+    switch ending {
+    case .exited(let number), .signalled(let number): return number
+    }
+  }
+
+  /// Kills it, and returns when it has ended.
+  public func kill() {
+    do { try stop(SIGKILL) } catch { print("after SIGKILL: \(error)") }
   }
 
   // MARK: Asking
@@ -206,7 +205,7 @@ public final class SeaweedServer: @unchecked Sendable {
 
   private static func connect(_ port: UInt16) -> Int32? {
     let socket = Glibc.socket(AF_INET, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
-    var timeout = timeval(tv_sec: 5, tv_usec: 0)
+    var timeout = timeval(tv_sec: Patience.seconds, tv_usec: 0)
     setsockopt(socket, SOL_SOCKET, SO_RCVTIMEO, &timeout, socklen_t(MemoryLayout<timeval>.size))
     guard withLoopback(port, { Glibc.connect(socket, $0, $1) }) == 0 else {
       close(socket)

@@ -19,16 +19,10 @@ public final class StallingProxy {
     port = program.port
   }
 
-  deinit { program.stop(SIGKILL) }
+  deinit { program.kill() }
 
   /// Waits until the proxy has stopped forwarding.
-  public func waitUntilStalled() throws {
-    let end = Date(timeIntervalSinceNow: 60)
-    while !program.logText.contains("stalled") {
-      guard Date() < end else { throw InteropProgram.Failure("so many bytes never came: \(program.logText)") }
-      program.waitForOutput()
-    }
-  }
+  public func waitUntilStalled() throws { try blockUntil { program.logText.contains("stalled") } }
 
   /// Forwards everything again, including the bytes that were held back.
   public func goOn() throws { try Data().write(to: program.folder.url("go-on")) }

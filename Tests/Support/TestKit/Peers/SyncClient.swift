@@ -14,16 +14,16 @@ public final class SyncClient {
     var path: String { Repository.root.appendingPathComponent("Tests/System/clients/\(rawValue)").path }
   }
 
-  private let issuer: InteropConversation
+  private let issuer: Subprocess
   /// The port of the identity provider.
   public let issuerPort: UInt16
 
   /// Starts an identity provider.
   public init() throws {
-    issuer = try InteropConversation(Self.python, [Script.client.path, "issuer"])
+    issuer = try Subprocess(Self.python, [Script.client.path, "issuer"])
     let line = try issuer.next()
     guard let port = UInt16(line) else {
-      throw InteropProgram.Failure("the identity provider did not say where it is: \(line)")
+      throw TestFailure("the identity provider did not say where it is: \(line)")
     }
     issuerPort = port
   }
@@ -44,8 +44,8 @@ public final class SyncClient {
   /// - Parameter authority: the path of the CA certificate, or nil for connections without TLS.
   public static func talk(
     _ script: Script, _ arguments: [String], authority: String? = nil
-  ) throws -> InteropConversation {
-    try InteropConversation(
+  ) throws -> Subprocess {
+    try Subprocess(
       python, [script.path] + arguments, environment: authority.map { ["SYNC_AUTHORITY": $0] } ?? [:])
   }
 }
