@@ -1,29 +1,28 @@
 """Sends the same requests to SeaweedFS's volume server and to ours, and compares the answers.
 
 Both hold the same needles: whatever is written goes to both. Requests are made by chance, from a seed: good ones, odd ones and
-hostile ones. Differences that are meant to be are in ALLOWED, each with its reason; any other ends the run with status 1.
+hostile ones. Differences that are meant to be are in ALLOWED, each with its reason; any other is a failure.
 docs/volume-server-http.md has the same table for people.
 """
 
 import argparse
 import base64
+import contextlib
 import gzip
 import hashlib
 import json
-import os
 import random
-import re
 import shutil
-import signal
 import socket
 import struct
-import subprocess
 import sys
 import tempfile
-import time
 import zlib
+from pathlib import Path
 
-from free_port import free_port
+from ..harness import PATIENCE, wait
+from ..harness.process import kill_processes
+from ..harness.seaweedfs import WEED, Master, VolumeServer
 
 # MARK: Requests
 
@@ -81,7 +80,7 @@ class Answer:
             count = int(size.split(b";")[0] or b"0", 16)
             if count == 0:
                 break
-            body, data = body + data[:count], data[count + 2:]
+            body, data = body + data[:count], data[count + 2 :]
         return body
 
     def get(self, name):
@@ -89,13 +88,13 @@ class Answer:
 
 
 def ask(port, data):
-    with socket.create_connection(("127.0.0.1", port), timeout=20) as connection:
+    with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE) as connection:
         received = b""
         try:
             connection.sendall(data)
             while piece := connection.recv(1 << 20):
                 received += piece
-        except (ConnectionError, socket.timeout):
+        except (TimeoutError, ConnectionError):
             pass
         return Answer(received)
 
@@ -115,32 +114,160 @@ def png(width, height):
 
 PICTURE = png(60, 40)
 TYPES = [
-    None, "", "application/octet-stream", "text/plain", "text/plain; charset=utf-8", "image/png", "image/jpeg", "application/json",
-    "application/pdf", "text/css", "video/mp4", "x", "a/b;c", "application/x-javascript", "application/xml", "multipart/mixed; boundary=b",
+    None,
+    "",
+    "application/octet-stream",
+    "text/plain",
+    "text/plain; charset=utf-8",
+    "image/png",
+    "image/jpeg",
+    "application/json",
+    "application/pdf",
+    "text/css",
+    "video/mp4",
+    "x",
+    "a/b;c",
+    "application/x-javascript",
+    "application/xml",
+    "multipart/mixed; boundary=b",
 ]
 NAMES = [
-    "a.txt", "my file.css", "ü n.txt", "x.JPG", "C:\\dir\\y.png", "a/b/c.html", "", ".txt", "n" * 255, "n" * 256, "q\"uote.txt",
-    "semi;colon", "no", "b.bin", "tab\tx", "p%20q.js", "x.tar.gz", "x.",
+    "a.txt",
+    "my file.css",
+    "ü n.txt",
+    "x.JPG",
+    "C:\\dir\\y.png",
+    "a/b/c.html",
+    "",
+    ".txt",
+    "n" * 255,
+    "n" * 256,
+    'q"uote.txt',
+    "semi;colon",
+    "no",
+    "b.bin",
+    "tab\tx",
+    "p%20q.js",
+    "x.tar.gz",
+    "x.",
 ]
 RANGES = [
-    "bytes=0-4", "bytes=0-0", "bytes=3-", "bytes=-3", "bytes=-0", "bytes=0-1,4-5", "bytes=0-10,5-15", "bytes=9999999-", "bytes=",
-    "bytes=,", "bytes=5-2", "bytes=x", "bytes=1-x", "bytes= 1 - 2 ", "items=0-1", "bytes=0-0,1-1,2-2,-1", "bytes=-99999999", "bytes 0-1",
-    "bytes=0-99999999999999999999", "bytes=+1-2", "bytes=0-1,x", "Bytes=0-1", "bytes=2-3, 0-1", "bytes=0-1,99999999-",
+    "bytes=0-4",
+    "bytes=0-0",
+    "bytes=3-",
+    "bytes=-3",
+    "bytes=-0",
+    "bytes=0-1,4-5",
+    "bytes=0-10,5-15",
+    "bytes=9999999-",
+    "bytes=",
+    "bytes=,",
+    "bytes=5-2",
+    "bytes=x",
+    "bytes=1-x",
+    "bytes= 1 - 2 ",
+    "items=0-1",
+    "bytes=0-0,1-1,2-2,-1",
+    "bytes=-99999999",
+    "bytes 0-1",
+    "bytes=0-99999999999999999999",
+    "bytes=+1-2",
+    "bytes=0-1,x",
+    "Bytes=0-1",
+    "bytes=2-3, 0-1",
+    "bytes=0-1,99999999-",
 ]
 QUERIES = [
-    "", "", "", "?", "?dl=true", "?dl=t", "?dl=yes", "?dl=false", "?response-content-type=text/x", "?response-cache-control=no-store",
-    "?response-content-disposition=foo", "?response-expires=Thu,+01+Jan+2099+00:00:00+GMT", "?response-content-language=fr&dl=1",
-    "?response-content-type=", "?readDeleted=true", "?readDeleted=1", "?cm=false", "?cm=0", "?a=%zz", "?a;b", "?&&=&a", "?width=20",
-    "?height=10", "?width=20&height=20", "?width=30&height=10&mode=fit", "?width=30&height=10&mode=fill", "?width=x", "?width=100",
-    "?crop_x1=1&crop_y1=1&crop_x2=4&crop_y2=3", "?crop_x2=99&crop_y2=99", "?Response-Content-Type=q/r", "?response-content-encoding=zz",
-    "?pretty=y", "?proxied=true", "?jwt=abc", "?collection=c", "?response-content-type=a/b%0d%0aX:%20y", "?ts=5",
+    "",
+    "",
+    "",
+    "?",
+    "?dl=true",
+    "?dl=t",
+    "?dl=yes",
+    "?dl=false",
+    "?response-content-type=text/x",
+    "?response-cache-control=no-store",
+    "?response-content-disposition=foo",
+    "?response-expires=Thu,+01+Jan+2099+00:00:00+GMT",
+    "?response-content-language=fr&dl=1",
+    "?response-content-type=",
+    "?readDeleted=true",
+    "?readDeleted=1",
+    "?cm=false",
+    "?cm=0",
+    "?a=%zz",
+    "?a;b",
+    "?&&=&a",
+    "?width=20",
+    "?height=10",
+    "?width=20&height=20",
+    "?width=30&height=10&mode=fit",
+    "?width=30&height=10&mode=fill",
+    "?width=x",
+    "?width=100",
+    "?crop_x1=1&crop_y1=1&crop_x2=4&crop_y2=3",
+    "?crop_x2=99&crop_y2=99",
+    "?Response-Content-Type=q/r",
+    "?response-content-encoding=zz",
+    "?pretty=y",
+    "?proxied=true",
+    "?jwt=abc",
+    "?collection=c",
+    "?response-content-type=a/b%0d%0aX:%20y",
+    "?ts=5",
 ]
 PATHS = [
-    "/", "/{v}", "/{v},", "/{v},01", "/{v}/", "/x", "/x,{f}", "/{v},zz01020304", "/{v},{f}_x", "/{v},{f}/", "/{v}/{f}/a/b", "/{v},{f}/x.pdf",
-    "/-1,{f}", "/+{v},{f}", "/0{v},{f}", "/99999999999999999999999,{f}", "/{v},{f}+1", "/{v}%2C{f}", "/%7B{v},{f}", "//{v},{f}", "/./{v},{f}",
-    "/a/../{v},{f}", "/{v},{f}/..", "/{v},{f}%", "/%zz", "/%ff", "/{v},{f}%00", "/{v},{f};x", "/{v},{f}.", "/{v},{f}..jpg", "/{v}/{f}/%2e%2e",
-    "/{v}/{f}/..", "/{v},{F}", "/{v},0{f}", "/{v},{f}{f}{f}", "/ {v},{f}", "/{v},{f}#x", "/77,{f}", "/stats/counter", "/healthz", "/readyz",
-    "/status/", "/ui/", "/seaweedfsstatic/nothing", "/dir/assign", "*", "http://h/{v},{f}", "{v},{f}", "/{v},{f}?a=b?c=d", "/%2f{v},{f}",
+    "/",
+    "/{v}",
+    "/{v},",
+    "/{v},01",
+    "/{v}/",
+    "/x",
+    "/x,{f}",
+    "/{v},zz01020304",
+    "/{v},{f}_x",
+    "/{v},{f}/",
+    "/{v}/{f}/a/b",
+    "/{v},{f}/x.pdf",
+    "/-1,{f}",
+    "/+{v},{f}",
+    "/0{v},{f}",
+    "/99999999999999999999999,{f}",
+    "/{v},{f}+1",
+    "/{v}%2C{f}",
+    "/%7B{v},{f}",
+    "//{v},{f}",
+    "/./{v},{f}",
+    "/a/../{v},{f}",
+    "/{v},{f}/..",
+    "/{v},{f}%",
+    "/%zz",
+    "/%ff",
+    "/{v},{f}%00",
+    "/{v},{f};x",
+    "/{v},{f}.",
+    "/{v},{f}..jpg",
+    "/{v}/{f}/%2e%2e",
+    "/{v}/{f}/..",
+    "/{v},{F}",
+    "/{v},0{f}",
+    "/{v},{f}{f}{f}",
+    "/ {v},{f}",
+    "/{v},{f}#x",
+    "/77,{f}",
+    "/stats/counter",
+    "/healthz",
+    "/readyz",
+    "/status/",
+    "/ui/",
+    "/seaweedfsstatic/nothing",
+    "/dir/assign",
+    "*",
+    "http://h/{v},{f}",
+    "{v},{f}",
+    "/{v},{f}?a=b?c=d",
+    "/%2f{v},{f}",
 ]
 
 
@@ -149,14 +276,17 @@ class Generator:
 
     def __init__(self, seed, volumes):
         self.random, self.volumes = random.Random(seed), volumes
-        self.needles = [(v, f"{k:02x}{0x637037d0 + k:08x}") for v in volumes for k in range(1, 13)]
+        self.needles = [(v, f"{k:02x}{0x637037D0 + k:08x}") for v in volumes for k in range(1, 13)]
         self.time = 1_700_000_000
         # What files in parts are made of: written once, so that every list of them tells the truth.
         self.parts = [(f"{volumes[n % len(volumes)]},{0x21 + n:02x}0a0b0c0d", bytes([65 + n]) * (n * 37 + 1)) for n in range(6)]
 
     def beginning(self):
         """Requests that come before all others."""
-        return [Request("PUT", f"/{fid}?ts=1700000000", [("Content-Type", "application/octet-stream")], data) for fid, data in self.parts]
+        return [
+            Request("PUT", f"/{fid}?ts=1700000000", [("Content-Type", "application/octet-stream")], data)
+            for fid, data in self.parts
+        ]
 
     def chance(self, percent):
         return self.random.randrange(100) < percent
@@ -182,7 +312,9 @@ class Generator:
     def path(self, volume, name):
         pick = self.random.choice
         extension = pick(["", "", "", "", ".jpg", ".txt", ".PNG", ".tar.gz"])
-        return pick([f"/{volume},{name}{extension}"] * 4 + [f"/{volume}/{name}{extension}", f"/{volume}/{name}/file{extension or '.css'}"])
+        return pick(
+            [f"/{volume},{name}{extension}"] * 4 + [f"/{volume}/{name}{extension}", f"/{volume}/{name}/file{extension or '.css'}"]
+        )
 
     def read(self, needle, volume, name):
         pick, headers = self.random.choice, []
@@ -191,12 +323,22 @@ class Generator:
         if self.chance(15):
             headers.append(("If-None-Match", pick(["{tag}", "*", 'W/"x"', '"x"', ""])))
         if self.chance(15):
-            headers.append((
-                "If-Modified-Since",
-                pick([
-                    "Tue, 14 Nov 2023 22:13:20 GMT", "Tue, 14 Nov 2023 22:13:19 GMT", "Sat, 01 Jan 2050 00:00:00 GMT", "nonsense",
-                    "Tuesday, 14-Nov-23 22:13:20 GMT", "Tue, 14 Nov 2023 22:13:20 UTC", "Tue, 14 Nov 2033 22:13:20 GMT ",
-                ])))
+            headers.append(
+                (
+                    "If-Modified-Since",
+                    pick(
+                        [
+                            "Tue, 14 Nov 2023 22:13:20 GMT",
+                            "Tue, 14 Nov 2023 22:13:19 GMT",
+                            "Sat, 01 Jan 2050 00:00:00 GMT",
+                            "nonsense",
+                            "Tuesday, 14-Nov-23 22:13:20 GMT",
+                            "Tue, 14 Nov 2023 22:13:20 UTC",
+                            "Tue, 14 Nov 2033 22:13:20 GMT ",
+                        ]
+                    ),
+                )
+            )
         if self.chance(40):
             headers.append(("Accept-Encoding", pick(["gzip", "gzip, deflate, br", "identity", "zstd", "x-gzip", "*", "GZIP"])))
         if self.chance(8):
@@ -208,10 +350,23 @@ class Generator:
 
     def data(self):
         pick = self.random.choice
-        return pick([
-            b"", b"hello", b"0123456789abcdef", b"hello" * self.random.randrange(1, 2000), self.random.randbytes(self.random.randrange(1, 5000)),
-            PICTURE, b"<html><body>x", b'{"a":1}', b"%PDF-1.4", b"\x00\x01", self.random.randbytes(100_000), b"GIF89a\x01\x00", b"\x1f\x8b\x08junk",
-        ])
+        return pick(
+            [
+                b"",
+                b"hello",
+                b"0123456789abcdef",
+                b"hello" * self.random.randrange(1, 2000),
+                self.random.randbytes(self.random.randrange(1, 5000)),
+                PICTURE,
+                b"<html><body>x",
+                b'{"a":1}',
+                b"%PDF-1.4",
+                b"\x00\x01",
+                self.random.randbytes(100_000),
+                b"GIF89a\x01\x00",
+                b"\x1f\x8b\x08junk",
+            ]
+        )
 
     def upload(self, needle, volume, name):
         pick, headers, data = self.random.choice, [], self.data()
@@ -225,7 +380,13 @@ class Generator:
             ]
             if self.chance(10):
                 chunks.append({"fid": pick(["bad", f"{volume},99aabbccdd", "88,01aabbccdd"]), "offset": 9000, "size": 5})
-            data = pick([json.dumps({"name": pick(NAMES), "mime": pick(["", "text/x"]), "size": 20, "chunks": chunks}).encode(), b"{", data])
+            data = pick(
+                [
+                    json.dumps({"name": pick(NAMES), "mime": pick(["", "text/x"]), "size": 20, "chunks": chunks}).encode(),
+                    b"{",
+                    data,
+                ]
+            )
             query += "&cm=true"
         encoding = None
         if self.chance(12):
@@ -252,10 +413,24 @@ class Generator:
         if digest:
             headers.append(("Content-MD5", digest))
         if self.chance(15):
-            headers.append(("Content-Disposition", pick([
-                'attachment; filename="a b.txt"', "filename=x.css", "inline; name=zz", "attachment; filename=", 'form-data; filename="q"',
-                "attachment; filename=a; filename=b", "attachment; filename*=utf-8''x", 'inline; filename="é.png"', "name=a;",
-            ])))
+            headers.append(
+                (
+                    "Content-Disposition",
+                    pick(
+                        [
+                            'attachment; filename="a b.txt"',
+                            "filename=x.css",
+                            "inline; name=zz",
+                            "attachment; filename=",
+                            'form-data; filename="q"',
+                            "attachment; filename=a; filename=b",
+                            "attachment; filename*=utf-8''x",
+                            'inline; filename="é.png"',
+                            "name=a;",
+                        ]
+                    ),
+                )
+            )
         if self.chance(10):
             headers.append(("Transfer-Encoding", "chunked"))
             data = b"".join(b"%x\r\n%s\r\n" % (len(p), p) for p in (data[:7], data[7:]) if p) + b"0\r\n\r\n"
@@ -266,10 +441,15 @@ class Generator:
         parts = []
         if self.chance(15):
             parts.append(b'Content-Disposition: form-data; name="a"\r\n\r\n1')
-        head = pick([
-            f'Content-Disposition: form-data; name="file"; filename="{pick(NAMES)}"', 'Content-Disposition: form-data; name="file"',
-            "Content-Disposition: form-data; name=file; filename=x.txt", "X-Nothing: 1",
-        ] + [f'Content-Disposition: form-data; name="file"; filename="{pick(NAMES)}"'] * 6)
+        head = pick(
+            [
+                f'Content-Disposition: form-data; name="file"; filename="{pick(NAMES)}"',
+                'Content-Disposition: form-data; name="file"',
+                "Content-Disposition: form-data; name=file; filename=x.txt",
+                "X-Nothing: 1",
+            ]
+            + [f'Content-Disposition: form-data; name="file"; filename="{pick(NAMES)}"'] * 6
+        )
         kind = pick(TYPES)
         if kind:
             head += f"\r\nContent-Type: {kind}"
@@ -282,8 +462,15 @@ class Generator:
             parts.append(b'Content-Disposition: form-data; name="z"; filename="z.txt"\r\n\r\nz')
         body = b"".join(b"--%s\r\n%s\r\n" % (boundary.encode(), part) for part in parts)
         body += pick([b"--%s--\r\n" % boundary.encode()] * 8 + [b"--%s--" % boundary.encode(), b"", b"--%s" % boundary.encode()])
-        type_ = pick([f"multipart/form-data; boundary={boundary}"] * 10 + [
-            f'multipart/form-data; boundary="{boundary}"', "multipart/form-data", "multipart/form-data; boundary=", "multipart/form-data; boundary=other"])
+        type_ = pick(
+            [f"multipart/form-data; boundary={boundary}"] * 10
+            + [
+                f'multipart/form-data; boundary="{boundary}"',
+                "multipart/form-data",
+                "multipart/form-data; boundary=",
+                "multipart/form-data; boundary=other",
+            ]
+        )
         return Request("POST", target, headers + [("Content-Type", type_)], body, needle=needle)
 
     def odd(self, needle, volume, name):
@@ -297,27 +484,59 @@ class Generator:
             return Request(method, f"/{volume},{name}", [("Origin", "x")] if self.chance(30) else [], needle=needle)
         if self.chance(30):
             body = pick([b"ts=1700000000&ttl=3d", b"a=%zz", b"", b"cm=true"])
-            return Request("POST", f"/{volume},{name}", [("Content-Type", "application/x-www-form-urlencoded")], body, needle=needle)
+            return Request(
+                "POST", f"/{volume},{name}", [("Content-Type", "application/x-www-form-urlencoded")], body, needle=needle
+            )
         target = f"/{volume},{name}".encode()
-        return Request("GET", target.decode(), raw=pick([
-            b"GET " + target + b" HTTP/1.0\r\n\r\n", b"GET " + target + b"\r\n\r\n", b"GET " + target + b" HTTP/1.1\r\n\r\n",
-            b"GET " + target + b" HTTP/1.1\r\nHost: h\r\nHost: i\r\nConnection: close\r\n\r\n",
-            b"GET " + target + b" HTTP/1.1\r\nHost: h\r\nA b: c\r\nConnection: close\r\n\r\n",
-            b"GET " + target + b" HTTP/1.1\r\nHost: h\r\nRange: bytes=0-1\r\nRange: bytes=2-3\r\nConnection: close\r\n\r\n",
-            b"GET " + target + b" HTTP/2.0\r\nHost: h\r\nConnection: close\r\n\r\n", b"\x16\x03\x01\x00\x05hello\r\n\r\n",
-            b"POST " + target + b" HTTP/1.1\r\nHost: h\r\nContent-Length: x\r\nConnection: close\r\n\r\n",
-            b"POST " + target + b" HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: gzip\r\nConnection: close\r\n\r\n",
-            b"PUT " + target + b" HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\nzz\r\n",
-            b"GET " + target + b" HTTP/1.1\r\nHost: h\r\nConnection: close\r\nX: " + b"a" * 70_000 + b"\r\n\r\n",
-        ]), needle=needle)
+        return Request(
+            "GET",
+            target.decode(),
+            raw=pick(
+                [
+                    b"GET " + target + b" HTTP/1.0\r\n\r\n",
+                    b"GET " + target + b"\r\n\r\n",
+                    b"GET " + target + b" HTTP/1.1\r\n\r\n",
+                    b"GET " + target + b" HTTP/1.1\r\nHost: h\r\nHost: i\r\nConnection: close\r\n\r\n",
+                    b"GET " + target + b" HTTP/1.1\r\nHost: h\r\nA b: c\r\nConnection: close\r\n\r\n",
+                    b"GET "
+                    + target
+                    + b" HTTP/1.1\r\nHost: h\r\nRange: bytes=0-1\r\nRange: bytes=2-3\r\nConnection: close\r\n\r\n",
+                    b"GET " + target + b" HTTP/2.0\r\nHost: h\r\nConnection: close\r\n\r\n",
+                    b"\x16\x03\x01\x00\x05hello\r\n\r\n",
+                    b"POST " + target + b" HTTP/1.1\r\nHost: h\r\nContent-Length: x\r\nConnection: close\r\n\r\n",
+                    b"POST " + target + b" HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: gzip\r\nConnection: close\r\n\r\n",
+                    b"PUT " + target + b" HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\nzz\r\n",
+                    b"GET " + target + b" HTTP/1.1\r\nHost: h\r\nConnection: close\r\nX: " + b"a" * 70_000 + b"\r\n\r\n",
+                ]
+            ),
+            needle=needle,
+        )
 
 
 # MARK: Comparing
 
 COMPARED = [
-    "content-type", "content-length", "content-range", "content-encoding", "etag", "last-modified", "accept-ranges", "content-disposition",
-    "location", "x-file-store", "access-control-allow-origin", "access-control-allow-methods", "access-control-allow-headers",
-    "access-control-allow-credentials", "cache-control", "expires", "content-language", "content-md5", "x-content-type-options", "owner", "x-key",
+    "content-type",
+    "content-length",
+    "content-range",
+    "content-encoding",
+    "etag",
+    "last-modified",
+    "accept-ranges",
+    "content-disposition",
+    "location",
+    "x-file-store",
+    "access-control-allow-origin",
+    "access-control-allow-methods",
+    "access-control-allow-headers",
+    "access-control-allow-credentials",
+    "cache-control",
+    "expires",
+    "content-language",
+    "content-md5",
+    "x-content-type-options",
+    "owner",
+    "x-key",
 ]
 
 
@@ -379,14 +598,28 @@ class Allowed:
 
     def length_of_nothing(self, request, go, ours, found):
         """To HEAD, Go's server does not say the length of an answer that is no file."""
-        return {"content-length"} if request.method == "HEAD" and not go.get("content-length") and (ours.status >= 300 or ours.get("content-length") == "0") else set()
+        return (
+            {"content-length"}
+            if request.method == "HEAD"
+            and not go.get("content-length")
+            and (ours.status >= 300 or ours.get("content-length") == "0")
+            else set()
+        )
 
     def pictures(self, request, go, ours, found):
         """Another library scales pictures: the dots differ, their number does not."""
         if "width" not in request.target and "height" not in request.target and "crop" not in request.target:
             return set()
         same = picture_size(go.body) == picture_size(ours.body) or request.header("Range")
-        explained = {"content-length", "content-range", "content-encoding", "body", "status", "content-type", "x-content-type-options"}
+        explained = {
+            "content-length",
+            "content-range",
+            "content-encoding",
+            "body",
+            "status",
+            "content-type",
+            "x-content-type-options",
+        }
         return explained if same else set()
 
     def missing_parts(self, request, go, ours, found):
@@ -394,7 +627,13 @@ class Allowed:
         It also breaks off when several ranges of such a file are wanted."""
         if go.status == 0 and ours.get("x-file-store"):
             return found
-        return found if ours.status == 500 and go.status in (0, 200, 206, 416, 500) and (ours.get("x-file-store") or go.get("x-file-store")) else set()
+        return (
+            found
+            if ours.status == 500
+            and go.status in (0, 200, 206, 416, 500)
+            and (ours.get("x-file-store") or go.get("x-file-store"))
+            else set()
+        )
 
     def coding_of_errors(self, request, go, ours, found):
         """Go's server says that the text of a 416 is coded as the file would have been."""
@@ -418,64 +657,23 @@ class Allowed:
 
     def refused_earlier(self, request, go, ours, found):
         """Ours refuses requests that break HTTP's rules, which Go's server lets pass or words otherwise."""
-        return found if ours.get("x-request-id") and ours.status in (400, 408, 413, 414, 417, 431, 501, 505) and not ours.get("server") else set()
+        return (
+            found
+            if ours.get("x-request-id") and ours.status in (400, 408, 413, 414, 417, 431, 501, 505) and not ours.get("server")
+            else set()
+        )
 
 
 # MARK: Servers
 
 
-class Server:
-    """A process with a folder, stopped by its process id."""
-
-    running = []
-
-    def __init__(self, folder, name, arguments, ready):
-        with open(os.path.join(folder, name + ".log"), "wb") as log:
-            self.process = subprocess.Popen(arguments, cwd=folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        Server.running.append(self)
-        until(ready, f"{name} to be ready")
-
-    @staticmethod
-    def stop_all():
-        for server in Server.running:
-            server.process.kill()
-            server.process.wait()
-
-
-def until(ready, what, patience=30):
-    end = time.monotonic() + patience
-    while time.monotonic() < end:
-        try:
-            if ready():
-                return
-        except (OSError, ValueError, KeyError):
-            pass
-        time.sleep(0.02)  # lint:allow-sleep: there is nothing to wait on but the other process
-    sys.exit(f"waited in vain for {what}")
-
-
-def get(port, path):
-    return ask(port, f"GET {path} HTTP/1.0\r\n\r\n".encode())
-
-
-def start(folder, weed, program, volumes):
-    """A master and a volume server with so many volumes; its port."""
-    master, port = free_port(), free_port()
-    name = os.path.basename(program)
-    data = os.path.join(folder, name)
-    os.makedirs(os.path.join(data, "volumes"))
-    Server(
-        data, "master",
-        [weed, "master", "-ip=127.0.0.1", f"-port={master}", f"-mdir={data}", "-peers=none", "-volumeSizeLimitMB=1024", "-telemetry=false"],
-        lambda: b'"IsLeader":true' in get(master, "/cluster/status").body)
-    arguments = [
-        program, "volume", "-ip=127.0.0.1", f"-port={port}", f"-port.grpc={port + 10_000}", "-dir=volumes", "-max=16", f"-master=127.0.0.1:{master}",
-        "-preStopSeconds=0", "-fileSizeLimitMB=4",
-    ] + ([] if program == weed else ["-index.offsetBytes=5"])
-    Server(data, "volume", arguments, lambda: get(port, "/healthz").status == 200 and str(port) in get(master, "/dir/status").body.decode())
-    until(lambda: b"count" in get(master, f"/vol/grow?count={volumes}").body, "volumes")
-    until(lambda: len(json.loads(get(port, "/status").body)["Volumes"] or []) >= volumes, "volumes to be there")
-    return port
+def start(folder, command):
+    """Starts a master and a volume server with three volumes, and returns the port of the volume server."""
+    master = Master(folder / "master", "-volumeSizeLimitMB=1024")
+    server = VolumeServer(folder / "server", command, master, "-max=16", "-preStopSeconds=0", "-fileSizeLimitMB=4")
+    wait("the master to make volumes", lambda: "count" in master.ask("/vol/grow?count=3"), ignoring=OSError)
+    wait("the volumes", lambda: len(server.volumes()) >= 3)
+    return server.port
 
 
 # MARK: Running
@@ -528,22 +726,25 @@ def report(number, request, go, ours, left):
         print(f"  {name}: {answer.status} {fields} {plain(answer)[:160]!r}")
 
 
+def compare(folder, program, seed, count):
+    ports = [start(folder / "seaweed", [WEED, "volume"]), start(folder / "varve", [program, "volume"])]
+    assert run(ports, seed, count) == 0, "the servers respond differently"
+
+
 def main():
+    """VolumeScenarioTests runs this, so that the requests also reach a program that is built with a sanitizer."""
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("weed", help="SeaweedFS's program")
-    parser.add_argument("ours", help="our program, which takes the same arguments")
-    parser.add_argument("--requests", type=int, default=20_000)
-    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("program", type=Path)
+    parser.add_argument("--requests", type=int, required=True)
+    parser.add_argument("--seed", type=int, required=True)
     options = parser.parse_args()
-    folder = tempfile.mkdtemp(prefix="varve-differences-")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    try:
-        ports = [start(folder, options.weed, program, 3) for program in (options.weed, options.ours)]
-        failures = run(ports, options.seed, options.requests)
-    finally:
-        Server.stop_all()
-        shutil.rmtree(folder, ignore_errors=True)
-    sys.exit(1 if failures else 0)
+    folder = Path(tempfile.mkdtemp(prefix="varve-differences-"))
+    # The caller reports only what is written to standard error.
+    with contextlib.redirect_stdout(sys.stderr):
+        print(f"logs and data, kept after a failure: {folder}")
+        compare(folder, options.program.absolute(), options.seed, options.requests)
+    kill_processes(folder)
+    shutil.rmtree(folder)
 
 
 if __name__ == "__main__":
