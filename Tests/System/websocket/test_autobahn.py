@@ -1,0 +1,78 @@
+"""The Autobahn test suite against the WebSocket server and client of Tests/Probes/WebSocketProbe."""
+
+import asyncio
+import collections
+import json
+import os
+import tempfile
+
+import pytest
+
+from ..harness import PROGRAMS, Process, free_port, is_listening, run
+from ..harness.installed import INSTALLATION_PATIENCE, installed
+
+pytestmark = pytest.mark.long
+
+RELEASE = "25.10.1"
+PROBE = PROGRAMS / "websocket-probe"
+ACCEPTED = {"OK", "INFORMATIONAL", "NON-STRICT"}
+SUITE_SECONDS = 3000
+
+
+def pytest_generate_tests(metafunc):
+    metafunc.parametrize("cases", metafunc.config.option.autobahn.split(","))
+
+
+async def install_python_2(folder):
+    # Importing it takes time that the runs without this suite need not spend.
+    from rattler import Gateway, VirtualPackage, install, solve
+
+    channel = os.environ.get("CONDA_CHANNEL_ALIAS", "https://conda.anaconda.org").rstrip("/") + "/conda-forge"
+    with tempfile.TemporaryDirectory(dir=folder.parent) as cache:
+        gateway = Gateway(cache_dir=cache)
+        packages = await solve([channel], ["python=2.7", "pip"], gateway=gateway, virtual_packages=VirtualPackage.detect())
+        await install(packages, target_prefix=folder, cache_dir=cache, show_progress=False)
+
+
+def install_suite(folder):
+    """The suite runs only on Python 2.7, which Debian no longer has."""
+    asyncio.run(install_python_2(folder))
+    run([folder / "bin/python", "-m", "pip", "install", f"autobahntestsuite=={RELEASE}"], seconds=INSTALLATION_PATIENCE)
+
+
+@pytest.fixture(scope="session")
+def wstest():
+    return installed(f"autobahn-{RELEASE}", install_suite) / "bin/wstest"
+
+
+def start_suite(wstest, folder, mode, cases, **specification):
+    specification |= {"outdir": "reports", "cases": [cases], "exclude-cases": [], "exclude-agent-cases": {}}
+    (folder / "suite.json").write_text(json.dumps(specification))
+    return Process([wstest, "--mode", mode, "--spec", "suite.json", "--webport", "0"], folder / "suite.log", cwd=folder)
+
+
+def check_reports(folder):
+    results = json.loads((folder / "reports/index.json").read_text())["varve"]
+    assert results, "no case has run"
+    behaviours = {case: (result["behavior"], result["behaviorClose"]) for case, result in results.items()}
+    print(dict(collections.Counter(behaviours.values())))
+    assert {case: both for case, both in behaviours.items() if not ACCEPTED.issuperset(both)} == {}
+
+
+def test_server(wstest, folder, cases):
+    port = free_port()
+    server = Process([PROBE, "serve", port], folder / "probe.log")
+    server.wait_until("the probe to listen", lambda: is_listening(port))
+    servers = [{"agent": "varve", "url": f"ws://127.0.0.1:{port}"}]
+    start_suite(wstest, folder, "fuzzingclient", cases, servers=servers).finish(seconds=SUITE_SECONDS)
+    assert server.poll() is None, server.describe_end()
+    check_reports(folder)
+
+
+def test_client(wstest, folder, cases):
+    port = free_port()
+    suite = start_suite(wstest, folder, "fuzzingserver", cases, url=f"ws://127.0.0.1:{port}")
+    suite.wait_until("the suite to listen", lambda: is_listening(port))
+    Process([PROBE, "client", port, "varve"], folder / "probe.log").finish(seconds=SUITE_SECONDS)
+    suite.stop()
+    check_reports(folder)
