@@ -8,8 +8,8 @@ import threading
 import time
 
 sys.path.insert(0, sys.argv[1])
-import grpc
 import echo_pb2 as echo
+import grpc
 
 address = f"127.0.0.1:{sys.argv[2]}"
 
@@ -219,9 +219,32 @@ def refused():
 
 
 for scenario in [
-    wait_for_ready, empty, large, too_large, metadata, status_text, every_status, deadline, deadline_in_stream,
-    cancelled, collected, collected_nothing, collect_failing, expanded, slow_reader, chatted, compressed, deflated,
-    bomb, unknown_method, unknown_service, no_message, two_requests, no_request, at_once, refused,
+    wait_for_ready,
+    empty,
+    large,
+    too_large,
+    metadata,
+    status_text,
+    every_status,
+    deadline,
+    deadline_in_stream,
+    cancelled,
+    collected,
+    collected_nothing,
+    collect_failing,
+    expanded,
+    slow_reader,
+    chatted,
+    compressed,
+    deflated,
+    bomb,
+    unknown_method,
+    unknown_service,
+    no_message,
+    two_requests,
+    no_request,
+    at_once,
+    refused,
 ]:
     print(f"{scenario.__name__}: {str(scenario())!r}", flush=True)
 channel.close()

@@ -9,8 +9,8 @@ import time
 from concurrent import futures
 
 sys.path.insert(0, sys.argv[1])
-import grpc
 import echo_pb2 as echo
+import grpc
 
 
 def wait(request, context):
@@ -87,12 +87,19 @@ server = grpc.server(
     ],
     compression=grpc.Compression.Gzip if "gzip" in sys.argv[2:] else None,
 )
-server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("varve.testing.v1.Echo", {
-    "Unary": handler(grpc.unary_unary_rpc_method_handler, unary),
-    "Collect": handler(grpc.stream_unary_rpc_method_handler, collect),
-    "Expand": handler(grpc.unary_stream_rpc_method_handler, expand),
-    "Chat": handler(grpc.stream_stream_rpc_method_handler, chat),
-}),))
+server.add_generic_rpc_handlers(
+    (
+        grpc.method_handlers_generic_handler(
+            "varve.testing.v1.Echo",
+            {
+                "Unary": handler(grpc.unary_unary_rpc_method_handler, unary),
+                "Collect": handler(grpc.stream_unary_rpc_method_handler, collect),
+                "Expand": handler(grpc.unary_stream_rpc_method_handler, expand),
+                "Chat": handler(grpc.stream_stream_rpc_method_handler, chat),
+            },
+        ),
+    )
+)
 wanted = next((a.split("=")[1] for a in sys.argv[2:] if a.startswith("port=")), "0")
 port = server.add_insecure_port(f"127.0.0.1:{wanted}")
 server.start()

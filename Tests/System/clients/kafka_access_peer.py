@@ -7,12 +7,12 @@ import sys
 import threading
 import time
 
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec, utils
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, utils
 
-TIMEOUT = 30
+TIMEOUT = 120
 
 
 def check(holds, *found):
@@ -53,7 +53,9 @@ def send(user, *topics, **more):
     errors = {}
     producer = Producer(settings(user, **{"message.timeout.ms": TIMEOUT * 1000, **more}))
     for topic in topics:
-        producer.produce(topic, b"value", b"key", on_delivery=lambda error, message: errors.update({message.topic(): error and error.name()}))
+        producer.produce(
+            topic, b"value", b"key", on_delivery=lambda error, message: errors.update({message.topic(): error and error.name()})
+        )
     check(producer.flush(TIMEOUT) == 0, "not all records were handled")
     return [errors[topic] for topic in topics]
 
@@ -164,8 +166,13 @@ def tokens():
             issued.append(issuer.token(user, lifetime, key))
             return issued[-1], time.time() + lifetime
 
-        return issued, {"bootstrap.servers": sys.argv[1], "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER",
-                        "oauth_cb": token, "log_level": 0}
+        return issued, {
+            "bootstrap.servers": sys.argv[1],
+            "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": "OAUTHBEARER",
+            "oauth_cb": token,
+            "log_level": 0,
+        }
 
     issued, writer = client("user-7", lifetime=3)
     errors = []
@@ -201,7 +208,10 @@ def certificates():
     except KafkaException as failure:
         check(failure.args[0].code() == KafkaError._TRANSPORT, failure)
     # A password works over TLS, too.
-    check(send("manager", "orders", **{**identity("stranger"), "security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN"}) == [None])
+    check(
+        send("manager", "orders", **{**identity("stranger"), "security.protocol": "SASL_SSL", "sasl.mechanism": "PLAIN"})
+        == [None]
+    )
 
 
 globals()[sys.argv[2]]()

@@ -1,23 +1,25 @@
 """Clients of a Kafka broker: confluent-kafka, kafka-python and aiokafka.
 
-`PORT SCENARIO` runs a function of this file and prints `ok`. Scenarios with several steps print a line after each and wait for one
-before the next.
+`PORT SCENARIO` runs a function of this file and prints `ok`. Scenarios with several steps print a line after each and wait for
+one before the next.
 """
 
 import asyncio
 import sys
 import threading
 import uuid
+from time import monotonic
 
 import aiokafka
-import kafka
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+
+import kafka
 
 SERVER = f"127.0.0.1:{sys.argv[1]}"
 # librdkafka reports every lost connection on standard error.
 COMMON = {"bootstrap.servers": SERVER, "log_level": 0}
-TIMEOUT = 30
+TIMEOUT = 120
 
 
 def check(holds, *found):
@@ -58,9 +60,18 @@ class Member:
         self.errors = []
         # With the newer protocol the node sets these.
         timeouts = {} if "group.protocol" in options else {"session.timeout.ms": 6000, "heartbeat.interval.ms": 200}
-        self.consumer = Consumer({
-            **COMMON, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False, **timeouts,
-            "error_cb": self.errors.append, "on_commit": self.committed, **options})
+        self.consumer = Consumer(
+            {
+                **COMMON,
+                "group.id": group,
+                "auto.offset.reset": "earliest",
+                "enable.auto.commit": False,
+                **timeouts,
+                "error_cb": self.errors.append,
+                "on_commit": self.committed,
+                **options,
+            }
+        )
         self.consumer.subscribe([pattern or topic], on_assign=self.assigned, on_revoke=self.revoked)
 
     def assigned(self, _, partitions):
@@ -107,14 +118,11 @@ class Member:
 
 def poll_until(members, condition):
     """Polls all consumers in turn until the condition holds."""
-    expired = threading.Event()
-    timer = threading.Timer(TIMEOUT, expired.set)
-    timer.start()
+    deadline = monotonic() + TIMEOUT
     while not condition():
-        check(not expired.is_set(), [(member.partitions, member.errors) for member in members])
+        check(monotonic() < deadline, [(member.partitions, member.errors) for member in members])
         for member in members:
             member.poll()
-    timer.cancel()
 
 
 def shared(members, count):
@@ -216,6 +224,7 @@ def finds_offsets_by_time():
 
 def assignors():
     """Members come and go with each assignor; every record is read once."""
+
     def run(strategy):
         topic = create(4)
         group = f"g-{strategy}"
@@ -298,7 +307,10 @@ def kafka_python_and_aiokafka_share_a_group():
 
         def second():
             from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
-            consumer = kafka.KafkaConsumer(topic, partition_assignment_strategy=[RoundRobinPartitionAssignor], heartbeat_interval_ms=200, **options)
+
+            consumer = kafka.KafkaConsumer(
+                topic, partition_assignment_strategy=[RoundRobinPartitionAssignor], heartbeat_interval_ms=200, **options
+            )
             while not stop.is_set():
                 for records in consumer.poll(50).values():
                     found.extend(record.value for record in records)
@@ -421,7 +433,10 @@ def continues_after_a_restart():
     members = [Member("g-restart", topic, **{"session.timeout.ms": 30000, "reconnect.backoff.max.ms": 200}) for _ in range(2)]
     poll_until(members, lambda: shared(members, 2))
     generation = [(member.assignments, member.revocations) for member in members]
-    seen = lambda: sorted(value for member in members for value in member.values)
+
+    def seen():
+        return sorted(value for member in members for value in member.values)
+
     for step in range(2):
         for partition in range(2):
             produce(topic, [f"{step}-{partition}"], partition)

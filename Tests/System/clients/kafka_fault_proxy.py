@@ -2,8 +2,8 @@
 
     kafka_fault_proxy.py PORT TARGET
 
-Each line of standard input is a fault for the next response of a kind: `EndTxn 90` gives it this error number, although the broker has done
-what was asked; `EndTxn lost` ends the connection instead. The fault is printed when it happens.
+Each line of standard input is a fault for the next response of a kind: `EndTxn 90` gives it this error number, although the
+broker has done what was asked; `EndTxn lost` ends the connection instead. The fault is printed when it happens.
 """
 
 import asyncio
@@ -86,7 +86,8 @@ async def serve(reader, writer):
         writers.append(there_writer)
         ways = [pass_requests(reader, there_writer, requests), pass_responses(there_reader, writer, requests)]
         done, pending = await asyncio.wait(
-            [asyncio.ensure_future(until_closed(way)) for way in ways], return_when=asyncio.FIRST_COMPLETED)
+            [asyncio.ensure_future(until_closed(way)) for way in ways], return_when=asyncio.FIRST_COMPLETED
+        )
         for way in pending:
             way.cancel()
         for way in done:

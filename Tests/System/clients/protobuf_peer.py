@@ -89,8 +89,14 @@ def fill_any(dice, target, depth):
     if depth > 1 or dice.random() < 0.1:
         return
     name = dice.choice(
-        ["varve.testing.Everything.Nested", "google.protobuf.Duration", "google.protobuf.Any",
-         "google.protobuf.Struct", "google.protobuf.Int64Value", "google.protobuf.Empty"]
+        [
+            "varve.testing.Everything.Nested",
+            "google.protobuf.Duration",
+            "google.protobuf.Any",
+            "google.protobuf.Struct",
+            "google.protobuf.Int64Value",
+            "google.protobuf.Empty",
+        ]
     )
     inner = message_class(name)()
     # An Any compares its content as bytes, and here the order of map keys is the peer's own: one key at most.

@@ -6,7 +6,6 @@ FOLDER/BUCKET has what a bucket ought to have. `fill` makes both, `change` delet
 """
 
 import concurrent.futures
-import os
 import pathlib
 import random
 import sys
@@ -18,8 +17,35 @@ import botocore.config
 # Gateways cut files into chunks of 8 MiB, and clients send what is longer in parts.
 LARGE = 9 << 20
 ODD = [
-    "a b", "a+b", "100%", "%41", "ü", "日本", "e\u0301", "#1", "a&b=c", "a;b", "'quoted'", '"quoted"', "~", ".hidden", "dots...", "(1)", "a,b",
-    "1,01637037d6", "x" * 200, "a:b", "@", "$HOME", "[1]", "{2}", "*", "=", "|", "<>", "!",
+    "a b",
+    "a+b",
+    "100%",
+    "%41",
+    "ü",
+    "日本",
+    "e\u0301",
+    "#1",
+    "a&b=c",
+    "a;b",
+    "'quoted'",
+    '"quoted"',
+    "~",
+    ".hidden",
+    "dots...",
+    "(1)",
+    "a,b",
+    "1,01637037d6",
+    "x" * 200,
+    "a:b",
+    "@",
+    "$HOME",
+    "[1]",
+    "{2}",
+    "*",
+    "=",
+    "|",
+    "<>",
+    "!",
 ]
 
 
@@ -68,7 +94,9 @@ class Bucket:
         gone, anew = small[:40], small[40:80]
         for key in gone[:20]:
             self.client.delete_object(Bucket=self.name, Key=key)
-        listed = self.client.delete_objects(Bucket=self.name, Delete={"Objects": [{"Key": key} for key in gone[20:] + ["large.txt"]]})
+        listed = self.client.delete_objects(
+            Bucket=self.name, Delete={"Objects": [{"Key": key} for key in gone[20:] + ["large.txt"]]}
+        )
         if listed.get("Errors"):
             sys.exit(f"not deleted: {listed['Errors']}")
         for key in gone + ["large.txt"]:
@@ -89,14 +117,20 @@ class Bucket:
         def differs(key):
             data = self.client.get_object(Bucket=self.name, Key=key)["Body"].read()
             return None if data == (self.folder / key).read_bytes() else f"{self.name}/{key}: other bytes, {len(data)} of them"
+
         yield from filter(None, each(differs, sorted(stored & wanted)))
 
 
 def main():
     endpoint, folder, step, *names = sys.argv[1:]
     client = boto3.client(
-        "s3", endpoint_url=endpoint, region_name="us-east-1", aws_access_key_id="key", aws_secret_access_key="secret",
-        config=botocore.config.Config(s3={"addressing_style": "path"}, max_pool_connections=8))
+        "s3",
+        endpoint_url=endpoint,
+        region_name="us-east-1",
+        aws_access_key_id="key",
+        aws_secret_access_key="secret",
+        config=botocore.config.Config(s3={"addressing_style": "path"}, max_pool_connections=8),
+    )
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         for name in names:
             bucket = Bucket(client, pathlib.Path(folder), name)

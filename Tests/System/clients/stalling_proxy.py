@@ -1,6 +1,6 @@
-"""Passes connections on to a port of this machine until clients have sent so many bytes, and then nothing until there is a file `go-on` here.
+"""Passes connections on to a port until clients have sent so many bytes, and then nothing until the file `go-on` exists.
 
-    stalling_proxy.py PORT TARGET BYTES
+Usage: stalling_proxy.py PORT TARGET BYTES
 """
 
 import asyncio

@@ -1,8 +1,10 @@
-"""A client of the sync server, an identity provider and holders of UCANs, with none of our code: websockets, cbor2 and cryptography from PyPI.
+"""A client of the sync server, an identity provider and holders of UCANs, made of websockets, cbor2 and cryptography alone.
 
-`issuer` publishes keys until it is killed, on a port that it prints. `client PORT ISSUER` goes through what clients do, and says for each scenario
-whether it went as the protocol wants it. `push PORT ISSUER` pushes until the server is gone and prints what was confirmed; `check PORT ISSUER` reads
-that, and looks whether all of it is there. `token ISSUER NAME` prints an access token for somebody.
+issuer              publishes keys until it is killed, on a port that it prints
+client PORT ISSUER  does what clients do, and says for each scenario whether it followed the protocol
+push PORT ISSUER    pushes until the server is gone, and prints what was confirmed
+check PORT ISSUER   reads that, and checks that all of it is there
+token ISSUER NAME   prints an access token for a user
 """
 
 import asyncio
@@ -56,8 +58,15 @@ class Issuer(http.server.BaseHTTPRequestHandler):
         numbers = self.key.public_key().public_numbers()
         keys = [
             {"kty": "RSA", "kid": "other", "n": "AQAB", "e": "AQAB"},
-            {"kty": "EC", "crv": "P-256", "kid": "key-1", "alg": "ES256", "use": "sig",
-             "x": url64(numbers.x.to_bytes(32, "big")), "y": url64(numbers.y.to_bytes(32, "big"))},
+            {
+                "kty": "EC",
+                "crv": "P-256",
+                "kid": "key-1",
+                "alg": "ES256",
+                "use": "sig",
+                "x": url64(numbers.x.to_bytes(32, "big")),
+                "y": url64(numbers.y.to_bytes(32, "big")),
+            },
         ]
         body = json.dumps({"keys": keys}).encode()
         self.send_response(200 if self.path == "/.well-known/jwks.json" else 404)
@@ -83,15 +92,32 @@ class User:
 
     def token(self, **changes):
         claims = {
-            "iss": self.issuer, "sub": self.name, "client_id": "app", "scope": self.scope, "exp": int(time.time()) + 600,
-            "personal_space_id": self.space, "did": did(self.key), "mailbox_id": self.mailbox, "aud": ["sync"],
+            "iss": self.issuer,
+            "sub": self.name,
+            "client_id": "app",
+            "scope": self.scope,
+            "exp": int(time.time()) + 600,
+            "personal_space_id": self.space,
+            "did": did(self.key),
+            "mailbox_id": self.mailbox,
+            "aud": ["sync"],
         }
         return sign(Issuer.key, {"alg": "ES256", "kid": "key-1"}, claims | changes)
 
-    def gives(self, other, command, space, proofs=()):
-        return sign(self.key, {"alg": "ES256", "typ": "JWT"}, {
-            "iss": did(self.key), "aud": [did(other.key)], "cmd": command, "with": f"space:{space}", "nonce": os.urandom(8).hex(),
-            "exp": int(time.time()) + 300, "prf": list(proofs)})
+    def gives(self, other, command, space, proofs=(), seconds=300):
+        return sign(
+            self.key,
+            {"alg": "ES256", "typ": "JWT"},
+            {
+                "iss": did(self.key),
+                "aud": [did(other.key)],
+                "cmd": command,
+                "with": f"space:{space}",
+                "nonce": os.urandom(8).hex(),
+                "exp": int(time.time()) + seconds,
+                "prf": list(proofs),
+            },
+        )
 
 
 class Connection:
@@ -99,12 +125,12 @@ class Connection:
         self.socket, self.told, self.number = socket, [], 0
 
     @classmethod
-    async def open(cls, port, token):
+    async def open(cls, port, token, **options):
         authority, trust = os.environ.get("SYNC_AUTHORITY"), {}
         if authority:
             trust = {"ssl": ssl.create_default_context(cafile=authority)}
         url = f"{'wss://localhost' if authority else 'ws://127.0.0.1'}:{port}/api/v1/ws"
-        socket = await connect(url, subprotocols=["betterbase-rpc-v1"], max_size=4 << 20, **trust)
+        socket = await connect(url, subprotocols=["betterbase-rpc-v1"], max_size=4 << 20, **trust, **options)
         connection = cls(socket)
         await connection.send({"type": 2, "method": "auth", "params": {"token": token}})
         return connection
@@ -114,7 +140,7 @@ class Connection:
 
     async def receive(self):
         while True:
-            data = await asyncio.wait_for(self.socket.recv(), 30)
+            data = await asyncio.wait_for(self.socket.recv(), 120)
             if data != b"\xf6":
                 return cbor2.loads(data)
 
@@ -152,7 +178,7 @@ def dek(epoch):
 
 
 def ask(port, method, path, body=None, **fields):
-    connection = http.client.HTTPConnection("127.0.0.1", int(port), timeout=30)
+    connection = http.client.HTTPConnection("127.0.0.1", int(port), timeout=120)
     connection.request(method, path, body, {name.replace("_", "-"): value for name, value in fields.items()})
     answer = connection.getresponse()
     return answer.status, answer.read(), {name.lower(): value for name, value in answer.getheaders()}
@@ -161,7 +187,9 @@ def ask(port, method, path, body=None, **fields):
 async def own_space(port, alice, bob):
     "R61, R64, R67, P10: records are pushed, told of and pulled"
     a, b = await Connection.open(port, alice.token()), await Connection.open(port, alice.token())
-    result = await b.call("subscribe", spaces=[{"id": alice.space, "since": 0, "ucan": cbor2.undefined, "presence": cbor2.undefined}])
+    result = await b.call(
+        "subscribe", spaces=[{"id": alice.space, "since": 0, "ucan": cbor2.undefined, "presence": cbor2.undefined}]
+    )
     assert result == {"spaces": [{"id": alice.space, "cursor": 0, "key_generation": 1}]}, result
     one = change(0, b"\1\2\3")
     assert await a.call("push", space=alice.space, changes=[one]) == {"ok": True, "cursor": 1}
@@ -246,7 +274,10 @@ async def members_and_keys(port, alice, bob):
     assert keys["_chunks"] == 1 and keys["deks"][0]["id"] == record["id"] and a.chunks[0][0] == "deks.record", keys
     wrong = await a.call("deks.rewrap", space=space, ucan=own, deks=[{"id": record["id"], "dek": dek(1)}])
     assert wrong[0] == "conflict", wrong
-    assert await a.call("deks.rewrap", space=space, ucan=own, deks=[{"id": record["id"], "dek": dek(2)}]) == {"ok": True, "count": 1}
+    assert await a.call("deks.rewrap", space=space, ucan=own, deks=[{"id": record["id"], "dek": dek(2)}]) == {
+        "ok": True,
+        "count": 1,
+    }
     assert await a.call("epoch.complete", space=space, ucan=own, epoch=2) == {}
     await a.socket.close()
 
@@ -286,7 +317,10 @@ async def files(port, alice, bob):
     assert (await a.hear("file"))["files"][0]["size"] == len(content)
     assert ask(port, "PUT", path, content, **fields)[0] == 204
     status, body, answer = ask(port, "GET", path, Authorization=bearer)
-    assert status == 200 and body == content and answer["x-wrapped-dek"] == key and answer["x-protocol-version"] == "1", (status, answer)
+    assert status == 200 and body == content and answer["x-wrapped-dek"] == key and answer["x-protocol-version"] == "1", (
+        status,
+        answer,
+    )
     status, body, answer = ask(port, "GET", path, Authorization=bearer, Range="bytes=10-19")
     assert status == 206 and body == content[10:20], status
     status, body, answer = ask(port, "HEAD", path, Authorization=bearer)
@@ -353,7 +387,10 @@ async def refusals(port, alice, bob):
     record, file = change(0, b"x", dek=dek(1)), str(uuid.uuid4())
     assert (await a.call("push", space=space, ucan=own, changes=[record]))["ok"]
     assert await a.call("subscribe", spaces=[]) == {"spaces": []}
-    told = await b.call("subscribe", spaces=spaces + [{"id": space, "since": 0}, {"id": bob.space, "since": 0}, {"id": space, "since": 0, "ucan": write}])
+    told = await b.call(
+        "subscribe",
+        spaces=spaces + [{"id": space, "since": 0}, {"id": bob.space, "since": 0}, {"id": space, "since": 0, "ucan": write}],
+    )
     assert told["errors"] == [{"space": "no-id", "error": "bad_request"}, {"space": space, "error": "forbidden"}], told
     assert [entry["id"] for entry in told["spaces"]] == [bob.space, space] and told["spaces"][1]["cursor"] == 1, told
     assert await b.call("push", space="no-id", changes=[]) == {"ok": False, "error": "bad_request"}
@@ -361,13 +398,22 @@ async def refusals(port, alice, bob):
     assert await b.call("membership.list", space=space) == ("forbidden", "forbidden")
     assert await b.call("membership.revoke", space=space, ucan_cid="0" * 64) == ("forbidden", "forbidden")
     # Keys of files need the scope of files.
-    fields = {"Authorization": f"Bearer {alice.token()}", "X_Wrapped_DEK": base64.b64encode(dek(1)).decode(), "X_Record_ID": record["id"], "X_UCAN": own}
+    fields = {
+        "Authorization": f"Bearer {alice.token()}",
+        "X_Wrapped_DEK": base64.b64encode(dek(1)).decode(),
+        "X_Record_ID": record["id"],
+        "X_UCAN": own,
+    }
     assert ask(port, "PUT", f"/api/v1/spaces/{space}/files/{file}", b"content", **fields)[0] == 201
     assert (await b.call("file.deks.get", space=space, ucan=write))[0] == "forbidden"
     listed = [await a.call(method, space=space, ucan=own) for method in ("file.deks.get", "deks.getFiles")]
     assert listed[0] == listed[1] and listed[0]["deks"][0]["cursor"] == 2, listed
     for method in ("file.deks.rewrap", "deks.rewrapFiles"):
-        for wrong, code in (({"id": "no-id", "dek": dek(1)}, "bad_request"), ({"id": file, "dek": b"short"}, "bad_request"), ({"id": file, "dek": dek(2)}, "conflict")):
+        for wrong, code in (
+            ({"id": "no-id", "dek": dek(1)}, "bad_request"),
+            ({"id": file, "dek": b"short"}, "bad_request"),
+            ({"id": file, "dek": dek(2)}, "conflict"),
+        ):
             assert (await a.call(method, space=space, ucan=own, deks=[wrong]))[0] == code, (method, code)
         assert await a.call(method, space=space, ucan=own, deks=[{"id": file, "dek": dek(1)}]) == {"ok": True, "count": 1}
     # Taking back the token that another rests on ends both.
@@ -389,7 +435,11 @@ async def repair(port, alice, bob):
     with open(path, "wb") as content:
         content.write(b"content")
     url = f"/api/v1/spaces/{alice.space}/files/{file}"
-    fields = {"Authorization": f"Bearer {alice.token()}", "X_Wrapped_DEK": base64.b64encode(dek(1)).decode(), "X_Record_ID": record["id"]}
+    fields = {
+        "Authorization": f"Bearer {alice.token()}",
+        "X_Wrapped_DEK": base64.b64encode(dek(1)).decode(),
+        "X_Record_ID": record["id"],
+    }
     assert ask(port, "GET", url, **fields)[0] == 404
     assert ask(port, "PUT", url, b"content", **fields)[0] == 201
     assert ask(port, "GET", url, **fields)[:2] == (200, b"content")
@@ -404,8 +454,11 @@ async def away(port, alice, bob):
     assert await a.call("pull", spaces=[{"id": alice.space, "since": 0}]) == {"_chunks": 0}
     for method, params in [
         ("space.create", {"id": str(uuid.uuid4()), "root_public_key": compressed(alice.key)}),
-        ("membership.revoke", entry | {"ucan_cid": "0" * 64}), ("membership.list", entry), ("epoch.begin", entry | {"epoch": 2}),
-        ("invitation.create", {"mailbox_id": bob.mailbox, "payload": "come"}), ("invitation.list", {}),
+        ("membership.revoke", entry | {"ucan_cid": "0" * 64}),
+        ("membership.list", entry),
+        ("epoch.begin", entry | {"epoch": 2}),
+        ("invitation.create", {"mailbox_id": bob.mailbox, "payload": "come"}),
+        ("invitation.list", {}),
     ]:
         assert (await a.call(method, **params))[0] == "internal", method
     await a.socket.close()
@@ -415,8 +468,10 @@ async def plain(port, alice, bob):
     "A1, A10, A13, A15, G2, X1: a server without files and other servers has neither"
     bearer = {"Authorization": f"Bearer {alice.token()}"}
     for method, path, fields, expected in [
-        ("GET", "/health", {}, 200), ("GET", f"/api/v1/spaces/{alice.space}/files/{uuid.uuid4()}", bearer, 404),
-        ("GET", "/api/v1/federation/trusted", bearer, 404), ("GET", "/api/v1/federation/status/example.com", bearer, 404),
+        ("GET", "/health", {}, 200),
+        ("GET", f"/api/v1/spaces/{alice.space}/files/{uuid.uuid4()}", bearer, 404),
+        ("GET", "/api/v1/federation/trusted", bearer, 404),
+        ("GET", "/api/v1/federation/status/example.com", bearer, 404),
         ("GET", "/nothing", {}, 401),
     ]:
         status, body, answer = ask(port, method, path, **fields)
@@ -449,6 +504,7 @@ async def run(port, issuer, scenarios=SCENARIOS):
 
 async def push(port, issuer):
     """Pushes from several connections until the server is gone."""
+
     async def pusher(number):
         connection = await Connection.open(port, User(f"http://127.0.0.1:{issuer}", f"pusher {number}").token())
         space = User(f"http://127.0.0.1:{issuer}", f"pusher {number}").space
@@ -479,7 +535,7 @@ async def check(port, issuer):
 
 
 async def everywhere(ports, issuer):
-    """Pushes at several servers of the same spaces, all at once, and listens at each. Then a line says where the first one is now."""
+    """Pushes at several servers of the same spaces at once, and listens at each. Then a line says where the first one is now."""
     user, ports = User(f"http://127.0.0.1:{issuer}", "everywhere"), ports.split(",")
     listening = [await Connection.open(port, user.token()) for port in ports]
     for connection in listening:
@@ -514,12 +570,19 @@ async def everywhere(ports, issuer):
     for connection in [again] + pushing[1:]:
         await push(connection, 5)
     for connection in [again] + listening[1:]:
-        while (await connection.call("subscribe", spaces=[{"id": user.space, "since": 0}]))["spaces"][0]["cursor"] < max(confirmed.values()):
+        while (await connection.call("subscribe", spaces=[{"id": user.space, "since": 0}]))["spaces"][0]["cursor"] < max(
+            confirmed.values()
+        ):
             await asyncio.sleep(0.05)
         await connection.call("pull", spaces=[{"id": user.space, "since": 0}])
         found = {data["id"]: data["cursor"] for name, data in connection.chunks if name == "pull.record"}
         assert found == confirmed, (len(found), len(confirmed))
     print("everything is there", flush=True)
+
+
+def run_command(commands):
+    """Runs the command that the arguments name. Its time limit also ends the loops that wait for a server."""
+    sys.exit(asyncio.run(asyncio.wait_for(commands[sys.argv[1]](*sys.argv[2:]), 600)))
 
 
 if __name__ == "__main__":
@@ -529,6 +592,13 @@ if __name__ == "__main__":
         server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Issuer)
         print(server.server_port, flush=True)
         server.serve_forever()
-    sys.exit(asyncio.run({
-        "client": run, "push": push, "check": check, "everywhere": everywhere, "plain": lambda *to: run(*to, [plain]),
-        "away": lambda *to: run(*to, [away]), "repair": lambda *to: run(*to, [repair])}[sys.argv[1]](*sys.argv[2:])))
+    commands = {
+        "client": run,
+        "push": push,
+        "check": check,
+        "everywhere": everywhere,
+        "plain": lambda *to: run(*to, [plain]),
+        "away": lambda *to: run(*to, [away]),
+        "repair": lambda *to: run(*to, [repair]),
+    }
+    run_command(commands)

@@ -1,9 +1,11 @@
 """Another server of the sync protocol, with none of our code: it calls ours, and is called by it.
 
-`keys` prints the lines by which ours is to trust those that call, and `root ISSUER` the key of a space. `visit PORT ISSUER` calls, as one server after the other, and says for each scenario
-whether it went as the protocol wants it. `home KEY` is the home of spaces, on a port that it prints; it then reads a line with the port of our server, that of
-the identity provider and a space's id, and goes through what people do with a space that is elsewhere. `make`, `meet` and `stay` are two people with one
-server each.
+keys               prints the lines by which our server is to trust those that call
+root ISSUER        prints the key of a space
+visit PORT ISSUER  calls as one server after the other, and says for each scenario whether it followed the protocol
+home KEY           is the home of spaces, on a port that it prints; it then reads a line with the port of our server, that of the
+                   identity provider and the id of a space, and does what users do with a remote space
+make, meet, stay   are two users with one server each
 """
 
 import asyncio
@@ -19,11 +21,10 @@ import cbor2
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
+from sync_client_peer import Connection, User, ask, change, compressed, dek, run, run_command, url64
 from websockets.asyncio.client import connect
 from websockets.asyncio.server import serve
 from websockets.exceptions import ConnectionClosed, InvalidStatus
-
-from sync_client_peer import Connection, User, ask, change, compressed, dek, run, url64
 
 PATH = "/api/v1/federation/ws"
 COMPONENTS = '("@method" "@target-uri" "host")'
@@ -55,7 +56,8 @@ class Server:
         # Two requests of one second have one signature, which is taken once.
         fields = changes.pop("fields", None) or self.fields(port, **changes)
         socket = await connect(
-            f"ws://127.0.0.1:{port}{PATH}", subprotocols=["betterbase-rpc-v1"], additional_headers=fields, max_size=4 << 20)
+            f"ws://127.0.0.1:{port}{PATH}", subprotocols=["betterbase-rpc-v1"], additional_headers=fields, max_size=4 << 20
+        )
         return Connection(socket)
 
 
@@ -76,7 +78,10 @@ async def entry(port, alice, bob):
     assert await refusal(server.open(port, keyid="invalid-key-id")) == 400
     assert await refusal(Server("stranger").open(port)) == 403
     fields = server.fields(port)
-    assert await refusal(server.open(port, fields=fields | {"Signature": "sig=:" + base64.b64encode(bytes(64)).decode() + ":"})) == 401
+    assert (
+        await refusal(server.open(port, fields=fields | {"Signature": "sig=:" + base64.b64encode(bytes(64)).decode() + ":"}))
+        == 401
+    )
     peer = await server.open(port, fields=fields)
     assert await refusal(server.open(port, fields=fields)) == 401, "a signature counts once"
     assert await peer.call("token.refresh", token="x") == ("method_not_found", "unknown method: token.refresh")
@@ -94,7 +99,9 @@ async def records(port, alice, bob):
     first = await peer.call("subscribe", spaces=[{"id": space, "since": 0, "ucan": write}])
     token = first["spaces"][0]["token"]
     assert len(base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))) == 105, first
-    again = await peer.call("subscribe", spaces=[{"id": space, "since": 0, "token": token}, {"id": alice.space, "since": 0, "token": token}])
+    again = await peer.call(
+        "subscribe", spaces=[{"id": space, "since": 0, "token": token}, {"id": alice.space, "since": 0, "token": token}]
+    )
     assert again["spaces"][0]["cursor"] == 0 and again["errors"] == [{"space": alice.space, "error": "forbidden"}], again
     assert (await peer.call("subscribe", spaces=[{"id": space, "since": 0}]))["errors"][0]["error"] == "bad_request"
     assert (await peer.call("subscribe", spaces=[{"id": space, "since": 0}] * 1001))[0] == "bad_request"
@@ -103,7 +110,9 @@ async def records(port, alice, bob):
     assert await peer.call("push", space=str(uuid.uuid4()), ucan=write, changes=changes) == {"ok": False, "error": "not_found"}
     assert await peer.call("push", space=space, ucan=write, changes=changes) == {"ok": True, "cursor": 1}
     assert (await a.hear("sync"))["records"][0]["blob"] == b"from afar"
-    assert await peer.call("pull", spaces=[{"id": space, "since": 0, "ucan": write}, {"id": alice.space, "since": 0}]) == {"_chunks": 3}
+    assert await peer.call("pull", spaces=[{"id": space, "since": 0, "ucan": write}, {"id": alice.space, "since": 0}]) == {
+        "_chunks": 3
+    }
     assert [name for name, _ in peer.chunks] == ["pull.begin", "pull.record", "pull.commit"], peer.chunks
     assert (await a.call("push", space=space, ucan=own, changes=[change(0, b"from here", dek=dek(1))]))["cursor"] == 2
     assert (await peer.hear("sync"))["records"][0]["blob"] == b"from here"
@@ -121,7 +130,10 @@ async def quotas(port, alice, bob):
     server = Server("quotas")
     a, peer = await Connection.open(port, alice.token()), await server.open(port)
     assert await peer.call("fed.invitation", mailbox_id=bob.mailbox, payload="come") == {"ok": True}
-    assert await peer.call("fed.invitation", mailbox_id=bob.mailbox, payload="come") == ("rate_limited", "invitation quota exceeded")
+    assert await peer.call("fed.invitation", mailbox_id=bob.mailbox, payload="come") == (
+        "rate_limited",
+        "invitation quota exceeded",
+    )
     spaces = [str(uuid.uuid4()) for _ in range(3)]
     for space in spaces:
         await a.call("space.create", id=space, root_public_key=compressed(alice.key))
@@ -145,8 +157,10 @@ async def quotas(port, alice, bob):
     status, body, _ = ask(port, "GET", "/api/v1/federation/trusted", Authorization=bearer)
     assert (status, body) == (200, b'{"domains":["entry.example.com","quotas.example.com","records.example.com"]}'), body
     status, body, _ = ask(port, "GET", "/api/v1/federation/status/QUOTAS.example.com", Authorization=bearer)
-    assert body == (b'{"domain":"quotas.example.com","connections":1,"spaces":2,"records_this_hour":5,"bytes_this_hour":240,'
-                    b'"invitations_this_hour":1}'), body
+    assert body == (
+        b'{"domain":"quotas.example.com","connections":1,"spaces":2,"records_this_hour":5,"bytes_this_hour":240,'
+        b'"invitations_this_hour":1}'
+    ), body
     assert ask(port, "GET", "/api/v1/federation/status/other.example.com", Authorization=bearer)[0] == 404
     assert ask(port, "GET", "/health")[1] == b'{"status":"healthy","federation":{"enabled":true,"peer_count":3,"connections":1}}'
     await a.socket.close()
@@ -190,13 +204,20 @@ class Home:
             return []
         space = frame["params"]["spaces"][0]["id"]
         record = {"space": space, "id": str(uuid.uuid4()), "blob": b"there", "cursor": 241}
-        return [("pull.begin", {"space": space, "prev": 0, "cursor": 241, "key_generation": 1}), ("pull.record", record),
-                ("pull.commit", {"space": space, "prev": 0, "cursor": 241, "count": 1})]
+        return [
+            ("pull.begin", {"space": space, "prev": 0, "cursor": 241, "key_generation": 1}),
+            ("pull.record", record),
+            ("pull.commit", {"space": space, "prev": 0, "cursor": 241, "count": 1}),
+        ]
 
     def answer(self, frame):
         if frame["method"] == "subscribe":
-            return {"spaces": [{"id": space["id"], "cursor": 42, "key_generation": 3, "rewrap_epoch": 2, "token": "shown again"}
-                               for space in frame["params"]["spaces"]]}
+            return {
+                "spaces": [
+                    {"id": space["id"], "cursor": 42, "key_generation": 3, "rewrap_epoch": 2, "token": "shown again"}
+                    for space in frame["params"]["spaces"]
+                ]
+            }
         return {"push": {"ok": True, "cursor": 901}, "pull": {"_chunks": 3}, "fed.invitation": {"ok": True}}[frame["method"]]
 
 
@@ -212,7 +233,9 @@ async def home(entry):
             ucan = User(alice.issuer, "root").gives(alice, "/space/write", space)
             told = await a.call("subscribe", spaces=[{"id": space, "since": 11, "ucan": ucan}, {"id": alice.space, "since": 0}])
             assert {entry["id"]: entry["cursor"] for entry in told["spaces"]} == {space: 42, alice.space: 0}, told
-            assert "token" not in told["spaces"][0] and there.calls[0][2] == {"spaces": [{"id": space, "since": 11, "ucan": ucan}]}, there.calls
+            assert "token" not in told["spaces"][0] and there.calls[0][2] == {
+                "spaces": [{"id": space, "since": 11, "ucan": ucan}]
+            }, there.calls
             notice = {"space": space, "prev": 42, "cursor": 43, "key_generation": 3, "records": []}
             await there.sockets[0].send(cbor2.dumps({"type": 2, "method": "sync", "params": notice}))
             assert await a.hear("sync") == notice
@@ -238,7 +261,10 @@ async def home(entry):
             assert there.refused == 0
             server.close()
             await server.wait_closed()
-            assert (await a.call("push", space=space, ucan=ucan, changes=[change(0, b"x", dek=dek(3))])) == {"ok": False, "error": "internal"}
+            assert (await a.call("push", space=space, ucan=ucan, changes=[change(0, b"x", dek=dek(3))])) == {
+                "ok": False,
+                "error": "internal",
+            }
             assert await a.call("pull", spaces=[{"id": space, "since": 0, "ucan": ucan}]) == {"_chunks": 0}
             told = await a.call("subscribe", spaces=[{"id": space, "since": 0, "ucan": ucan}, {"id": alice.space, "since": 0}])
             assert told["errors"] == [{"space": space, "error": "internal"}] and len(told["spaces"]) == 1, told
@@ -303,4 +329,4 @@ if sys.argv[1] == "keys":
     sys.exit(print("\n".join(Server(name).entry() for name in ("entry", "records", "quotas"))))
 if sys.argv[1] == "root":
     sys.exit(print(compressed(User(f"http://127.0.0.1:{sys.argv[2]}", "root").key).hex()))
-sys.exit(asyncio.run({"visit": visit, "home": home, "make": make, "stay": stay}[sys.argv[1]](*sys.argv[2:])))
+run_command({"visit": visit, "home": home, "make": make, "stay": stay})
