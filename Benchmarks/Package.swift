@@ -35,7 +35,8 @@ let package = Package(
     benchmark("bench-crypto", of: ["Core", "Crypto"], peers: ["CCryptoPeer"]),
     benchmark("bench-encodings", of: ["Core", "JSON"]),
     benchmark(
-      "bench-erasure", of: ["Core", "ErasureCoding", "Files", "Needles", "Runtime"], peers: ["CErasurePeer"]),
+      "bench-erasure", of: ["Core", "ErasureCoding", "Files", "Needles", "Runtime", "TestKit"],
+      peers: ["CErasurePeer"]),
     benchmark("bench-file-io", of: ["Files"]),
     benchmark(
       "bench-log", of: ["CommandLine", "Core", "Files", "Log", "Observability", "Runtime"],

@@ -53,10 +53,10 @@ extension CommandFailure {
     switch error {
     case .invalidTopicName, .invalidSetting, .invalidConsumerName, .internalTopic, .noRecords: .usage
     case .topicExists, .unknownTopic, .unknownPartition, .unknownConsumer, .recordTooLarge, .batchTooLarge,
-      .conflict, .keyConflict, .producerFenced, .sequenceGap, .sequenceTooOld, .offsetOutOfRange, .damaged,
+      .conflict, .producerFenced, .sequenceGap, .sequenceTooOld, .offsetOutOfRange, .damaged,
       .record, .malformedFile, .keyRequired:
       .data
-    case .file(.locked), .remote, .overloaded, .cancelled, .notRun, .thread, .tooManyKeys: .temporary
+    case .file(.locked), .remote, .overloaded, .cancelled, .notRun, .thread: .temporary
     case .file(let error) where error.number == .accessDenied || error.number == .notPermitted: .permission
     case .notAllowed: .permission
     case .file, .stopped: .inputOutput

@@ -36,9 +36,10 @@ enum BenchEncodings {
             for _ in 0..<operations / 4 { keep(CRC32.checksum(of: bytes)) }
           },
           peer: {
-            for turn in 0..<operations / 4 { keep(XXHash64.hash(bytes, seed: UInt64(turn))) }
+            let start = bytes.baseAddress?.assumingMemoryBound(to: UInt8.self)
+            for _ in 0..<operations / 4 { keep(crc32_gzip_refl(0, start, UInt64(bytes.count))) }
           }
-        ).report(peerName: "our xxHash64", goal: "to know")
+        ).report(peerName: "crc32_gzip_refl called directly", goal: "to know")
       }
     }
   }

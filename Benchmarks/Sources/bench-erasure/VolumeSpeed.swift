@@ -3,6 +3,7 @@ import Files
 import Measure
 import Needles
 import Runtime
+import TestKit
 
 /// Compares encoding a volume file into shards with copying it. Both sync their output. The parity shards add to the
 /// bytes written.

@@ -6,6 +6,7 @@ public import HTTPServer
 import Namespace
 public import Observability
 public import Runtime
+import XML
 
 /// The file system over HTTP: downloads, listings, WebDAV (RFC 4918) and resumable uploads (tus 1.0).
 public final class FilesHTTPHandler: HTTPHandler {

@@ -38,7 +38,7 @@ extension LogRPCService {
     case .UNRECOGNIZED(let number):
       throw GRPCStatus(.invalidArgument, "unknown durability \(number)")
     }
-    if request.hasExpectedNext { options.conditions = [.nextOffset(LogOffset(request.expectedNext))] }
+    if request.hasExpectedNext { options.expectedNext = LogOffset(request.expectedNext) }
     if request.hasProducer {
       let producer = request.producer
       guard producer.id >= 0, let epoch = Int16(exactly: producer.epoch), epoch >= 0, producer.sequence >= 0

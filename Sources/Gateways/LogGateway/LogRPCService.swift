@@ -244,9 +244,9 @@ extension GRPCStatus {
     case .internalTopic, .notAllowed: .permissionDenied
     case .topicExists: .alreadyExists
     case .unknownTopic, .unknownPartition, .unknownConsumer: .notFound
-    case .overloaded, .tooManyKeys, .notRun: .resourceExhausted
+    case .overloaded, .notRun: .resourceExhausted
     case .cancelled: .cancelled
-    case .conflict, .keyConflict, .producerFenced: .aborted
+    case .conflict, .producerFenced: .aborted
     case .sequenceGap, .sequenceTooOld, .readOnly: .failedPrecondition
     case .stopped, .closed, .remote: .unavailable
     case .offsetOutOfRange: .outOfRange

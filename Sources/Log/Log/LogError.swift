@@ -25,12 +25,8 @@ public enum LogError: FileErrorWrapper, Equatable, Sendable {
   case overloaded(PartitionID, queuedBytesMaximum: Int)
   /// The task was cancelled; nothing was appended.
   case cancelled
-  /// `AppendCondition.nextOffset` does not hold.
+  /// The next offset is not `AppendOptions.expectedNext`.
   case conflict(PartitionID, expectedNext: LogOffset, next: LogOffset)
-  /// `AppendCondition.lastOffset` does not hold; nil means no record with the key.
-  case keyConflict(PartitionID, expectedLast: LogOffset?, last: LogOffset?)
-  /// Conditions on keys cannot be checked beyond `TopicSettings.keysMaximum`.
-  case tooManyKeys(PartitionID, keysMaximum: Int)
   /// A newer epoch of the producer has appended.
   case producerFenced(id: Int64, epoch: Int16, currentEpoch: Int16)
   /// The sequence does not follow the producer's last one.
@@ -107,7 +103,7 @@ extension LogError: CustomStringConvertible {
       .unknownConsumer, .invalidConsumerName:
       nameDescription
     case .noRecords, .keyRequired, .recordTooLarge, .batchTooLarge, .overloaded, .cancelled, .conflict,
-      .keyConflict, .tooManyKeys, .producerFenced, .sequenceGap, .sequenceTooOld:
+      .producerFenced, .sequenceGap, .sequenceTooOld:
       appendDescription
     case .stopped(let partition, let cause):
       "\(partition) is stopped because a write or sync failed: \(cause)"
@@ -156,10 +152,6 @@ extension LogError: CustomStringConvertible {
     case .cancelled: "cancelled; nothing was appended"
     case .conflict(let partition, let expected, let next):
       "append conflict on \(partition): expected offset \(expected), next is \(next)"
-    case .keyConflict(let partition, let expected, let last):
-      "append conflict on \(partition): expected the key at \(Self.text(expected)), found \(Self.text(last))"
-    case .tooManyKeys(let partition, let maximum):
-      "\(partition) has more than \(maximum) keys, so conditions on keys cannot be checked"
     case .producerFenced(let id, let epoch, let current):
       "producer \(id) with epoch \(epoch) was fenced by epoch \(current)"
     case .sequenceGap(let id, let expected, let got):
@@ -169,8 +161,6 @@ extension LogError: CustomStringConvertible {
     default: ""
     }
   }
-
-  private static func text(_ offset: LogOffset?) -> String { offset.map { "offset \($0)" } ?? "no offset" }
 }
 
 extension BlockingPool {

@@ -109,12 +109,7 @@ public struct RemoteLog: Sendable {
     request.partition = UInt32(partition.index)
     request.records = records.map { Varve_Log_V1_Record($0) }
     request.durability = options.durability == .durable ? .durable : .written
-    for condition in options.conditions {
-      guard case .nextOffset(let next) = condition else {
-        throw .remote("remote appends support conditions on the next offset only, not on keys")
-      }
-      request.expectedNext = next.value
-    }
+    if let next = options.expectedNext { request.expectedNext = next.value }
     if let producer = options.producer {
       var producerStamp = Varve_Log_V1_ProducerStamp()
       producerStamp.id = producer.id

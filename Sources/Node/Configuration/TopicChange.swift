@@ -170,7 +170,7 @@ extension TopicChange {
       "Minimum age of a record before compaction.")
     visitor.visit(
       "keys_maximum", \.keysMaximum, .integer(1...100_000_000),
-      "Maximum number of tracked keys for conditional appends.")
+      "Has no effect; accepted so that existing configurations stay valid.")
     visitor.visit(
       "producers_maximum", \.producersMaximum, .integer(1...1_000_000),
       "Maximum number of tracked idempotent producers.")

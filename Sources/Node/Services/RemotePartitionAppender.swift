@@ -24,7 +24,7 @@ package struct RemotePartitionAppender: PartitionAppender {
 
   /// Appends events if the next offset is `first`.
   package func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
-    try await log.append(events, to: id, AppendOptions(conditions: [.nextOffset(first)])).next
+    try await log.append(events, to: id, AppendOptions(expectedNext: first)).next
   }
 
   /// A no-op: only the local writer yields to remote ones.

@@ -165,7 +165,7 @@ extension GRPCStatus {
     public static let messageBytes = 1 << 10
   }
 
-  /// Attaches details, usually of google/rpc/error_details.proto. Those beyond `DetailsLimit.bytes` are
+  /// Attaches details, which are messages of any type. Those beyond `DetailsLimit.bytes` are
   /// dropped: put the most important first.
   public init(_ code: GRPCCode, _ message: String, details: [any Message]) {
     self.init(code, message)

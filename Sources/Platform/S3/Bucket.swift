@@ -4,6 +4,7 @@ public import HTTPClient
 public import Observability
 public import Runtime
 public import TLS
+import XML
 
 /// A client for one bucket of an S3-compatible service. It signs requests and retries transient errors.
 public struct Bucket: Sendable {

@@ -1,6 +1,7 @@
 import Core
 public import HTTP
 public import HTTPClient
+import XML
 
 /// An error of an object storage operation.
 public enum ObjectStorageError: Error, Sendable {

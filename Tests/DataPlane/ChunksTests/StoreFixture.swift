@@ -3,6 +3,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 /// A chunk store on directories of one file system that stand in for disks.

@@ -2,6 +2,7 @@ import CIsal
 import Core
 import ErasureCoding
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Reed-Solomon codes") struct CodeTests {

@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Needles
 import Runtime
+import TestKit
 import Testing
 
 /// A volume written by SeaweedFS 4.48: a raw upload, a compressed one, one with a TTL, a deleted one, an

@@ -2,6 +2,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 @testable import Needles

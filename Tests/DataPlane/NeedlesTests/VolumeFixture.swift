@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Needles
 import Runtime
+import TestKit
 
 /// A volume on a simulated disk with a manual clock.
 struct VolumeFixture {

@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Needles
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Needle volumes") struct VolumeTests {

@@ -3,6 +3,7 @@
 // character that steers a terminal or breaks a log line.
 
 import Configuration
+import TestKit
 
 private enum FuzzedLevel: String, CaseIterable, Sendable { case debug, info, warning }
 

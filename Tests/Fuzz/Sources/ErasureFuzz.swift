@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Needles
 import Runtime
+import TestKit
 
 /// Any bytes as the checksums of shards.
 let shardChecksumsFuzz = FuzzTarget(name: "shard-checksums") { bytes in

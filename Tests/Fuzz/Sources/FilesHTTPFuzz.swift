@@ -1,6 +1,7 @@
 import Core
 import FilesHTTP
 import HTTP
+import XML
 
 /// Bodies of WebDAV requests: a property is stored by writing it, so it must be read as the same again.
 let webDAVXMLFuzz = FuzzTarget(name: "webdav-xml") { bytes in

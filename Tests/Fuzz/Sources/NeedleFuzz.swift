@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Needles
 import Runtime
+import TestKit
 
 /// Any bytes as a record of each version. What is taken must come out the same when it is written and read
 /// again.

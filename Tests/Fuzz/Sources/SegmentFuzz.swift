@@ -5,6 +5,7 @@ import Glibc
 import Log
 import Runtime
 import Synchronization
+import TestKit
 
 /// Any bytes as the last segment of a partition, behind a sealed one: verifying, repairing and opening must take
 /// them, and no whole batch before the damage may be lost. The first byte says how much is known of the partition

@@ -1,6 +1,7 @@
 import Core
 import Observability
 import Runtime
+import TestKit
 
 /// Outside text in logs and metrics: level specifications, request identifiers, Accept headers,
 /// label values, and text in log lines. The first byte chooses.

@@ -1,5 +1,6 @@
 import Core
 import S3
+import XML
 
 /// Answers of services that speak S3: what is read is written, and must be read as the same; what is refused is refused at a place that is
 /// there.

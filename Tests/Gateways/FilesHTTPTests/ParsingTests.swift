@@ -2,6 +2,7 @@ import Core
 import HTTP
 import Runtime
 import Testing
+import XML
 
 @testable import FilesHTTP
 

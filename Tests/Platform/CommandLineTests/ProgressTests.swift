@@ -1,5 +1,6 @@
 import CommandLine
 import Runtime
+import TestKit
 import Testing
 
 private func state(_ done: Int, of total: Int?, at now: Duration, unit: ProgressState.Unit = .bytes)

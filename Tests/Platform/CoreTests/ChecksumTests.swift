@@ -57,7 +57,6 @@ private func reference(_ bytes: ByteBuffer, polynomial: UInt32) -> UInt32 {
     let bytes = pattern(257)
     let castagnoli = CRC32C.checksum(of: bytes.readable)
     let ieee = CRC32.checksum(of: bytes.readable)
-    let hash = XXHash64.hash(bytes.readable, seed: 9)
     for split in 0...257 {
       let first = bytes.slice(from: 0, count: split)
       let second = bytes.slice(from: split, count: 257 - split)
@@ -71,11 +70,6 @@ private func reference(_ bytes: ByteBuffer, polynomial: UInt32) -> UInt32 {
       var resumed = CRC32(resuming: other.value)
       resumed.update(second.readable)
       #expect(resumed.value == ieee)
-      var hashing = XXHash64(seed: 9)
-      hashing.update(first.readable)
-      hashing.update(second.readable)
-      #expect(hashing.value == hash)
-      #expect(hashing.value == hash)  // reading it changes nothing
       #expect(
         CRC32C.combine(
           CRC32C.checksum(of: first.readable), CRC32C.checksum(of: second.readable),
@@ -92,17 +86,14 @@ private func reference(_ bytes: ByteBuffer, polynomial: UInt32) -> UInt32 {
     for step in [1, 3, 7, 31, 32, 33, 64, 100] {
       var castagnoli = CRC32C()
       var ieee = CRC32()
-      var hash = XXHash64()
       var rest = bytes
       while !rest.isEmpty {
         let piece = rest.split(min(step, rest.count))
         castagnoli.update(piece.readable)
         ieee.update(piece.readable)
-        hash.update(piece.readable)
       }
       #expect(castagnoli.value == CRC32C.checksum(of: bytes.readable))
       #expect(ieee.value == CRC32.checksum(of: bytes.readable))
-      #expect(hash.value == XXHash64.hash(bytes.readable))
     }
   }
 
@@ -138,26 +129,5 @@ private func reference(_ bytes: ByteBuffer, polynomial: UInt32) -> UInt32 {
     #expect(left == right)
     #expect(CRC32C.combine(7, 9, secondByteCount: 0) == 7 ^ 9)
     #expect(CRC32C.combine(0, 9, secondByteCount: 77) == 9)
-  }
-
-  /// Published values for short texts; the rest computed by the reference library (0.8.1).
-  @Test(
-    arguments: [
-      (ByteBuffer(""), 0, 0xef46_db37_51d8_e999), (ByteBuffer("a"), 0, 0xd24e_c4f1_a98c_6e5b),
-      (ByteBuffer("abc"), 0, 0x44bc_2cf5_ad77_0999), (pattern(0), 0x9e37_79b1, 0xac75_fda2_929b_17ef),
-      (pattern(1), 0, 0xa96c_7f0c_e858_bbb7), (pattern(3), 0x9e37_79b1, 0x00b7_7b48_5431_ce5d),
-      (pattern(4), 0, 0xfa21_2ae4_4b3b_b23d), (pattern(7), 0, 0x2744_460d_d675_d2c0),
-      (pattern(8), 0x9e37_79b1, 0xf424_edeb_fea8_d23f), (pattern(11), 0, 0x97f0_78da_7a1a_590c),
-      (pattern(12), 0x9e37_79b1, 0xddd8_9bdb_f8aa_26e0), (pattern(31), 0, 0x6711_d55e_306b_5d8f),
-      (pattern(32), 0, 0x07f7_b8e3_bc5d_6e25), (pattern(33), 0x9e37_79b1, 0x3d80_5e87_12cb_4890),
-      (pattern(63), 0, 0xb7c9_968c_066c_b6a5), (pattern(64), 0x9e37_79b1, 0x9466_7e10_d68b_3991),
-      (pattern(65), 0, 0xd277_176b_ff86_3efc), (pattern(100), 0x9e37_79b1, 0x5766_be67_82b9_6389),
-      (pattern(1000), 0, 0x0bf0_bdbc_c82e_b373), (pattern(1000), 0x9e37_79b1, 0xb43e_3585_5304_9780),
-    ] as [(ByteBuffer, UInt64, UInt64)])
-  func xxHash64MatchesTheReference(buffer: ByteBuffer, seed: UInt64, value: UInt64) {
-    #expect(XXHash64.hash(buffer.readable, seed: seed) == value)
-    var streamed = XXHash64(seed: seed)
-    streamed.update(buffer.readable)
-    #expect(streamed.value == value)
   }
 }

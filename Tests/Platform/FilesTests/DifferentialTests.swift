@@ -5,6 +5,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Simulated disk compared with the kernel") struct DifferentialTests {

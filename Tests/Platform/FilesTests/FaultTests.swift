@@ -4,6 +4,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 /// A file system with a fault plan in front.

@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Glibc
 import Runtime
+import TestKit
 import Testing
 
 /// A file system under conformance test.

@@ -2,6 +2,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 // Misuse of a handle is a programmer error that ends the process, so those tests run in processes of their

@@ -1,6 +1,7 @@
 import Core
 import HTTP
 import Runtime
+import TestKit
 import Testing
 
 @testable import HTTPClient

@@ -3,6 +3,7 @@ import HTTP
 import HTTPServer
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite("HTTP/2 responses") struct HTTP2ResponseTests {

@@ -3,6 +3,7 @@ import HTTP
 import HTTPServer
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 /// Responds inline or from a task, and counts both.

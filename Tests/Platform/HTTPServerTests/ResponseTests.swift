@@ -3,6 +3,7 @@ import HTTP
 import HTTPServer
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 @Suite("HTTP/1.1 responses") struct ResponseTests {

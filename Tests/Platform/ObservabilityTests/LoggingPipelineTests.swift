@@ -1,6 +1,7 @@
 import Core
 import Glibc
 import Runtime
+import TestKit
 import Testing
 
 @testable import Observability

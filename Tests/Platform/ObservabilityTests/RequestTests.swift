@@ -1,5 +1,6 @@
 import Core
 import Runtime
+import TestKit
 import Testing
 
 @testable import Observability

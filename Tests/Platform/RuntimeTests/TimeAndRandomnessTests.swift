@@ -1,5 +1,6 @@
 import Glibc
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Time, randomness, threads") struct TimeAndRandomnessTests {

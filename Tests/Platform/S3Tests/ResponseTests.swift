@@ -3,6 +3,7 @@ import Crypto
 import HTTP
 import HTTPClient
 import Testing
+import XML
 
 @testable import S3
 
@@ -92,8 +93,8 @@ import Testing
       parsing: ByteBuffer(
         """
         \u{feff}<?xml version="1.0" encoding="UTF-8"?>
-        <!-- a -- comment -->
-        <s3:List xmlns:s3='http://s3.amazonaws.com/doc/2006-03-01/' a="<b>">
+        <!-- a - comment -->
+        <s3:List xmlns:s3='http://s3.amazonaws.com/doc/2006-03-01/' a="&lt;b>">
           <Entry><Key>a &amp; b&#33;&#x1F600;</Key><Empty/></Entry>
           <Entry ><Key><![CDATA[<c>]]> d</Key></Entry >
         </s3:List>
@@ -105,7 +106,7 @@ import Testing
     #expect(document["Missing"] == "" && document.all("Missing").isEmpty)
   }
 
-  @Test(arguments: ["", "a", "<&>\"'", " \r\n\t ", "ä\u{1}\u{7f}😀", "]]>"]) func roundTrips(
+  @Test(arguments: ["", "a", "<&>\"'", " \r\n\t ", "ä\u{7f}😀", "]]>"]) func roundTrips(
     _ text: String
   ) throws {
     let element = XMLElement("a", text, elements: [XMLElement("b", text), XMLElement("b")])
@@ -119,7 +120,7 @@ import Testing
     "<a>&#x;</a>",
     "<a>&#xD800;</a>", "<a>&#1114112;</a>", "<a>&#+1;</a>", "<a>&#x-1;</a>", "<a>&amp</a>", "<a><!-- </a>",
     "<a><![CDATA[</a>", "<![CDATA[b]]><a/>", "<?xml <a/>", "<!DOCTYPE a [<!ENTITY b \"c\">]><a>&b;</a>",
-    "<a><!b></a>",
+    "<a><!b></a>", "<!DOCTYPE a><a/>", "<!-- a -- b --><a/>", "<a b='<'/>", "<a>&#1;</a>",
     "<a><b></a></b>", String(repeating: "<a>", count: 40) + String(repeating: "</a>", count: 40),
   ]) func refusesInvalidDocuments(_ text: String) {
     #expect(throws: XMLError.self) { try XMLElement(parsing: ByteBuffer(text)) }
@@ -127,8 +128,27 @@ import Testing
 
   @Test func refusesInvalidUTF8() {
     let bytes = Array("<a>".utf8) + [0xff] + Array("</a>".utf8)
-    #expect(throws: XMLError(reason: "text that is not UTF-8", offset: 8)) {
+    #expect(throws: XMLError(reason: "not well-formed (invalid token)", offset: 3)) {
       try XMLElement(parsing: ByteBuffer(bytes))
+    }
+  }
+
+  @Test func acceptsWhiteSpaceBeforeTheDeclaration() throws {
+    #expect(try XMLElement(parsing: ByteBuffer(" \r\n<?xml version='1.0'?> <a/>")) == XMLElement("a"))
+  }
+
+  @Test(arguments: [("p:a", "a"), ("p:1", "p:1")]) func dropsPrefixes(_ written: String, name: String) throws
+  {
+    #expect(try XMLElement(parsing: ByteBuffer("<\(written)/>")).name == name)
+  }
+
+  @Test(arguments: [0, 1]) func limitsDepthAndNames(excess: Int) {
+    let depth = XMLElement.depthMaximum + excess
+    for text in [
+      String(repeating: "<a>", count: depth) + String(repeating: "</a>", count: depth),
+      "<" + String(repeating: "a", count: XMLElement.nameBytesMaximum + excess) + "/>",
+    ] {
+      #expect(((try? XMLElement(parsing: ByteBuffer(text))) != nil) == (excess == 0))
     }
   }
 

@@ -1,6 +1,7 @@
 import COpenSSL
 import Core
 import Runtime
+import TestKit
 import Testing
 
 @testable import TLS

@@ -3,6 +3,7 @@ import Files
 import Glibc
 import Log
 import Runtime
+import TestKit
 
 /// The probe's child processes: one appends until it is killed, the other lists the log's records.
 enum ChildProcess {

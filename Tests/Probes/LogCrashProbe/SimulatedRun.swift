@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Log
 import Runtime
+import TestKit
 
 /// The crash test on a simulated disk: the power fails at a random call, the disk keeps a random part of the
 /// unsynced writes, and the reopened log must keep the ledger's invariants. This repeats a few times.

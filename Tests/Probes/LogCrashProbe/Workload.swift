@@ -1,6 +1,7 @@
 import Core
 import Log
 import Runtime
+import TestKit
 
 /// A producer that appends in all supported ways and records the acknowledgements in the ledger.
 struct Workload: Sendable {
@@ -16,20 +17,17 @@ struct Workload: Sendable {
 
   /// Appends until all appends are done or the log fails. Returns the log's error.
   func run(on partition: Partition) async -> LogError? {
-    var lastOfKey: LogOffset?
     for number in 0..<appends {
       let name = AppendName(producer: producer, number: number)
       let records = records(name, count: random.next(below: 3) == 0 ? Int(1 + random.next(below: 6)) : 1)
       var options = AppendOptions()
       switch random.next(below: 12) {
       case 0..<4: options.durability = .written
-      case 4: options.conditions = [.nextOffset(partition.nextOffset)]
-      case 5 where number > 8: options.conditions = [.lastOffset(lastOfKey, ofKey: ByteBuffer(producer))]
+      case 4, 5: options.expectedNext = partition.nextOffset
       default: break
       }
       do throws(LogError) {
         let receipt = try await partition.append(records, options)
-        lastOfKey = receipt.last
         let first = receipt.first.value
         record(name, records.count, options.durability == .durable ? .durable(first) : .written(first))
       } catch {

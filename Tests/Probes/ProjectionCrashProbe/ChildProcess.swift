@@ -6,6 +6,7 @@ import Log
 import Projections
 import Runtime
 import Synchronization
+import TestKit
 
 /// The process that crashes: callers submit commands, and each acknowledgement is printed.
 enum ChildProcess {

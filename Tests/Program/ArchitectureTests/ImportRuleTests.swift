@@ -42,7 +42,6 @@ import Testing
       ("JSON", "Platform/JSON", "Log", "Log/Log"),
       ("Log", "Log/Log", "HTTPServer", "Platform/HTTPServer"),
       ("Log", "Log/Log", "Projections", "Projections/Projections"),
-      ("Log", "Log/Log", "FilesTesting", "Platform/FilesTesting"),
       ("Needles", "DataPlane/Needles", "Log", "Log/Log"),
       ("Sync", "Projections/Sync", "HTTPServer", "Platform/HTTPServer"),
       ("Sync", "Projections/Sync", "SyncGateway", "Gateways/SyncGateway"),
@@ -56,6 +55,13 @@ import Testing
   func rejectsForbiddenImports(from: String, fromPath: String, to: String, toPath: String) {
     let source = PackageTarget(name: from, path: "Sources/\(fromPath)", dependencies: [])
     let destination = PackageTarget(name: to, path: "Sources/\(toPath)", dependencies: [])
+    #expect(ImportRules.objection(to: source, importing: destination) != nil)
+  }
+
+  @Test func rejectsImportsOfTestSupport() {
+    let source = PackageTarget(name: "Log", path: "Sources/Log/Log", dependencies: [])
+    let destination = PackageTarget(
+      name: "FilesTesting", path: "Tests/Support/FilesTesting", dependencies: [])
     #expect(ImportRules.objection(to: source, importing: destination) != nil)
   }
 

@@ -91,9 +91,9 @@ enum ImportRules {
   /// Levels within Platform: a target imports only targets of lower levels.
   static let platformLevels: [[String]] = [
     ["Core"],
-    ["JSON", "CBOR", "Configuration", "Runtime", "Images"],
+    ["JSON", "CBOR", "XML", "Configuration", "Runtime", "Images"],
     ["Crypto", "Protobuf", "Files", "CommandLine", "Observability", "HTTP"],
-    ["TLS", "FilesTesting"],
+    ["TLS"],
     ["HTTPServer", "HTTPClient", "MySQL", "Redis"],
     ["WebSocket", "GRPC", "S3"],
   ]
@@ -113,7 +113,6 @@ enum ImportRules {
   static func objection(to source: PackageTarget, importing destination: PackageTarget) -> String? {
     if destination.layer == .executables { return "nothing imports an executable" }
     if destination.layer == .tests { return "only tests import tests" }
-    if destination.name == "FilesTesting" && source.layer != .tests { return "only tests simulate disks" }
     if source.path == destination.path || destination.layer == .system { return nil }
     switch source.layer {
     case .system: return "a C library imports no Swift target"

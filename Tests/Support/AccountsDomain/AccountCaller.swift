@@ -3,6 +3,7 @@ import Database
 import Log
 public import Projections
 import Runtime
+import TestKit
 
 /// A client that submits commands one after the other. It submits some twice at once, and repeats some that
 /// were accepted.

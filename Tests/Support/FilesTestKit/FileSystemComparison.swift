@@ -4,6 +4,7 @@ public import FilesProtocol
 import Glibc
 import Namespace
 import Runtime
+import TestKit
 
 /// Applies the same random operations to two file systems, and compares what they return.
 ///

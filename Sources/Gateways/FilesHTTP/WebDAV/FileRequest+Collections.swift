@@ -5,6 +5,7 @@ import HTTP
 import HTTPServer
 import Namespace
 import Runtime
+import XML
 
 /// The members of a tree for which an operation failed.
 private struct Failures {

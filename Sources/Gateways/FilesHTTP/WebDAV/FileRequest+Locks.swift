@@ -5,6 +5,7 @@ import HTTP
 import HTTPServer
 import Namespace
 import Runtime
+import XML
 
 /// LOCK and UNLOCK.
 extension FileRequest {

@@ -5,6 +5,7 @@ import HTTP
 import HTTPServer
 import Namespace
 import Runtime
+import XML
 
 /// The properties that the server computes, and that clients cannot change.
 private enum LiveProperty: String, CaseIterable {

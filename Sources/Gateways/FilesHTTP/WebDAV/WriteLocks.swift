@@ -1,5 +1,6 @@
 import HTTP
 import Runtime
+import XML
 
 /// A write lock of WebDAV (RFC 4918 section 7).
 struct WriteLock: Sendable {

@@ -115,7 +115,7 @@ extension KafkaError {
       case .offsetOutOfRange: .offsetOutOfRange
       case .record: .corruptMessage
       case .notAllowed: .topicAuthorizationFailed
-      case .conflict, .keyConflict, .tooManyKeys, .unknownConsumer, .invalidConsumerName, .remote, .file,
+      case .conflict, .unknownConsumer, .invalidConsumerName, .remote, .file,
         .malformedFile, .notRun, .thread:
         .unknownServerError
       }

@@ -113,3 +113,11 @@ public struct SubscribeTokens: Sendable {
 
   static func digest(of peer: PeerDomain) -> Digest<SHA256> { SHA256.hash(ByteBuffer(peer.name)) }
 }
+
+extension UInt64 {
+  /// Decodes eight bytes; nil for another number of them.
+  fileprivate init?(bigEndianBytes bytes: ByteBuffer) {
+    guard bytes.count == 8 else { return nil }
+    self = (0..<8).reduce(0) { $0 << 8 | UInt64(bytes[$1]) }
+  }
+}

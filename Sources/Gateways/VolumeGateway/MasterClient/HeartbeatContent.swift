@@ -1,3 +1,4 @@
+import CXXHash
 import Core
 public import VolumeProtocol
 
@@ -120,5 +121,5 @@ private struct LittleEndianWriter {
     withUnsafeBytes(of: number.littleEndian) { bytes.append(contentsOf: $0) }
   }
 
-  var hash: UInt64 { bytes.withUnsafeBytes { XXHash64.hash($0) } }
+  var hash: UInt64 { bytes.withUnsafeBytes { XXH64($0.baseAddress, $0.count, 0) } }
 }

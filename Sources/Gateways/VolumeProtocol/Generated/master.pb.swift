@@ -327,210 +327,6 @@ public struct MasterPb_StorageBackend: Protobuf.Message {
   ])
 }
 
-/// The message `master_pb.Empty`.
-public struct MasterPb_Empty: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.Empty", [])
-}
-
-/// The message `master_pb.SuperBlockExtra`.
-public struct MasterPb_SuperBlockExtra: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var erasureCoding: MasterPb_SuperBlockExtra.ErasureCoding {
-    get { self._erasureCoding ?? MasterPb_SuperBlockExtra.ErasureCoding() }
-    set { self._erasureCoding = newValue }
-  }
-  public var hasErasureCoding: Bool { self._erasureCoding != nil }
-  public mutating func clearErasureCoding() { self._erasureCoding = nil }
-
-  private var _erasureCoding: MasterPb_SuperBlockExtra.ErasureCoding?
-
-  public init() {}
-
-  /// The message `master_pb.SuperBlockExtra.ErasureCoding`.
-  public struct ErasureCoding: Protobuf.Message {
-    public var unknownFields = Protobuf.UnknownStorage()
-
-    public var data: UInt32 = 0
-
-    public var parity: UInt32 = 0
-
-    public var volumeIds: [UInt32] = []
-
-    public init() {}
-
-    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.SuperBlockExtra.ErasureCoding", [
-      .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.data)),
-      .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.parity)),
-      .packed(3, .uint32, MemoryLayout<Self>.offset(of: \.volumeIds)),
-    ])
-  }
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.SuperBlockExtra", [
-    .optional(1, MasterPb_SuperBlockExtra.ErasureCoding.self, MemoryLayout<Self>.offset(of: \._erasureCoding)),
-  ])
-}
-
-/// The message `master_pb.KeepConnectedRequest`.
-public struct MasterPb_KeepConnectedRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var clientType: String = ""
-
-  public var clientAddress: String = ""
-
-  public var version: String = ""
-
-  public var filerGroup: String = ""
-
-  public var dataCenter: String = ""
-
-  public var rack: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.KeepConnectedRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.clientType)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.clientAddress)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.version)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.filerGroup)),
-    .plain(6, .string, MemoryLayout<Self>.offset(of: \.dataCenter)),
-    .plain(7, .string, MemoryLayout<Self>.offset(of: \.rack)),
-  ])
-}
-
-/// The message `master_pb.VolumeLocation`.
-public struct MasterPb_VolumeLocation: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var url: String = ""
-
-  public var publicURL: String = ""
-
-  public var newVids: [UInt32] = []
-
-  public var deletedVids: [UInt32] = []
-
-  public var leader: String = ""
-
-  public var dataCenter: String = ""
-
-  public var grpcPort: UInt32 = 0
-
-  public var newEcVids: [UInt32] = []
-
-  public var deletedEcVids: [UInt32] = []
-
-  public var remoteVids: [UInt32] = []
-
-  public var readOnlyVids: [UInt32] = []
-
-  public var readOnlyCanDeleteVids: [UInt32] = []
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.VolumeLocation", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.url)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.publicURL)),
-    .packed(3, .uint32, MemoryLayout<Self>.offset(of: \.newVids)),
-    .packed(4, .uint32, MemoryLayout<Self>.offset(of: \.deletedVids)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.leader)),
-    .plain(6, .string, MemoryLayout<Self>.offset(of: \.dataCenter)),
-    .plain(7, .uint32, MemoryLayout<Self>.offset(of: \.grpcPort)),
-    .packed(8, .uint32, MemoryLayout<Self>.offset(of: \.newEcVids)),
-    .packed(9, .uint32, MemoryLayout<Self>.offset(of: \.deletedEcVids)),
-    .packed(10, .uint32, MemoryLayout<Self>.offset(of: \.remoteVids)),
-    .packed(11, .uint32, MemoryLayout<Self>.offset(of: \.readOnlyVids)),
-    .packed(12, .uint32, MemoryLayout<Self>.offset(of: \.readOnlyCanDeleteVids)),
-  ])
-}
-
-/// The message `master_pb.ClusterNodeUpdate`.
-public struct MasterPb_ClusterNodeUpdate: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var nodeType: String = ""
-
-  public var address: String = ""
-
-  public var isAdd: Bool = false
-
-  public var filerGroup: String = ""
-
-  public var createdAtNs: Int64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.ClusterNodeUpdate", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.nodeType)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.address)),
-    .plain(4, .bool, MemoryLayout<Self>.offset(of: \.isAdd)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.filerGroup)),
-    .plain(6, .int64, MemoryLayout<Self>.offset(of: \.createdAtNs)),
-  ])
-}
-
-/// The message `master_pb.KeepConnectedResponse`.
-public struct MasterPb_KeepConnectedResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var volumeLocation: MasterPb_VolumeLocation {
-    get { self._volumeLocation?.value ?? MasterPb_VolumeLocation() }
-    set { self._volumeLocation = Protobuf.ProtobufBox(newValue) }
-  }
-  public var hasVolumeLocation: Bool { self._volumeLocation != nil }
-  public mutating func clearVolumeLocation() { self._volumeLocation = nil }
-
-  public var clusterNodeUpdate: MasterPb_ClusterNodeUpdate {
-    get { self._clusterNodeUpdate ?? MasterPb_ClusterNodeUpdate() }
-    set { self._clusterNodeUpdate = newValue }
-  }
-  public var hasClusterNodeUpdate: Bool { self._clusterNodeUpdate != nil }
-  public mutating func clearClusterNodeUpdate() { self._clusterNodeUpdate = nil }
-
-  public var lockRingUpdate: MasterPb_LockRingUpdate {
-    get { self._lockRingUpdate ?? MasterPb_LockRingUpdate() }
-    set { self._lockRingUpdate = newValue }
-  }
-  public var hasLockRingUpdate: Bool { self._lockRingUpdate != nil }
-  public mutating func clearLockRingUpdate() { self._lockRingUpdate = nil }
-
-  private var _volumeLocation: Protobuf.ProtobufBox<MasterPb_VolumeLocation>?
-  private var _clusterNodeUpdate: MasterPb_ClusterNodeUpdate?
-  private var _lockRingUpdate: MasterPb_LockRingUpdate?
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.KeepConnectedResponse", [
-    .boxed(1, MasterPb_VolumeLocation.self, MemoryLayout<Self>.offset(of: \._volumeLocation)),
-    .optional(2, MasterPb_ClusterNodeUpdate.self, MemoryLayout<Self>.offset(of: \._clusterNodeUpdate)),
-    .optional(3, MasterPb_LockRingUpdate.self, MemoryLayout<Self>.offset(of: \._lockRingUpdate)),
-  ])
-}
-
-/// The message `master_pb.LockRingUpdate`.
-public struct MasterPb_LockRingUpdate: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var filerGroup: String = ""
-
-  public var servers: [String] = []
-
-  public var version: Int64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.LockRingUpdate", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.filerGroup)),
-    .repeated(2, .string, MemoryLayout<Self>.offset(of: \.servers)),
-    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.version)),
-  ])
-}
-
 /// The message `master_pb.LookupVolumeRequest`.
 public struct MasterPb_LookupVolumeRequest: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -613,502 +409,6 @@ public struct MasterPb_Location: Protobuf.Message {
   ])
 }
 
-/// The message `master_pb.AssignRequest`.
-public struct MasterPb_AssignRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var count: UInt64 = 0
-
-  public var replication: String = ""
-
-  public var collection: String = ""
-
-  public var ttl: String = ""
-
-  public var dataCenter: String = ""
-
-  public var rack: String = ""
-
-  public var dataNode: String = ""
-
-  public var memoryMapMaxSizeMb: UInt32 = 0
-
-  public var writableVolumeCount: UInt32 = 0
-
-  public var diskType: String = ""
-
-  public var expectedDataSize: UInt64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.AssignRequest", [
-    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.count)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.replication)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.collection)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.ttl)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.dataCenter)),
-    .plain(6, .string, MemoryLayout<Self>.offset(of: \.rack)),
-    .plain(7, .string, MemoryLayout<Self>.offset(of: \.dataNode)),
-    .plain(8, .uint32, MemoryLayout<Self>.offset(of: \.memoryMapMaxSizeMb)),
-    .plain(9, .uint32, MemoryLayout<Self>.offset(of: \.writableVolumeCount)),
-    .plain(10, .string, MemoryLayout<Self>.offset(of: \.diskType)),
-    .plain(11, .uint64, MemoryLayout<Self>.offset(of: \.expectedDataSize)),
-  ])
-}
-
-/// The message `master_pb.VolumeGrowRequest`.
-public struct MasterPb_VolumeGrowRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var writableVolumeCount: UInt32 = 0
-
-  public var replication: String = ""
-
-  public var collection: String = ""
-
-  public var ttl: String = ""
-
-  public var dataCenter: String = ""
-
-  public var rack: String = ""
-
-  public var dataNode: String = ""
-
-  public var memoryMapMaxSizeMb: UInt32 = 0
-
-  public var diskType: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.VolumeGrowRequest", [
-    .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.writableVolumeCount)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.replication)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.collection)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.ttl)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.dataCenter)),
-    .plain(6, .string, MemoryLayout<Self>.offset(of: \.rack)),
-    .plain(7, .string, MemoryLayout<Self>.offset(of: \.dataNode)),
-    .plain(8, .uint32, MemoryLayout<Self>.offset(of: \.memoryMapMaxSizeMb)),
-    .plain(9, .string, MemoryLayout<Self>.offset(of: \.diskType)),
-  ])
-}
-
-/// The message `master_pb.AssignResponse`.
-public struct MasterPb_AssignResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var fid: String = ""
-
-  public var count: UInt64 = 0
-
-  public var error: String = ""
-
-  public var auth: String = ""
-
-  public var replicas: [MasterPb_Location] = []
-
-  public var location: MasterPb_Location {
-    get { self._location ?? MasterPb_Location() }
-    set { self._location = newValue }
-  }
-  public var hasLocation: Bool { self._location != nil }
-  public mutating func clearLocation() { self._location = nil }
-
-  private var _location: MasterPb_Location?
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.AssignResponse", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.fid)),
-    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.count)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.error)),
-    .plain(6, .string, MemoryLayout<Self>.offset(of: \.auth)),
-    .repeated(7, MasterPb_Location.self, MemoryLayout<Self>.offset(of: \.replicas)),
-    .optional(8, MasterPb_Location.self, MemoryLayout<Self>.offset(of: \._location)),
-  ])
-}
-
-/// The message `master_pb.StatisticsRequest`.
-public struct MasterPb_StatisticsRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var replication: String = ""
-
-  public var collection: String = ""
-
-  public var ttl: String = ""
-
-  public var diskType: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.StatisticsRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.replication)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.collection)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.ttl)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.diskType)),
-  ])
-}
-
-/// The message `master_pb.StatisticsResponse`.
-public struct MasterPb_StatisticsResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var totalSize: UInt64 = 0
-
-  public var usedSize: UInt64 = 0
-
-  public var fileCount: UInt64 = 0
-
-  public var logicalTotalSize: UInt64 = 0
-
-  public var logicalUsedSize: UInt64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.StatisticsResponse", [
-    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.totalSize)),
-    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.usedSize)),
-    .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.fileCount)),
-    .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.logicalTotalSize)),
-    .plain(8, .uint64, MemoryLayout<Self>.offset(of: \.logicalUsedSize)),
-  ])
-}
-
-/// The message `master_pb.Collection`.
-public struct MasterPb_Collection: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var name: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.Collection", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
-  ])
-}
-
-/// The message `master_pb.CollectionListRequest`.
-public struct MasterPb_CollectionListRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var includeNormalVolumes: Bool = false
-
-  public var includeEcVolumes: Bool = false
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.CollectionListRequest", [
-    .plain(1, .bool, MemoryLayout<Self>.offset(of: \.includeNormalVolumes)),
-    .plain(2, .bool, MemoryLayout<Self>.offset(of: \.includeEcVolumes)),
-  ])
-}
-
-/// The message `master_pb.CollectionListResponse`.
-public struct MasterPb_CollectionListResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var collections: [MasterPb_Collection] = []
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.CollectionListResponse", [
-    .repeated(1, MasterPb_Collection.self, MemoryLayout<Self>.offset(of: \.collections)),
-  ])
-}
-
-/// The message `master_pb.CollectionStatisticsRequest`.
-public struct MasterPb_CollectionStatisticsRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.CollectionStatisticsRequest", [])
-}
-
-/// The message `master_pb.CollectionStatisticsResponse`.
-public struct MasterPb_CollectionStatisticsResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var collections: [MasterPb_CollectionStatistics] = []
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.CollectionStatisticsResponse", [
-    .repeated(1, MasterPb_CollectionStatistics.self, MemoryLayout<Self>.offset(of: \.collections)),
-  ])
-}
-
-/// The message `master_pb.CollectionStatistics`.
-public struct MasterPb_CollectionStatistics: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var collection: String = ""
-
-  public var fileCount: UInt64 = 0
-
-  public var deleteCount: UInt64 = 0
-
-  public var deletedByteCount: UInt64 = 0
-
-  public var size: UInt64 = 0
-
-  public var physicalSize: UInt64 = 0
-
-  public var volumeCount: UInt64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.CollectionStatistics", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.collection)),
-    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.fileCount)),
-    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.deleteCount)),
-    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.deletedByteCount)),
-    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.size)),
-    .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.physicalSize)),
-    .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.volumeCount)),
-  ])
-}
-
-/// The message `master_pb.CollectionDeleteRequest`.
-public struct MasterPb_CollectionDeleteRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var name: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.CollectionDeleteRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
-  ])
-}
-
-/// The message `master_pb.CollectionDeleteResponse`.
-public struct MasterPb_CollectionDeleteResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.CollectionDeleteResponse", [])
-}
-
-/// The message `master_pb.DiskInfo`.
-public struct MasterPb_DiskInfo: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var type: String = ""
-
-  public var volumeCount: Int64 = 0
-
-  public var maxVolumeCount: Int64 = 0
-
-  public var freeVolumeCount: Int64 = 0
-
-  public var activeVolumeCount: Int64 = 0
-
-  public var volumeInfos: [MasterPb_VolumeInformationMessage] = []
-
-  public var ecShardInfos: [MasterPb_VolumeEcShardInformationMessage] = []
-
-  public var remoteVolumeCount: Int64 = 0
-
-  public var diskID: UInt32 = 0
-
-  public var tags: [String] = []
-
-  public var maxVolumeCountByDisk: [UInt32: Int64] = [:]
-
-  public var diskTotalBytes: UInt64 = 0
-
-  public var diskFreeBytes: UInt64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.DiskInfo", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.type)),
-    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.volumeCount)),
-    .plain(3, .int64, MemoryLayout<Self>.offset(of: \.maxVolumeCount)),
-    .plain(4, .int64, MemoryLayout<Self>.offset(of: \.freeVolumeCount)),
-    .plain(5, .int64, MemoryLayout<Self>.offset(of: \.activeVolumeCount)),
-    .repeated(6, MasterPb_VolumeInformationMessage.self, MemoryLayout<Self>.offset(of: \.volumeInfos)),
-    .repeated(7, MasterPb_VolumeEcShardInformationMessage.self, MemoryLayout<Self>.offset(of: \.ecShardInfos)),
-    .plain(8, .int64, MemoryLayout<Self>.offset(of: \.remoteVolumeCount)),
-    .plain(9, .uint32, MemoryLayout<Self>.offset(of: \.diskID)),
-    .repeated(10, .string, MemoryLayout<Self>.offset(of: \.tags)),
-    .map(11, Protobuf.ProtobufUInt32.self, Protobuf.ProtobufInt64.self, MemoryLayout<Self>.offset(of: \.maxVolumeCountByDisk)),
-    .plain(12, .uint64, MemoryLayout<Self>.offset(of: \.diskTotalBytes)),
-    .plain(13, .uint64, MemoryLayout<Self>.offset(of: \.diskFreeBytes)),
-  ])
-}
-
-/// The message `master_pb.DataNodeInfo`.
-public struct MasterPb_DataNodeInfo: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var id: String = ""
-
-  public var diskInfos: [String: MasterPb_DiskInfo] = [:]
-
-  public var grpcPort: UInt32 = 0
-
-  public var address: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.DataNodeInfo", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.id)),
-    .map(2, Protobuf.ProtobufString.self, Protobuf.ProtobufMessage<MasterPb_DiskInfo>.self, MemoryLayout<Self>.offset(of: \.diskInfos)),
-    .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.grpcPort)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.address)),
-  ])
-}
-
-/// The message `master_pb.RackInfo`.
-public struct MasterPb_RackInfo: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var id: String = ""
-
-  public var dataNodeInfos: [MasterPb_DataNodeInfo] = []
-
-  public var diskInfos: [String: MasterPb_DiskInfo] = [:]
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RackInfo", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.id)),
-    .repeated(2, MasterPb_DataNodeInfo.self, MemoryLayout<Self>.offset(of: \.dataNodeInfos)),
-    .map(3, Protobuf.ProtobufString.self, Protobuf.ProtobufMessage<MasterPb_DiskInfo>.self, MemoryLayout<Self>.offset(of: \.diskInfos)),
-  ])
-}
-
-/// The message `master_pb.DataCenterInfo`.
-public struct MasterPb_DataCenterInfo: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var id: String = ""
-
-  public var rackInfos: [MasterPb_RackInfo] = []
-
-  public var diskInfos: [String: MasterPb_DiskInfo] = [:]
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.DataCenterInfo", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.id)),
-    .repeated(2, MasterPb_RackInfo.self, MemoryLayout<Self>.offset(of: \.rackInfos)),
-    .map(3, Protobuf.ProtobufString.self, Protobuf.ProtobufMessage<MasterPb_DiskInfo>.self, MemoryLayout<Self>.offset(of: \.diskInfos)),
-  ])
-}
-
-/// The message `master_pb.TopologyInfo`.
-public struct MasterPb_TopologyInfo: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var id: String = ""
-
-  public var dataCenterInfos: [MasterPb_DataCenterInfo] = []
-
-  public var diskInfos: [String: MasterPb_DiskInfo] = [:]
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.TopologyInfo", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.id)),
-    .repeated(2, MasterPb_DataCenterInfo.self, MemoryLayout<Self>.offset(of: \.dataCenterInfos)),
-    .map(3, Protobuf.ProtobufString.self, Protobuf.ProtobufMessage<MasterPb_DiskInfo>.self, MemoryLayout<Self>.offset(of: \.diskInfos)),
-  ])
-}
-
-/// The message `master_pb.VolumeListRequest`.
-public struct MasterPb_VolumeListRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var collection: String = ""
-
-  public var volumeIds: [UInt32] = []
-
-  public var defaultCollectionOnly: Bool = false
-
-  public var remoteStorageName: String = ""
-
-  public var localVolumeOnly: Bool = false
-
-  public var topologyOnly: Bool = false
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.VolumeListRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.collection)),
-    .packed(2, .uint32, MemoryLayout<Self>.offset(of: \.volumeIds)),
-    .plain(3, .bool, MemoryLayout<Self>.offset(of: \.defaultCollectionOnly)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.remoteStorageName)),
-    .plain(5, .bool, MemoryLayout<Self>.offset(of: \.localVolumeOnly)),
-    .plain(6, .bool, MemoryLayout<Self>.offset(of: \.topologyOnly)),
-  ])
-}
-
-/// The message `master_pb.VolumeListResponse`.
-public struct MasterPb_VolumeListResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var topologyInfo: MasterPb_TopologyInfo {
-    get { self._topologyInfo ?? MasterPb_TopologyInfo() }
-    set { self._topologyInfo = newValue }
-  }
-  public var hasTopologyInfo: Bool { self._topologyInfo != nil }
-  public mutating func clearTopologyInfo() { self._topologyInfo = nil }
-
-  public var volumeSizeLimitMb: UInt64 = 0
-
-  private var _topologyInfo: MasterPb_TopologyInfo?
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.VolumeListResponse", [
-    .optional(1, MasterPb_TopologyInfo.self, MemoryLayout<Self>.offset(of: \._topologyInfo)),
-    .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.volumeSizeLimitMb)),
-  ])
-}
-
-/// The message `master_pb.VolumeListStreamResponse`.
-public struct MasterPb_VolumeListStreamResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var header: MasterPb_VolumeListResponse {
-    get { self._header ?? MasterPb_VolumeListResponse() }
-    set { self._header = newValue }
-  }
-  public var hasHeader: Bool { self._header != nil }
-  public mutating func clearHeader() { self._header = nil }
-
-  public var dataCenter: String = ""
-
-  public var rack: String = ""
-
-  public var dataNode: String = ""
-
-  public var diskType: String = ""
-
-  public var volumeInfos: [MasterPb_VolumeInformationMessage] = []
-
-  public var ecShardInfos: [MasterPb_VolumeEcShardInformationMessage] = []
-
-  private var _header: MasterPb_VolumeListResponse?
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.VolumeListStreamResponse", [
-    .optional(1, MasterPb_VolumeListResponse.self, MemoryLayout<Self>.offset(of: \._header)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.dataCenter)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.rack)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.dataNode)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.diskType)),
-    .repeated(6, MasterPb_VolumeInformationMessage.self, MemoryLayout<Self>.offset(of: \.volumeInfos)),
-    .repeated(7, MasterPb_VolumeEcShardInformationMessage.self, MemoryLayout<Self>.offset(of: \.ecShardInfos)),
-  ])
-}
-
 /// The message `master_pb.LookupEcVolumeRequest`.
 public struct MasterPb_LookupEcVolumeRequest: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -1152,78 +452,6 @@ public struct MasterPb_LookupEcVolumeResponse: Protobuf.Message {
     .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.volumeID)),
     .repeated(2, MasterPb_LookupEcVolumeResponse.EcShardIdLocation.self, MemoryLayout<Self>.offset(of: \.shardIDLocations)),
   ])
-}
-
-/// The message `master_pb.VacuumVolumeRequest`.
-public struct MasterPb_VacuumVolumeRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var garbageThreshold: Float = 0
-
-  public var volumeID: UInt32 = 0
-
-  public var collection: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.VacuumVolumeRequest", [
-    .plain(1, .float, MemoryLayout<Self>.offset(of: \.garbageThreshold)),
-    .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.volumeID)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.collection)),
-  ])
-}
-
-/// The message `master_pb.VacuumVolumeResponse`.
-public struct MasterPb_VacuumVolumeResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.VacuumVolumeResponse", [])
-}
-
-/// The message `master_pb.DisableVacuumRequest`.
-public struct MasterPb_DisableVacuumRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var byPlugin: Bool = false
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.DisableVacuumRequest", [
-    .plain(1, .bool, MemoryLayout<Self>.offset(of: \.byPlugin)),
-  ])
-}
-
-/// The message `master_pb.DisableVacuumResponse`.
-public struct MasterPb_DisableVacuumResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.DisableVacuumResponse", [])
-}
-
-/// The message `master_pb.EnableVacuumRequest`.
-public struct MasterPb_EnableVacuumRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var byPlugin: Bool = false
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.EnableVacuumRequest", [
-    .plain(1, .bool, MemoryLayout<Self>.offset(of: \.byPlugin)),
-  ])
-}
-
-/// The message `master_pb.EnableVacuumResponse`.
-public struct MasterPb_EnableVacuumResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.EnableVacuumResponse", [])
 }
 
 /// The message `master_pb.VolumeMarkReadonlyRequest`.
@@ -1318,164 +546,6 @@ public struct MasterPb_GetMasterConfigurationResponse: Protobuf.Message {
   ])
 }
 
-/// The message `master_pb.ListClusterNodesRequest`.
-public struct MasterPb_ListClusterNodesRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var clientType: String = ""
-
-  public var filerGroup: String = ""
-
-  public var limit: Int32 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.ListClusterNodesRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.clientType)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.filerGroup)),
-    .plain(4, .int32, MemoryLayout<Self>.offset(of: \.limit)),
-  ])
-}
-
-/// The message `master_pb.ListClusterNodesResponse`.
-public struct MasterPb_ListClusterNodesResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var clusterNodes: [MasterPb_ListClusterNodesResponse.ClusterNode] = []
-
-  public init() {}
-
-  /// The message `master_pb.ListClusterNodesResponse.ClusterNode`.
-  public struct ClusterNode: Protobuf.Message {
-    public var unknownFields = Protobuf.UnknownStorage()
-
-    public var address: String = ""
-
-    public var version: String = ""
-
-    public var createdAtNs: Int64 = 0
-
-    public var dataCenter: String = ""
-
-    public var rack: String = ""
-
-    public init() {}
-
-    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.ListClusterNodesResponse.ClusterNode", [
-      .plain(1, .string, MemoryLayout<Self>.offset(of: \.address)),
-      .plain(2, .string, MemoryLayout<Self>.offset(of: \.version)),
-      .plain(4, .int64, MemoryLayout<Self>.offset(of: \.createdAtNs)),
-      .plain(5, .string, MemoryLayout<Self>.offset(of: \.dataCenter)),
-      .plain(6, .string, MemoryLayout<Self>.offset(of: \.rack)),
-    ])
-  }
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.ListClusterNodesResponse", [
-    .repeated(1, MasterPb_ListClusterNodesResponse.ClusterNode.self, MemoryLayout<Self>.offset(of: \.clusterNodes)),
-  ])
-}
-
-/// The message `master_pb.LeaseAdminTokenRequest`.
-public struct MasterPb_LeaseAdminTokenRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var previousToken: Int64 = 0
-
-  public var previousLockTime: Int64 = 0
-
-  public var lockName: String = ""
-
-  public var clientName: String = ""
-
-  public var message: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.LeaseAdminTokenRequest", [
-    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.previousToken)),
-    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.previousLockTime)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.lockName)),
-    .plain(4, .string, MemoryLayout<Self>.offset(of: \.clientName)),
-    .plain(5, .string, MemoryLayout<Self>.offset(of: \.message)),
-  ])
-}
-
-/// The message `master_pb.LeaseAdminTokenResponse`.
-public struct MasterPb_LeaseAdminTokenResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var token: Int64 = 0
-
-  public var lockTsNs: Int64 = 0
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.LeaseAdminTokenResponse", [
-    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.token)),
-    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.lockTsNs)),
-  ])
-}
-
-/// The message `master_pb.ReleaseAdminTokenRequest`.
-public struct MasterPb_ReleaseAdminTokenRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var previousToken: Int64 = 0
-
-  public var previousLockTime: Int64 = 0
-
-  public var lockName: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.ReleaseAdminTokenRequest", [
-    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.previousToken)),
-    .plain(2, .int64, MemoryLayout<Self>.offset(of: \.previousLockTime)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.lockName)),
-  ])
-}
-
-/// The message `master_pb.ReleaseAdminTokenResponse`.
-public struct MasterPb_ReleaseAdminTokenResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.ReleaseAdminTokenResponse", [])
-}
-
-/// The message `master_pb.GetAdminLockStatusRequest`.
-public struct MasterPb_GetAdminLockStatusRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var lockName: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.GetAdminLockStatusRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.lockName)),
-  ])
-}
-
-/// The message `master_pb.GetAdminLockStatusResponse`.
-public struct MasterPb_GetAdminLockStatusResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var isLocked: Bool = false
-
-  public var clientName: String = ""
-
-  public var message: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.GetAdminLockStatusResponse", [
-    .plain(1, .bool, MemoryLayout<Self>.offset(of: \.isLocked)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.clientName)),
-    .plain(3, .string, MemoryLayout<Self>.offset(of: \.message)),
-  ])
-}
-
 /// The message `master_pb.PingRequest`.
 public struct MasterPb_PingRequest: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
@@ -1509,144 +579,6 @@ public struct MasterPb_PingResponse: Protobuf.Message {
     .plain(2, .int64, MemoryLayout<Self>.offset(of: \.remoteTimeNs)),
     .plain(3, .int64, MemoryLayout<Self>.offset(of: \.stopTimeNs)),
   ])
-}
-
-/// The message `master_pb.RaftAddServerRequest`.
-public struct MasterPb_RaftAddServerRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var id: String = ""
-
-  public var address: String = ""
-
-  public var voter: Bool = false
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftAddServerRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.id)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.address)),
-    .plain(3, .bool, MemoryLayout<Self>.offset(of: \.voter)),
-  ])
-}
-
-/// The message `master_pb.RaftAddServerResponse`.
-public struct MasterPb_RaftAddServerResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftAddServerResponse", [])
-}
-
-/// The message `master_pb.RaftRemoveServerRequest`.
-public struct MasterPb_RaftRemoveServerRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var id: String = ""
-
-  public var force: Bool = false
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftRemoveServerRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.id)),
-    .plain(2, .bool, MemoryLayout<Self>.offset(of: \.force)),
-  ])
-}
-
-/// The message `master_pb.RaftRemoveServerResponse`.
-public struct MasterPb_RaftRemoveServerResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftRemoveServerResponse", [])
-}
-
-/// The message `master_pb.RaftListClusterServersRequest`.
-public struct MasterPb_RaftListClusterServersRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftListClusterServersRequest", [])
-}
-
-/// The message `master_pb.RaftListClusterServersResponse`.
-public struct MasterPb_RaftListClusterServersResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var clusterServers: [MasterPb_RaftListClusterServersResponse.ClusterServers] = []
-
-  public init() {}
-
-  /// The message `master_pb.RaftListClusterServersResponse.ClusterServers`.
-  public struct ClusterServers: Protobuf.Message {
-    public var unknownFields = Protobuf.UnknownStorage()
-
-    public var id: String = ""
-
-    public var address: String = ""
-
-    public var suffrage: String = ""
-
-    public var isLeader: Bool = false
-
-    public init() {}
-
-    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftListClusterServersResponse.ClusterServers", [
-      .plain(1, .string, MemoryLayout<Self>.offset(of: \.id)),
-      .plain(2, .string, MemoryLayout<Self>.offset(of: \.address)),
-      .plain(3, .string, MemoryLayout<Self>.offset(of: \.suffrage)),
-      .plain(4, .bool, MemoryLayout<Self>.offset(of: \.isLeader)),
-    ])
-  }
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftListClusterServersResponse", [
-    .repeated(1, MasterPb_RaftListClusterServersResponse.ClusterServers.self, MemoryLayout<Self>.offset(of: \.clusterServers)),
-  ])
-}
-
-/// The message `master_pb.RaftLeadershipTransferRequest`.
-public struct MasterPb_RaftLeadershipTransferRequest: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var targetID: String = ""
-
-  public var targetAddress: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftLeadershipTransferRequest", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.targetID)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.targetAddress)),
-  ])
-}
-
-/// The message `master_pb.RaftLeadershipTransferResponse`.
-public struct MasterPb_RaftLeadershipTransferResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public var previousLeader: String = ""
-
-  public var newLeader: String = ""
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.RaftLeadershipTransferResponse", [
-    .plain(1, .string, MemoryLayout<Self>.offset(of: \.previousLeader)),
-    .plain(2, .string, MemoryLayout<Self>.offset(of: \.newLeader)),
-  ])
-}
-
-/// The message `master_pb.VolumeGrowResponse`.
-public struct MasterPb_VolumeGrowResponse: Protobuf.Message {
-  public var unknownFields = Protobuf.UnknownStorage()
-
-  public init() {}
-
-  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "master_pb.VolumeGrowResponse", [])
 }
 
 /// A master. Followers reject heartbeats or redirect them to the leader.
@@ -1967,7 +899,7 @@ public enum MasterPb_SeaweedService {
       ZV9zZXJ2ZXJfcGIuVm9sdW1lVGllck1vdmVEYXRGcm9tUmVtb3RlUmVxdWVzdBo1LnZvbHVtZV9zZXJ2ZXJfcGIuVm9sdW1lVGll\
       ck1vdmVEYXRGcm9tUmVtb3RlUmVzcG9uc2UwARJKCgVRdWVyeRIeLnZvbHVtZV9zZXJ2ZXJfcGIuUXVlcnlSZXF1ZXN0Gh8udm9s\
       dW1lX3NlcnZlcl9wYi5RdWVyaWVkU3RyaXBlMAESXAoLUmVjZWl2ZUZpbGUSJC52b2x1bWVfc2VydmVyX3BiLlJlY2VpdmVGaWxl\
-      UmVxdWVzdBolLnZvbHVtZV9zZXJ2ZXJfcGIuUmVjZWl2ZUZpbGVSZXNwb25zZSgBYgZwcm90bzMKw3oKDG1hc3Rlci5wcm90bxIJ\
+      UmVxdWVzdBolLnZvbHVtZV9zZXJ2ZXJfcGIuUmVjZWl2ZUZpbGVSZXNwb25zZSgBYgZwcm90bzMKri8KDG1hc3Rlci5wcm90bxIJ\
       bWFzdGVyX3BiGhN2b2x1bWVfc2VydmVyLnByb3RvInQKB0Rpc2tUYWcSFwoHZGlza19pZBgBIAEoDVIGZGlza0lkEhIKBHRhZ3MY\
       AiADKAlSBHRhZ3MSEgoEdHlwZRgDIAEoCVIEdHlwZRIoChBtYXhfdm9sdW1lX2NvdW50GAQgASgDUg5tYXhWb2x1bWVDb3VudCLw\
       CwoJSGVhcnRiZWF0Eg4KAmlwGAEgASgJUgJpcBISCgRwb3J0GAIgASgNUgRwb3J0Eh0KCnB1YmxpY191cmwYAyABKAlSCXB1Ymxp\
@@ -2015,168 +947,40 @@ public enum MasterPb_SeaweedService {
       aWxlQ291bnQSIQoMZGVsZXRlX2NvdW50GAkgASgEUgtkZWxldGVDb3VudBIgCgxlbmNvZGVfdHNfbnMYDiABKANSCmVuY29kZVRz\
       TnMivgEKDlN0b3JhZ2VCYWNrZW5kEhIKBHR5cGUYASABKAlSBHR5cGUSDgoCaWQYAiABKAlSAmlkEkkKCnByb3BlcnRpZXMYAyAD\
       KAsyKS5tYXN0ZXJfcGIuU3RvcmFnZUJhY2tlbmQuUHJvcGVydGllc0VudHJ5Ugpwcm9wZXJ0aWVzGj0KD1Byb3BlcnRpZXNFbnRy\
-      eRIQCgNrZXkYASABKAlSA2tleRIUCgV2YWx1ZRgCIAEoCVIFdmFsdWU6AjgBIgcKBUVtcHR5Ir4BCg9TdXBlckJsb2NrRXh0cmES\
-      TwoOZXJhc3VyZV9jb2RpbmcYASABKAsyKC5tYXN0ZXJfcGIuU3VwZXJCbG9ja0V4dHJhLkVyYXN1cmVDb2RpbmdSDWVyYXN1cmVD\
-      b2RpbmcaWgoNRXJhc3VyZUNvZGluZxISCgRkYXRhGAEgASgNUgRkYXRhEhYKBnBhcml0eRgCIAEoDVIGcGFyaXR5Eh0KCnZvbHVt\
-      ZV9pZHMYAyADKA1SCXZvbHVtZUlkcyLOAQoUS2VlcENvbm5lY3RlZFJlcXVlc3QSHwoLY2xpZW50X3R5cGUYASABKAlSCmNsaWVu\
-      dFR5cGUSJQoOY2xpZW50X2FkZHJlc3MYAyABKAlSDWNsaWVudEFkZHJlc3MSGAoHdmVyc2lvbhgEIAEoCVIHdmVyc2lvbhIfCgtm\
-      aWxlcl9ncm91cBgFIAEoCVIKZmlsZXJHcm91cBIfCgtkYXRhX2NlbnRlchgGIAEoCVIKZGF0YUNlbnRlchISCgRyYWNrGAcgASgJ\
-      UgRyYWNrIp4DCg5Wb2x1bWVMb2NhdGlvbhIQCgN1cmwYASABKAlSA3VybBIdCgpwdWJsaWNfdXJsGAIgASgJUglwdWJsaWNVcmwS\
-      GQoIbmV3X3ZpZHMYAyADKA1SB25ld1ZpZHMSIQoMZGVsZXRlZF92aWRzGAQgAygNUgtkZWxldGVkVmlkcxIWCgZsZWFkZXIYBSAB\
-      KAlSBmxlYWRlchIfCgtkYXRhX2NlbnRlchgGIAEoCVIKZGF0YUNlbnRlchIbCglncnBjX3BvcnQYByABKA1SCGdycGNQb3J0Eh4K\
-      C25ld19lY192aWRzGAggAygNUgluZXdFY1ZpZHMSJgoPZGVsZXRlZF9lY192aWRzGAkgAygNUg1kZWxldGVkRWNWaWRzEh8KC3Jl\
-      bW90ZV92aWRzGAogAygNUgpyZW1vdGVWaWRzEiQKDnJlYWRfb25seV92aWRzGAsgAygNUgxyZWFkT25seVZpZHMSOAoZcmVhZF9v\
-      bmx5X2Nhbl9kZWxldGVfdmlkcxgMIAMoDVIVcmVhZE9ubHlDYW5EZWxldGVWaWRzIqYBChFDbHVzdGVyTm9kZVVwZGF0ZRIbCglu\
-      b2RlX3R5cGUYASABKAlSCG5vZGVUeXBlEhgKB2FkZHJlc3MYAiABKAlSB2FkZHJlc3MSFQoGaXNfYWRkGAQgASgIUgVpc0FkZBIf\
-      CgtmaWxlcl9ncm91cBgFIAEoCVIKZmlsZXJHcm91cBIiCg1jcmVhdGVkX2F0X25zGAYgASgDUgtjcmVhdGVkQXROcyLuAQoVS2Vl\
-      cENvbm5lY3RlZFJlc3BvbnNlEkIKD3ZvbHVtZV9sb2NhdGlvbhgBIAEoCzIZLm1hc3Rlcl9wYi5Wb2x1bWVMb2NhdGlvblIOdm9s\
-      dW1lTG9jYXRpb24STAoTY2x1c3Rlcl9ub2RlX3VwZGF0ZRgCIAEoCzIcLm1hc3Rlcl9wYi5DbHVzdGVyTm9kZVVwZGF0ZVIRY2x1\
-      c3Rlck5vZGVVcGRhdGUSQwoQbG9ja19yaW5nX3VwZGF0ZRgDIAEoCzIZLm1hc3Rlcl9wYi5Mb2NrUmluZ1VwZGF0ZVIObG9ja1Jp\
-      bmdVcGRhdGUiZQoOTG9ja1JpbmdVcGRhdGUSHwoLZmlsZXJfZ3JvdXAYASABKAlSCmZpbGVyR3JvdXASGAoHc2VydmVycxgCIAMo\
-      CVIHc2VydmVycxIYCgd2ZXJzaW9uGAMgASgDUgd2ZXJzaW9uImIKE0xvb2t1cFZvbHVtZVJlcXVlc3QSKwoSdm9sdW1lX29yX2Zp\
-      bGVfaWRzGAEgAygJUg92b2x1bWVPckZpbGVJZHMSHgoKY29sbGVjdGlvbhgCIAEoCVIKY29sbGVjdGlvbiKVAgoUTG9va3VwVm9s\
-      dW1lUmVzcG9uc2USYAoTdm9sdW1lX2lkX2xvY2F0aW9ucxgBIAMoCzIwLm1hc3Rlcl9wYi5Mb29rdXBWb2x1bWVSZXNwb25zZS5W\
-      b2x1bWVJZExvY2F0aW9uUhF2b2x1bWVJZExvY2F0aW9ucxqaAQoQVm9sdW1lSWRMb2NhdGlvbhIpChF2b2x1bWVfb3JfZmlsZV9p\
-      ZBgBIAEoCVIOdm9sdW1lT3JGaWxlSWQSMQoJbG9jYXRpb25zGAIgAygLMhMubWFzdGVyX3BiLkxvY2F0aW9uUglsb2NhdGlvbnMS\
-      FAoFZXJyb3IYAyABKAlSBWVycm9yEhIKBGF1dGgYBCABKAlSBGF1dGgi7QEKCExvY2F0aW9uEhAKA3VybBgBIAEoCVIDdXJsEh0K\
-      CnB1YmxpY191cmwYAiABKAlSCXB1YmxpY1VybBIbCglncnBjX3BvcnQYAyABKA1SCGdycGNQb3J0Eh8KC2RhdGFfY2VudGVyGAQg\
-      ASgJUgpkYXRhQ2VudGVyEiQKDmRhdGFfaW5fcmVtb3RlGAUgASgIUgxkYXRhSW5SZW1vdGUSGwoJcmVhZF9vbmx5GAYgASgIUghy\
-      ZWFkT25seRIvChRyZWFkX29ubHlfY2FuX2RlbGV0ZRgHIAEoCFIRcmVhZE9ubHlDYW5EZWxldGUi/gIKDUFzc2lnblJlcXVlc3QS\
-      FAoFY291bnQYASABKARSBWNvdW50EiAKC3JlcGxpY2F0aW9uGAIgASgJUgtyZXBsaWNhdGlvbhIeCgpjb2xsZWN0aW9uGAMgASgJ\
-      Ugpjb2xsZWN0aW9uEhAKA3R0bBgEIAEoCVIDdHRsEh8KC2RhdGFfY2VudGVyGAUgASgJUgpkYXRhQ2VudGVyEhIKBHJhY2sYBiAB\
-      KAlSBHJhY2sSGwoJZGF0YV9ub2RlGAcgASgJUghkYXRhTm9kZRIyChZtZW1vcnlfbWFwX21heF9zaXplX21iGAggASgNUhJtZW1v\
-      cnlNYXBNYXhTaXplTWISMgoVd3JpdGFibGVfdm9sdW1lX2NvdW50GAkgASgNUhN3cml0YWJsZVZvbHVtZUNvdW50EhsKCWRpc2tf\
-      dHlwZRgKIAEoCVIIZGlza1R5cGUSLAoSZXhwZWN0ZWRfZGF0YV9zaXplGAsgASgEUhBleHBlY3RlZERhdGFTaXplIr4CChFWb2x1\
-      bWVHcm93UmVxdWVzdBIyChV3cml0YWJsZV92b2x1bWVfY291bnQYASABKA1SE3dyaXRhYmxlVm9sdW1lQ291bnQSIAoLcmVwbGlj\
-      YXRpb24YAiABKAlSC3JlcGxpY2F0aW9uEh4KCmNvbGxlY3Rpb24YAyABKAlSCmNvbGxlY3Rpb24SEAoDdHRsGAQgASgJUgN0dGwS\
-      HwoLZGF0YV9jZW50ZXIYBSABKAlSCmRhdGFDZW50ZXISEgoEcmFjaxgGIAEoCVIEcmFjaxIbCglkYXRhX25vZGUYByABKAlSCGRh\
-      dGFOb2RlEjIKFm1lbW9yeV9tYXBfbWF4X3NpemVfbWIYCCABKA1SEm1lbW9yeU1hcE1heFNpemVNYhIbCglkaXNrX3R5cGUYCSAB\
-      KAlSCGRpc2tUeXBlIsQBCg5Bc3NpZ25SZXNwb25zZRIQCgNmaWQYASABKAlSA2ZpZBIUCgVjb3VudBgEIAEoBFIFY291bnQSFAoF\
-      ZXJyb3IYBSABKAlSBWVycm9yEhIKBGF1dGgYBiABKAlSBGF1dGgSLwoIcmVwbGljYXMYByADKAsyEy5tYXN0ZXJfcGIuTG9jYXRp\
-      b25SCHJlcGxpY2FzEi8KCGxvY2F0aW9uGAggASgLMhMubWFzdGVyX3BiLkxvY2F0aW9uUghsb2NhdGlvbiKEAQoRU3RhdGlzdGlj\
-      c1JlcXVlc3QSIAoLcmVwbGljYXRpb24YASABKAlSC3JlcGxpY2F0aW9uEh4KCmNvbGxlY3Rpb24YAiABKAlSCmNvbGxlY3Rpb24S\
-      EAoDdHRsGAMgASgJUgN0dGwSGwoJZGlza190eXBlGAQgASgJUghkaXNrVHlwZSLJAQoSU3RhdGlzdGljc1Jlc3BvbnNlEh0KCnRv\
-      dGFsX3NpemUYBCABKARSCXRvdGFsU2l6ZRIbCgl1c2VkX3NpemUYBSABKARSCHVzZWRTaXplEh0KCmZpbGVfY291bnQYBiABKARS\
-      CWZpbGVDb3VudBIsChJsb2dpY2FsX3RvdGFsX3NpemUYByABKARSEGxvZ2ljYWxUb3RhbFNpemUSKgoRbG9naWNhbF91c2VkX3Np\
-      emUYCCABKARSD2xvZ2ljYWxVc2VkU2l6ZSIgCgpDb2xsZWN0aW9uEhIKBG5hbWUYASABKAlSBG5hbWUiewoVQ29sbGVjdGlvbkxp\
-      c3RSZXF1ZXN0EjQKFmluY2x1ZGVfbm9ybWFsX3ZvbHVtZXMYASABKAhSFGluY2x1ZGVOb3JtYWxWb2x1bWVzEiwKEmluY2x1ZGVf\
-      ZWNfdm9sdW1lcxgCIAEoCFIQaW5jbHVkZUVjVm9sdW1lcyJRChZDb2xsZWN0aW9uTGlzdFJlc3BvbnNlEjcKC2NvbGxlY3Rpb25z\
-      GAEgAygLMhUubWFzdGVyX3BiLkNvbGxlY3Rpb25SC2NvbGxlY3Rpb25zIh0KG0NvbGxlY3Rpb25TdGF0aXN0aWNzUmVxdWVzdCJh\
-      ChxDb2xsZWN0aW9uU3RhdGlzdGljc1Jlc3BvbnNlEkEKC2NvbGxlY3Rpb25zGAEgAygLMh8ubWFzdGVyX3BiLkNvbGxlY3Rpb25T\
-      dGF0aXN0aWNzUgtjb2xsZWN0aW9ucyKCAgoUQ29sbGVjdGlvblN0YXRpc3RpY3MSHgoKY29sbGVjdGlvbhgBIAEoCVIKY29sbGVj\
-      dGlvbhIdCgpmaWxlX2NvdW50GAIgASgEUglmaWxlQ291bnQSIQoMZGVsZXRlX2NvdW50GAMgASgEUgtkZWxldGVDb3VudBIsChJk\
-      ZWxldGVkX2J5dGVfY291bnQYBCABKARSEGRlbGV0ZWRCeXRlQ291bnQSEgoEc2l6ZRgFIAEoBFIEc2l6ZRIjCg1waHlzaWNhbF9z\
-      aXplGAYgASgEUgxwaHlzaWNhbFNpemUSIQoMdm9sdW1lX2NvdW50GAcgASgEUgt2b2x1bWVDb3VudCItChdDb2xsZWN0aW9uRGVs\
-      ZXRlUmVxdWVzdBISCgRuYW1lGAEgASgJUgRuYW1lIhoKGENvbGxlY3Rpb25EZWxldGVSZXNwb25zZSLABQoIRGlza0luZm8SEgoE\
-      dHlwZRgBIAEoCVIEdHlwZRIhCgx2b2x1bWVfY291bnQYAiABKANSC3ZvbHVtZUNvdW50EigKEG1heF92b2x1bWVfY291bnQYAyAB\
-      KANSDm1heFZvbHVtZUNvdW50EioKEWZyZWVfdm9sdW1lX2NvdW50GAQgASgDUg9mcmVlVm9sdW1lQ291bnQSLgoTYWN0aXZlX3Zv\
-      bHVtZV9jb3VudBgFIAEoA1IRYWN0aXZlVm9sdW1lQ291bnQSRgoMdm9sdW1lX2luZm9zGAYgAygLMiMubWFzdGVyX3BiLlZvbHVt\
-      ZUluZm9ybWF0aW9uTWVzc2FnZVILdm9sdW1lSW5mb3MSUAoOZWNfc2hhcmRfaW5mb3MYByADKAsyKi5tYXN0ZXJfcGIuVm9sdW1l\
-      RWNTaGFyZEluZm9ybWF0aW9uTWVzc2FnZVIMZWNTaGFyZEluZm9zEi4KE3JlbW90ZV92b2x1bWVfY291bnQYCCABKANSEXJlbW90\
-      ZVZvbHVtZUNvdW50EhcKB2Rpc2tfaWQYCSABKA1SBmRpc2tJZBISCgR0YWdzGAogAygJUgR0YWdzEmUKGG1heF92b2x1bWVfY291\
-      bnRfYnlfZGlzaxgLIAMoCzItLm1hc3Rlcl9wYi5EaXNrSW5mby5NYXhWb2x1bWVDb3VudEJ5RGlza0VudHJ5UhRtYXhWb2x1bWVD\
-      b3VudEJ5RGlzaxIoChBkaXNrX3RvdGFsX2J5dGVzGAwgASgEUg5kaXNrVG90YWxCeXRlcxImCg9kaXNrX2ZyZWVfYnl0ZXMYDSAB\
-      KARSDWRpc2tGcmVlQnl0ZXMaRwoZTWF4Vm9sdW1lQ291bnRCeURpc2tFbnRyeRIQCgNrZXkYASABKA1SA2tleRIUCgV2YWx1ZRgC\
-      IAEoA1IFdmFsdWU6AjgBIu4BCgxEYXRhTm9kZUluZm8SDgoCaWQYASABKAlSAmlkEkQKCWRpc2tJbmZvcxgCIAMoCzImLm1hc3Rl\
-      cl9wYi5EYXRhTm9kZUluZm8uRGlza0luZm9zRW50cnlSCWRpc2tJbmZvcxIbCglncnBjX3BvcnQYAyABKA1SCGdycGNQb3J0EhgK\
-      B2FkZHJlc3MYBCABKAlSB2FkZHJlc3MaUQoORGlza0luZm9zRW50cnkSEAoDa2V5GAEgASgJUgNrZXkSKQoFdmFsdWUYAiABKAsy\
-      Ey5tYXN0ZXJfcGIuRGlza0luZm9SBXZhbHVlOgI4ASLwAQoIUmFja0luZm8SDgoCaWQYASABKAlSAmlkEj8KD2RhdGFfbm9kZV9p\
-      bmZvcxgCIAMoCzIXLm1hc3Rlcl9wYi5EYXRhTm9kZUluZm9SDWRhdGFOb2RlSW5mb3MSQAoJZGlza0luZm9zGAMgAygLMiIubWFz\
-      dGVyX3BiLlJhY2tJbmZvLkRpc2tJbmZvc0VudHJ5UglkaXNrSW5mb3MaUQoORGlza0luZm9zRW50cnkSEAoDa2V5GAEgASgJUgNr\
-      ZXkSKQoFdmFsdWUYAiABKAsyEy5tYXN0ZXJfcGIuRGlza0luZm9SBXZhbHVlOgI4ASLvAQoORGF0YUNlbnRlckluZm8SDgoCaWQY\
-      ASABKAlSAmlkEjIKCnJhY2tfaW5mb3MYAiADKAsyEy5tYXN0ZXJfcGIuUmFja0luZm9SCXJhY2tJbmZvcxJGCglkaXNrSW5mb3MY\
-      AyADKAsyKC5tYXN0ZXJfcGIuRGF0YUNlbnRlckluZm8uRGlza0luZm9zRW50cnlSCWRpc2tJbmZvcxpRCg5EaXNrSW5mb3NFbnRy\
-      eRIQCgNrZXkYASABKAlSA2tleRIpCgV2YWx1ZRgCIAEoCzITLm1hc3Rlcl9wYi5EaXNrSW5mb1IFdmFsdWU6AjgBIv4BCgxUb3Bv\
-      bG9neUluZm8SDgoCaWQYASABKAlSAmlkEkUKEWRhdGFfY2VudGVyX2luZm9zGAIgAygLMhkubWFzdGVyX3BiLkRhdGFDZW50ZXJJ\
-      bmZvUg9kYXRhQ2VudGVySW5mb3MSRAoJZGlza0luZm9zGAMgAygLMiYubWFzdGVyX3BiLlRvcG9sb2d5SW5mby5EaXNrSW5mb3NF\
-      bnRyeVIJZGlza0luZm9zGlEKDkRpc2tJbmZvc0VudHJ5EhAKA2tleRgBIAEoCVIDa2V5EikKBXZhbHVlGAIgASgLMhMubWFzdGVy\
-      X3BiLkRpc2tJbmZvUgV2YWx1ZToCOAEiiwIKEVZvbHVtZUxpc3RSZXF1ZXN0Eh4KCmNvbGxlY3Rpb24YASABKAlSCmNvbGxlY3Rp\
-      b24SHQoKdm9sdW1lX2lkcxgCIAMoDVIJdm9sdW1lSWRzEjYKF2RlZmF1bHRfY29sbGVjdGlvbl9vbmx5GAMgASgIUhVkZWZhdWx0\
-      Q29sbGVjdGlvbk9ubHkSLgoTcmVtb3RlX3N0b3JhZ2VfbmFtZRgEIAEoCVIRcmVtb3RlU3RvcmFnZU5hbWUSKgoRbG9jYWxfdm9s\
-      dW1lX29ubHkYBSABKAhSD2xvY2FsVm9sdW1lT25seRIjCg10b3BvbG9neV9vbmx5GAYgASgIUgx0b3BvbG9neU9ubHkigwEKElZv\
-      bHVtZUxpc3RSZXNwb25zZRI8Cg10b3BvbG9neV9pbmZvGAEgASgLMhcubWFzdGVyX3BiLlRvcG9sb2d5SW5mb1IMdG9wb2xvZ3lJ\
-      bmZvEi8KFHZvbHVtZV9zaXplX2xpbWl0X21iGAIgASgEUhF2b2x1bWVTaXplTGltaXRNYiLaAgoYVm9sdW1lTGlzdFN0cmVhbVJl\
-      c3BvbnNlEjUKBmhlYWRlchgBIAEoCzIdLm1hc3Rlcl9wYi5Wb2x1bWVMaXN0UmVzcG9uc2VSBmhlYWRlchIfCgtkYXRhX2NlbnRl\
-      chgCIAEoCVIKZGF0YUNlbnRlchISCgRyYWNrGAMgASgJUgRyYWNrEhsKCWRhdGFfbm9kZRgEIAEoCVIIZGF0YU5vZGUSGwoJZGlz\
-      a190eXBlGAUgASgJUghkaXNrVHlwZRJGCgx2b2x1bWVfaW5mb3MYBiADKAsyIy5tYXN0ZXJfcGIuVm9sdW1lSW5mb3JtYXRpb25N\
-      ZXNzYWdlUgt2b2x1bWVJbmZvcxJQCg5lY19zaGFyZF9pbmZvcxgHIAMoCzIqLm1hc3Rlcl9wYi5Wb2x1bWVFY1NoYXJkSW5mb3Jt\
-      YXRpb25NZXNzYWdlUgxlY1NoYXJkSW5mb3MiNAoVTG9va3VwRWNWb2x1bWVSZXF1ZXN0EhsKCXZvbHVtZV9pZBgBIAEoDVIIdm9s\
-      dW1lSWQi+wEKFkxvb2t1cEVjVm9sdW1lUmVzcG9uc2USGwoJdm9sdW1lX2lkGAEgASgNUgh2b2x1bWVJZBJhChJzaGFyZF9pZF9s\
-      b2NhdGlvbnMYAiADKAsyMy5tYXN0ZXJfcGIuTG9va3VwRWNWb2x1bWVSZXNwb25zZS5FY1NoYXJkSWRMb2NhdGlvblIQc2hhcmRJ\
-      ZExvY2F0aW9ucxphChFFY1NoYXJkSWRMb2NhdGlvbhIZCghzaGFyZF9pZBgBIAEoDVIHc2hhcmRJZBIxCglsb2NhdGlvbnMYAiAD\
-      KAsyEy5tYXN0ZXJfcGIuTG9jYXRpb25SCWxvY2F0aW9ucyJ/ChNWYWN1dW1Wb2x1bWVSZXF1ZXN0EisKEWdhcmJhZ2VfdGhyZXNo\
-      b2xkGAEgASgCUhBnYXJiYWdlVGhyZXNob2xkEhsKCXZvbHVtZV9pZBgCIAEoDVIIdm9sdW1lSWQSHgoKY29sbGVjdGlvbhgDIAEo\
-      CVIKY29sbGVjdGlvbiIWChRWYWN1dW1Wb2x1bWVSZXNwb25zZSIzChREaXNhYmxlVmFjdXVtUmVxdWVzdBIbCglieV9wbHVnaW4Y\
-      ASABKAhSCGJ5UGx1Z2luIhcKFURpc2FibGVWYWN1dW1SZXNwb25zZSIyChNFbmFibGVWYWN1dW1SZXF1ZXN0EhsKCWJ5X3BsdWdp\
-      bhgBIAEoCFIIYnlQbHVnaW4iFgoURW5hYmxlVmFjdXVtUmVzcG9uc2UikwIKGVZvbHVtZU1hcmtSZWFkb25seVJlcXVlc3QSDgoC\
-      aXAYASABKAlSAmlwEhIKBHBvcnQYAiABKA1SBHBvcnQSGwoJdm9sdW1lX2lkGAQgASgNUgh2b2x1bWVJZBIeCgpjb2xsZWN0aW9u\
-      GAUgASgJUgpjb2xsZWN0aW9uEisKEXJlcGxpY2FfcGxhY2VtZW50GAYgASgNUhByZXBsaWNhUGxhY2VtZW50EhgKB3ZlcnNpb24Y\
-      ByABKA1SB3ZlcnNpb24SEAoDdHRsGAggASgNUgN0dGwSGwoJZGlza190eXBlGAkgASgJUghkaXNrVHlwZRIfCgtpc19yZWFkb25s\
-      eRgKIAEoCFIKaXNSZWFkb25seSIcChpWb2x1bWVNYXJrUmVhZG9ubHlSZXNwb25zZSIfCh1HZXRNYXN0ZXJDb25maWd1cmF0aW9u\
-      UmVxdWVzdCLgAwoeR2V0TWFzdGVyQ29uZmlndXJhdGlvblJlc3BvbnNlEicKD21ldHJpY3NfYWRkcmVzcxgBIAEoCVIObWV0cmlj\
-      c0FkZHJlc3MSOAoYbWV0cmljc19pbnRlcnZhbF9zZWNvbmRzGAIgASgNUhZtZXRyaWNzSW50ZXJ2YWxTZWNvbmRzEkQKEHN0b3Jh\
-      Z2VfYmFja2VuZHMYAyADKAsyGS5tYXN0ZXJfcGIuU3RvcmFnZUJhY2tlbmRSD3N0b3JhZ2VCYWNrZW5kcxIvChNkZWZhdWx0X3Jl\
-      cGxpY2F0aW9uGAQgASgJUhJkZWZhdWx0UmVwbGljYXRpb24SFgoGbGVhZGVyGAUgASgJUgZsZWFkZXISMAoVdm9sdW1lX3NpemVf\
-      bGltaXRfbV9iGAYgASgNUhF2b2x1bWVTaXplTGltaXRNQhItChJ2b2x1bWVfcHJlYWxsb2NhdGUYByABKAhSEXZvbHVtZVByZWFs\
-      bG9jYXRlEi8KE21haW50ZW5hbmNlX3NjcmlwdHMYCCABKAlSEm1haW50ZW5hbmNlU2NyaXB0cxI6ChltYWludGVuYW5jZV9zbGVl\
-      cF9taW51dGVzGAkgASgNUhdtYWludGVuYW5jZVNsZWVwTWludXRlcyJxChdMaXN0Q2x1c3Rlck5vZGVzUmVxdWVzdBIfCgtjbGll\
-      bnRfdHlwZRgBIAEoCVIKY2xpZW50VHlwZRIfCgtmaWxlcl9ncm91cBgCIAEoCVIKZmlsZXJHcm91cBIUCgVsaW1pdBgEIAEoBVIF\
-      bGltaXQijQIKGExpc3RDbHVzdGVyTm9kZXNSZXNwb25zZRJUCg1jbHVzdGVyX25vZGVzGAEgAygLMi8ubWFzdGVyX3BiLkxpc3RD\
-      bHVzdGVyTm9kZXNSZXNwb25zZS5DbHVzdGVyTm9kZVIMY2x1c3Rlck5vZGVzGpoBCgtDbHVzdGVyTm9kZRIYCgdhZGRyZXNzGAEg\
-      ASgJUgdhZGRyZXNzEhgKB3ZlcnNpb24YAiABKAlSB3ZlcnNpb24SIgoNY3JlYXRlZF9hdF9ucxgEIAEoA1ILY3JlYXRlZEF0TnMS\
-      HwoLZGF0YV9jZW50ZXIYBSABKAlSCmRhdGFDZW50ZXISEgoEcmFjaxgGIAEoCVIEcmFjayLFAQoWTGVhc2VBZG1pblRva2VuUmVx\
-      dWVzdBIlCg5wcmV2aW91c190b2tlbhgBIAEoA1INcHJldmlvdXNUb2tlbhIsChJwcmV2aW91c19sb2NrX3RpbWUYAiABKANSEHBy\
-      ZXZpb3VzTG9ja1RpbWUSGwoJbG9ja19uYW1lGAMgASgJUghsb2NrTmFtZRIfCgtjbGllbnRfbmFtZRgEIAEoCVIKY2xpZW50TmFt\
-      ZRIYCgdtZXNzYWdlGAUgASgJUgdtZXNzYWdlIk0KF0xlYXNlQWRtaW5Ub2tlblJlc3BvbnNlEhQKBXRva2VuGAEgASgDUgV0b2tl\
-      bhIcCgpsb2NrX3RzX25zGAIgASgDUghsb2NrVHNOcyKMAQoYUmVsZWFzZUFkbWluVG9rZW5SZXF1ZXN0EiUKDnByZXZpb3VzX3Rv\
-      a2VuGAEgASgDUg1wcmV2aW91c1Rva2VuEiwKEnByZXZpb3VzX2xvY2tfdGltZRgCIAEoA1IQcHJldmlvdXNMb2NrVGltZRIbCgls\
-      b2NrX25hbWUYAyABKAlSCGxvY2tOYW1lIhsKGVJlbGVhc2VBZG1pblRva2VuUmVzcG9uc2UiOAoZR2V0QWRtaW5Mb2NrU3RhdHVz\
-      UmVxdWVzdBIbCglsb2NrX25hbWUYASABKAlSCGxvY2tOYW1lInQKGkdldEFkbWluTG9ja1N0YXR1c1Jlc3BvbnNlEhsKCWlzX2xv\
-      Y2tlZBgBIAEoCFIIaXNMb2NrZWQSHwoLY2xpZW50X25hbWUYAiABKAlSCmNsaWVudE5hbWUSGAoHbWVzc2FnZRgDIAEoCVIHbWVz\
-      c2FnZSJGCgtQaW5nUmVxdWVzdBIWCgZ0YXJnZXQYASABKAlSBnRhcmdldBIfCgt0YXJnZXRfdHlwZRgCIAEoCVIKdGFyZ2V0VHlw\
-      ZSJ6CgxQaW5nUmVzcG9uc2USIgoNc3RhcnRfdGltZV9ucxgBIAEoA1ILc3RhcnRUaW1lTnMSJAoOcmVtb3RlX3RpbWVfbnMYAiAB\
-      KANSDHJlbW90ZVRpbWVOcxIgCgxzdG9wX3RpbWVfbnMYAyABKANSCnN0b3BUaW1lTnMiVgoUUmFmdEFkZFNlcnZlclJlcXVlc3QS\
-      DgoCaWQYASABKAlSAmlkEhgKB2FkZHJlc3MYAiABKAlSB2FkZHJlc3MSFAoFdm90ZXIYAyABKAhSBXZvdGVyIhcKFVJhZnRBZGRT\
-      ZXJ2ZXJSZXNwb25zZSI/ChdSYWZ0UmVtb3ZlU2VydmVyUmVxdWVzdBIOCgJpZBgBIAEoCVICaWQSFAoFZm9yY2UYAiABKAhSBWZv\
-      cmNlIhoKGFJhZnRSZW1vdmVTZXJ2ZXJSZXNwb25zZSIfCh1SYWZ0TGlzdENsdXN0ZXJTZXJ2ZXJzUmVxdWVzdCL3AQoeUmFmdExp\
-      c3RDbHVzdGVyU2VydmVyc1Jlc3BvbnNlEmEKD2NsdXN0ZXJfc2VydmVycxgBIAMoCzI4Lm1hc3Rlcl9wYi5SYWZ0TGlzdENsdXN0\
-      ZXJTZXJ2ZXJzUmVzcG9uc2UuQ2x1c3RlclNlcnZlcnNSDmNsdXN0ZXJTZXJ2ZXJzGnIKDkNsdXN0ZXJTZXJ2ZXJzEg4KAmlkGAEg\
-      ASgJUgJpZBIYCgdhZGRyZXNzGAIgASgJUgdhZGRyZXNzEhoKCHN1ZmZyYWdlGAMgASgJUghzdWZmcmFnZRIaCghpc0xlYWRlchgE\
-      IAEoCFIIaXNMZWFkZXIiYwodUmFmdExlYWRlcnNoaXBUcmFuc2ZlclJlcXVlc3QSGwoJdGFyZ2V0X2lkGAEgASgJUgh0YXJnZXRJ\
-      ZBIlCg50YXJnZXRfYWRkcmVzcxgCIAEoCVINdGFyZ2V0QWRkcmVzcyJoCh5SYWZ0TGVhZGVyc2hpcFRyYW5zZmVyUmVzcG9uc2US\
-      JwoPcHJldmlvdXNfbGVhZGVyGAEgASgJUg5wcmV2aW91c0xlYWRlchIdCgpuZXdfbGVhZGVyGAIgASgJUgluZXdMZWFkZXIiFAoS\
-      Vm9sdW1lR3Jvd1Jlc3BvbnNlMrsSCgdTZWF3ZWVkEk8KDExvb2t1cFZvbHVtZRIeLm1hc3Rlcl9wYi5Mb29rdXBWb2x1bWVSZXF1\
-      ZXN0Gh8ubWFzdGVyX3BiLkxvb2t1cFZvbHVtZVJlc3BvbnNlEj0KBkFzc2lnbhIYLm1hc3Rlcl9wYi5Bc3NpZ25SZXF1ZXN0Ghku\
-      bWFzdGVyX3BiLkFzc2lnblJlc3BvbnNlEkkKClN0YXRpc3RpY3MSHC5tYXN0ZXJfcGIuU3RhdGlzdGljc1JlcXVlc3QaHS5tYXN0\
-      ZXJfcGIuU3RhdGlzdGljc1Jlc3BvbnNlElUKDkNvbGxlY3Rpb25MaXN0EiAubWFzdGVyX3BiLkNvbGxlY3Rpb25MaXN0UmVxdWVz\
-      dBohLm1hc3Rlcl9wYi5Db2xsZWN0aW9uTGlzdFJlc3BvbnNlElsKEENvbGxlY3Rpb25EZWxldGUSIi5tYXN0ZXJfcGIuQ29sbGVj\
-      dGlvbkRlbGV0ZVJlcXVlc3QaIy5tYXN0ZXJfcGIuQ29sbGVjdGlvbkRlbGV0ZVJlc3BvbnNlEkkKClZvbHVtZUxpc3QSHC5tYXN0\
-      ZXJfcGIuVm9sdW1lTGlzdFJlcXVlc3QaHS5tYXN0ZXJfcGIuVm9sdW1lTGlzdFJlc3BvbnNlElUKDkxvb2t1cEVjVm9sdW1lEiAu\
-      bWFzdGVyX3BiLkxvb2t1cEVjVm9sdW1lUmVxdWVzdBohLm1hc3Rlcl9wYi5Mb29rdXBFY1ZvbHVtZVJlc3BvbnNlEk8KDFZhY3V1\
-      bVZvbHVtZRIeLm1hc3Rlcl9wYi5WYWN1dW1Wb2x1bWVSZXF1ZXN0Gh8ubWFzdGVyX3BiLlZhY3V1bVZvbHVtZVJlc3BvbnNlElIK\
-      DURpc2FibGVWYWN1dW0SHy5tYXN0ZXJfcGIuRGlzYWJsZVZhY3V1bVJlcXVlc3QaIC5tYXN0ZXJfcGIuRGlzYWJsZVZhY3V1bVJl\
-      c3BvbnNlEk8KDEVuYWJsZVZhY3V1bRIeLm1hc3Rlcl9wYi5FbmFibGVWYWN1dW1SZXF1ZXN0Gh8ubWFzdGVyX3BiLkVuYWJsZVZh\
-      Y3V1bVJlc3BvbnNlEmEKElZvbHVtZU1hcmtSZWFkb25seRIkLm1hc3Rlcl9wYi5Wb2x1bWVNYXJrUmVhZG9ubHlSZXF1ZXN0GiUu\
-      bWFzdGVyX3BiLlZvbHVtZU1hcmtSZWFkb25seVJlc3BvbnNlEm0KFkdldE1hc3RlckNvbmZpZ3VyYXRpb24SKC5tYXN0ZXJfcGIu\
-      R2V0TWFzdGVyQ29uZmlndXJhdGlvblJlcXVlc3QaKS5tYXN0ZXJfcGIuR2V0TWFzdGVyQ29uZmlndXJhdGlvblJlc3BvbnNlElsK\
-      EExpc3RDbHVzdGVyTm9kZXMSIi5tYXN0ZXJfcGIuTGlzdENsdXN0ZXJOb2Rlc1JlcXVlc3QaIy5tYXN0ZXJfcGIuTGlzdENsdXN0\
-      ZXJOb2Rlc1Jlc3BvbnNlElgKD0xlYXNlQWRtaW5Ub2tlbhIhLm1hc3Rlcl9wYi5MZWFzZUFkbWluVG9rZW5SZXF1ZXN0GiIubWFz\
-      dGVyX3BiLkxlYXNlQWRtaW5Ub2tlblJlc3BvbnNlEl4KEVJlbGVhc2VBZG1pblRva2VuEiMubWFzdGVyX3BiLlJlbGVhc2VBZG1p\
-      blRva2VuUmVxdWVzdBokLm1hc3Rlcl9wYi5SZWxlYXNlQWRtaW5Ub2tlblJlc3BvbnNlEmEKEkdldEFkbWluTG9ja1N0YXR1cxIk\
-      Lm1hc3Rlcl9wYi5HZXRBZG1pbkxvY2tTdGF0dXNSZXF1ZXN0GiUubWFzdGVyX3BiLkdldEFkbWluTG9ja1N0YXR1c1Jlc3BvbnNl\
-      EjcKBFBpbmcSFi5tYXN0ZXJfcGIuUGluZ1JlcXVlc3QaFy5tYXN0ZXJfcGIuUGluZ1Jlc3BvbnNlEm0KFlJhZnRMaXN0Q2x1c3Rl\
-      clNlcnZlcnMSKC5tYXN0ZXJfcGIuUmFmdExpc3RDbHVzdGVyU2VydmVyc1JlcXVlc3QaKS5tYXN0ZXJfcGIuUmFmdExpc3RDbHVz\
-      dGVyU2VydmVyc1Jlc3BvbnNlElIKDVJhZnRBZGRTZXJ2ZXISHy5tYXN0ZXJfcGIuUmFmdEFkZFNlcnZlclJlcXVlc3QaIC5tYXN0\
-      ZXJfcGIuUmFmdEFkZFNlcnZlclJlc3BvbnNlElsKEFJhZnRSZW1vdmVTZXJ2ZXISIi5tYXN0ZXJfcGIuUmFmdFJlbW92ZVNlcnZl\
-      clJlcXVlc3QaIy5tYXN0ZXJfcGIuUmFmdFJlbW92ZVNlcnZlclJlc3BvbnNlEm0KFlJhZnRMZWFkZXJzaGlwVHJhbnNmZXISKC5t\
-      YXN0ZXJfcGIuUmFmdExlYWRlcnNoaXBUcmFuc2ZlclJlcXVlc3QaKS5tYXN0ZXJfcGIuUmFmdExlYWRlcnNoaXBUcmFuc2ZlclJl\
-      c3BvbnNlEkkKClZvbHVtZUdyb3cSHC5tYXN0ZXJfcGIuVm9sdW1lR3Jvd1JlcXVlc3QaHS5tYXN0ZXJfcGIuVm9sdW1lR3Jvd1Jl\
-      c3BvbnNlEmcKFENvbGxlY3Rpb25TdGF0aXN0aWNzEiYubWFzdGVyX3BiLkNvbGxlY3Rpb25TdGF0aXN0aWNzUmVxdWVzdBonLm1h\
-      c3Rlcl9wYi5Db2xsZWN0aW9uU3RhdGlzdGljc1Jlc3BvbnNlElcKEFZvbHVtZUxpc3RTdHJlYW0SHC5tYXN0ZXJfcGIuVm9sdW1l\
-      TGlzdFJlcXVlc3QaIy5tYXN0ZXJfcGIuVm9sdW1lTGlzdFN0cmVhbVJlc3BvbnNlMAESRwoNU2VuZEhlYXJ0YmVhdBIULm1hc3Rl\
-      cl9wYi5IZWFydGJlYXQaHC5tYXN0ZXJfcGIuSGVhcnRiZWF0UmVzcG9uc2UoATABElYKDUtlZXBDb25uZWN0ZWQSHy5tYXN0ZXJf\
-      cGIuS2VlcENvbm5lY3RlZFJlcXVlc3QaIC5tYXN0ZXJfcGIuS2VlcENvbm5lY3RlZFJlc3BvbnNlKAEwARJHCgxTdHJlYW1Bc3Np\
-      Z24SGC5tYXN0ZXJfcGIuQXNzaWduUmVxdWVzdBoZLm1hc3Rlcl9wYi5Bc3NpZ25SZXNwb25zZSgBMAFiBnByb3RvMw==
+      eRIQCgNrZXkYASABKAlSA2tleRIUCgV2YWx1ZRgCIAEoCVIFdmFsdWU6AjgBImIKE0xvb2t1cFZvbHVtZVJlcXVlc3QSKwoSdm9s\
+      dW1lX29yX2ZpbGVfaWRzGAEgAygJUg92b2x1bWVPckZpbGVJZHMSHgoKY29sbGVjdGlvbhgCIAEoCVIKY29sbGVjdGlvbiKVAgoU\
+      TG9va3VwVm9sdW1lUmVzcG9uc2USYAoTdm9sdW1lX2lkX2xvY2F0aW9ucxgBIAMoCzIwLm1hc3Rlcl9wYi5Mb29rdXBWb2x1bWVS\
+      ZXNwb25zZS5Wb2x1bWVJZExvY2F0aW9uUhF2b2x1bWVJZExvY2F0aW9ucxqaAQoQVm9sdW1lSWRMb2NhdGlvbhIpChF2b2x1bWVf\
+      b3JfZmlsZV9pZBgBIAEoCVIOdm9sdW1lT3JGaWxlSWQSMQoJbG9jYXRpb25zGAIgAygLMhMubWFzdGVyX3BiLkxvY2F0aW9uUgls\
+      b2NhdGlvbnMSFAoFZXJyb3IYAyABKAlSBWVycm9yEhIKBGF1dGgYBCABKAlSBGF1dGgi7QEKCExvY2F0aW9uEhAKA3VybBgBIAEo\
+      CVIDdXJsEh0KCnB1YmxpY191cmwYAiABKAlSCXB1YmxpY1VybBIbCglncnBjX3BvcnQYAyABKA1SCGdycGNQb3J0Eh8KC2RhdGFf\
+      Y2VudGVyGAQgASgJUgpkYXRhQ2VudGVyEiQKDmRhdGFfaW5fcmVtb3RlGAUgASgIUgxkYXRhSW5SZW1vdGUSGwoJcmVhZF9vbmx5\
+      GAYgASgIUghyZWFkT25seRIvChRyZWFkX29ubHlfY2FuX2RlbGV0ZRgHIAEoCFIRcmVhZE9ubHlDYW5EZWxldGUiNAoVTG9va3Vw\
+      RWNWb2x1bWVSZXF1ZXN0EhsKCXZvbHVtZV9pZBgBIAEoDVIIdm9sdW1lSWQi+wEKFkxvb2t1cEVjVm9sdW1lUmVzcG9uc2USGwoJ\
+      dm9sdW1lX2lkGAEgASgNUgh2b2x1bWVJZBJhChJzaGFyZF9pZF9sb2NhdGlvbnMYAiADKAsyMy5tYXN0ZXJfcGIuTG9va3VwRWNW\
+      b2x1bWVSZXNwb25zZS5FY1NoYXJkSWRMb2NhdGlvblIQc2hhcmRJZExvY2F0aW9ucxphChFFY1NoYXJkSWRMb2NhdGlvbhIZCghz\
+      aGFyZF9pZBgBIAEoDVIHc2hhcmRJZBIxCglsb2NhdGlvbnMYAiADKAsyEy5tYXN0ZXJfcGIuTG9jYXRpb25SCWxvY2F0aW9ucyKT\
+      AgoZVm9sdW1lTWFya1JlYWRvbmx5UmVxdWVzdBIOCgJpcBgBIAEoCVICaXASEgoEcG9ydBgCIAEoDVIEcG9ydBIbCgl2b2x1bWVf\
+      aWQYBCABKA1SCHZvbHVtZUlkEh4KCmNvbGxlY3Rpb24YBSABKAlSCmNvbGxlY3Rpb24SKwoRcmVwbGljYV9wbGFjZW1lbnQYBiAB\
+      KA1SEHJlcGxpY2FQbGFjZW1lbnQSGAoHdmVyc2lvbhgHIAEoDVIHdmVyc2lvbhIQCgN0dGwYCCABKA1SA3R0bBIbCglkaXNrX3R5\
+      cGUYCSABKAlSCGRpc2tUeXBlEh8KC2lzX3JlYWRvbmx5GAogASgIUgppc1JlYWRvbmx5IhwKGlZvbHVtZU1hcmtSZWFkb25seVJl\
+      c3BvbnNlIh8KHUdldE1hc3RlckNvbmZpZ3VyYXRpb25SZXF1ZXN0IuADCh5HZXRNYXN0ZXJDb25maWd1cmF0aW9uUmVzcG9uc2US\
+      JwoPbWV0cmljc19hZGRyZXNzGAEgASgJUg5tZXRyaWNzQWRkcmVzcxI4ChhtZXRyaWNzX2ludGVydmFsX3NlY29uZHMYAiABKA1S\
+      Fm1ldHJpY3NJbnRlcnZhbFNlY29uZHMSRAoQc3RvcmFnZV9iYWNrZW5kcxgDIAMoCzIZLm1hc3Rlcl9wYi5TdG9yYWdlQmFja2Vu\
+      ZFIPc3RvcmFnZUJhY2tlbmRzEi8KE2RlZmF1bHRfcmVwbGljYXRpb24YBCABKAlSEmRlZmF1bHRSZXBsaWNhdGlvbhIWCgZsZWFk\
+      ZXIYBSABKAlSBmxlYWRlchIwChV2b2x1bWVfc2l6ZV9saW1pdF9tX2IYBiABKA1SEXZvbHVtZVNpemVMaW1pdE1CEi0KEnZvbHVt\
+      ZV9wcmVhbGxvY2F0ZRgHIAEoCFIRdm9sdW1lUHJlYWxsb2NhdGUSLwoTbWFpbnRlbmFuY2Vfc2NyaXB0cxgIIAEoCVISbWFpbnRl\
+      bmFuY2VTY3JpcHRzEjoKGW1haW50ZW5hbmNlX3NsZWVwX21pbnV0ZXMYCSABKA1SF21haW50ZW5hbmNlU2xlZXBNaW51dGVzIkYK\
+      C1BpbmdSZXF1ZXN0EhYKBnRhcmdldBgBIAEoCVIGdGFyZ2V0Eh8KC3RhcmdldF90eXBlGAIgASgJUgp0YXJnZXRUeXBlInoKDFBp\
+      bmdSZXNwb25zZRIiCg1zdGFydF90aW1lX25zGAEgASgDUgtzdGFydFRpbWVOcxIkCg5yZW1vdGVfdGltZV9ucxgCIAEoA1IMcmVt\
+      b3RlVGltZU5zEiAKDHN0b3BfdGltZV9ucxgDIAEoA1IKc3RvcFRpbWVOczKFBAoHU2Vhd2VlZBJPCgxMb29rdXBWb2x1bWUSHi5t\
+      YXN0ZXJfcGIuTG9va3VwVm9sdW1lUmVxdWVzdBofLm1hc3Rlcl9wYi5Mb29rdXBWb2x1bWVSZXNwb25zZRJVCg5Mb29rdXBFY1Zv\
+      bHVtZRIgLm1hc3Rlcl9wYi5Mb29rdXBFY1ZvbHVtZVJlcXVlc3QaIS5tYXN0ZXJfcGIuTG9va3VwRWNWb2x1bWVSZXNwb25zZRJh\
+      ChJWb2x1bWVNYXJrUmVhZG9ubHkSJC5tYXN0ZXJfcGIuVm9sdW1lTWFya1JlYWRvbmx5UmVxdWVzdBolLm1hc3Rlcl9wYi5Wb2x1\
+      bWVNYXJrUmVhZG9ubHlSZXNwb25zZRJtChZHZXRNYXN0ZXJDb25maWd1cmF0aW9uEigubWFzdGVyX3BiLkdldE1hc3RlckNvbmZp\
+      Z3VyYXRpb25SZXF1ZXN0GikubWFzdGVyX3BiLkdldE1hc3RlckNvbmZpZ3VyYXRpb25SZXNwb25zZRI3CgRQaW5nEhYubWFzdGVy\
+      X3BiLlBpbmdSZXF1ZXN0GhcubWFzdGVyX3BiLlBpbmdSZXNwb25zZRJHCg1TZW5kSGVhcnRiZWF0EhQubWFzdGVyX3BiLkhlYXJ0\
+      YmVhdBocLm1hc3Rlcl9wYi5IZWFydGJlYXRSZXNwb25zZSgBMAFiBnByb3RvMw==
       """
 
   /// The service's methods.
@@ -2185,41 +989,9 @@ public enum MasterPb_SeaweedService {
     public static let lookupVolume = GRPC.GRPCMethod<MasterPb_LookupVolumeRequest, MasterPb_LookupVolumeResponse>(
       GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "LookupVolume"), .unary)
 
-    /// The method `Assign`.
-    public static let assign = GRPC.GRPCMethod<MasterPb_AssignRequest, MasterPb_AssignResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "Assign"), .unary)
-
-    /// The method `Statistics`.
-    public static let statistics = GRPC.GRPCMethod<MasterPb_StatisticsRequest, MasterPb_StatisticsResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "Statistics"), .unary)
-
-    /// The method `CollectionList`.
-    public static let collectionList = GRPC.GRPCMethod<MasterPb_CollectionListRequest, MasterPb_CollectionListResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "CollectionList"), .unary)
-
-    /// The method `CollectionDelete`.
-    public static let collectionDelete = GRPC.GRPCMethod<MasterPb_CollectionDeleteRequest, MasterPb_CollectionDeleteResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "CollectionDelete"), .unary)
-
-    /// The method `VolumeList`.
-    public static let volumeList = GRPC.GRPCMethod<MasterPb_VolumeListRequest, MasterPb_VolumeListResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "VolumeList"), .unary)
-
     /// Returns the locations of the shards of an erasure-coded volume.
     public static let lookupEcVolume = GRPC.GRPCMethod<MasterPb_LookupEcVolumeRequest, MasterPb_LookupEcVolumeResponse>(
       GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "LookupEcVolume"), .unary)
-
-    /// The method `VacuumVolume`.
-    public static let vacuumVolume = GRPC.GRPCMethod<MasterPb_VacuumVolumeRequest, MasterPb_VacuumVolumeResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "VacuumVolume"), .unary)
-
-    /// The method `DisableVacuum`.
-    public static let disableVacuum = GRPC.GRPCMethod<MasterPb_DisableVacuumRequest, MasterPb_DisableVacuumResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "DisableVacuum"), .unary)
-
-    /// The method `EnableVacuum`.
-    public static let enableVacuum = GRPC.GRPCMethod<MasterPb_EnableVacuumRequest, MasterPb_EnableVacuumResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "EnableVacuum"), .unary)
 
     /// Reports a volume as read-only or writable.
     public static let volumeMarkReadonly = GRPC.GRPCMethod<MasterPb_VolumeMarkReadonlyRequest, MasterPb_VolumeMarkReadonlyResponse>(
@@ -2229,65 +1001,13 @@ public enum MasterPb_SeaweedService {
     public static let getMasterConfiguration = GRPC.GRPCMethod<MasterPb_GetMasterConfigurationRequest, MasterPb_GetMasterConfigurationResponse>(
       GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "GetMasterConfiguration"), .unary)
 
-    /// The method `ListClusterNodes`.
-    public static let listClusterNodes = GRPC.GRPCMethod<MasterPb_ListClusterNodesRequest, MasterPb_ListClusterNodesResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "ListClusterNodes"), .unary)
-
-    /// The method `LeaseAdminToken`.
-    public static let leaseAdminToken = GRPC.GRPCMethod<MasterPb_LeaseAdminTokenRequest, MasterPb_LeaseAdminTokenResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "LeaseAdminToken"), .unary)
-
-    /// The method `ReleaseAdminToken`.
-    public static let releaseAdminToken = GRPC.GRPCMethod<MasterPb_ReleaseAdminTokenRequest, MasterPb_ReleaseAdminTokenResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "ReleaseAdminToken"), .unary)
-
-    /// The method `GetAdminLockStatus`.
-    public static let getAdminLockStatus = GRPC.GRPCMethod<MasterPb_GetAdminLockStatusRequest, MasterPb_GetAdminLockStatusResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "GetAdminLockStatus"), .unary)
-
     /// Health check of this master, or of another server through it.
     public static let ping = GRPC.GRPCMethod<MasterPb_PingRequest, MasterPb_PingResponse>(
       GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "Ping"), .unary)
 
-    /// The method `RaftListClusterServers`.
-    public static let raftListClusterServers = GRPC.GRPCMethod<MasterPb_RaftListClusterServersRequest, MasterPb_RaftListClusterServersResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "RaftListClusterServers"), .unary)
-
-    /// The method `RaftAddServer`.
-    public static let raftAddServer = GRPC.GRPCMethod<MasterPb_RaftAddServerRequest, MasterPb_RaftAddServerResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "RaftAddServer"), .unary)
-
-    /// The method `RaftRemoveServer`.
-    public static let raftRemoveServer = GRPC.GRPCMethod<MasterPb_RaftRemoveServerRequest, MasterPb_RaftRemoveServerResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "RaftRemoveServer"), .unary)
-
-    /// The method `RaftLeadershipTransfer`.
-    public static let raftLeadershipTransfer = GRPC.GRPCMethod<MasterPb_RaftLeadershipTransferRequest, MasterPb_RaftLeadershipTransferResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "RaftLeadershipTransfer"), .unary)
-
-    /// The method `VolumeGrow`.
-    public static let volumeGrow = GRPC.GRPCMethod<MasterPb_VolumeGrowRequest, MasterPb_VolumeGrowResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "VolumeGrow"), .unary)
-
-    /// The method `CollectionStatistics`.
-    public static let collectionStatistics = GRPC.GRPCMethod<MasterPb_CollectionStatisticsRequest, MasterPb_CollectionStatisticsResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "CollectionStatistics"), .unary)
-
-    /// The method `VolumeListStream`.
-    public static let volumeListStream = GRPC.GRPCMethod<MasterPb_VolumeListRequest, MasterPb_VolumeListStreamResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "VolumeListStream"), .serverStreaming)
-
     /// Registers a volume server and its volumes for as long as the stream lasts.
     public static let sendHeartbeat = GRPC.GRPCMethod<MasterPb_Heartbeat, MasterPb_HeartbeatResponse>(
       GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "SendHeartbeat"), .bidirectional)
-
-    /// Streams changes of the cluster to filers and shells.
-    public static let keepConnected = GRPC.GRPCMethod<MasterPb_KeepConnectedRequest, MasterPb_KeepConnectedResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "KeepConnected"), .bidirectional)
-
-    /// The method `StreamAssign`.
-    public static let streamAssign = GRPC.GRPCMethod<MasterPb_AssignRequest, MasterPb_AssignResponse>(
-      GRPC.GRPCPath(service: MasterPb_SeaweedService.name, method: "StreamAssign"), .bidirectional)
   }
 
   /// Creates the service with `provider` as its implementation.
@@ -2298,32 +1018,8 @@ public enum MasterPb_SeaweedService {
         .unary(Methods.lookupVolume) { request, call throws(GRPC.GRPCStatus) in
           try await provider.lookupVolume(request, call)
         },
-        .unary(Methods.assign) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.assign(request, call)
-        },
-        .unary(Methods.statistics) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.statistics(request, call)
-        },
-        .unary(Methods.collectionList) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.collectionList(request, call)
-        },
-        .unary(Methods.collectionDelete) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.collectionDelete(request, call)
-        },
-        .unary(Methods.volumeList) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.volumeList(request, call)
-        },
         .unary(Methods.lookupEcVolume) { request, call throws(GRPC.GRPCStatus) in
           try await provider.lookupEcVolume(request, call)
-        },
-        .unary(Methods.vacuumVolume) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.vacuumVolume(request, call)
-        },
-        .unary(Methods.disableVacuum) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.disableVacuum(request, call)
-        },
-        .unary(Methods.enableVacuum) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.enableVacuum(request, call)
         },
         .unary(Methods.volumeMarkReadonly) { request, call throws(GRPC.GRPCStatus) in
           try await provider.volumeMarkReadonly(request, call)
@@ -2331,50 +1027,11 @@ public enum MasterPb_SeaweedService {
         .unary(Methods.getMasterConfiguration) { request, call throws(GRPC.GRPCStatus) in
           try await provider.getMasterConfiguration(request, call)
         },
-        .unary(Methods.listClusterNodes) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.listClusterNodes(request, call)
-        },
-        .unary(Methods.leaseAdminToken) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.leaseAdminToken(request, call)
-        },
-        .unary(Methods.releaseAdminToken) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.releaseAdminToken(request, call)
-        },
-        .unary(Methods.getAdminLockStatus) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.getAdminLockStatus(request, call)
-        },
         .unary(Methods.ping) { request, call throws(GRPC.GRPCStatus) in
           try await provider.ping(request, call)
         },
-        .unary(Methods.raftListClusterServers) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.raftListClusterServers(request, call)
-        },
-        .unary(Methods.raftAddServer) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.raftAddServer(request, call)
-        },
-        .unary(Methods.raftRemoveServer) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.raftRemoveServer(request, call)
-        },
-        .unary(Methods.raftLeadershipTransfer) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.raftLeadershipTransfer(request, call)
-        },
-        .unary(Methods.volumeGrow) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.volumeGrow(request, call)
-        },
-        .unary(Methods.collectionStatistics) { request, call throws(GRPC.GRPCStatus) in
-          try await provider.collectionStatistics(request, call)
-        },
-        .serverStreaming(Methods.volumeListStream) { request, responses, call throws(GRPC.GRPCStatus) in
-          try await provider.volumeListStream(request, responses, call)
-        },
         .bidirectional(Methods.sendHeartbeat) { requests, responses, call throws(GRPC.GRPCStatus) in
           try await provider.sendHeartbeat(requests, responses, call)
-        },
-        .bidirectional(Methods.keepConnected) { requests, responses, call throws(GRPC.GRPCStatus) in
-          try await provider.keepConnected(requests, responses, call)
-        },
-        .bidirectional(Methods.streamAssign) { requests, responses, call throws(GRPC.GRPCStatus) in
-          try await provider.streamAssign(requests, responses, call)
         },
       ], descriptors: MasterPb_SeaweedService.descriptors)
   }
@@ -2387,50 +1044,10 @@ public protocol MasterPb_SeaweedServiceProvider: Sendable {
     _ request: MasterPb_LookupVolumeRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> MasterPb_LookupVolumeResponse
 
-  /// The method `Assign`.
-  func assign(
-    _ request: MasterPb_AssignRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_AssignResponse
-
-  /// The method `Statistics`.
-  func statistics(
-    _ request: MasterPb_StatisticsRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_StatisticsResponse
-
-  /// The method `CollectionList`.
-  func collectionList(
-    _ request: MasterPb_CollectionListRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_CollectionListResponse
-
-  /// The method `CollectionDelete`.
-  func collectionDelete(
-    _ request: MasterPb_CollectionDeleteRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_CollectionDeleteResponse
-
-  /// The method `VolumeList`.
-  func volumeList(
-    _ request: MasterPb_VolumeListRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_VolumeListResponse
-
   /// Returns the locations of the shards of an erasure-coded volume.
   func lookupEcVolume(
     _ request: MasterPb_LookupEcVolumeRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> MasterPb_LookupEcVolumeResponse
-
-  /// The method `VacuumVolume`.
-  func vacuumVolume(
-    _ request: MasterPb_VacuumVolumeRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_VacuumVolumeResponse
-
-  /// The method `DisableVacuum`.
-  func disableVacuum(
-    _ request: MasterPb_DisableVacuumRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_DisableVacuumResponse
-
-  /// The method `EnableVacuum`.
-  func enableVacuum(
-    _ request: MasterPb_EnableVacuumRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_EnableVacuumResponse
 
   /// Reports a volume as read-only or writable.
   func volumeMarkReadonly(
@@ -2442,86 +1059,15 @@ public protocol MasterPb_SeaweedServiceProvider: Sendable {
     _ request: MasterPb_GetMasterConfigurationRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> MasterPb_GetMasterConfigurationResponse
 
-  /// The method `ListClusterNodes`.
-  func listClusterNodes(
-    _ request: MasterPb_ListClusterNodesRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_ListClusterNodesResponse
-
-  /// The method `LeaseAdminToken`.
-  func leaseAdminToken(
-    _ request: MasterPb_LeaseAdminTokenRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_LeaseAdminTokenResponse
-
-  /// The method `ReleaseAdminToken`.
-  func releaseAdminToken(
-    _ request: MasterPb_ReleaseAdminTokenRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_ReleaseAdminTokenResponse
-
-  /// The method `GetAdminLockStatus`.
-  func getAdminLockStatus(
-    _ request: MasterPb_GetAdminLockStatusRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_GetAdminLockStatusResponse
-
   /// Health check of this master, or of another server through it.
   func ping(
     _ request: MasterPb_PingRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> MasterPb_PingResponse
 
-  /// The method `RaftListClusterServers`.
-  func raftListClusterServers(
-    _ request: MasterPb_RaftListClusterServersRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_RaftListClusterServersResponse
-
-  /// The method `RaftAddServer`.
-  func raftAddServer(
-    _ request: MasterPb_RaftAddServerRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_RaftAddServerResponse
-
-  /// The method `RaftRemoveServer`.
-  func raftRemoveServer(
-    _ request: MasterPb_RaftRemoveServerRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_RaftRemoveServerResponse
-
-  /// The method `RaftLeadershipTransfer`.
-  func raftLeadershipTransfer(
-    _ request: MasterPb_RaftLeadershipTransferRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_RaftLeadershipTransferResponse
-
-  /// The method `VolumeGrow`.
-  func volumeGrow(
-    _ request: MasterPb_VolumeGrowRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_VolumeGrowResponse
-
-  /// The method `CollectionStatistics`.
-  func collectionStatistics(
-    _ request: MasterPb_CollectionStatisticsRequest, _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_CollectionStatisticsResponse
-
-  /// The method `VolumeListStream`.
-  func volumeListStream(
-    _ request: MasterPb_VolumeListRequest,
-    _ responses: GRPC.GRPCResponseWriter<MasterPb_VolumeListStreamResponse>,
-    _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus)
-
   /// Registers a volume server and its volumes for as long as the stream lasts.
   func sendHeartbeat(
     _ requests: GRPC.GRPCRequestStream<MasterPb_Heartbeat>,
     _ responses: GRPC.GRPCResponseWriter<MasterPb_HeartbeatResponse>,
-    _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus)
-
-  /// Streams changes of the cluster to filers and shells.
-  func keepConnected(
-    _ requests: GRPC.GRPCRequestStream<MasterPb_KeepConnectedRequest>,
-    _ responses: GRPC.GRPCResponseWriter<MasterPb_KeepConnectedResponse>,
-    _ call: GRPC.GRPCCall
-  ) async throws(GRPC.GRPCStatus)
-
-  /// The method `StreamAssign`.
-  func streamAssign(
-    _ requests: GRPC.GRPCRequestStream<MasterPb_AssignRequest>,
-    _ responses: GRPC.GRPCResponseWriter<MasterPb_AssignResponse>,
     _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus)
 }
@@ -2539,67 +1085,11 @@ public struct MasterPb_SeaweedServiceClient: Sendable {
     try await self.caller.unary(MasterPb_SeaweedService.Methods.lookupVolume, request, options)
   }
 
-  /// The method `Assign`.
-  public func assign(
-    _ request: MasterPb_AssignRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_AssignResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.assign, request, options)
-  }
-
-  /// The method `Statistics`.
-  public func statistics(
-    _ request: MasterPb_StatisticsRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_StatisticsResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.statistics, request, options)
-  }
-
-  /// The method `CollectionList`.
-  public func collectionList(
-    _ request: MasterPb_CollectionListRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_CollectionListResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.collectionList, request, options)
-  }
-
-  /// The method `CollectionDelete`.
-  public func collectionDelete(
-    _ request: MasterPb_CollectionDeleteRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_CollectionDeleteResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.collectionDelete, request, options)
-  }
-
-  /// The method `VolumeList`.
-  public func volumeList(
-    _ request: MasterPb_VolumeListRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_VolumeListResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.volumeList, request, options)
-  }
-
   /// Returns the locations of the shards of an erasure-coded volume.
   public func lookupEcVolume(
     _ request: MasterPb_LookupEcVolumeRequest, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> MasterPb_LookupEcVolumeResponse {
     try await self.caller.unary(MasterPb_SeaweedService.Methods.lookupEcVolume, request, options)
-  }
-
-  /// The method `VacuumVolume`.
-  public func vacuumVolume(
-    _ request: MasterPb_VacuumVolumeRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_VacuumVolumeResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.vacuumVolume, request, options)
-  }
-
-  /// The method `DisableVacuum`.
-  public func disableVacuum(
-    _ request: MasterPb_DisableVacuumRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_DisableVacuumResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.disableVacuum, request, options)
-  }
-
-  /// The method `EnableVacuum`.
-  public func enableVacuum(
-    _ request: MasterPb_EnableVacuumRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_EnableVacuumResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.enableVacuum, request, options)
   }
 
   /// Reports a volume as read-only or writable.
@@ -2616,34 +1106,6 @@ public struct MasterPb_SeaweedServiceClient: Sendable {
     try await self.caller.unary(MasterPb_SeaweedService.Methods.getMasterConfiguration, request, options)
   }
 
-  /// The method `ListClusterNodes`.
-  public func listClusterNodes(
-    _ request: MasterPb_ListClusterNodesRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_ListClusterNodesResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.listClusterNodes, request, options)
-  }
-
-  /// The method `LeaseAdminToken`.
-  public func leaseAdminToken(
-    _ request: MasterPb_LeaseAdminTokenRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_LeaseAdminTokenResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.leaseAdminToken, request, options)
-  }
-
-  /// The method `ReleaseAdminToken`.
-  public func releaseAdminToken(
-    _ request: MasterPb_ReleaseAdminTokenRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_ReleaseAdminTokenResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.releaseAdminToken, request, options)
-  }
-
-  /// The method `GetAdminLockStatus`.
-  public func getAdminLockStatus(
-    _ request: MasterPb_GetAdminLockStatusRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_GetAdminLockStatusResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.getAdminLockStatus, request, options)
-  }
-
   /// Health check of this master, or of another server through it.
   public func ping(
     _ request: MasterPb_PingRequest, _ options: GRPC.GRPCCallOptions = .init()
@@ -2651,73 +1113,10 @@ public struct MasterPb_SeaweedServiceClient: Sendable {
     try await self.caller.unary(MasterPb_SeaweedService.Methods.ping, request, options)
   }
 
-  /// The method `RaftListClusterServers`.
-  public func raftListClusterServers(
-    _ request: MasterPb_RaftListClusterServersRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_RaftListClusterServersResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.raftListClusterServers, request, options)
-  }
-
-  /// The method `RaftAddServer`.
-  public func raftAddServer(
-    _ request: MasterPb_RaftAddServerRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_RaftAddServerResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.raftAddServer, request, options)
-  }
-
-  /// The method `RaftRemoveServer`.
-  public func raftRemoveServer(
-    _ request: MasterPb_RaftRemoveServerRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_RaftRemoveServerResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.raftRemoveServer, request, options)
-  }
-
-  /// The method `RaftLeadershipTransfer`.
-  public func raftLeadershipTransfer(
-    _ request: MasterPb_RaftLeadershipTransferRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_RaftLeadershipTransferResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.raftLeadershipTransfer, request, options)
-  }
-
-  /// The method `VolumeGrow`.
-  public func volumeGrow(
-    _ request: MasterPb_VolumeGrowRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_VolumeGrowResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.volumeGrow, request, options)
-  }
-
-  /// The method `CollectionStatistics`.
-  public func collectionStatistics(
-    _ request: MasterPb_CollectionStatisticsRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> MasterPb_CollectionStatisticsResponse {
-    try await self.caller.unary(MasterPb_SeaweedService.Methods.collectionStatistics, request, options)
-  }
-
-  /// The method `VolumeListStream`.
-  public func volumeListStream(
-    _ request: MasterPb_VolumeListRequest, _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<MasterPb_VolumeListStreamResponse> {
-    try await self.caller.serverStreaming(MasterPb_SeaweedService.Methods.volumeListStream, request, options)
-  }
-
   /// Registers a volume server and its volumes for as long as the stream lasts.
   public func sendHeartbeat(
     _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCStreamingCall<MasterPb_Heartbeat, MasterPb_HeartbeatResponse> {
     try await self.caller.bidirectional(MasterPb_SeaweedService.Methods.sendHeartbeat, options)
-  }
-
-  /// Streams changes of the cluster to filers and shells.
-  public func keepConnected(
-    _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCStreamingCall<MasterPb_KeepConnectedRequest, MasterPb_KeepConnectedResponse> {
-    try await self.caller.bidirectional(MasterPb_SeaweedService.Methods.keepConnected, options)
-  }
-
-  /// The method `StreamAssign`.
-  public func streamAssign(
-    _ options: GRPC.GRPCCallOptions = .init()
-  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCStreamingCall<MasterPb_AssignRequest, MasterPb_AssignResponse> {
-    try await self.caller.bidirectional(MasterPb_SeaweedService.Methods.streamAssign, options)
   }
 }

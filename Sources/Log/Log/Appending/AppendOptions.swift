@@ -1,5 +1,3 @@
-public import Core
-
 /// The guarantee that an append waits for.
 public enum Durability: Hashable, Sendable {
   /// The records are on stable storage. They survive a crash of the process and of the machine, and a power
@@ -33,41 +31,30 @@ public struct ProducerSequence: Hashable, Sendable {
   }
 }
 
-/// A precondition of an append.
-public enum AppendCondition: Hashable, Sendable {
-  /// The first record gets this offset, so nothing else was appended since the caller last read.
-  case nextOffset(LogOffset)
-  /// The last record with the key has this offset; nil: there is none.
-  case lastOffset(LogOffset?, ofKey: ByteBuffer)
-
-  var namesKey: Bool {
-    if case .lastOffset = self { true } else { false }
-  }
-}
-
-/// Durability, conditions and producer of an append.
+/// Durability, condition and producer of an append.
 public struct AppendOptions: Hashable, Sendable {
   public var durability = Durability.durable
   public var whenFull = OverflowPolicy.wait
-  /// All must hold.
-  public var conditions: [AppendCondition] = []
+  /// The append is refused unless its first record gets this offset, which shows that nothing else was appended
+  /// since the caller last read.
+  public var expectedNext: LogOffset?
   /// A repeated append returns the offsets of the first one.
   public var producer: ProducerSequence?
 
-  /// Durable, without conditions, waiting for queue capacity.
+  /// Durable, without a condition, waiting for queue capacity.
   public init(
-    durability: Durability = .durable, whenFull: OverflowPolicy = .wait, conditions: [AppendCondition] = [],
+    durability: Durability = .durable, whenFull: OverflowPolicy = .wait, expectedNext: LogOffset? = nil,
     producer: ProducerSequence? = nil
   ) {
     self.durability = durability
     self.whenFull = whenFull
-    self.conditions = conditions
+    self.expectedNext = expectedNext
     self.producer = producer
   }
 
-  /// Durable, without conditions, waiting for queue capacity.
+  /// Durable, without a condition, waiting for queue capacity.
   public static let durable = AppendOptions()
-  /// Written, without conditions, waiting for queue capacity.
+  /// Written, without a condition, waiting for queue capacity.
   public static let written = AppendOptions(durability: .written)
 }
 

@@ -6,8 +6,6 @@ enum AppendOutcome: Sendable {
   case appended(AppendReceipt)
   /// The queue has capacity again; the caller retries.
   case capacityAvailable
-  /// The caller must load the partition's keys and retry.
-  case needsKeys
   case failed(LogError)
 }
 
@@ -61,8 +59,6 @@ struct AppendQueue: ~Copyable {
   private var isClosing = false
   private(set) var nextOffset: Int64
   private(set) var producers: ProducerTable
-  /// Nil until the first condition on a key.
-  var keys: KeyTable?
   let leaderEpoch: Int32
 
   private(set) var arena: BatchArena
@@ -114,7 +110,6 @@ struct AppendQueue: ~Copyable {
     /// thread.
     case accepted(AppendReceipt, isPending: Bool, schedule: Bool)
     case noCapacity
-    case needsKeys
     case refused(LogError)
   }
 
@@ -145,9 +140,8 @@ struct AppendQueue: ~Copyable {
         return accept(receipt, waiter, now)
       }
     }
-    if !options.conditions.isEmpty {
-      if !(keys?.isComplete ?? false), options.conditions.contains(where: \.namesKey) { return .needsKeys }
-      if let error = validate(options.conditions) { return .refused(error) }
+    if let expected = options.expectedNext, expected.value != nextOffset {
+      return .refused(.conflict(partition, expectedNext: expected, next: LogOffset(nextOffset)))
     }
     let placement = arena.placement(
       of: records, now: wall, isIdempotent: options.producer != nil,
@@ -162,7 +156,6 @@ struct AppendQueue: ~Copyable {
       leaderEpoch: leaderEpoch, timestampType: settings.timestampType)
     nextOffset += Int64(records.count)
     if options.producer != nil, let draft = arena.drafts.last { producers.note(draft.header) }
-    if keys != nil { recordKeys(records, from: first) }
     return accept(
       AppendReceipt(first: LogOffset(first), count: records.count), waiter, now, waitsForSync: waitsForSync,
       onWritten: onWritten)
@@ -196,8 +189,6 @@ struct AppendQueue: ~Copyable {
     arena.add(batch, at: first, leaderEpoch: leaderEpoch)
     nextOffset += Int64(count)
     if let draft = arena.drafts.last { producers.note(draft.header) }
-    // The keys of the batch are not known. They are loaded again when a condition needs them.
-    keys = nil
     return accept(AppendReceipt(first: LogOffset(first), count: count), completion, now)
   }
 
@@ -240,23 +231,6 @@ struct AppendQueue: ~Copyable {
     return accept(AppendReceipt(first: LogOffset(nextOffset), count: 0), waiter, now)
   }
 
-  private func validate(_ conditions: [AppendCondition]) -> LogError? {
-    for condition in conditions {
-      switch condition {
-      case .nextOffset(let expected):
-        if expected.value != nextOffset {
-          return .conflict(partition, expectedNext: expected, next: LogOffset(nextOffset))
-        }
-      case .lastOffset(let expected, let key):
-        guard let keys, keys.isComplete else { preconditionFailure("the keys are not loaded") }
-        if keys.hasTooManyKeys { return .tooManyKeys(partition, keysMaximum: settings.keysMaximum) }
-        let last = keys.lastOffset(of: key).map { LogOffset($0) }
-        if last != expected { return .keyConflict(partition, expectedLast: expected, last: last) }
-      }
-    }
-    return nil
-  }
-
   private func validate(
     _ placement: BatchArena.Placement, _ records: UnsafeBufferPointer<Record>
   ) -> LogError? {
@@ -273,14 +247,6 @@ struct AppendQueue: ~Copyable {
       }
     }
     return nil
-  }
-
-  private mutating func recordKeys(_ records: UnsafeBufferPointer<Record>, from first: Int64) {
-    var offset = first
-    for record in records {
-      if let key = record.key { keys?.note(key, at: offset) }
-      offset += 1
-    }
   }
 
   // MARK: Waiting for capacity
@@ -373,7 +339,6 @@ struct AppendQueue: ~Copyable {
   mutating func reopen(nextOffset: Int64, producers: ProducerTable) {
     self.nextOffset = nextOffset
     self.producers = producers
-    keys = nil
     status = isClosing ? .refusing(.closed) : .open
   }
 }

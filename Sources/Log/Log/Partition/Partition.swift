@@ -163,7 +163,7 @@ extension Partition {
     }
   }
 
-  /// The receipt of an attempt; nil if the caller should retry, after waiting for capacity or loading keys.
+  /// The receipt of an attempt; nil if the caller should retry, after waiting for capacity.
   private func receipt(
     of outcome: AppendOutcome, _ options: AppendOptions
   ) async throws(LogError) -> AppendReceipt? {
@@ -171,7 +171,6 @@ extension Partition {
     case .appended(let receipt): return receipt
     case .failed(let error): throw error
     case .capacityAvailable: try await awaitCapacity(options)
-    case .needsKeys: try await loadKeys()
     }
     return nil
   }
@@ -184,10 +183,10 @@ extension Partition {
   ///   - onWritten: called by the writer thread before this returns, unless the write fails.
   @discardableResult
   public func append(
-    _ records: [Record], conditions: [AppendCondition], waitsForSync: Bool = true,
+    _ records: [Record], expectedNext: LogOffset?, waitsForSync: Bool = true,
     onWritten: @escaping @Sendable () -> Void
   ) async throws(LogError) -> AppendReceipt {
-    let options = AppendOptions(conditions: conditions)
+    let options = AppendOptions(expectedNext: expectedNext)
     while true {
       let outcome: AppendOutcome = await suspend { (waiter: Waiter<AppendOutcome>) in
         let result = records.withUnsafeBufferPointer {
@@ -204,7 +203,7 @@ extension Partition {
   public func append(
     _ record: Record, _ options: AppendOptions = .durable
   ) async throws(LogError) -> AppendReceipt {
-    if options.durability == .written && options.conditions.isEmpty {
+    if options.durability == .written && options.expectedNext == nil {
       let result = withUnsafePointer(to: record) { pointer in
         self.attempt(UnsafeBufferPointer(start: pointer, count: 1), options, waiter: nil)
       }
@@ -221,7 +220,7 @@ extension Partition {
     switch resolve(result) {
     case .appended(let receipt): return receipt
     case .failed(let error): throw error
-    case .capacityAvailable, .needsKeys, nil: return nil
+    case .capacityAvailable, nil: return nil
     }
   }
 
@@ -245,7 +244,7 @@ extension Partition {
       switch outcome {
       case .appended(let receipt): completion(.success(receipt))
       case .failed(let error): completion(.failure(error))
-      case .capacityAvailable, .needsKeys: preconditionFailure("only an append that was not queued ends so")
+      case .capacityAvailable: preconditionFailure("only an append that was not queued ends so")
       }
     }
     switch queue.withLock({ $0.append(batch, completion: function, now: now) }) {
@@ -254,7 +253,6 @@ extension Partition {
       return .queued
     case .noCapacity: return .noCapacity
     case .refused(let error): return .refused(error)
-    case .needsKeys: preconditionFailure("an encoded batch has no conditions")
     }
   }
 
@@ -309,7 +307,6 @@ extension Partition {
       if schedule { wakeWriter() }
       return isPending ? nil : .appended(receipt)
     case .noCapacity: return .capacityAvailable
-    case .needsKeys: return .needsKeys
     case .refused(let error): return .failed(error)
     }
   }

@@ -1,4 +1,5 @@
 import Core
+import Crypto
 import Files
 
 /// A compaction pass over one partition. It reads the latest offset of each key from the new records, and
@@ -344,4 +345,18 @@ struct SegmentBatchIterator: ~Copyable {
       throw .truncated(needed: count, got: block.count)
     }
   }
+}
+
+/// A 16-byte digest of a key, a truncated SHA-256.
+struct KeyDigest: Hashable {
+  let high: UInt64
+  let low: UInt64
+
+  init(_ key: RawSpan) {
+    var words: (UInt64, UInt64) = (0, 0)
+    withUnsafeMutableBytes(of: &words) { SHA256.hash(key).copyPrefix(to: $0) }
+    (high, low) = words
+  }
+
+  func hash(into hasher: inout Hasher) { hasher.combine(low) }
 }

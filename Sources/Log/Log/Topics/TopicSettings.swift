@@ -60,7 +60,7 @@ public struct TopicSettings: Hashable, Sendable {
   /// Bytes that may wait for the disk before appends wait or are refused.
   public var queueBytesMaximum = 8 << 20
   public var preallocation = Preallocation.ahead
-  /// Keys remembered for `AppendCondition.lastOffset`.
+  /// Has no effect. It remains because stored topics and configuration files may set it.
   public var keysMaximum = 4_000_000
   /// Idempotent producers remembered; the least recently active are evicted.
   public var producersMaximum = 10_000

@@ -1,3 +1,3 @@
-// Expat: the parser of XML with namespaces, for WebDAV.
+// Expat: the parser of XML, for WebDAV and S3.
 #pragma once
 #include <expat.h>

@@ -27,7 +27,7 @@ struct LocalPartitionAppender: PartitionAppender {
   var batchBytesMaximum: Int { partition.settings.batchBytesMaximum }
 
   func append(_ events: [Record], at first: LogOffset) async throws(LogError) -> LogOffset {
-    try await partition.append(events, AppendOptions(conditions: [.nextOffset(first)])).next
+    try await partition.append(events, AppendOptions(expectedNext: first)).next
   }
 
   /// A little more than a remote writer needs to receive the last events and to append its own.
@@ -38,7 +38,7 @@ struct LocalPartitionAppender: PartitionAppender {
     _ events: [Record], at first: LogOffset, waitsForSync: Bool, onWritten: @escaping @Sendable () -> Void
   ) async throws(LogError) {
     try await partition.append(
-      events, conditions: [.nextOffset(first)], waitsForSync: waitsForSync, onWritten: onWritten)
+      events, expectedNext: first, waitsForSync: waitsForSync, onWritten: onWritten)
   }
 
   func yieldAppendTurn() async throws(LogError) {

@@ -3,6 +3,7 @@ import Files
 import FilesTesting
 import Needles
 import Runtime
+import TestKit
 
 /// A volume with a few needles, and its shards.
 struct ErasureFixture {

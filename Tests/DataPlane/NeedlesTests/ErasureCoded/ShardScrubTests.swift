@@ -1,6 +1,7 @@
 import Core
 import Files
 import Runtime
+import TestKit
 import Testing
 
 @testable import Needles

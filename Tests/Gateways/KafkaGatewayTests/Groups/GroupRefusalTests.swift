@@ -1,6 +1,7 @@
 import Core
 import KafkaProtocol
 import Runtime
+import TestKit
 import Testing
 
 @testable import KafkaGateway

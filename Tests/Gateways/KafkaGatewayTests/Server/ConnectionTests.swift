@@ -4,6 +4,7 @@ import KafkaProtocol
 import KafkaTestKit
 import Log
 import Runtime
+import TestKit
 import Testing
 
 /// Negotiation, framing and limits of connections.

@@ -2,6 +2,7 @@ import Core
 import Runtime
 import Sync
 import SyncProtocol
+import TestKit
 
 @testable import SyncGateway
 

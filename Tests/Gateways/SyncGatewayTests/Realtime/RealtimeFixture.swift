@@ -7,6 +7,7 @@ import Runtime
 import Sync
 import SyncGateway
 import SyncProtocol
+import TestKit
 import Testing
 import WebSocket
 

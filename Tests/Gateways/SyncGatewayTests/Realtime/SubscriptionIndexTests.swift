@@ -2,6 +2,7 @@ import Core
 import Runtime
 import Sync
 import SyncProtocol
+import TestKit
 import Testing
 
 @testable import SyncGateway

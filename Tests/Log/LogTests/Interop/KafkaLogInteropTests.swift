@@ -162,11 +162,9 @@ import Testing
         #expect(try partition.reader(from: .time(1_700_000_000_123)).nextOffset == 123)
         var reader = try partition.reader(from: .offset(207))
         #expect(try reader.next()?.header.baseOffset == 205)
-        let receipt = try await partition.append(
-          Record("ours", key: "key 6"),
-          AppendOptions(conditions: [
-            .lastOffset(session == 0 ? LogOffset(293) : LogOffset(300), ofKey: ByteBuffer("key 6"))
-          ]))
+        let lastOfKey = records.last { $0.record.key == ByteBuffer("key 6") }
+        #expect(lastOfKey?.offset == (session == 0 ? 293 : 300))
+        let receipt = try await partition.append(Record("ours", key: "key 6"))
         #expect(receipt.first.value == 300 + session)
       }
     }

@@ -2,6 +2,7 @@ import Core
 import Files
 import FilesTesting
 import Runtime
+import TestKit
 import Testing
 
 @testable import Log
@@ -97,10 +98,7 @@ struct ScheduleTests {
         #expect((model.durable...model.records.count).contains(end), "\(history)")
         model.records.removeSubrange(min(end, model.records.count)...)
         model.durable = end
-      case 11:
-        let key = "k\(pick(6))"
-        let last = model.records.lastIndex { $0.key == key }.map { LogOffset(Int64($0)) }
-        try await append(AppendOptions(conditions: [.lastOffset(last, ofKey: ByteBuffer(key))]))
+      case 11: try await append(AppendOptions(expectedNext: LogOffset(Int64(model.records.count))))
       case 12:
         try await partition.sync()
         model.durable = model.records.count

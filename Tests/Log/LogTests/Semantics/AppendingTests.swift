@@ -66,7 +66,7 @@ struct ConditionTests {
     try await LogFixture().withLog { log in
       let partition = try await log.createTopic(TopicName(Self.name), smallSegments()).partitions[0]
       func append(at offset: LogOffset) async throws -> LogOffset {
-        try await partition.append(Record("v"), AppendOptions(conditions: [.nextOffset(offset)])).first
+        try await partition.append(Record("v"), AppendOptions(expectedNext: offset)).first
       }
       #expect(try await append(at: 0) == 0)
       #expect(try await append(at: 1) == 1)
@@ -85,7 +85,7 @@ struct ConditionTests {
       let partition = try await log.createTopic(TopicName(Self.name), smallSegments()).partitions[0]
       let ends = LockedValue<[LogOffset]>([])
       func append(at offset: LogOffset) async throws(LogError) -> AppendReceipt {
-        try await partition.append([Record("v")], conditions: [.nextOffset(offset)]) {
+        try await partition.append([Record("v")], expectedNext: offset) {
           ends.withLock { $0.append(partition.extent(.written).end) }
         }
       }
@@ -109,7 +109,7 @@ struct ConditionTests {
         for index in 0..<20 {
           group.addTask {
             do throws(LogError) {
-              try await partition.append(Record("\(index)"), AppendOptions(conditions: [.nextOffset(0)]))
+              try await partition.append(Record("\(index)"), AppendOptions(expectedNext: 0))
               return true
             } catch {
               return false
@@ -120,67 +120,6 @@ struct ConditionTests {
       }
       #expect(won == 1)
       #expect(try partition.contents().count == 1)
-    }
-  }
-
-  @Test(
-    arguments: [false, true])
-  func requiresExpectedLastOffsetOfKey(opensAgain: Bool) async throws {
-    let fixture = try LogFixture()
-    let topic = try TopicName(Self.name)
-    func expectations(_ partition: Partition) async throws {
-      func append(_ last: LogOffset?, _ key: String, _ extra: [AppendCondition] = []) async throws
-        -> LogOffset
-      {
-        try await partition.append(
-          Record("new", key: key),
-          AppendOptions(conditions: [.lastOffset(last, ofKey: ByteBuffer(key))] + extra)
-        ).first
-      }
-      #expect(try await append(48, "b") == 50)
-      #expect(try await append(50, "b") == 51)
-      #expect(try await append(nil, "never seen") == 52)
-      #expect(try await append(49, "c", [.nextOffset(53)]) == 53)
-      for (last, key, actual) in [(48, "b", 51), (nil, "a", 47), (3, "other", nil)]
-        as [(LogOffset?, String, LogOffset?)]
-      {
-        await #expect(throws: LogError.keyConflict(partition.id, expectedLast: last, last: actual)) {
-          try await append(last, key)
-        }
-      }
-      // One failed condition is enough.
-      await #expect(throws: LogError.conflict(partition.id, expectedNext: 0, next: 54)) {
-        try await append(47, "a", [.nextOffset(0)])
-      }
-    }
-    try await fixture.withLog { log in
-      let partition = try await log.createTopic(topic, smallSegments()).partitions[0]
-      // Keys repeat in the order a, b, c; the last record of each round has none.
-      for index in 0..<47 {
-        try await partition.append(
-          Record("\(index)" + String(repeating: " ", count: 200), key: "abc".key(index)))
-      }
-      try await partition.append(
-        [Record("x", key: "a"), Record("y", key: "b"), Record("z", key: "c")], .written)
-      if !opensAgain { try await expectations(partition) }
-    }
-    if opensAgain {
-      try await fixture.withLog { try await expectations($0.partition(PartitionID(topic, 0))) }
-    }
-  }
-
-  @Test func refusesConditionBeyondKeyLimit() async throws {
-    try await LogFixture().withLog { log in
-      var settings = smallSegments()
-      settings.keysMaximum = 10
-      let partition = try await log.createTopic(TopicName(Self.name), settings).partitions[0]
-      for index in 0..<11 { try await partition.append(Record("v", key: "\(index)"), .written) }
-      await #expect(throws: LogError.tooManyKeys(partition.id, keysMaximum: 10)) {
-        try await partition.append(
-          Record("v"), AppendOptions(conditions: [.lastOffset(3, ofKey: ByteBuffer("3"))]))
-      }
-      // Other appends succeed.
-      try await partition.append(Record("v", key: "3"))
     }
   }
 
@@ -204,12 +143,5 @@ struct ConditionTests {
       #expect(try await partition.append([Record(text(900)), Record(text(900))]).first == 0)
       #expect(partition.nextOffset == 2, "what was refused took no offset")
     }
-  }
-}
-
-extension String {
-  /// The character at `index`, modulo the length.
-  fileprivate func key(_ index: Int) -> String {
-    String(self[self.index(startIndex, offsetBy: index % count)])
   }
 }

@@ -1,4 +1,5 @@
 import Runtime
+import TestKit
 import Testing
 
 @testable import Observability

@@ -5,6 +5,7 @@ import Log
 import Projections
 import Protobuf
 import Runtime
+import TestKit
 import Testing
 
 @testable import Cluster

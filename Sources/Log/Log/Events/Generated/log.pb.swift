@@ -200,7 +200,7 @@ public struct Varve_Log_V1_TopicSettings: Protobuf.Message {
   /// Bytes that may be queued for the disk before appends wait or are rejected.
   public var queueBytesMaximum: UInt64 = 0
 
-  /// The number of keys whose last offset is cached for conditional appends.
+  /// Has no effect.
   public var keysMaximum: UInt64 = 0
 
   /// The number of producers whose state is kept for deduplication.

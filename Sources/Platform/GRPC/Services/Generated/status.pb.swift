@@ -15,7 +15,7 @@ public struct Google_Rpc_Status: Protobuf.Message {
   /// Error message for developers.
   public var message: String = ""
 
-  /// Usually messages of error_details.proto.
+  /// Messages of any type that say more about the error.
   public var details: [Google_Protobuf_Any] = []
 
   public init() {}

@@ -1,4 +1,5 @@
 import Runtime
+import TestKit
 
 /// The possible effects of a power cut on unsynced data. The presets cover real disks and file systems: code
 /// that is safe under `hostile` is safe on all of them.

@@ -1,5 +1,6 @@
 import Files
 import Runtime
+import TestKit
 
 extension SimulatedDisk {
   // MARK: Syncing

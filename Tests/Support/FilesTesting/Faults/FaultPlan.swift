@@ -1,5 +1,6 @@
 public import Files
 public import Runtime
+import TestKit
 
 /// The fault rules of one simulated or wrapped file system, and a record of its calls. A test adds and
 /// removes rules while it runs, and prints the record when it fails.

@@ -1,6 +1,7 @@
 public import Files
 import Glibc
 public import Runtime
+public import TestKit
 
 /// A file system in memory that behaves like Linux's, injects faults by rule, and simulates crashes.
 ///

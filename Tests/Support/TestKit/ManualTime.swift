@@ -1,3 +1,5 @@
+public import Runtime
+
 /// A clock for tests and the simulator that moves only by `advance` and `setWall`.
 public final class ManualTime: TimeSource {
   private struct State {

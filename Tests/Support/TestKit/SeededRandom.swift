@@ -1,0 +1,50 @@
+public import Runtime
+
+/// A deterministic generator (xoshiro256**) for tests and simulations. Never use it for keys.
+public final class SeededRandom: RandomSource {
+  private let state: LockedValue<(UInt64, UInt64, UInt64, UInt64)>
+
+  public init(seed: UInt64) {
+    var mixer = seed
+    func mix() -> UInt64 {
+      // SplitMix64, recommended by the generator's authors for seeding.
+      mixer &+= 0x9e37_79b9_7f4a_7c15
+      var z = mixer
+      z = (z ^ (z >> 30)) &* 0xbf58_476d_1ce4_e5b9
+      z = (z ^ (z >> 27)) &* 0x94d0_49bb_1331_11eb
+      return z ^ (z >> 31)
+    }
+    state = LockedValue((mix(), mix(), mix(), mix()))
+  }
+
+  public func next() -> UInt64 {
+    state.withLock { Self.step(&$0) }
+  }
+
+  public func fill(_ bytes: UnsafeMutableRawBufferPointer) {
+    state.withLock { state in
+      var offset = 0
+      while offset < bytes.count {
+        withUnsafeBytes(of: Self.step(&state).littleEndian) { word in
+          let part = min(8, bytes.count - offset)
+          UnsafeMutableRawBufferPointer(rebasing: bytes[offset..<offset + part])
+            .copyMemory(from: UnsafeRawBufferPointer(rebasing: word[0..<part]))
+          offset += part
+        }
+      }
+    }
+  }
+
+  private static func step(_ s: inout (UInt64, UInt64, UInt64, UInt64)) -> UInt64 {
+    func rotate(_ x: UInt64, _ k: UInt64) -> UInt64 { (x << k) | (x >> (64 - k)) }
+    let result = rotate(s.1 &* 5, 7) &* 9
+    let t = s.1 << 17
+    s.2 ^= s.0
+    s.3 ^= s.1
+    s.1 ^= s.2
+    s.0 ^= s.3
+    s.2 ^= t
+    s.3 = rotate(s.3, 45)
+    return result
+  }
+}
