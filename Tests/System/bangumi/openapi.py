@@ -1,6 +1,6 @@
-"""Compares what clients are generated from: the server's /openapi.json, and the facts in catalogue-operations.txt.
+"""Compares what clients are generated from: the server's /openapi.json, and the facts in operations.txt.
 
-Usage: catalogue_openapi.py [URL] [PUBLISHED.yaml]
+Usage: openapi.py [URL] [PUBLISHED.yaml]
 
 With the description that Bangumi publishes, writes the facts first, with the corrections below. Texts are no part of them.
 URL is that of the server, such as http://127.0.0.1:3000.
@@ -14,22 +14,33 @@ import re
 import sys
 import urllib.request
 
-FACTS = pathlib.Path(__file__).with_name("catalogue-operations.txt")
+FACTS = pathlib.Path(__file__).with_name("operations.txt")
 METHODS = ("get", "put", "post", "patch", "delete")
 
 # Where the server differs from the published description: operations or schemas, the part there, the right one, and the reason.
 # Without the first part, the second is added; without the second, the first is removed. The first can be a piece of a part.
 CORRECTIONS = [
-    ("getSubjects getUserCollectionsByUsername getPersonRevisions getCharacterRevisions getSubjectRevisions getEpisodeRevisions "
-     "getIndexSubjectsByIndexId", "query limit? integer 1..50 = 30", "query limit? integer 1..100 = 30", "pages have up to 100 entries"),
+    (
+        "getSubjects getUserCollectionsByUsername getPersonRevisions getCharacterRevisions getSubjectRevisions "
+        "getEpisodeRevisions "
+        "getIndexSubjectsByIndexId",
+        "query limit? integer 1..50 = 30",
+        "query limit? integer 1..100 = 30",
+        "pages have up to 100 entries",
+    ),
     ("getEpisodes", "query limit? integer 1..200 = 100", "query limit? integer 1..1000 = 100", "pages have up to 1000 episodes"),
     ("getUserCharacterCollections getUserPersonCollections", "", "query limit? integer 1..100 = 30", "the list has pages"),
     ("getUserCharacterCollections getUserPersonCollections", "", "query offset? integer 0.. = 0", "the list has pages"),
     ("getSubjectById getCharacterById getPersonById", "", "302 Location string", "merged entries redirect to the remaining one"),
     ("searchSubjects searchCharacters getCharacterById", "", "security OptionalHTTPBearer", "only some users see adult entries"),
-    ("searchSubjects searchCharacters searchPersons getUserCharacterCollections getUserPersonCollections newIndex getIndexById "
-     "delelteSubjectFromIndexByIndexIdAndSubjectID collectIndexByIndexIdAndUserId uncollectIndexByIndexIdAndUserId",
-     "", "400 ErrorDetail", "ids, pages and bodies are checked"),
+    (
+        "searchSubjects searchCharacters searchPersons getUserCharacterCollections getUserPersonCollections newIndex "
+        "getIndexById "
+        "delelteSubjectFromIndexByIndexIdAndSubjectID collectIndexByIndexIdAndUserId uncollectIndexByIndexIdAndUserId",
+        "",
+        "400 ErrorDetail",
+        "ids, pages and bodies are checked",
+    ),
     ("postUserCollection", "204", "202", "the status of the original server"),
     ("newIndex", "", "body IndexBasicInfo", "the index gets its title from the body"),
     ("editIndexById", "200 Index", "200", "the response is empty"),
@@ -54,12 +65,21 @@ CORRECTIONS = [
     ("UserPersonCollection", "career [PersonCareer]", "", "responses lack it"),
     ("searchSubjects searchCharacters", "nsfw? boolean", "nsfw? boolean|null", "null is no condition"),
     ("SubjectGameCategory", "Software=4003|DLC=4002", "DLC=4003|Software=4002", "the names are swapped"),
-    ("ErrorDetail", "details? string | {error? string, path? string}",
-     "details? Detail{error? string, path? string, method? string, query_string? string}", "it is an object with these members"),
+    (
+        "ErrorDetail",
+        "details? string | {error? string, path? string}",
+        "details? Detail{error? string, path? string, method? string, query_string? string}",
+        "it is an object with these members",
+    ),
     ("ErrorDetail", "", "request_id? string", "responses have it"),
     ("Person RelatedPerson", "type PersonType", "type PersonType | Missing=0", "the person may be removed"),
     ("CharacterPerson PersonCharacter", "type CharacterType", "type CharacterType | Missing=0", "the entry may be removed"),
-    ("CharacterPerson PersonCharacter", "subject_type SubjectType", "subject_type SubjectType | Missing=0", "the subject may be removed"),
+    (
+        "CharacterPerson PersonCharacter",
+        "subject_type SubjectType",
+        "subject_type SubjectType | Missing=0",
+        "the subject may be removed",
+    ),
 ]
 
 
@@ -79,9 +99,13 @@ class Description:
         for name in schemas:
             self.facts[f"schema {name}"] = self.members(self.schema(name))
         for name, scheme in document["components"]["securitySchemes"].items():
-            flows = [f"{kind} {flow['authorizationUrl']} {flow['tokenUrl']} {' '.join(flow['scopes'])}"
-                     for kind, flow in scheme.get("flows", {}).items()]
-            self.facts[f"security {name}"] = [" ".join([scheme["type"], scheme.get("scheme", ""), *flows]).replace("  ", " ").strip()]
+            flows = [
+                f"{kind} {flow['authorizationUrl']} {flow['tokenUrl']} {' '.join(flow['scopes'])}"
+                for kind, flow in scheme.get("flows", {}).items()
+            ]
+            self.facts[f"security {name}"] = [
+                " ".join([scheme["type"], scheme.get("scheme", ""), *flows]).replace("  ", " ").strip()
+            ]
 
     def resolve(self, value):
         """Parameters and responses that are components."""
@@ -95,6 +119,7 @@ class Description:
         schema = self.document["components"]["schemas"][name]
         if schema.get("$ref", "").startswith("./"):
             import yaml
+
             schema = yaml.safe_load((self.folder / schema["$ref"]).read_text())
         return schema
 
@@ -118,8 +143,10 @@ class Description:
         return ordered(parts)
 
     def contents(self, value):
-        return [("" if kind == "application/json" else kind + " ") + self.type(content["schema"])
-                for kind, content in value.get("content", {}).items()]
+        return [
+            ("" if kind == "application/json" else kind + " ") + self.type(content["schema"])
+            for kind, content in value.get("content", {}).items()
+        ]
 
     def members(self, schema):
         """The parts of a schema: the members of an object, or the whole."""
@@ -139,7 +166,9 @@ class Description:
             # A part that only names required members belongs to the next.
             required = [name for part in schema["allOf"] if set(part) == {"required"} for name in part["required"]]
             parts = [part for part in schema["allOf"] if set(part) != {"required"}]
-            return " & ".join(self.type({**part, "required": required} if required and "properties" in part else part) for part in parts)
+            return " & ".join(
+                self.type({**part, "required": required} if required and "properties" in part else part) for part in parts
+            )
         for keyword in ("anyOf", "oneOf"):
             if keyword in schema:
                 parts = [self.type(part) for part in schema[keyword]]
@@ -149,7 +178,11 @@ class Description:
             return "|".join([self.plain_type({**schema, "type": kind[0]}), *kind[1:]])
         if "enum" in schema:
             names = next((value for key, value in schema.items() if key.lower() == "x-enum-varnames"), None)
-            return "|".join(f"{name}={value}" for name, value in zip(names, schema["enum"])) if names else "|".join(map(str, schema["enum"]))
+            return (
+                "|".join(f"{name}={value}" for name, value in zip(names, schema["enum"]))
+                if names
+                else "|".join(map(str, schema["enum"]))
+            )
         if kind == "array":
             return f"[{self.type(schema['items'])}]"
         if "properties" in schema:
@@ -162,9 +195,11 @@ class Description:
 
 def ordered(parts):
     """Parameters stay in their order, which is that of arguments in generated clients."""
+
     def rank(part):
         word = part.split(" ")[0].rstrip("?")
         return int(word) if word.isdigit() else {"tag": 1, "security": 2, "path": 3, "query": 3, "body": 4}.get(word, 0)
+
     return sorted(parts, key=rank)
 
 
@@ -181,7 +216,7 @@ def correct(facts):
             if part is None or new in parts:
                 sys.exit(f"{name}: the published description has changed, so this is no correction: {reason}")
             position = parts.index(part)
-            parts[position:position + 1] = [part.replace(old, new)] if new else []
+            parts[position : position + 1] = [part.replace(old, new)] if new else []
     # One more for all operations: the server refuses requests without their body.
     for key, parts in facts.items():
         if key.split(" ")[0].lower() in METHODS:
@@ -190,13 +225,18 @@ def correct(facts):
 
 def write(path):
     import yaml
+
     description = Description(yaml.safe_load(path.read_text()), path.parent)
     correct(description.facts)
     facts = {key: "; ".join(parts) for key, parts in description.facts.items()}
     unused = True
     while unused:
-        unused = [key for key in facts if key.startswith("schema ") and not any(
-            re.search(rf"\b{key.removeprefix('schema ')}\b", text) for other, text in facts.items() if other != key)]
+        unused = [
+            key
+            for key in facts
+            if key.startswith("schema ")
+            and not any(re.search(rf"\b{key.removeprefix('schema ')}\b", text) for other, text in facts.items() if other != key)
+        ]
         for key in unused:
             del facts[key]
     FACTS.write_text("".join(f"{key}: {text}\n" for key, text in sorted(facts.items())))
@@ -212,8 +252,12 @@ def compare(found):
         missing, extra = [part for part in wanted if part not in had], [part for part in had if part not in wanted]
         if wanted != had:
             differences += 1
-            print(f"{key}:", *(f"\n  expected {part}" for part in missing), *(f"\n  found    {part}" for part in extra),
-                  *([] if missing or extra else ["\n  another order: " + "; ".join(had)]))
+            print(
+                f"{key}:",
+                *(f"\n  expected {part}" for part in missing),
+                *(f"\n  found    {part}" for part in extra),
+                *([] if missing or extra else ["\n  another order: " + "; ".join(had)]),
+            )
     return differences
 
 

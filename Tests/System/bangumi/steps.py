@@ -1,22 +1,21 @@
-"""Steps of the scenarios of Bangumi's API, and the servers on which they run."""
+"""Steps of the scenarios of Bangumi's API, and the node on which they run."""
 
 import base64
-import glob
-import http.server
 import json
-import sqlite3
-import subprocess
-import threading
 
-from catalogue import Client
-from workers import Service
-from workload import free_port
+from . import rows
+from .servers import BangumiNode, wait_for_search
 
+DISABLED_WORD = "test_content"
 IMAGES = "https://lain.bgm.tv"
 NO_IMAGE = f"{IMAGES}/img/no_icon_subject.png"
 # The folders of the sizes of images.
 SUBJECT_IMAGES = {
-    "small": "/r/200/pic/cover/l", "grid": "/r/100/pic/cover/l", "large": "/pic/cover/l", "medium": "/r/800/pic/cover/l", "common": "/r/400/pic/cover/l",
+    "small": "/r/200/pic/cover/l",
+    "grid": "/r/100/pic/cover/l",
+    "large": "/pic/cover/l",
+    "medium": "/r/800/pic/cover/l",
+    "common": "/r/400/pic/cover/l",
 }
 MONO_IMAGES = {"large": "/pic/crt/l", "grid": "/pic/crt/g", "medium": "/r/400/pic/crt/l", "small": "/r/100/pic/crt/l"}
 AVATARS = {"large": "/pic/user/l", "medium": "/r/200/pic/user/l", "small": "/r/100/pic/user/l"}
@@ -27,6 +26,7 @@ MISSING = "resource can't be found in the database or has been removed"
 
 
 # Steps of scenarios. A step is a function that returns the differences it finds.
+
 
 class Any:
     """Equals everything for which a condition is true."""
@@ -56,7 +56,9 @@ def difference(expected, found, place=""):
                 return text
         return None
     if isinstance(expected, list) and isinstance(found, list) and len(expected) == len(found):
-        return next(filter(None, (difference(*pair, f"{place}[{number}]") for number, pair in enumerate(zip(expected, found)))), None)
+        return next(
+            filter(None, (difference(*pair, f"{place}[{number}]") for number, pair in enumerate(zip(expected, found)))), None
+        )
     return None if expected == found else f"{place or 'the value'}: expected {expected!r}, found {str(found)[:300]!r}"
 
 
@@ -71,8 +73,15 @@ def request(method, path, status=200, expected=None, body=None, token=None, head
         if expected is not None and not texts:
             texts.append(difference(expected, found))
         texts += [difference(value, fields[name.replace("_", "-")], f"header {name}") for name, value in (headers or {}).items()]
-        parts = [method, path, "" if body is None else json.dumps(body, ensure_ascii=False)[:200], f"token={token}" if token else "", str(options or "")]
+        parts = [
+            method,
+            path,
+            "" if body is None else json.dumps(body, ensure_ascii=False)[:200],
+            f"token={token}" if token else "",
+            str(options or ""),
+        ]
         return [f"{' '.join(filter(None, parts))}: {text}" for text in texts if text]
+
     return step
 
 
@@ -105,33 +114,59 @@ def page(*ids, **members):
 
 
 def ids(*expected):
-    return Any(lambda found: isinstance(found, dict) and [item["id"] for item in found["data"]] == list(expected), f"a page with the ids {list(expected)}")
+    return Any(
+        lambda found: isinstance(found, dict) and [item["id"] for item in found["data"]] == list(expected),
+        f"a page with the ids {list(expected)}",
+    )
 
 
-def stored(query, *rows):
+def stored(query, *expected):
     """Rows of the tables, as texts."""
+
     def step(world):
         found = [" ".join(str(value) for value in row) for row in world.sql(query)]
-        return [] if found == list(rows) else [f"{query}: expected {list(rows)}, found {found}"]
+        return [] if found == list(expected) else [f"{query}: expected {list(expected)}, found {found}"]
+
+    return step
+
+
+def states(user, *expected):
+    """The stored states of the episodes of subject 8: their ids and types."""
+
+    def step(world):
+        found_rows = world.sql(f"SELECT ep_stt_status FROM chii_ep_status WHERE ep_stt_uid = {user} AND ep_stt_sid = 8")
+        found = {
+            int(key): (value["eid"], value["type"]) for key, value in json.loads(found_rows[0][0] if found_rows else "{}").items()
+        }
+        return (
+            []
+            if found == {number: (str(number), kind) for number, kind in expected}
+            else [f"the states of episodes: expected {expected}, found {found}"]
+        )
+
     return step
 
 
 def unchanged(query, *steps):
     """Steps that leave rows as they are."""
+
     def step(world):
         before = world.sql(query)
         texts = [text for inner in steps for text in inner(world)]
         return texts + ([] if world.sql(query) == before else [f"{query}: expected {before}, found {world.sql(query)}"])
+
     return step
 
 
 def timeline(expected, *steps):
     """Steps that send these operations to the timeline."""
+
     def step(world):
         before = len(world.timeline())
         texts = [text for inner in steps for text in inner(world)]
         found = [message["op"] for message in world.timeline()[before:]]
         return texts + ([] if found == expected else [f"the timeline: expected {expected}, found {found}"])
+
     return step
 
 
@@ -143,76 +178,44 @@ def all_of(path, values, status, *arguments, **options):
     return [get(path.format(value), status, *arguments, **options) for value in values]
 
 
-# Servers
-
 class World:
-    """A server with its tables."""
+    """A node with the rows of rows.py, or with those of the dump `sample`. As a context, it starts and stops."""
 
-    def __init__(self, program, folder, name, dumps, **settings):
-        self.program, self.dumps, self.data, self.client = program, dumps, f"{folder}/{name}", Client(free_port())
-        settings = {"admin.listen": f"unix:{self.data}.sock", "bangumi.http.listen": f"127.0.0.1:{self.client.port}", "bangumi.requests.maximum": 1000000} | {
-            key.replace("__", "."): value for key, value in settings.items()}
-        command = [program, "serve", "--data", self.data, *(word for key, value in settings.items() for word in ("--set", f"{key}={value}"))]
-        self.service = Service(command, self.is_ready, folder, f"{name}-output")
+    def __init__(self, folder, settings=None, sample=None):
+        self.node = BangumiNode(folder / "node", {"bangumi.disabled_words": DISABLED_WORD} | (settings or {}))
+        self.client = self.node.client
+        if not sample:
+            rows.write_database(folder / "database.sql")
+        rows.write_users(folder / "users.sql")
+        self.node.import_dumps(sample.absolute() if sample else folder / "database.sql", folder / "users.sql")
 
-    def start(self):
-        subprocess.run([self.program, "catalogue", "import", *self.dumps, "--data", self.data], check=True, stdout=subprocess.DEVNULL)
-        self.service.start()
-        self.tables = sqlite3.connect(f"file:{sorted(glob.glob(f'{self.data}/projections/catalogue/*.sqlite'))[-1]}?mode=ro", uri=True)
+    def __enter__(self):
+        wait_for_search(self.node.start())
+        self.tables = self.node.tables("catalogue")
+        return self
 
-    def is_ready(self):
-        """The search indexes are the last that are ready."""
-        try:
-            return self.client("POST", "/v0/search/persons", {}, Cf_Connecting_Ip="192.0.2.254")[0] == 200
-        except OSError:
-            return False
+    def __exit__(self, *error):
+        self.tables.close()
+        self.node.stop()
 
     def sql(self, query):
         return self.tables.execute(query).fetchall()
 
     def timeline(self):
         """The messages for the timeline."""
-        command = [self.program, "log", "cat", "canal", "--event", "varve.canal.MessageQueued.v1", "--json", "--data", self.data]
-        lines = subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()
+        lines = self.node.run("log", "cat", "canal", "--event", "varve.canal.MessageQueued.v1", "--json").stdout.splitlines()
         return [json.loads(base64.b64decode(json.loads(line)["event"]["value"])) for line in lines]
 
-    def run(self, sections):
-        """Returns the number of scenarios, and of those that failed."""
-        count = failed = 0
-        for section, scenarios in sections.items():
-            for name, *steps in scenarios:
-                texts = [text for step in steps for text in step(self)]
-                count, failed = count + 1, failed + bool(texts)
-                if texts:
-                    print(f"FAILED {section}: {name}", *texts, sep="\n  ")
-        return count, failed
+    def check(self, *tables):
+        """Runs scenarios in order, since they build on each other's changes. It goes on after a difference and reports all.
 
-    def stop(self):
-        """Servers end cleanly on a signal."""
-        self.service.process.terminate()
-        code = self.service.process.wait(20)
-        if code != 0:
-            print(f"FAILED the exit code after SIGTERM is {code}")
-        return 1, int(code != 0)
-
-
-class Engine:
-    """Stands for Meilisearch: keeps the requests, and responds with the same ids."""
-
-    def __init__(self):
-        self.requests, self.status, engine = [], 200, self
-
-        class Handler(http.server.BaseHTTPRequestHandler):
-            def do_POST(self):
-                engine.requests.append((self.path, json.loads(self.rfile.read(int(self.headers["Content-Length"])))))
-                body = json.dumps({"hits": [{"id": 8}, {"id": 9999}, {"id": 7}], "estimatedTotalHits": 1000, "query": "", "processingTimeMs": 1}).encode()
-                self.send_response(engine.status)
-                self.send_header("Content-Length", str(len(body)))
-                self.end_headers()
-                self.wfile.write(body)
-
-            def log_message(self, *_):
-                pass
-
-        self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        threading.Thread(target=self.server.serve_forever, daemon=True).start()
+        A table has the scenarios of each section, and a scenario is a sentence followed by its steps.
+        """
+        report = []
+        for table in tables:
+            for section, scenarios in table.items():
+                for name, *steps in scenarios:
+                    if texts := [text for step in steps for text in step(self)]:
+                        report.append("\n  ".join([f"{section}: {name}", *texts]))
+        if report:
+            raise AssertionError("\n".join([f"{len(report)} scenarios failed", *report]))

@@ -1,6 +1,7 @@
 """The node under test."""
 
 import json
+import sqlite3
 from pathlib import Path
 
 from .ports import free_port
@@ -83,6 +84,13 @@ class Node:
         lines = get(self.admin_port, "/metrics").decode().splitlines()
         samples = (line.rpartition(" ") for line in lines if line and not line.startswith("#"))
         return {name: float(value) for name, _, value in samples}
+
+    def tables(self, projection):
+        """A read-only connection to the current read model of a projection."""
+        files = sorted((self.data / "projections" / projection).glob("*.sqlite"))
+        if not files:
+            raise sqlite3.OperationalError(f"the projection {projection} has no tables yet")
+        return sqlite3.connect(f"file:{files[-1]}?mode=ro", uri=True)
 
     def run(self, *arguments, **options):
         """Runs a command of the program in the node's folder, where it finds `data` by default. See `process.run`."""

@@ -1,5 +1,6 @@
 """A PostgreSQL server."""
 
+import contextlib
 import os
 import shutil
 import signal
@@ -66,9 +67,19 @@ class Postgres:
         # Each child has a process group of its own. The server is stopped first, so that it neither starts nor reaps any.
         os.kill(self.process.pid, signal.SIGSTOP)
         os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-        children = [int(word) for word in run(["pgrep", "--parent", self.process.pid], code=None).stdout.split()]
+        children = children_of(self.process.pid)
         for number in (signal.SIGSTOP, signal.SIGKILL):
             for child in children:
                 os.kill(child, number)
         self.process.kill()
         wait("PostgreSQL's children to end", lambda: not any(os.path.exists(f"/proc/{child}/cwd/.") for child in children))
+
+
+def children_of(parent):
+    children = []
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        # Other processes may end meanwhile.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if f"\nPPid:\t{parent}\n".encode() in Path(f"/proc/{name}/status").read_bytes():
+                children.append(int(name))
+    return children
