@@ -4,11 +4,13 @@ The rows are those of database.py, or those of --bangumi-sample.
 """
 
 import random
+import struct
 import time
 from pathlib import Path
 
 import pytest
 
+from ..harness import run
 from ..harness.postgres import Postgres
 from .checks import check_reads, check_writes
 from .servers import APIServer, BangumiNode, Client
@@ -22,30 +24,23 @@ MALFORMED = ["0", "-1", "a", "4294967296", "%00", "'%20OR%201=1--", "%F0%9F%98%8
 
 
 class Clock:
-    """A wall clock for other processes, by libfaketime. It stands still, so that a change gets the same time in both servers."""
+    """A wall clock for processes with `env`. It stands still, so that a change gets the same time in both servers."""
 
-    # Some changes share their second and others do not, which both matters to the order of lists.
+    # Some changes share their second and others do not. Both cases matter to the order of lists.
     SECONDS_PER_CHANGE = 0.25
 
-    def __init__(self, path):
-        libraries = list(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
-        assert libraries, "faketime is missing: run scripts/setup"
-        self.path, self.now = path, int(time.time())
-        self.env = {
-            "LD_PRELOAD": libraries[0],
-            "FAKETIME_TIMESTAMP_FILE": path,
-            "FAKETIME_NO_CACHE": 1,
-            "FAKETIME_DONT_FAKE_MONOTONIC": 1,
-            "NO_FAKE_STAT": 1,
-            "TZ": "UTC",
-        }
+    def __init__(self, folder):
+        self.file, self.now = folder / "clock", int(time.time())
+        self.env = {"LD_PRELOAD": folder / "clock.so", "CLOCK_FILE": self.file}
+        run(["clang", "-shared", "-fPIC", "-o", folder / "clock.so", Path(__file__).with_name("clock.c")])
+        self.file.touch()
         self.advance()
 
     def advance(self):
         self.now += self.SECONDS_PER_CHANGE
-        new = self.path.with_suffix(".new")
-        new.write_text(time.strftime("%Y-%m-%d %H:%M:%S\n", time.gmtime(self.now)))
-        new.rename(self.path)
+        # The processes have mapped the file, so it must not be truncated.
+        with open(self.file, "r+b") as file:
+            file.write(struct.pack("l", int(self.now)))
 
 
 class TwinClient(Client):
@@ -222,7 +217,7 @@ def compare_responses(folder, database, long, pytestconfig):
         else:
             dump.write_bytes(database.fill().dump())
         node.import_dumps(dump)
-        clock = Clock(folder / "clock")
+        clock = Clock(folder)
         client = TwinClient(APIServer(folder / "server.log", database, **clock.env).start(), node.start(env=clock.env), clock)
         if not option.bangumi_sample:
             check_reads(client)
