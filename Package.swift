@@ -14,18 +14,37 @@ let rules: [SwiftSetting] = [
   .treatAllWarnings(as: .error),
 ]
 
-/// A library in `Sources/<layer>/<name>`.
-func library(_ name: String, in layer: String, _ dependencies: [Target.Dependency] = []) -> Target {
+/// How a release build compiles a module. Optimizing takes three quarters of the compiler's time, so it is kept for code that
+/// runs often: docs/building.md.
+enum Optimization: String {
+  /// For code that runs for each byte or record.
+  case speed = "-O"
+  /// For code that runs a few times for each request.
+  case size = "-Osize"
+  /// For code that runs at the start, on an operator's command, or in tests.
+  case off = "-Onone"
+
+  /// Tests link the modules of the release build, so that everything is compiled once. That needs `-enable-testing`.
+  var settings: [SwiftSetting] {
+    rules + [.unsafeFlags([rawValue, "-enable-testing"], .when(configuration: .release))]
+  }
+}
+
+/// A library in `Sources/<layer>/<name>`, or in `Sources/<name>` if it is a layer by itself.
+func library(
+  _ name: String, in layer: String? = nil, _ optimization: Optimization, _ dependencies: [Target.Dependency]
+) -> Target {
   .target(
-    name: name, dependencies: dependencies, path: "Sources/\(layer)/\(name)", swiftSettings: rules)
+    name: name, dependencies: dependencies, path: layer.map { "Sources/\($0)/\(name)" },
+    swiftSettings: optimization.settings)
 }
 
 /// A library of generic code that optimized builds specialize in its callers: one flag instead of `@inlinable` on every
 /// declaration.
 func specializable(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
-  .target(
-    name: name, dependencies: dependencies, path: "Sources/\(layer)/\(name)",
-    swiftSettings: rules + [.unsafeFlags(["-cross-module-optimization"], .when(configuration: .release))])
+  let target = library(name, in: layer, .speed, dependencies)
+  target.swiftSettings?.append(.unsafeFlags(["-cross-module-optimization"], .when(configuration: .release)))
+  return target
 }
 
 /// A C library of the distribution, found by pkg-config.
@@ -35,34 +54,39 @@ func system(_ name: String, pkgConfig: String, debian: String) -> Target {
     providers: [.apt([debian])])
 }
 
-/// An executable in `Sources/<name>`. Release builds contain Swift's runtime, so that they run without the toolchain.
-func executable(_ name: String, _ dependencies: [Target.Dependency]) -> Target {
-  .executableTarget(
-    name: name, dependencies: dependencies, path: "Sources/\(name)", swiftSettings: rules,
-    linkerSettings: [.unsafeFlags(["-static-stdlib"], .when(configuration: .release))])
-}
-
 /// A test target in `Tests/<layer>/<name>`.
-func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency] = []) -> Target {
-  .testTarget(name: name, dependencies: dependencies, path: "Tests/\(layer)/\(name)", swiftSettings: rules)
+func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
+  .testTarget(
+    name: name, dependencies: dependencies, path: "Tests/\(layer)/\(name)",
+    swiftSettings: Optimization.off.settings, linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
 }
 
-/// Code that several test targets share, in `Tests/Support/<name>`.
-func support(_ name: String, _ dependencies: [Target.Dependency]) -> Target {
-  .target(name: name, dependencies: dependencies, path: "Tests/Support/\(name)", swiftSettings: rules)
+/// Code that several test targets share, in `Tests/Support/<name>`. It is optimized if benchmarks measure it, or if tests spend
+/// their time in it.
+func support(_ name: String, _ optimization: Optimization = .off, _ dependencies: [Target.Dependency])
+  -> Target
+{
+  .target(
+    name: name, dependencies: dependencies, path: "Tests/Support/\(name)",
+    swiftSettings: optimization.settings)
 }
 
 /// An executable that tests start, in `Tests/Probes/<folder>`.
-func probe(_ name: String, _ folder: String, _ dependencies: [Target.Dependency]) -> Target {
+func probe(
+  _ name: String, _ folder: String, _ optimization: Optimization = .off, _ dependencies: [Target.Dependency]
+) -> Target {
   .executableTarget(
-    name: name, dependencies: dependencies, path: "Tests/Probes/\(folder)", swiftSettings: rules)
+    name: name, dependencies: dependencies, path: "Tests/Probes/\(folder)",
+    swiftSettings: optimization.settings)
 }
 
 /// The fuzz targets: one libFuzzer program. Only its own code reports coverage, unless the whole build has `--sanitize=fuzzer`.
 func fuzzTargets(_ dependencies: [Target.Dependency]) -> Target {
   .executableTarget(
     name: "fuzz", dependencies: dependencies, path: "Tests/Fuzz/Sources",
-    swiftSettings: rules + [.enableExperimentalFeature("Extern"), .unsafeFlags(["-sanitize=fuzzer"])],
+    swiftSettings: Optimization.off.settings + [
+      .enableExperimentalFeature("Extern"), .unsafeFlags(["-sanitize=fuzzer"]),
+    ],
     linkerSettings: [.unsafeFlags(["-sanitize=fuzzer", "-use-ld=lld"])])
 }
 
@@ -95,133 +119,138 @@ let systemLibraries: [Target] = [
 ]
 
 let platform: [Target] = [
-  library("Core", in: "Platform", ["CIsal"]),
-  library("JSON", in: "Platform", ["Core"]),
-  library("CBOR", in: "Platform", ["Core"]),
-  library("XML", in: "Platform", ["CExpat", "Core"]),
-  library("Protobuf", in: "Platform", ["Core", "JSON"]),
-  library("Crypto", in: "Platform", ["COpenSSL", "Core", "JSON"]),
-  library("Runtime", in: "Platform", ["CLinux", "Core"]),
-  library("Files", in: "Platform", ["CLinux", "Core", "Runtime"]),
-  library("Configuration", in: "Platform", ["CYaml", "Core"]),
-  library("CommandLine", in: "Platform", ["Core", "Runtime"]),
-  library("Observability", in: "Platform", ["CLinux", "Core", "Runtime"]),
-  library("TLS", in: "Platform", ["COpenSSL", "Core", "Crypto", "Runtime"]),
-  library("Images", in: "Platform", ["Core"] + (hasImages ? ["CGD"] : [])),
-  library("HTTP", in: "Platform", ["CNghttp2", "CZlib", "CZstd", "Core", "Runtime"]),
-  library("HTTPServer", in: "Platform", ["Core", "HTTP", "JSON", "Observability", "Runtime", "TLS"]),
-  library("HTTPClient", in: "Platform", ["Core", "HTTP", "Observability", "Runtime", "TLS"]),
-  library("WebSocket", in: "Platform", ["CZlib", "Core", "Crypto", "HTTP", "HTTPServer", "Runtime", "TLS"]),
+  library("Core", in: "Platform", .speed, ["CIsal"]),
+  library("JSON", in: "Platform", .speed, ["Core"]),
+  library("CBOR", in: "Platform", .speed, ["Core"]),
+  library("XML", in: "Platform", .size, ["CExpat", "Core"]),
+  library("Protobuf", in: "Platform", .speed, ["Core", "JSON"]),
+  library("Crypto", in: "Platform", .speed, ["COpenSSL", "Core", "JSON"]),
+  library("Runtime", in: "Platform", .speed, ["CLinux", "Core"]),
+  library("Files", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
+  library("Configuration", in: "Platform", .off, ["Core", "CYaml"]),
+  library("CommandLine", in: "Platform", .off, ["Core", "Runtime"]),
+  library("Observability", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
+  library("TLS", in: "Platform", .speed, ["COpenSSL", "Core", "Crypto", "Runtime"]),
+  library("Images", in: "Platform", .size, ["Core"] + (hasImages ? ["CGD"] : [])),
+  library("HTTP", in: "Platform", .speed, ["CNghttp2", "Core", "CZlib", "CZstd", "Runtime"]),
+  library("HTTPServer", in: "Platform", .speed, ["Core", "HTTP", "JSON", "Observability", "Runtime", "TLS"]),
+  library("HTTPClient", in: "Platform", .size, ["Core", "HTTP", "Observability", "Runtime", "TLS"]),
   library(
-    "GRPC", in: "Platform",
+    "WebSocket", in: "Platform", .speed, ["Core", "Crypto", "CZlib", "HTTP", "HTTPServer", "Runtime", "TLS"]),
+  library(
+    "GRPC", in: "Platform", .speed,
     ["Core", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Protobuf", "Runtime", "TLS"]),
-  library("MySQL", in: "Platform", ["CZlib", "CZstd", "Core", "Crypto", "Runtime", "TLS"]),
-  library("Redis", in: "Platform", ["Core", "Runtime", "TLS"]),
+  library("MySQL", in: "Platform", .speed, ["Core", "Crypto", "CZlib", "CZstd", "Runtime", "TLS"]),
+  library("Redis", in: "Platform", .size, ["Core", "Runtime", "TLS"]),
   library(
-    "S3", in: "Platform", ["Core", "Crypto", "HTTP", "HTTPClient", "Observability", "Runtime", "TLS", "XML"]),
+    "S3", in: "Platform", .size,
+    ["Core", "Crypto", "HTTP", "HTTPClient", "Observability", "Runtime", "TLS", "XML"]),
 ]
 
 let log: [Target] = [
   library(
-    "Log", in: "Log",
+    "Log", in: "Log", .speed,
     [
-      "CLz4", "CSnappy", "CZlib", "CZstd", "Core", "Crypto", "Files", "JSON", "Observability", "Protobuf",
+      "CLz4", "Core", "Crypto", "CSnappy", "CZlib", "CZstd", "Files", "JSON", "Observability", "Protobuf",
       "Runtime",
     ]),
-  library("LogClient", in: "Log", ["Core", "GRPC", "Log", "Protobuf", "Runtime"]),
-  library("KafkaClient", in: "Log", ["CRdkafka", "Core", "Log", "Observability", "Runtime"]),
-  library("KafkaLog", in: "Log", ["KafkaClient", "Log", "Runtime"]),
+  library("LogClient", in: "Log", .size, ["Core", "GRPC", "Log", "Protobuf", "Runtime"]),
+  library("KafkaClient", in: "Log", .size, ["Core", "CRdkafka", "Log", "Observability", "Runtime"]),
+  library("KafkaLog", in: "Log", .size, ["KafkaClient", "Log", "Runtime"]),
   library(
-    "KafkaBridge", in: "Log", ["Core", "JSON", "KafkaClient", "Log", "Observability", "Runtime"]),
+    "KafkaBridge", in: "Log", .size, ["Core", "JSON", "KafkaClient", "Log", "Observability", "Runtime"]),
 ]
 
 let dataPlane: [Target] = [
-  library("ErasureCoding", in: "DataPlane", ["CIsal", "CMappedCoding", "Core", "Runtime"]),
+  library("ErasureCoding", in: "DataPlane", .speed, ["CIsal", "CMappedCoding", "Core", "Runtime"]),
   library(
-    "Chunks", in: "DataPlane",
+    "Chunks", in: "DataPlane", .size,
     ["Core", "Crypto", "ErasureCoding", "Files", "JSON", "Observability", "Runtime"]),
-  library("Needles", in: "DataPlane", ["Core", "ErasureCoding", "Files", "JSON", "Protobuf", "Runtime"]),
+  library(
+    "Needles", in: "DataPlane", .speed, ["Core", "ErasureCoding", "Files", "JSON", "Protobuf", "Runtime"]),
 ]
 
 let projections: [Target] = [
   library(
-    "Database", in: "Projections",
-    ["COpenSSL", "CPostgres", "CSQLite", "Core", "Crypto", "JSON", "Observability", "Runtime"]),
+    "Database", in: "Projections", .speed,
+    ["COpenSSL", "Core", "CPostgres", "Crypto", "CSQLite", "JSON", "Observability", "Runtime"]),
   specializable(
     "Projections", in: "Projections",
     ["Core", "Database", "Files", "Log", "Observability", "Protobuf", "Runtime"]),
   library(
-    "Canal", in: "Projections",
+    "Canal", in: "Projections", .speed,
     ["CBOR", "Core", "Database", "JSON", "Log", "Observability", "Projections", "Protobuf", "Runtime"]),
-  library("Catalogue", in: "Projections", ["CUtf8proc", "CZlib", "Core", "JSON"]),
-  library("Cluster", in: "Projections", ["Core", "Database", "Log", "Projections", "Protobuf"]),
+  library("Catalogue", in: "Projections", .size, ["Core", "CUtf8proc", "CZlib", "JSON"]),
+  library("Cluster", in: "Projections", .off, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
-    "Namespace", in: "Projections",
+    "Namespace", in: "Projections", .size,
     ["Core", "Database", "Files", "Log", "Projections", "Protobuf", "Runtime"]),
-  library("Volumes", in: "Projections", ["Core", "Database", "Log", "Projections", "Protobuf"]),
+  library("Volumes", in: "Projections", .size, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
-    "Sync", in: "Projections", ["Core", "Crypto", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
+    "Sync", in: "Projections", .speed,
+    ["Core", "Crypto", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
 ]
 
 let gateways: [Target] = [
   library(
-    "AdminGateway", in: "Gateways", ["Core", "HTTP", "HTTPServer", "JSON", "Observability", "Runtime"]),
+    "AdminGateway", in: "Gateways", .off, ["Core", "HTTP", "HTTPServer", "JSON", "Observability", "Runtime"]),
   library(
-    "LogGateway", in: "Gateways", ["Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
-  library("KafkaProtocol", in: "Gateways", ["Core"]),
+    "LogGateway", in: "Gateways", .size,
+    ["Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
+  library("KafkaProtocol", in: "Gateways", .speed, ["Core"]),
   library(
-    "KafkaGateway", in: "Gateways",
-    ["CPcre2", "Core", "Crypto", "Files", "KafkaProtocol", "Log", "Observability", "Runtime", "TLS"]),
+    "KafkaGateway", in: "Gateways", .size,
+    ["Core", "CPcre2", "Crypto", "Files", "KafkaProtocol", "Log", "Observability", "Runtime", "TLS"]),
   library(
-    "BangumiWorkers", in: "Gateways",
+    "BangumiWorkers", in: "Gateways", .size,
     [
       "Canal", "Catalogue", "Core", "GRPC", "HTTP", "HTTPClient", "JSON", "KafkaClient", "Log", "MySQL",
       "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3",
     ]),
   library(
-    "CatalogueGateway", in: "Gateways",
+    "CatalogueGateway", in: "Gateways", .size,
     [
       "Canal", "Catalogue", "Core", "Database", "HTTP", "HTTPClient", "HTTPServer", "JSON", "KafkaClient",
       "Log", "MySQL", "Observability", "Projections", "Redis", "Runtime",
     ]),
   library(
-    "MySQLCapture", in: "Gateways",
+    "MySQLCapture", in: "Gateways", .size,
     ["Canal", "Core", "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Runtime"]),
-  library("VolumeProtocol", in: "Gateways", ["Core", "GRPC", "Protobuf"]),
+  library("VolumeProtocol", in: "Gateways", .size, ["Core", "GRPC", "Protobuf"]),
   library(
-    "VolumeGateway", in: "Gateways",
+    "VolumeGateway", in: "Gateways", .size,
     [
-      "CXXHash", "Core", "Crypto", "Files", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Images", "JSON",
+      "Core", "Crypto", "CXXHash", "Files", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Images", "JSON",
       "Needles", "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol",
       "Volumes",
     ]),
   library(
-    "FilesProtocol", in: "Gateways",
+    "FilesProtocol", in: "Gateways", .size,
     ["Cluster", "Core", "Crypto", "Files", "GRPC", "Namespace", "Protobuf", "Runtime"]),
   library(
-    "FilesClient", in: "Gateways",
+    "FilesClient", in: "Gateways", .size,
     [
       "Core", "Crypto", "Files", "FilesProtocol", "GRPC", "HTTP", "Namespace", "Observability", "Protobuf",
       "Runtime", "TLS",
     ]),
   library(
-    "FilesGateway", in: "Gateways",
+    "FilesGateway", in: "Gateways", .size,
     [
       "Chunks", "Cluster", "Core", "Crypto", "Database", "Files", "FilesProtocol", "GRPC", "HTTP",
       "HTTPServer", "Log", "Namespace", "Observability", "Projections", "Protobuf", "Runtime", "TLS",
     ]),
   library(
-    "FilesHTTP", in: "Gateways",
+    "FilesHTTP", in: "Gateways", .size,
     [
       "Core", "Crypto", "Files", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace", "Observability",
       "Runtime", "XML",
     ]),
   library(
-    "Mount", in: "Gateways",
+    "Mount", in: "Gateways", .size,
     ["CFuse", "Core", "Files", "FilesProtocol", "Namespace", "Observability", "Runtime"]),
-  library("SyncProtocol", in: "Gateways", ["CBOR", "Core", "Crypto", "JSON", "Protobuf", "Sync"]),
+  library("SyncProtocol", in: "Gateways", .speed, ["CBOR", "Core", "Crypto", "JSON", "Protobuf", "Sync"]),
   library(
-    "SyncGateway", in: "Gateways",
+    "SyncGateway", in: "Gateways", .size,
     [
       "Core", "Crypto", "Database", "Files", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Observability",
       "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
@@ -229,39 +258,36 @@ let gateways: [Target] = [
 ]
 
 let node: [Target] = [
-  .target(
-    name: "Node",
-    dependencies: [
-      "AdminGateway", "BangumiWorkers", "Canal", "Catalogue", "CatalogueGateway", "Chunks", "CommandLine",
-      "Configuration", "Cluster", "Core",
-      "Crypto", "Database", "Files", "FilesClient", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC",
-      "HTTP", "HTTPClient", "HTTPServer", "JSON", "KafkaBridge",
-      "KafkaClient",
-      "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture",
-      "Namespace", "Needles",
-      "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3", "Sync", "SyncGateway",
-      "SyncProtocol",
-      "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
-    ],
-    path: "Sources/Node", swiftSettings: rules)
+  library(
+    "Node", .off,
+    [
+      "AdminGateway", "BangumiWorkers", "Canal", "Catalogue", "CatalogueGateway", "Chunks", "Cluster",
+      "CommandLine", "Configuration", "Core", "Crypto", "Database", "Files", "FilesClient", "FilesGateway",
+      "FilesHTTP", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "JSON", "KafkaBridge",
+      "KafkaClient", "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL",
+      "MySQLCapture", "Namespace", "Needles", "Observability", "Projections", "Protobuf", "Redis", "Runtime",
+      "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
+    ])
 ]
 
-let executables: [Target] = [
-  executable(
-    "varve",
+let programs: [Target] = [
+  library("RecordStreams", .speed, ["CommandLine", "Core", "Log", "Runtime"]),
+  library(
+    "Commands", .off,
     [
-      "AdminGateway", "Canal", "CatalogueGateway", "Chunks", "CommandLine", "Configuration", "Cluster",
-      "Core",
-      "Crypto",
-      "Database",
-      "Files", "FilesClient", "FilesGateway", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "HTTPServer",
-      "JSON", "KafkaBridge", "KafkaClient", "KafkaLog",
-      "Log",
-      "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node",
-      "Observability", "Projections", "Protobuf", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol",
+      "AdminGateway", "Canal", "CatalogueGateway", "Chunks", "Cluster", "CommandLine", "Configuration",
+      "Core", "Crypto", "Database", "Files", "FilesClient", "FilesGateway", "FilesProtocol", "GRPC", "HTTP",
+      "HTTPClient", "HTTPServer", "JSON", "KafkaBridge", "KafkaClient", "KafkaLog", "Log", "LogClient",
+      "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability",
+      "Projections", "Protobuf", "RecordStreams", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol",
       "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
     ]),
-  executable("protoc-gen-varve", ["Core", "Protobuf"]),
+  // A release build contains Swift's runtime, so that it runs without the toolchain.
+  .executableTarget(
+    name: "varve", dependencies: ["Commands"], swiftSettings: Optimization.off.settings,
+    linkerSettings: [.unsafeFlags(["-static-stdlib"], .when(configuration: .release))]),
+  .executableTarget(
+    name: "protoc-gen-varve", dependencies: ["Core", "Protobuf"], swiftSettings: Optimization.off.settings),
 ]
 
 let suites: [Target] = [
@@ -269,114 +295,102 @@ let suites: [Target] = [
   tests(
     "CanalTests", in: "Projections",
     [
-      "CBOR", "Canal", "Core", "Database", "DomainTestKit", "JSON", "Log", "Observability", "Projections",
-      "Protobuf",
-      "Runtime",
+      "Canal", "CBOR", "Core", "Database", "DomainTestKit", "JSON", "Log", "Observability", "Projections",
+      "Protobuf", "Runtime",
     ]),
   tests("CatalogueTests", in: "Projections", ["Catalogue", "Core", "JSON"]),
   tests("CatalogueGatewayTests", in: "Gateways", ["CatalogueGateway", "Core", "HTTP", "JSON"]),
-  tests("CBORTests", in: "Platform", ["CBOR", "Core", "TestKit", "JSON", "Protobuf"]),
+  tests("CBORTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
   tests(
     "ChunksTests", in: "DataPlane",
-    ["Chunks", "Core", "ErasureCoding", "Files", "FilesTesting", "TestKit", "JSON", "Runtime"]),
+    ["Chunks", "Core", "ErasureCoding", "Files", "FilesTesting", "JSON", "Runtime", "TestKit"]),
   tests(
     "ClusterTests", in: "Projections",
     ["Cluster", "Core", "Database", "DomainTestKit", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
-  tests("CommandLineTests", in: "Platform", ["CommandLine", "Runtime", "TestKit"]),
+  tests("CommandLineTests", in: "Platform", ["CommandLine", "Core", "Runtime", "TestKit"]),
   tests("ConfigurationTests", in: "Platform", ["Configuration"]),
   tests("CoreTests", in: "Platform", ["Core", "TestKit"]),
-  tests("CryptoTests", in: "Platform", ["Core", "Crypto", "TestKit", "JSON", "Runtime"]),
-  tests("DatabaseTests", in: "Projections", ["Core", "Database", "TestKit", "Runtime"]),
-  tests("DoSTests", in: "Program", ["Core", "HTTP", "IdleClients", "TestKit", "dos-probe"]),
+  tests("CryptoTests", in: "Platform", ["Core", "Crypto", "JSON", "Runtime", "TestKit"]),
+  tests("DatabaseTests", in: "Projections", ["Core", "Database", "Runtime", "TestKit"]),
+  tests("DoSTests", in: "Program", ["Core", "dos-probe", "HTTP", "IdleClients", "TestKit"]),
   tests("ErasureCodingTests", in: "DataPlane", ["CIsal", "Core", "ErasureCoding", "Runtime", "TestKit"]),
   tests(
     "FilesGatewayTests", in: "Gateways",
     [
-      "Chunks", "Core", "Database", "DomainTestKit", "Files", "FilesGateway", "FilesProtocol",
-      "FilesTestKit", "FilesTesting", "TestKit", "Log", "Namespace", "Observability", "Projections",
-      "Runtime",
+      "Chunks", "Core", "Database", "DomainTestKit", "Files", "FilesGateway", "FilesProtocol", "FilesTesting",
+      "FilesTestKit", "Log", "Namespace", "Observability", "Projections", "Runtime", "TestKit",
     ]),
   tests(
     "FilesClientTests", in: "Gateways",
     [
       "Cluster", "Core", "Crypto", "Files", "FilesClient", "FilesGateway", "FilesProtocol", "FilesTestKit",
-      "GRPC",
-      "HTTPServer", "TestKit", "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
+      "GRPC", "HTTPServer", "Namespace", "Observability", "Protobuf", "Runtime", "TestKit", "TLS",
     ]),
   tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime", "XML"]),
-  tests("FilesTests", in: "Platform", ["Core", "Files", "FilesTesting", "TestKit", "Runtime"]),
+  tests("FilesTests", in: "Platform", ["Core", "Files", "FilesTesting", "Runtime", "TestKit"]),
   tests(
     "GRPCTests", in: "Platform",
-    [
-      "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "TestKit", "Observability", "Protobuf",
-      "Runtime",
-    ]),
+    ["Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "Observability", "Protobuf", "Runtime", "TestKit"]),
   tests(
     "HTTPClientTests", in: "Platform",
-    ["Core", "HTTP", "HTTPClient", "HTTPServer", "TestKit", "Observability", "Runtime", "TLS"]),
+    ["Core", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Runtime", "TestKit", "TLS"]),
   tests(
     "HTTPServerTests", in: "Platform",
-    ["Core", "HTTP", "HTTPServer", "TestKit", "JSON", "Observability", "Runtime", "TLS"]),
+    ["Core", "HTTP", "HTTPServer", "JSON", "Observability", "Runtime", "TestKit", "TLS"]),
   tests("HTTPTests", in: "Platform", ["Core", "HTTP", "Runtime"]),
   tests("ImagesTests", in: "Platform", ["Core", "Images"]),
-  tests("JSONTests", in: "Platform", ["CBOR", "Core", "TestKit", "JSON"]),
+  tests("JSONTests", in: "Platform", ["CBOR", "Core", "JSON", "TestKit"]),
   tests(
     "KafkaBridgeTests", in: "Log",
-    [
-      "CRdkafka", "Core", "Files", "TestKit", "KafkaBridge", "KafkaClient", "Log", "Observability",
-      "Runtime", "varve",
-    ]),
+    ["Core", "CRdkafka", "Files", "KafkaBridge", "KafkaClient", "Log", "Observability", "Runtime", "TestKit"]),
   tests(
     "KafkaGatewayTests", in: "Gateways",
     [
-      "Core", "Crypto", "Files", "TestKit", "KafkaGateway", "KafkaProtocol", "KafkaTestKit", "Log",
-      "Observability", "Runtime",
+      "Core", "Crypto", "Files", "KafkaGateway", "KafkaProtocol", "KafkaTestKit", "Log", "Observability",
+      "Runtime", "TestKit",
     ]),
   tests(
     "KafkaLogTests", in: "Log",
     [
-      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Files", "TestKit",
-      "KafkaClient",
-      "KafkaLog", "Log", "Node",
-      "Observability", "Projections", "Runtime", "varve",
+      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Files", "KafkaClient",
+      "KafkaLog", "Log", "Node", "Observability", "Projections", "Runtime", "TestKit",
     ]),
-  tests("KafkaProtocolTests", in: "Gateways", ["Core", "TestKit", "KafkaProtocol", "KafkaTestKit"]),
+  tests("KafkaProtocolTests", in: "Gateways", ["Core", "KafkaProtocol", "KafkaTestKit", "TestKit"]),
   tests(
     "LogGatewayTests", in: "Gateways",
     [
-      "Core", "Files", "GRPC", "HTTPServer", "TestKit", "Log", "LogClient", "LogGateway",
-      "Observability", "Runtime",
+      "Core", "Files", "GRPC", "HTTPServer", "Log", "LogClient", "LogGateway", "Observability", "Runtime",
+      "TestKit",
     ]),
   tests(
     "LogTests", in: "Log",
     [
-      "Core", "Files", "FilesTesting", "TestKit", "Log", "Observability", "Protobuf", "Runtime",
-      "log-crash-probe",
+      "Core", "Files", "FilesTesting", "Log", "log-crash-probe", "Observability", "Protobuf", "Runtime",
+      "TestKit",
     ]),
   tests(
     "MountTests", in: "Gateways",
     [
-      "Core", "Files", "FilesProtocol", "FilesTestKit", "TestKit", "Mount", "Namespace",
-      "Observability",
-      "Runtime", "mount-probe",
+      "Core", "Files", "FilesProtocol", "FilesTestKit", "Mount", "mount-probe", "Namespace", "Observability",
+      "Runtime", "TestKit",
     ]),
   tests("MySQLCaptureTests", in: "Gateways", ["MySQLCapture"]),
-  tests("MySQLTests", in: "Platform", ["CBOR", "Core", "Crypto", "TestKit", "MySQL", "Runtime", "TLS"]),
+  tests("MySQLTests", in: "Platform", ["CBOR", "Core", "Crypto", "MySQL", "Runtime", "TestKit", "TLS"]),
   tests(
     "NeedlesTests", in: "DataPlane",
     [
-      "Core", "ErasureCoding", "Files", "FilesTesting", "GRPC", "TestKit", "Needles", "Observability",
-      "Runtime", "VolumeProtocol", "needle-crash-probe",
+      "Core", "ErasureCoding", "Files", "FilesTesting", "GRPC", "needle-crash-probe", "Needles",
+      "Observability", "Runtime", "TestKit", "VolumeProtocol",
     ]),
   tests(
-    "ObservabilityTests", in: "Platform", ["Core", "TestKit", "Observability", "Runtime", "lifecycle-probe"]),
+    "ObservabilityTests", in: "Platform", ["Core", "lifecycle-probe", "Observability", "Runtime", "TestKit"]),
   tests(
     "ProjectionsTests", in: "Projections",
     [
-      "AccountsDomain", "Core", "Database", "Files", "FilesTesting", "TestKit", "Log",
-      "Observability", "Projections", "Protobuf", "Runtime", "projection-crash-probe",
+      "AccountsDomain", "Core", "Database", "Files", "FilesTesting", "Log", "Observability",
+      "projection-crash-probe", "Projections", "Protobuf", "Runtime", "TestKit",
     ]),
-  tests("ProtobufTests", in: "Platform", ["CBOR", "Core", "TestKit", "JSON", "Protobuf"]),
+  tests("ProtobufTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
   tests(
     "ProtocGenVarveTests", in: "Program", ["Core", "EchoService", "GRPC", "Protobuf", "protoc-gen-varve"]),
   tests("RedisTests", in: "Platform", ["Core", "Redis"]),
@@ -384,59 +398,59 @@ let suites: [Target] = [
   tests(
     "S3Tests", in: "Platform",
     [
-      "BucketTestKit", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "TestKit", "Observability",
-      "Runtime", "S3", "TLS", "XML",
+      "BucketTestKit", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Runtime", "S3",
+      "TestKit", "TLS", "XML",
     ]),
   tests(
     "SyncGatewayTests", in: "Gateways",
     [
       "BucketTestKit", "Core", "Crypto", "Database", "DomainTestKit", "Files", "FilesTesting", "HTTP",
-      "HTTPClient", "HTTPServer", "TestKit", "JSON", "Observability", "Projections", "Runtime", "S3",
-      "Sync", "SyncGateway", "SyncProtocol", "TokenTestKit", "WebSocket",
+      "HTTPClient", "HTTPServer", "JSON", "Observability", "Projections", "Runtime", "S3", "Sync",
+      "SyncGateway", "SyncProtocol", "TestKit", "TokenTestKit", "WebSocket",
     ]),
   tests("SyncProtocolTests", in: "Gateways", ["CBOR", "Core", "Crypto", "Protobuf", "SyncProtocol"]),
   tests(
     "SyncTests", in: "Projections",
     ["Core", "Crypto", "Database", "DomainTestKit", "Log", "Projections", "Runtime", "Sync"]),
-  tests("TLSTests", in: "Platform", ["COpenSSL", "Core", "Crypto", "TestKit", "Runtime", "TLS"]),
+  tests("TLSTests", in: "Platform", ["COpenSSL", "Core", "Crypto", "Runtime", "TestKit", "TLS"]),
   tests(
     "VarveTests", in: "Program",
     [
-      "CommandLine", "Configuration", "DomainTestKit", "Files", "TestKit", "Log", "Node",
-      "Projections", "Runtime", "Sync", "SyncGateway", "varve",
+      "CommandLine", "Commands", "Configuration", "DomainTestKit", "Files", "Log", "Node", "Projections",
+      "Runtime", "Sync", "SyncGateway", "TestKit",
     ]),
   tests(
     "VolumeGatewayTests", in: "Gateways",
     [
-      "Core", "Crypto", "Database", "DomainTestKit", "Files", "FilesTesting", "HTTP", "Images",
-      "TestKit", "JSON", "Log", "Needles", "Observability", "Projections", "Runtime", "S3",
-      "VolumeGateway", "VolumeProtocol", "Volumes",
+      "Core", "Crypto", "Database", "DomainTestKit", "Files", "FilesTesting", "HTTP", "Images", "JSON", "Log",
+      "Needles", "Observability", "Projections", "Runtime", "S3", "TestKit", "VolumeGateway",
+      "VolumeProtocol", "Volumes",
     ]),
   tests(
     "VolumeScenarioTests", in: "Program",
     [
-      "CommandLine", "Configuration", "Core", "Crypto", "Files", "GRPC", "TestKit", "JSON", "Needles",
-      "Node", "Observability", "Runtime", "TLS", "VolumeGateway", "VolumeProtocol", "varve",
+      "CommandLine", "Commands", "Configuration", "Core", "Crypto", "Files", "GRPC", "JSON", "Needles",
+      "Node", "Observability", "Runtime", "TestKit", "TLS", "VolumeGateway", "VolumeProtocol",
     ]),
   tests(
     "VolumesTests", in: "Projections",
     ["Database", "DomainTestKit", "Log", "Projections", "Runtime", "Volumes"]),
   tests(
     "WebSocketTests", in: "Platform",
-    ["Core", "HTTPServer", "TestKit", "Runtime", "TLS", "WebSocket", "websocket-probe"]),
+    ["Core", "HTTPServer", "Runtime", "TestKit", "TLS", "WebSocket", "websocket-probe"]),
   support("TestKit", ["Core", "Files", "Log", "Observability", "Runtime"]),
-  support("EchoService", ["Core", "GRPC", "Protobuf", "Runtime"]),
+  support("EchoService", .speed, ["Core", "GRPC", "Protobuf", "Runtime"]),
   support("AccountsDomain", ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
-  support("BucketTestKit", ["HTTPClient", "TestKit", "Runtime", "S3"]),
+  support("BucketTestKit", ["HTTPClient", "Runtime", "S3", "TestKit"]),
   support(
-    "DomainTestKit", ["Core", "Database", "Files", "TestKit", "Log", "Projections", "Runtime"]),
-  support("FilesTesting", ["CLinux", "Core", "Files", "Runtime", "TestKit"]),
+    "DomainTestKit", ["Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
+  support("FilesTesting", .size, ["CLinux", "Core", "Files", "Runtime", "TestKit"]),
   support("FilesTestKit", ["Core", "Files", "FilesProtocol", "Namespace", "Runtime", "TestKit"]),
-  support("IdleClients", ["Core", "TestKit", "Runtime", "TLS"]),
+  support("IdleClients", .speed, ["Core", "Runtime", "TestKit", "TLS"]),
   support("KafkaTestKit", ["Core", "KafkaProtocol", "Log", "Runtime"]),
-  support("TokenTestKit", ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
+  support("TokenTestKit", .speed, ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
   // Processes that tests start, signal and kill.
-  probe("crypto-release-check", "CryptoReleaseCheck", ["Core", "Crypto"]),
+  probe("crypto-release-check", "CryptoReleaseCheck", .speed, ["Core", "Crypto"]),
   probe(
     "dos-probe", "DoSProbe",
     [
@@ -450,15 +464,15 @@ let suites: [Target] = [
   probe("needle-crash-probe", "NeedleCrashProbe", ["Core", "Files", "Needles", "Runtime"]),
   probe(
     "projection-crash-probe", "ProjectionCrashProbe",
-    ["AccountsDomain", "Core", "Database", "Files", "TestKit", "Log", "Projections", "Runtime"]),
+    ["AccountsDomain", "Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
   probe(
     "websocket-probe", "WebSocketProbe",
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
-    "CBOR", "Canal", "Catalogue", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
+    "Canal", "Catalogue", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
     "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP", "Images", "JSON", "KafkaProtocol", "Log", "MySQL",
     "MySQLCapture", "Needles", "Node", "Observability", "Protobuf", "Redis", "Runtime", "S3", "Sync",
-    "SyncGateway", "SyncProtocol", "TLS", "TestKit", "VolumeGateway", "WebSocket", "XML",
+    "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
   ]),
 ]
 
@@ -474,7 +488,7 @@ let libraries: [Product] =
 let package = Package(
   name: "varve",
   products: libraries + [.executable(name: "varve", targets: ["varve"])],
-  targets: systemLibraries + platform + log + dataPlane + projections + gateways + node + executables
+  targets: systemLibraries + platform + log + dataPlane + projections + gateways + node + programs
     + suites,
   swiftLanguageModes: [.v6],
   cLanguageStandard: .c17

@@ -1,3 +1,5 @@
+import Core
+
 /// The help page of a command or a group, as printed by `--help`.
 public struct HelpPage: Sendable {
   let node: CommandNode

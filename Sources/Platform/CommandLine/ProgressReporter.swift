@@ -1,3 +1,4 @@
+import Core
 public import Runtime
 
 /// Prints the progress of an operation: a redrawn line on a terminal, otherwise a line every 10 seconds. It

@@ -3,6 +3,7 @@
 // configuration share: what is read is printed, and read again as the same.
 
 import CommandLine
+import Core
 
 private enum FuzzedFormat: String, CaseIterable, Sendable { case table, yaml, json }
 

@@ -1,4 +1,5 @@
 import CommandLine
+import Core
 import Runtime
 import TestKit
 import Testing

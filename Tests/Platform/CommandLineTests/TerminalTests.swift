@@ -1,4 +1,5 @@
 import CommandLine
+import Core
 import Testing
 
 @Suite("Terminal text and tables") struct TerminalTests {

@@ -4,7 +4,7 @@ import Runtime
 import TestKit
 import Testing
 
-@testable import varve
+@testable import Commands
 
 @Suite("The banner of varve serve") struct BannerTests {
   private func gateway(_ name: String, _ port: UInt16?, isEncrypted: Bool = false) -> Banner.Gateway {

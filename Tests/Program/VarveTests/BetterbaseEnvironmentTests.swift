@@ -7,7 +7,7 @@ import Sync
 import SyncGateway
 import Testing
 
-@testable import varve
+@testable import Commands
 
 @Suite("The variables of the original") struct BetterbaseEnvironmentTests {
   private static let issuer = ["TRUSTED_ISSUERS": "https://accounts.example.com/"]

@@ -11,7 +11,7 @@ import Sync
 import TestKit
 import Testing
 
-@testable import varve
+@testable import Commands
 
 @Suite("The topic of sync") struct SyncTopicTests {
   private func withLog(_ body: (EventLog) async throws -> Void) async throws {

@@ -6,7 +6,7 @@ import Runtime
 import Testing
 import VolumeGateway
 
-@testable import varve
+@testable import Commands
 
 /// Command-line options of the volume server.
 @Suite struct VolumeCommandTests {

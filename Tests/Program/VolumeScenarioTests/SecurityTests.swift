@@ -9,7 +9,7 @@ import TestKit
 import Testing
 import VolumeGateway
 
-@testable import varve
+@testable import Commands
 
 /// Settings in `security.toml`, and the locations of the file.
 @Suite struct SecurityTests {

@@ -25,6 +25,12 @@ public protocol Domain: Projection {
   func decide(
     _ command: Command, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<Self>
+
+  /// Starts to decide commands. Only the engine calls it; as a protocol requirement it is compiled with the domain's
+  /// code, which specializes the whole path of a command.
+  func start(_ tables: OpenTables, appendingTo appenders: [any PartitionAppender]) async -> DomainService<
+    Self
+  >
 }
 
 extension Domain {

@@ -32,6 +32,10 @@ public protocol Projection: Sendable {
   func apply(_ batch: borrowing EventBatch<Event>, _ events: Range<Int>, to tables: TableWriter)
     throws(DatabaseError) -> Int
 
+  /// Starts to follow the topic. Only the engine calls it. It is a requirement for the same reason: the callers of the
+  /// engine are not optimized, so they would not specialize the service.
+  func start(_ tables: OpenTables) async -> ReplicaService<Self>
+
   /// Returns the changes of the read model that the event causes, for subscribers.
   func changes(of event: Event, at position: EventPosition) -> [ReadModelChange]
 }

@@ -83,10 +83,9 @@ public final class ProjectionEngine: Sendable {
     _ domain: Decider, in appenders: [any PartitionAppender], from source: any EventSource, isOwnLog: Bool
   ) async throws(EngineError) -> DomainService<Decider> {
     let tables = try await openTables(of: domain, from: source)
-    let service = DomainService(domain, tables: tables, source: source, followsOwnLog: isOwnLog) { [self] in
-      appenders.map { processor(of: domain, $0, source, tables) }
-    }
-    await service.start()
+    let service = await domain.start(
+      OpenTables(engine: self, model: tables, source: source, followsOwnLog: isOwnLog), appendingTo: appenders
+    )
     running.withLock { $0.append(service) }
     keepSnapshots(of: service)
     return service
@@ -100,10 +99,8 @@ public final class ProjectionEngine: Sendable {
   ) async throws(EngineError) -> ReplicaService<Followed> {
     let events = source ?? LocalEventSource(log)
     let tables = try await openTables(of: projection, from: events)
-    let service = ReplicaService(
-      projection, tables: tables, source: events, followsOwnLog: source == nil,
-      time: time, logger: logger, metrics: metrics.counts(of: projection.name))
-    await service.start()
+    let service = await projection.start(
+      OpenTables(engine: self, model: tables, source: events, followsOwnLog: source == nil))
     running.withLock { $0.append(service) }
     keepSnapshots(of: service)
     return service
@@ -132,7 +129,7 @@ public final class ProjectionEngine: Sendable {
     service?.tables.skips.add(partition, offset.value)
   }
 
-  private func processor<Decider: Domain>(
+  fileprivate func processor<Decider: Domain>(
     of domain: Decider, _ partition: any PartitionAppender, _ source: any EventSource,
     _ tables: ActiveReadModel
   ) -> CommandProcessor<Decider> {
@@ -349,5 +346,37 @@ public final class ProjectionEngine: Sendable {
       do throws(EngineError) { try await service.close() } catch { failure = failure ?? error }
     }
     if let failure { throw failure }
+  }
+}
+
+/// The tables of a projection and the source of its events, before its service has started.
+public struct OpenTables: Sendable {
+  fileprivate let engine: ProjectionEngine
+  fileprivate let model: ActiveReadModel
+  fileprivate let source: any EventSource
+  fileprivate let followsOwnLog: Bool
+}
+
+extension Projection {
+  public func start(_ tables: OpenTables) async -> ReplicaService<Self> {
+    let engine = tables.engine
+    let service = ReplicaService(
+      self, tables: tables.model, source: tables.source, followsOwnLog: tables.followsOwnLog,
+      time: engine.time, logger: engine.logger, metrics: engine.metrics.counts(of: name))
+    await service.start()
+    return service
+  }
+}
+
+extension Domain {
+  public func start(
+    _ tables: OpenTables, appendingTo appenders: [any PartitionAppender]
+  ) async -> DomainService<Self> {
+    let (model, source) = (tables.model, tables.source)
+    let service = DomainService(self, tables: model, source: source, followsOwnLog: tables.followsOwnLog) {
+      appenders.map { tables.engine.processor(of: self, $0, source, model) }
+    }
+    await service.start()
+    return service
   }
 }

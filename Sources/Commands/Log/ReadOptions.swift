@@ -5,6 +5,7 @@ import Files
 import Log
 import Node
 import Protobuf
+import RecordStreams
 import Runtime
 
 /// The options of `cat` and `tail`: the selection of records and the output format.

@@ -9,6 +9,7 @@ import MySQL
 import MySQLCapture
 import Node
 import Projections
+import RecordStreams
 import Runtime
 
 /// The commands under `varve catalogue`.

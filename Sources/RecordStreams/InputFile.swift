@@ -1,17 +1,17 @@
-import CommandLine
-import Core
+package import CommandLine
+package import Core
 import Glibc
 
 /// A file or standard input, read from the beginning to the end.
-struct InputFile {
+package struct InputFile {
   private static let blockBytes = 64 << 10
 
   private let descriptor: Int32
   /// The name for errors.
-  let name: String
+  package let name: String
 
   /// - Parameter path: `-` for standard input.
-  init(path: String) throws(CommandFailure) {
+  package init(path: String) throws(CommandFailure) {
     if path == "-" {
       (descriptor, name) = (STDIN_FILENO, "standard input")
       return
@@ -27,7 +27,7 @@ struct InputFile {
   /// Waits for bytes, and appends what is available.
   ///
   /// - Returns: false at the end.
-  func read(into buffer: inout ByteBuffer) throws(CommandFailure) -> Bool {
+  package func read(into buffer: inout ByteBuffer) throws(CommandFailure) -> Bool {
     var failure: Int32 = 0
     let count = buffer.withWritableBytes(minimum: Self.blockBytes) { block in
       while true {

@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import JSON
 import Log
+import RecordStreams
 
 extension ConsumerState {
   static func table(_ consumers: [ConsumerState]) -> TextTable {

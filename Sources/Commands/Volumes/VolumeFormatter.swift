@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import JSON
+import RecordStreams
 import Volumes
 
 extension MappedVolume {

@@ -1,9 +1,9 @@
-import CommandLine
-import Core
+package import CommandLine
+package import Core
 
 /// Reads lines from standard input or a file. Returns available lines at once, so that interactive input takes effect
 /// line by line.
-struct LineReader {
+package struct LineReader {
   static let lineBytesMaximum = 256 << 20
 
   private let file: InputFile
@@ -12,17 +12,17 @@ struct LineReader {
   private var searched = 0
   private var isAtEnd = false
   /// True after a last line without a line break.
-  private(set) var isLastLineOpen = false
+  package private(set) var isLastLineOpen = false
 
   /// - Parameter path: `-` for standard input.
-  init(path: String) throws(CommandFailure) { file = try InputFile(path: path) }
+  package init(path: String) throws(CommandFailure) { file = try InputFile(path: path) }
 
   /// The name for errors.
-  var name: String { file.name }
+  package var name: String { file.name }
 
   /// Waits for at least one line and returns the available ones without line breaks, or nil at the end. Text after the
   /// last line break is a line too.
-  mutating func next(_ countMaximum: Int) throws(CommandFailure) -> [ByteBuffer]? {
+  package mutating func next(_ countMaximum: Int) throws(CommandFailure) -> [ByteBuffer]? {
     var lines: [ByteBuffer] = []
     while true {
       while lines.count < countMaximum, let line = takeLine() { lines.append(line) }

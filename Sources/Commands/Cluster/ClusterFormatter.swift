@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import Core
 import JSON
+import RecordStreams
 import Runtime
 
 extension ClusterNode {

@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Log
 import LogClient
+import RecordStreams
 import Runtime
 
 struct CatCommand: DataCommand {

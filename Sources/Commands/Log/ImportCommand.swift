@@ -4,6 +4,7 @@ import Core
 import JSON
 import Log
 import Node
+import RecordStreams
 
 struct ImportCommand: DataCommand {
   static let about = CommandDescription(

@@ -1,67 +1,25 @@
-import Canal
-import CatalogueGateway
-import CommandLine
 import Core
-import Database
-import Node
+public import Database
 import Projections
-import Runtime
 
-struct CatalogueExportCommand: DataCommand {
-  static let about = CommandDescription(
-    "export", "Export the tables as SQL for a MySQL server.",
-    purpose: """
-      Writes statements that replace the rows of the API's tables. The server must have the tables, and nobody should use them \
-      meanwhile: some of Bangumi's tables have no transactions. Works beside a running node, on one state of all tables.
-      """,
-    examples: [
-      CommandExample("varve catalogue export --data data | mysql bangumi", "Move back to a MySQL server.")
-    ],
-    exitCodes: ExitCodes.projections)
-
-  var options = ConfigurationOptions()
-  var tables: [String] = []
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.options)
-    arguments.arguments("TABLE", \.tables, .string(bytes: 1...64), "Tables to export; default: all.")
-  }
-
-  func execute(_ console: Console) async throws {
-    let creation = "`varve catalogue import` creates the tables"
-    let access = DomainAccess(
-      domain: try CatalogueStore.domain(), name: "the tables of the API", creation: creation,
-      updater: "a node at start",
-      missing: CommandFailure(.data, "the log has no tables", hint: creation))
-    let selected = Set(tables)
-    let failure = LockedValue<CommandLineError?>(nil)
-    do {
-      try await access.read(options, console) { model in
-        try await model.read { reader throws(DatabaseError) in
-          try await TableExport(reader: reader, selected: selected) { text throws(DatabaseError) in
-            do throws(CommandLineError) { try console.write(text) } catch {
-              failure.withLock { $0 = error }
-              throw .cancelled
-            }
-          }.run()
-        }
-      }
-    } catch {
-      throw failure.withLock { $0 } ?? error
-    }
-  }
-}
-
-/// Writes tables as SQL.
-private struct TableExport {
+/// Writes captured tables as SQL for a MySQL server.
+public struct TableExport {
   private static let statementBytes = 512 << 10
 
-  let reader: TableReader
-  /// Empty: all.
-  let selected: Set<String>
-  let write: (String) throws(DatabaseError) -> Void
+  private let reader: TableReader
+  private let selected: Set<String>
+  private let write: (String) throws(DatabaseError) -> Void
 
-  func run() async throws(DatabaseError) {
+  /// - Parameter selected: the names of the tables; empty for all.
+  public init(
+    reader: TableReader, selected: Set<String>, write: @escaping (String) throws(DatabaseError) -> Void
+  ) {
+    self.reader = reader
+    self.selected = selected
+    self.write = write
+  }
+
+  public func run() async throws(DatabaseError) {
     let described = try await CapturedTables(reading: reader).tables
     let names = try await reader.rows(
       "SELECT mirror FROM varve_canal_tables WHERE is_current = 1 AND mirror <> '' ORDER BY mirror"

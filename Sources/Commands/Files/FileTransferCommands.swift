@@ -5,6 +5,7 @@ import Files
 import FilesProtocol
 import GRPC
 import JSON
+import RecordStreams
 import Runtime
 
 struct FileStoreCommand: DataCommand {

@@ -6,6 +6,7 @@ import Database
 import JSON
 import Node
 import Projections
+import RecordStreams
 
 /// The commands under `varve cluster`.
 enum ClusterCommands {

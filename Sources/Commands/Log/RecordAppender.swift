@@ -3,6 +3,7 @@ import Core
 import Files
 import JSON
 import Log
+import RecordStreams
 import Runtime
 
 /// Appends records to a topic in order, chooses their partitions, and writes acknowledgements.
@@ -29,20 +30,15 @@ struct RecordAppender {
 
   /// Appends one batch per partition.
   mutating func append(_ records: [Record]) async throws {
-    var groups: [Int: [Record]] = [:]
-    for record in records { groups[index(for: record), default: []].append(record) }
+    let groups =
+      partition.map { [(partition: $0, records: records)] }
+      ?? records.grouped(partitions: partitions, keyless: batchCount % partitions)
     batchCount += 1
-    for (index, group) in groups.sorted(by: { $0.key < $1.key }) {
+    for (index, group) in groups {
       let receipt = try await log.append(group, to: PartitionID(topic, index), options)
       summary.add(index, receipt)
       try acks?.write(index, receipt)
     }
-  }
-
-  private func index(for record: Record) -> Int {
-    if let partition { return partition }
-    guard let key = record.key else { return batchCount % partitions }
-    return KeyPartitioning.index(of: key, partitions: partitions)
   }
 
   /// Syncs records that were appended without waiting for durability.

@@ -4,6 +4,7 @@ import Core
 import Files
 import JSON
 import Log
+import RecordStreams
 
 struct VerifyCommand: DataCommand {
   static let about = CommandDescription(

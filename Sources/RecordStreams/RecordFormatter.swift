@@ -1,11 +1,11 @@
-import CommandLine
-import Core
-import Log
+package import CommandLine
+package import Core
+package import Log
 import Runtime
 
 /// Formats records as table rows, JSON, values or raw bytes.
-struct RecordFormatter: Sendable {
-  enum Kind: Sendable {
+package struct RecordFormatter: Sendable {
+  package enum Kind: Sendable {
     case line, json, value, raw
   }
 
@@ -13,7 +13,7 @@ struct RecordFormatter: Sendable {
   private let payloads: EventPayloads
   private let json: RecordJSON
 
-  init(_ kind: Kind, payloads: EventPayloads) {
+  package init(_ kind: Kind, payloads: EventPayloads) {
     self.kind = kind
     self.payloads = payloads
     json = RecordJSON(showingEventsBy: payloads)
@@ -61,13 +61,13 @@ struct RecordFormatter: Sendable {
     buffer.append("\n")
   }
 
-  static func time(_ milliseconds: Int64) -> String {
+  package static func time(_ milliseconds: Int64) -> String {
     let (nanoseconds, overflow) = milliseconds.multipliedReportingOverflow(by: 1_000_000)
     return overflow ? "\(milliseconds) ms" : Timestamp(nanoseconds: nanoseconds).description
   }
 
   /// Bytes as one line of text without control characters, or in hexadecimal.
-  static func shown(_ bytes: ByteBuffer) -> String {
+  package static func shown(_ bytes: ByteBuffer) -> String {
     if let text = String(validating: bytes) { return TerminalText.sanitized(text) }
     return "0x" + bytes.withReadableBytes { $0.map(hexadecimal).joined() }
   }
@@ -78,7 +78,7 @@ struct RecordFormatter: Sendable {
 }
 
 /// Prints records in blocks, from several threads, up to a limit.
-final class RecordOutput: Sendable {
+package final class RecordOutput: Sendable {
   private struct State: Sendable {
     var buffer = ByteBuffer()
     var remaining: Int?
@@ -91,7 +91,7 @@ final class RecordOutput: Sendable {
   private let filter: RecordFilter
   private let state: LockedValue<State>
 
-  init(_ console: Console, formatter: RecordFormatter, filter: RecordFilter, limit: Int?) {
+  package init(_ console: Console, formatter: RecordFormatter, filter: RecordFilter, limit: Int?) {
     self.console = console
     self.formatter = formatter
     self.filter = filter
@@ -106,7 +106,7 @@ final class RecordOutput: Sendable {
   /// Prints all available records.
   ///
   /// - Returns: false at the end of the selection or at the limit.
-  func drain(_ reader: inout RecordReader) throws -> Bool {
+  package func drain(_ reader: inout RecordReader) throws -> Bool {
     do {
       while let record = try reader.next() {
         if try !take(record, reader.partition) { return false }
@@ -121,7 +121,7 @@ final class RecordOutput: Sendable {
   }
 
   /// Prints the record if it matches the filter; returns false at the limit.
-  func take(_ record: StoredRecord, _ partition: PartitionID) throws(CommandLineError) -> Bool {
+  package func take(_ record: StoredRecord, _ partition: PartitionID) throws(CommandLineError) -> Bool {
     if !filter.matches(record.record) { return true }
     return try state.withLock { state throws(CommandLineError) in
       if state.remaining == 0 { return false }
@@ -133,7 +133,7 @@ final class RecordOutput: Sendable {
     }
   }
 
-  func flush() throws(CommandLineError) {
+  package func flush() throws(CommandLineError) {
     try state.withLock { state throws(CommandLineError) in try write(&state) }
   }
 

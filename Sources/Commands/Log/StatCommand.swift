@@ -3,6 +3,7 @@ import Configuration
 import Core
 import JSON
 import Log
+import RecordStreams
 
 struct StatCommand: DataCommand {
   static let about = CommandDescription(

@@ -4,9 +4,9 @@ import Glibc
 import Node
 import Observability
 
-@main
-struct Varve {
-  static func main() async {
+/// The program `varve` and the list of its commands.
+package enum Varve {
+  package static func main() async {
     // Block signals before any thread starts, because threads inherit the signal mask.
     ProcessSignals.block()
     if let code = await runVolumeServer() { exit(code.rawValue) }

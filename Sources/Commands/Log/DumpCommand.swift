@@ -5,6 +5,7 @@ import Files
 import JSON
 import Log
 import Node
+import RecordStreams
 
 struct DumpCommand: DataCommand {
   static let about = CommandDescription(

@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import Log
+import RecordStreams
 
 struct AppendCommand: DataCommand {
   enum DurabilityChoice: String, CaseIterable, Sendable {
@@ -87,7 +88,10 @@ struct AppendCommand: DataCommand {
         log, name, partitions: partitions, partition: partition, isDurable: durability == .durable)
       appender.acks = try acks.map { try AckWriter(path: $0, console) }
       if value != nil || isTombstone {
-        try await appender.append([record(value.map { ByteBuffer($0) }, key: key.map { ByteBuffer($0) })])
+        let record = Record(
+          key: key.map { ByteBuffer($0) }, value: value.map { ByteBuffer($0) }, headers: headers.map(\.header)
+        )
+        try await appender.append([record])
       } else {
         try await appendLines(with: &appender, console)
       }
@@ -100,10 +104,6 @@ struct AppendCommand: DataCommand {
     try console.print(summary.text)
   }
 
-  private func record(_ value: ByteBuffer?, key: ByteBuffer?) -> Record {
-    Record(key: key, value: value, headers: headers.map(\.header))
-  }
-
   // MARK: Lines
 
   private func appendLines(with appender: inout RecordAppender, _ console: Console) async throws {
@@ -111,53 +111,22 @@ struct AppendCommand: DataCommand {
     let progress = ProgressReporter(
       ProgressState("append", unit: .items("records"), total: nil), console: console)
     let limiter = rate.map { RateLimiter($0) }
-    let separator = keySeparator.map { ByteBuffer($0 == "\\t" ? "\t" : $0) }
+    var parser = RecordParser(
+      key: key.map { ByteBuffer($0) }, separator: keySeparator.map { ByteBuffer($0 == "\\t" ? "\t" : $0) },
+      headers: headers.map(\.header))
     let batch = min(batch, limiter?.stepMaximum ?? batch)
-    var number = 0
     do {
       while let lines = try reader.next(batch) {
-        var records: [Record] = []
-        for line in lines {
-          number += 1
-          records.append(try self.record(line, number, separator))
-        }
+        let records = try parser.records(of: lines)
         try await appender.append(records)
         progress.advance(by: records.count)
-        try await limiter?.wait(after: number)
+        try await limiter?.wait(after: parser.lineCount)
       }
     } catch {
       progress.stop()
       throw error
     }
     progress.stop()
-  }
-
-  private func record(
-    _ line: ByteBuffer, _ number: Int, _ separator: ByteBuffer?
-  ) throws(CommandFailure) -> Record {
-    guard let separator else { return record(line, key: key.map { ByteBuffer($0) }) }
-    guard let at = line.position(of: separator) else {
-      throw CommandFailure(
-        .data, "line \(number) has no separator",
-        hint: "the lines before it were appended; fix the line and continue from there")
-    }
-    let after = at + separator.count
-    return record(
-      line.slice(from: after, count: line.count - after), key: line.slice(from: 0, count: at))
-  }
-}
-
-extension ByteBuffer {
-  /// The position of the first occurrence of `part`.
-  fileprivate func position(of part: ByteBuffer) -> Int? {
-    guard part.count <= count else { return nil }
-    return withReadableBytes { bytes in
-      part.withReadableBytes { part in
-        (0...(bytes.count - part.count)).first { at in
-          UnsafeRawBufferPointer(rebasing: bytes[at..<(at + part.count)]).elementsEqual(part)
-        }
-      }
-    }
   }
 }
 

@@ -1,5 +1,6 @@
 import Cluster
 import CommandLine
+import Core
 import Database
 import Projections
 

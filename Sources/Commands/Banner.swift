@@ -1,4 +1,5 @@
 import CommandLine
+import Core
 import Files
 import Node
 import Runtime
