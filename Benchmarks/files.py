@@ -1,4 +1,4 @@
-"""Measures a mounted file system beside others on the same disk: the disk itself, libfuse's passthrough example, SeaweedFS's `weed mount`.
+"""Measures a mounted file system beside the disk itself, libfuse's passthrough example and SeaweedFS's `weed mount`.
 
 `make bench-files` runs it; docs/performance.md says what each row measures and what is aimed for. The load comes from files.c.
 Needs root, or write access to /dev/fuse. JuiceFS has no package of its makers: mount it, and add --mount juicefs=DIRECTORY.
@@ -9,26 +9,23 @@ import os
 import pathlib
 import re
 import resource
-import shlex
 import shutil
 import signal
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
 
+from System.harness import Process, free_port, is_listening, wait
+
 HERE = pathlib.Path(__file__).parent
-sys.path.insert(0, str(HERE.parent / "Tests/Support/TestKit"))
-from free_port import free_port  # noqa: E402
 
 EXAMPLES = "/usr/share/doc/libfuse3-dev/examples"
 MIB = 1 << 20
 WRITERS = 32
 DISKS = 6
 STAT_FILES = 1000
-START_SECONDS = 60
 # No further turn begins after these.
 ROW_SECONDS = 20
 
@@ -43,8 +40,16 @@ ROWS = {
 
 # figure: unit, peer to compare with, the ratio of speeds that is aimed for
 GOALS = [
-    ("write", "ext4", 0.7), ("read", "passthrough", 0.8), ("create", "weed", 3), ("list", "weed", 3), ("delete", "weed", 3),
-    ("create", "juicefs", 1), ("list", "juicefs", 1), ("delete", "juicefs", 1), ("stat", "passthrough", 0.9)]
+    ("write", "ext4", 0.7),
+    ("read", "passthrough", 0.8),
+    ("create", "weed", 3),
+    ("list", "weed", 3),
+    ("delete", "weed", 3),
+    ("create", "juicefs", 1),
+    ("list", "juicefs", 1),
+    ("delete", "juicefs", 1),
+    ("stat", "passthrough", 0.9),
+]
 MEMORY_GOAL = 512
 
 
@@ -60,31 +65,29 @@ class Mount:
 
     def __init__(self, name, directory, backing, maximum=None):
         self.name, self.directory, self.backing, self.maximum = name, str(directory), backing, maximum
-        self.processes, self.logs = [], []
+        self.processes = []
 
-    def start(self, what, arguments, is_ready, environment=None):
-        log = tempfile.TemporaryFile()
-        process = subprocess.Popen(
-            list(map(str, arguments)), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env={**os.environ, **(environment or {})})
+    def start(self, what, arguments, is_ready):
+        process = Process(arguments, pathlib.Path(self.directory).with_name(f"{what}.log"))
         self.processes.append(process)
-        self.logs.append(log)
-        end = time.monotonic() + START_SECONDS
-        while not is_ready():
-            if process.poll() is not None or time.monotonic() > end:
-                self.stop()
-                fail(f"{what} does not start: {shlex.join(map(str, arguments))}\n{self.log_tails()}")
-            time.sleep(0.02)
+        try:
+            process.wait_until(f"{what} to start", is_ready)
+        except AssertionError:
+            self.stop()
+            raise
 
     def log_tails(self):
         """The last lines that its processes have logged."""
-        return "\n".join(pathlib.Path(f"/proc/self/fd/{log.fileno()}").read_text(errors="replace")[-1500:] for log in self.logs)
+        return "\n".join(process.output()[-1500:] for process in self.processes)
 
     def is_mounted(self):
         return os.path.ismount(self.directory)
 
     def resident_bytes(self):
         return sum(
-            int(re.search(r"VmRSS:\s+(\d+)", pathlib.Path(f"/proc/{process.pid}/status").read_text())[1]) * 1024 for process in self.processes)
+            int(re.search(r"VmRSS:\s+(\d+)", pathlib.Path(f"/proc/{process.pid}/status").read_text())[1]) * 1024
+            for process in self.processes
+        )
 
     def stop(self):
         if self.processes and self.is_mounted():
@@ -95,7 +98,6 @@ class Mount:
                 process.wait(20)
             except subprocess.TimeoutExpired:
                 process.kill()
-                process.wait()
         self.processes = []
 
 
@@ -107,11 +109,13 @@ def start_ext4(options, folder):
 
 
 def start_passthrough(options, folder):
-    """libfuse's passthrough_ll, built from the source in Debian's package. It keeps a descriptor for every file that the kernel knows."""
+    """libfuse's passthrough_ll, built from Debian's package. It keeps a descriptor for every file that the kernel knows."""
     program, source = folder / "passthrough_ll", pathlib.Path(EXAMPLES, "passthrough_ll.c")
     if not source.exists():
         fail(f"no {source}: install libfuse3-dev, and let dpkg keep documentation (path-exclude in /etc/dpkg)")
-    flags = subprocess.run(["pkg-config", "--cflags", "--libs", "fuse3"], capture_output=True, text=True, check=True).stdout.split()
+    flags = subprocess.run(
+        ["pkg-config", "--cflags", "--libs", "fuse3"], capture_output=True, text=True, check=True
+    ).stdout.split()
     subprocess.run(["cc", "-O2", "-w", "-o", program, source, *flags], check=True)
     for name in ("below", "mount"):
         (folder / name).mkdir()
@@ -130,22 +134,39 @@ def start_weed(options, folder):
     # It creates some hundreds of files a second.
     mount = Mount("weed", folder / "mount", [folder / "data"], 20_000)
     master, volume, filer = free_port(), free_port(), free_port()
-
-    def is_listening():
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", filer + 10_000)) == 0
-    mount.start("weed server", [
-        weed, "server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", f"-dir={folder / 'data'}", "-filer", f"-master.port={master}",
-        f"-volume.port={volume}", f"-filer.port={filer}", "-volume.max=100", "-master.telemetry=false", "-master.volumeSizeLimitMB=30000",
-        "-volume.minFreeSpacePercent=1"], is_listening)
-    mount.start("weed mount", [
-        weed, "mount", f"-filer=127.0.0.1:{filer}", f"-dir={mount.directory}", f"-cacheDir={folder / 'cache'}",
-        f"-localSocket={folder / 'socket'}"], mount.is_mounted)
+    mount.start(
+        "weed server",
+        [
+            weed,
+            "server",
+            "-ip=127.0.0.1",
+            "-ip.bind=127.0.0.1",
+            f"-dir={folder / 'data'}",
+            "-filer",
+            f"-master.port={master}",
+            f"-volume.port={volume}",
+            f"-filer.port={filer}",
+            "-volume.max=100",
+            "-master.telemetry=false",
+            "-master.volumeSizeLimitMB=30000",
+            "-volume.minFreeSpacePercent=1",
+        ],
+        lambda: is_listening(filer + 10_000),
+    )
+    mount.start(
+        "weed mount",
+        [
+            weed,
+            "mount",
+            f"-filer=127.0.0.1:{filer}",
+            f"-dir={mount.directory}",
+            f"-cacheDir={folder / 'cache'}",
+            f"-localSocket={folder / 'socket'}",
+        ],
+        mount.is_mounted,
+    )
     # Writes fail until the master has made volumes.
-    end = time.monotonic() + START_SECONDS
-    while not can_write(folder / "mount/first"):
-        if time.monotonic() > end:
-            fail(f"weed mount accepts no writes within {START_SECONDS} s")
+    wait("weed mount to accept writes", lambda: can_write(folder / "mount/first"))
     return mount
 
 
@@ -169,8 +190,18 @@ def start_varve(options, folder):
     mount = Mount("varve", folder / "mount", [*disks, folder / "data"])
     settings = [f"admin.listen=unix:{folder / 'admin'}", f"files.mounts={[mount.directory]}", "files.listen=[]"]
     settings.append(f"files.disks={ {disk.name: {'path': str(disk)} for disk in disks} }")
-    mount.start("varve", [
-        options.varve, "serve", "--quiet", "--data", folder / "data", *(word for setting in settings for word in ("--set", setting))], mount.is_mounted)
+    mount.start(
+        "varve",
+        [
+            options.varve,
+            "serve",
+            "--quiet",
+            "--data",
+            folder / "data",
+            *(word for setting in settings for word in ("--set", setting)),
+        ],
+        mount.is_mounted,
+    )
     return mount
 
 
@@ -206,7 +237,9 @@ class Bench:
 
     def load(self, mount, command, path, *arguments, attempts=3):
         """Runs files.c with a path in the mount, and returns its figures."""
-        done = subprocess.run([self.load_program, command, f"{mount.directory}/{path}", *map(str, arguments)], capture_output=True, text=True)
+        done = subprocess.run(
+            [self.load_program, command, f"{mount.directory}/{path}", *map(str, arguments)], capture_output=True, text=True
+        )
         # While its master makes volumes, `weed mount` may close a connection that other uploads use.
         if done.returncode and mount.name == "weed" and command == "write" and attempts > 1:
             return self.load(mount, command, path, *arguments, attempts=attempts - 1)
@@ -224,7 +257,9 @@ class Bench:
                     results[mount].append(measure(mount))
                     spent[mount] += time.monotonic() - began
         return {
-            mount.name: [None if figures[0] is None else statistics.median(figures) for figures in zip(*turns)] for mount, turns in results.items()}
+            mount.name: [None if figures[0] is None else statistics.median(figures) for figures in zip(*turns)]
+            for mount, turns in results.items()
+        }
 
     def show_head(self):
         print(f"{'':26}" + "".join(f"{mount.name:>13}" for mount in self.mounts), flush=True)
@@ -233,7 +268,12 @@ class Bench:
         """Prints a line of the table. `figures` has one for each mount, by its name."""
         if is_goal:
             self.medians[name] = figures
-        cells = (f"{'-':>13}" if figures[mount.name] is None else f"{figures[mount.name]:13,.{0 if figures[mount.name] >= 100 else 1}f}" for mount in self.mounts)
+        cells = (
+            f"{'-':>13}"
+            if figures[mount.name] is None
+            else f"{figures[mount.name]:13,.{0 if figures[mount.name] >= 100 else 1}f}"
+            for mount in self.mounts
+        )
         print(f"{name + ', ' + unit:26}" + "".join(cells), flush=True)
 
     def sync(self):
@@ -281,8 +321,16 @@ class Bench:
 
     def measure_small(self):
         figures = self.in_turns(self.small_files)
-        for index, (name, unit) in enumerate([
-                ("create", "files/s"), ("  open", "µs a file"), ("  write", "µs a file"), ("  close", "µs a file"), ("list", "files/s"), ("delete", "files/s")]):
+        for index, (name, unit) in enumerate(
+            [
+                ("create", "files/s"),
+                ("  open", "µs a file"),
+                ("  write", "µs a file"),
+                ("  close", "µs a file"),
+                ("list", "files/s"),
+                ("delete", "files/s"),
+            ]
+        ):
             self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
 
     def measure_stat(self):
@@ -347,13 +395,18 @@ def drop_caches(kinds):
 
 def main():
     parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, epilog="rows:\n" + "\n".join(f"  {name:8} {text}" for name, text in ROWS.items()))
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog="rows:\n" + "\n".join(f"  {name:8} {text}" for name, text in ROWS.items()),
+    )
     parser.add_argument("rows", nargs="*", help="the rows to measure; all but million when there are none")
     parser.add_argument("--varve", help="the program under test, optimized; without it, only others are measured")
     parser.add_argument("--peers", help=f"what to measure: {','.join(PEERS)}", default=",".join(PEERS))
     parser.add_argument("--mount", action="append", default=[], metavar="NAME=DIRECTORY", help="measure a mounted directory, too")
     parser.add_argument("--dir", default=str(HERE), help="a folder on the disk to measure; needs 10 GiB")
-    parser.add_argument("--turns", type=int, default=5, help=f"turns of each; figures are medians. No further turn begins after {ROW_SECONDS} s")
+    parser.add_argument(
+        "--turns", type=int, default=5, help=f"turns of each; figures are medians. No further turn begins after {ROW_SECONDS} s"
+    )
     parser.add_argument("--files", type=int, default=100_000, help="the number of small files")
     parser.add_argument("--size", type=int, default=1024, help="the size of the large file in MiB")
     parser.add_argument("--million", type=int, default=1_000_000, help="the number of files of the row million")

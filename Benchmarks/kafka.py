@@ -1,5 +1,6 @@
-"""The Kafka port beside the log itself and another broker, in turns. `make bench-kafka` runs it; docs/performance.md says what is aimed for.
+"""The Kafka port beside the log itself and another broker, in turns.
 
+`make bench-kafka` runs it; docs/performance.md says what is aimed for.
 The load comes from kafka.c, with one request outstanding for each connection. `bench-log` measures the log's own durable appends.
 """
 
@@ -7,33 +8,26 @@ import argparse
 import os
 import pathlib
 import re
-import signal
-import socket
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 
+import noida_db
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
-import noida_db
+
+from System.harness import Process, free_port, is_listening
 
 HERE = pathlib.Path(__file__).parent
-sys.path.insert(0, str(HERE.parent / "Tests/Support/TestKit"))
-from free_port import free_port  # noqa: E402
 
 
 class Broker:
-    def __init__(self, name, arguments):
+    def __init__(self, name, folder, arguments):
         self.name, self.port = name, free_port()
         self.address = f"127.0.0.1:{self.port}"
-        self.log = tempfile.TemporaryFile()
-        self.process = subprocess.Popen(arguments(self), stdout=self.log, stderr=self.log)
-        end = time.monotonic() + 30
-        while socket.socket().connect_ex(("127.0.0.1", self.port)) != 0:
-            if time.monotonic() > end:
-                sys.exit(f"bench-kafka: {name} does not start")
+        self.process = Process(arguments(self), f"{folder}/{name}.log")
+        self.process.wait_until(f"{name} to listen", lambda: is_listening(self.port))
         self.admin = AdminClient({"bootstrap.servers": self.address, "log_level": 0})
 
     def topic(self, name):
@@ -48,10 +42,6 @@ class Broker:
     def resident_bytes(self):
         status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text()
         return int(re.search(r"VmRSS:\s+(\d+)", status)[1]) * 1024
-
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        self.process.wait()
 
 
 def show(what, text, ratio=None, goal=None):
@@ -77,14 +67,44 @@ def main():
 
         # As bench-log measures it.
         topics = ", ".join(f"produce-{size}-{count}: {{preallocation: segment}}" for size in (100, 1024) for count in (1, 64))
-        varve = Broker("varve", lambda broker: [
-            options.varve, "serve", "--quiet", "--data", f"{folder}/varve", "--set", f"kafka.listen={broker.address}",
-            "--set", f"admin.listen=unix:{folder}/admin.sock", "--set", "kafka.connections.per_address_maximum=16000", "--set", f"topics={{{topics}}}"])
+        varve = Broker(
+            "varve",
+            folder,
+            lambda broker: [
+                options.varve,
+                "serve",
+                "--quiet",
+                "--data",
+                f"{folder}/varve",
+                "--set",
+                f"kafka.listen={broker.address}",
+                "--set",
+                f"admin.listen=unix:{folder}/admin.sock",
+                "--set",
+                "kafka.connections.per_address_maximum=16000",
+                "--set",
+                f"topics={{{topics}}}",
+            ],
+        )
         package = os.path.dirname(noida_db.__file__)
-        noida = Broker("noida-db", lambda broker: [
-            f"{package}/noida-db", "start", "--only", "kafka", "--kafka-port", str(broker.port), "--data-dir", f"{folder}/noida"])
+        noida = Broker(
+            "noida-db",
+            folder,
+            lambda broker: [
+                f"{package}/noida-db",
+                "start",
+                "--only",
+                "kafka",
+                "--kafka-port",
+                str(broker.port),
+                "--data-dir",
+                f"{folder}/noida",
+            ],
+        )
 
-        log = subprocess.run([options.bench_log, "--short", "--dir", folder, "durable"], capture_output=True, text=True, check=True).stdout
+        log = subprocess.run(
+            [options.bench_log, "--short", "--dir", folder, "durable"], capture_output=True, text=True, check=True
+        ).stdout
         rates = {}
         for section in re.split(r"\n(?=\d+ producers?\n)", log)[1:]:
             rates[int(section.split()[0])] = float(re.search(r"^varve\s+([\d,]+)", section, re.M)[1].replace(",", ""))
@@ -107,9 +127,13 @@ def main():
         topic = "produce-1024-64"
         segment = max(pathlib.Path(f"{folder}/varve/log").glob(f"**/{topic}*/**/*.log"), key=lambda path: path.stat().st_size)
         turns = [
-            (load("consume", varve.address, topic, options.seconds)[0], load("copy", str(segment), "-", options.seconds)[0],
-             load("consume", noida.address, topic, options.seconds)[0])
-            for _ in range(options.turns)]
+            (
+                load("consume", varve.address, topic, options.seconds)[0],
+                load("copy", str(segment), "-", options.seconds)[0],
+                load("consume", noida.address, topic, options.seconds)[0],
+            )
+            for _ in range(options.turns)
+        ]
         ours, copied, other = (statistics.median(column) for column in zip(*turns))
         show("consume", f"{ours / 1e6:,.0f} MB/s")
         show("", f"read() and send() {copied / 1e6:,.0f} MB/s", ours / copied, 0.8)
@@ -124,16 +148,22 @@ def main():
         count = 10_000
         before = varve.resident_bytes()
         consumers = subprocess.Popen(
-            [load_program, "wait", varve.address, varve.topic("idle"), str(count)], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            [load_program, "wait", varve.address, varve.topic("idle"), str(count)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
         consumers.stdout.readline()
         time.sleep(1)
         each = (varve.resident_bytes() - before) / count
         consumers.communicate(b"\n")
-        show(f"memory of {count:,} waiting consumers", f"{each / 1024:.1f} KiB each (goal 32: {'met' if each < 32768 else 'missed'})")
+        show(
+            f"memory of {count:,} waiting consumers",
+            f"{each / 1024:.1f} KiB each (goal 32: {'met' if each < 32768 else 'missed'})",
+        )
 
         seconds = statistics.median(load("join", varve.address, f"group-{turn}", 1000)[0] for turn in range(options.turns))
-        show("group of 1,000 members", f"{seconds:.2f} s until all have partitions (goal 3: {'met' if seconds < 3 else 'missed'})")
-        varve.stop()
+        show(
+            "group of 1,000 members", f"{seconds:.2f} s until all have partitions (goal 3: {'met' if seconds < 3 else 'missed'})"
+        )
+        varve.process.stop()
         noida.process.kill()
 
 

@@ -34,7 +34,10 @@ def run(varve):
         began = time.monotonic()
         node = subprocess.Popen(
             [varve, "serve", "--data", os.path.join(folder, "data"), "--set", "admin.listen=127.0.0.1:0"],
-            stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
         try:
             for line in node.stderr:
                 if match := re.search(r"msg=listening address=127\.0\.0\.1:(\d+)", line):
@@ -56,10 +59,12 @@ def run(varve):
 def main():
     figures = [run(sys.argv[1]) for _ in range(RUNS)]
     for name, unit, goal, values in zip(
-            ("ready after", "resident when idle", "ended after SIGTERM"), ("ms", "MiB", "ms"),
-            ("under 100", "under 25", "none"), zip(*figures)):
-        print(f"{name:34} {statistics.median(values):6.1f} {unit}  "
-              f"[{min(values):.1f} .. {max(values):.1f}]   goal: {goal}")
+        ("ready after", "resident when idle", "ended after SIGTERM"),
+        ("ms", "MiB", "ms"),
+        ("under 100", "under 25", "none"),
+        zip(*figures),
+    ):
+        print(f"{name:34} {statistics.median(values):6.1f} {unit}  [{min(values):.1f} .. {max(values):.1f}]   goal: {goal}")
 
 
 main()

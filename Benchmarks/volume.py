@@ -1,8 +1,8 @@
-"""What a volume server costs beside SeaweedFS's: `varve volume` and `weed volume` under one master, turn and turn about. For reading, nginx
-takes its turn, too, with the same bytes as files.
+"""What a volume server costs beside SeaweedFS's: `varve volume` and `weed volume` under one master, in turns.
 
-The servers run on core 0 and the load on core 1. A figure is the time that the scheduler gave to a server's threads, over the requests
-that it answered; ratios are medians of the turns' ratios. `make bench-volume` runs it; docs/performance.md says what is aimed for.
+For reading, nginx takes its turn, too, with the same bytes as files. The servers run on core 0 and the load on core 1. A figure
+is the time that the scheduler gave to a server's threads, over the requests that it answered; ratios are medians of the turns'
+ratios. `make bench-volume` runs it; docs/performance.md says what is aimed for.
 """
 
 import argparse
@@ -25,9 +25,9 @@ import urllib.request
 
 import grpc
 
+from System.harness import free_port
+
 HERE = pathlib.Path(__file__).parent
-sys.path.insert(0, str(HERE.parent / "Tests/Support/TestKit"))
-from free_port import free_port  # noqa: E402
 
 COOKIE = 0x637037D6
 
@@ -39,6 +39,7 @@ def get(url, data=None, method=None, headers=None):
 
 
 def wait_for(condition, what, seconds=60):
+    """It looks far more often than the `wait` of the tests, because the time that a server takes to start is measured with it."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         try:
@@ -81,19 +82,44 @@ def volume_server(name, program, folder, master, more=()):
     """The same flags for both."""
     port = free_port()
     os.makedirs(folder, exist_ok=True)
-    return Server(name, [
-        program, "volume", "-ip=127.0.0.1", f"-port={port}", f"-port.grpc={port + 10_000}", f"-dir={folder}", "-max=100",
-        f"-master=127.0.0.1:{master.port}", "-preStopSeconds=0", "-minFreeSpace=0.1", *more,
-    ], port)
+    return Server(
+        name,
+        [
+            program,
+            "volume",
+            "-ip=127.0.0.1",
+            f"-port={port}",
+            f"-port.grpc={port + 10_000}",
+            f"-dir={folder}",
+            "-max=100",
+            f"-master=127.0.0.1:{master.port}",
+            "-preStopSeconds=0",
+            "-minFreeSpace=0.1",
+            *more,
+        ],
+        port,
+    )
 
 
 def start_master(weed, folder):
     port = free_port()
     os.makedirs(folder, exist_ok=True)
-    return Server("master", [
-        weed, "master", "-ip=127.0.0.1", f"-port={port}", f"-port.grpc={port + 10_000}", f"-mdir={folder}", "-peers=none",
-        "-volumeSizeLimitMB=30000", "-telemetry=false",
-    ], port, "/cluster/status")
+    return Server(
+        "master",
+        [
+            weed,
+            "master",
+            "-ip=127.0.0.1",
+            f"-port={port}",
+            f"-port.grpc={port + 10_000}",
+            f"-mdir={folder}",
+            "-peers=none",
+            "-volumeSizeLimitMB=30000",
+            "-telemetry=false",
+        ],
+        port,
+        "/cluster/status",
+    )
 
 
 def volumes_of(server):
@@ -121,12 +147,17 @@ def start_nginx(folder):
         http {{
             access_log off; sendfile on; tcp_nopush on; tcp_nodelay on; keepalive_requests 1000000000; keepalive_timeout 1h;
             open_file_cache max=15000 inactive=1h; open_file_cache_valid 1h;
-            client_body_temp_path {folder}/a; proxy_temp_path {folder}/b; fastcgi_temp_path {folder}/c; uwsgi_temp_path {folder}/d;
-            scgi_temp_path {folder}/e;
+            client_body_temp_path {folder}/a; proxy_temp_path {folder}/b; fastcgi_temp_path {folder}/c;
+            uwsgi_temp_path {folder}/d; scgi_temp_path {folder}/e;
             server {{ listen 127.0.0.1:{port} backlog=4096; root {folder}/files; }}
         }}
     """)
-    return Server("nginx", [shutil.which("nginx", path="/usr/sbin:/usr/local/sbin:/usr/bin"), "-c", f"{folder}/nginx.conf", "-p", folder], port, "/ready")
+    return Server(
+        "nginx",
+        [shutil.which("nginx", path="/usr/sbin:/usr/local/sbin:/usr/bin"), "-c", f"{folder}/nginx.conf", "-p", folder],
+        port,
+        "/ready",
+    )
 
 
 class Load:
@@ -134,10 +165,27 @@ class Load:
 
     def __init__(self, server, kind, volume, first, count, size, free, connections, seconds):
         before = server.cpu_nanoseconds()
-        text = subprocess.run([
-            "taskset", "-c", "1", "wrk", "-t1", "--latency", f"-c{connections}", f"-d{seconds}s", "-s", str(HERE / "volume.lua"), server.url(),
-            "--", kind, *map(str, (volume, first, count, size, free)),
-        ], capture_output=True, text=True, check=True).stdout
+        text = subprocess.run(
+            [
+                "taskset",
+                "-c",
+                "1",
+                "wrk",
+                "-t1",
+                "--latency",
+                f"-c{connections}",
+                f"-d{seconds}s",
+                "-s",
+                str(HERE / "volume.lua"),
+                server.url(),
+                "--",
+                kind,
+                *map(str, (volume, first, count, size, free)),
+            ],
+            capture_output=True,
+            text=True,
+            check=True,
+        ).stdout
         # A server that answers with errors is quick and proves nothing.
         if "Non-2xx" in text or "Socket errors" in text or " 0 requests in" in text:
             sys.exit(f"bench-volume: {kind} at {server.name}: {text}")
@@ -186,8 +234,11 @@ class Side:
                 batch = range(begin, min(begin + 64, first + count))
                 for number in batch:
                     connection.sendall(
-                        b"POST /%d,%x%08x HTTP/1.1\r\nHost: a\r\nContent-Type: application/octet-stream\r\nContent-Length: %d\r\n\r\n"
-                        % (self.volume, number, COOKIE, size) + body)
+                        b"POST /%d,%x%08x HTTP/1.1\r\nHost: a\r\n"
+                        b"Content-Type: application/octet-stream\r\nContent-Length: %d\r\n\r\n"
+                        % (self.volume, number, COOKIE, size)
+                        + body
+                    )
                 for _ in batch:
                     self.read_answer(answers)
 
@@ -240,19 +291,26 @@ def measure(row, sides, firsts, connections, options):
 
     def ratio_to(loads):
         return statistics.median(a.nanoseconds / b.nanoseconds for a, b in zip(ours, loads))
+
     ratio = ratio_to(theirs)
 
     def middle(loads, value):
         return statistics.median(map(value, loads))
+
     cpu, p99 = (lambda load: load.nanoseconds / 1000), (lambda load: load.p99 / 1000)
     print(
-        f"{name:19} {connections:3} connections: {middle(ours, cpu):7.1f} µs vs {middle(theirs, cpu):7.1f} µs of CPU: {ratio:.2f}x "
-        f"(goal {goal}x: {'met' if ratio <= goal else 'missed'}); p99 {middle(ours, p99):.1f} ms vs {middle(theirs, p99):.1f} ms", flush=True)
+        f"{name:19} {connections:3} connections: {middle(ours, cpu):7.1f} µs vs {middle(theirs, cpu):7.1f} µs of CPU: "
+        f"{ratio:.2f}x (goal {goal}x: {'met' if ratio <= goal else 'missed'}); "
+        f"p99 {middle(ours, p99):.1f} ms vs {middle(theirs, p99):.1f} ms",
+        flush=True,
+    )
     for loads in others:
         ratio = ratio_to(loads)
         print(
-            f"{'':18} {connections:3} connections: nginx {middle(loads, cpu):.1f} µs of CPU: {ratio:.2f}x (goal 1x: {'met' if ratio <= 1 else 'missed'}); "
-            f"p99 {middle(loads, p99):.1f} ms", flush=True)
+            f"{'':18} {connections:3} connections: nginx {middle(loads, cpu):.1f} µs of CPU: {ratio:.2f}x "
+            f"(goal 1x: {'met' if ratio <= 1 else 'missed'}); p99 {middle(loads, p99):.1f} ms",
+            flush=True,
+        )
 
 
 class Copies:
@@ -266,13 +324,16 @@ class Copies:
 
 
 def measure_replicated(row, options, scratch):
-    """Writing to a volume with a copy on another server. Each pair of servers has a master of its own, which is asked before each write."""
+    """Writing to a volume with a copy on another server. Each pair has a master of its own, which is asked before each write."""
     sides, running = [], []
     for name, program in (("varve", options.varve), ("weed", options.weed)):
         master = start_master(options.weed, f"{scratch}/copies-master-{name}")
         servers = [volume_server(name, program, f"{scratch}/copies-{name}-{number}", master) for number in range(2)]
         running += [*servers, master]
-        wait_for(lambda: all(f"127.0.0.1:{server.port}".encode() in get(master.url("/dir/status")) for server in servers), "servers at the master")
+        wait_for(
+            lambda: all(f"127.0.0.1:{server.port}".encode() in get(master.url("/dir/status")) for server in servers),
+            "servers at the master",
+        )
         get(master.url("/vol/grow?count=1&replication=001"))
         wait_for(lambda: volumes_of(servers[0]) & volumes_of(servers[1]), "volume with a copy")
         sides.append(Side(Copies(servers), volumes_of(servers[0]).pop()))
@@ -297,7 +358,7 @@ def write_volume(folder, number, needles):
     with open(f"{folder}/{number}.dat", "wb", 1 << 20) as data, open(f"{folder}/{number}.idx", "wb", 1 << 20) as rows:
         data.write(bytes([3, 0, 0, 0, 0, 0, 0, 0]))
         offset, now = 8, time.time_ns()
-        tail = padding[:length - record.size]
+        tail = padding[: length - record.size]
         for key in range(1, needles + 1):
             data.write(record.pack(COOKIE, key, size, 1, b"x", 0, checksum, now + key) + tail)
             units = offset // 8
@@ -324,7 +385,10 @@ def measure_start(options, master, scratch):
         figures[name] = statistics.median(starts), statistics.median(bytes_each)
     (our_start, our_bytes), (their_start, their_bytes) = figures["varve"], figures["weed"]
     print(f"start              {our_start:.2f} s vs {their_start:.2f} s: {our_start / their_start:.2f}x (goal 0.333x)")
-    print(f"memory             {our_bytes:.1f} bytes a needle vs {their_bytes:.1f}: {our_bytes / their_bytes:.2f}x (goal 0.6x)", flush=True)
+    print(
+        f"memory             {our_bytes:.1f} bytes a needle vs {their_bytes:.1f}: {our_bytes / their_bytes:.2f}x (goal 0.6x)",
+        flush=True,
+    )
 
 
 def measure_vacuum(options, scratch):
@@ -348,11 +412,15 @@ def measure_vacuum(options, scratch):
         server.stop()
         master.stop()
     ratio = seconds["varve"] / seconds["weed"]
-    print(f"vacuum             {seconds['varve']:.3f} s vs {seconds['weed']:.3f} s of CPU for {count * 32 // 1024} MiB kept: {ratio:.2f}x", flush=True)
+    print(
+        f"vacuum             {seconds['varve']:.3f} s vs {seconds['weed']:.3f} s of CPU "
+        f"for {count * 32 // 1024} MiB kept: {ratio:.2f}x",
+        flush=True,
+    )
 
 
 def measure_shards(options, scratch):
-    """Reading from an erasure-coded volume whose shards are all on the server, with all of them and without four that have data."""
+    """Reading from an erasure-coded volume on one server, with all of its shards and without four that have data."""
     sides = []
     for name, program in (("varve", options.varve), ("weed", options.weed)):
         master = start_master(options.weed, f"{scratch}/shards-master-{name}")
@@ -361,7 +429,10 @@ def measure_shards(options, scratch):
 
     def shell(master, command):
         text = f"lock\n{command}\nunlock\nexit\n"
-        return subprocess.run([options.weed, "shell", f"-master=127.0.0.1:{master.port}"], input=text, capture_output=True, text=True, check=True).stdout
+        return subprocess.run(
+            [options.weed, "shell", f"-master=127.0.0.1:{master.port}"], input=text, capture_output=True, text=True, check=True
+        ).stdout
+
     rows = [("shards-1k", 1 << 10, 20_000), ("shards-1m", 1 << 20, 100)]
     firsts = [[side.fill(count, size) for _, size, count in rows] for _, side in sides]
     for master, side in sides:
@@ -384,13 +455,18 @@ def measure_shards(options, scratch):
                     for place, (_, side) in enumerate(sides):
                         first = firsts[place][row]
                         wait_for(lambda: get(side.server.url(f"/{side.volume},{first:x}{COOKIE:08x}")), "file in shards")
-                        turns[place].append(Load(side.server, "read", side.volume, first, count, size, 0, connections, options.seconds))
+                        turns[place].append(
+                            Load(side.server, "read", side.volume, first, count, size, 0, connections, options.seconds)
+                        )
                 cpu = [statistics.median(load.nanoseconds / 1000 for load in turns[place]) for place in range(2)]
                 p99 = [statistics.median(load.p99 / 1000 for load in turns[place]) for place in range(2)]
                 ratio = statistics.median(a.nanoseconds / b.nanoseconds for a, b in zip(*turns.values()))
                 print(
-                    f"{name + ('-four-lost' if missing else ''):20} {connections:3} connections: {cpu[0]:7.1f} µs vs {cpu[1]:7.1f} µs of CPU: {ratio:.2f}x (goal 0.4x); "
-                    f"p99 {p99[0]:.1f} ms vs {p99[1]:.1f} ms", flush=True)
+                    f"{name + ('-four-lost' if missing else ''):20} {connections:3} connections: "
+                    f"{cpu[0]:7.1f} µs vs {cpu[1]:7.1f} µs of CPU: {ratio:.2f}x (goal 0.4x); "
+                    f"p99 {p99[0]:.1f} ms vs {p99[1]:.1f} ms",
+                    flush=True,
+                )
     for master, side in sides:
         side.server.stop()
         master.stop()
@@ -422,6 +498,7 @@ def measure_cutting(options, scratch):
         began = time.monotonic()
         call(side.server, method, side.volume)
         return time.monotonic() - began
+
     cuts, work, calm, busy, rebuilds = ({name: [] for name in ("varve", "weed")} for _ in range(5))
     for _ in range(options.turns):
         for _, large, _ in sides:
@@ -436,6 +513,7 @@ def measure_cutting(options, scratch):
 
             def read():
                 return Load(small.server, "read", small.volume, first, 1000, 1 << 10, 0, 16, options.seconds).p99 / 1000
+
             os.sync()
             calm[name].append(read())
             for shard in ("00", "03", "05", "11"):
@@ -450,6 +528,7 @@ def measure_cutting(options, scratch):
 
     def both(figures):
         return statistics.median(figures["varve"]), statistics.median(figures["weed"])
+
     ours, theirs = both(cuts)
     # SeaweedFS leaves the shards to the kernel; we wait until they are on the disk.
     print(f"cutting            {ours:.2f} s, with shards synced, vs {theirs:.2f} s without, for {count} MiB")
@@ -459,7 +538,10 @@ def measure_cutting(options, scratch):
     print(f"rebuilding         {ours:.2f} s vs {theirs:.2f} s, while files are read")
     for name in cuts:
         before, during = statistics.median(calm[name]), statistics.median(busy[name])
-        print(f"reading meanwhile  {name}: p99 {during:.1f} ms, {before:.1f} ms before: {during / before:.1f}x (goal 2x)", flush=True)
+        print(
+            f"reading meanwhile  {name}: p99 {during:.1f} ms, {before:.1f} ms before: {during / before:.1f}x (goal 2x)",
+            flush=True,
+        )
 
 
 def measure_benchmark(options, scratch):
@@ -473,10 +555,23 @@ def measure_benchmark(options, scratch):
             wait_for(lambda: f"127.0.0.1:{server.port}".encode() in get(master.url("/dir/status")), "server at the master")
             for kind in ("write", "read"):
                 before = server.cpu_nanoseconds()
-                text = subprocess.run([
-                    "taskset", "-c", "1", options.weed, "benchmark", f"-master=127.0.0.1:{master.port}", "-c=16", f"-n={count}", f"-{kind}Only",
-                    f"-list={scratch}/{server.name}.list",
-                ], capture_output=True, text=True, check=True).stdout
+                text = subprocess.run(
+                    [
+                        "taskset",
+                        "-c",
+                        "1",
+                        options.weed,
+                        "benchmark",
+                        f"-master=127.0.0.1:{master.port}",
+                        "-c=16",
+                        f"-n={count}",
+                        f"-{kind}Only",
+                        f"-list={scratch}/{server.name}.list",
+                    ],
+                    capture_output=True,
+                    text=True,
+                    check=True,
+                ).stdout
                 if not re.search(r"Failed requests: +0\n", text):
                     sys.exit(f"bench-volume: weed benchmark at {server.name}: {text}")
                 speed = float(re.search(r"Requests per second: +([0-9.]+)", text)[1])
@@ -490,7 +585,9 @@ def measure_benchmark(options, scratch):
         (cpu, speed), (their_cpu, their_speed) = (map(statistics.median, zip(*figures)) for figures in (ours, theirs))
         print(
             f"{'benchmark-' + kind:18}  16 connections: {cpu:7.1f} µs vs {their_cpu:7.1f} µs of CPU: {ratio:.2f}x "
-            f"(goal {goal}x: {'met' if ratio <= goal else 'missed'}); {speed:,.0f} a second vs {their_speed:,.0f}", flush=True)
+            f"(goal {goal}x: {'met' if ratio <= goal else 'missed'}); {speed:,.0f} a second vs {their_speed:,.0f}",
+            flush=True,
+        )
 
 
 def main():
@@ -506,13 +603,16 @@ def main():
 
     def wanted(name):
         return not options.rows or any(name.startswith(row) for row in options.rows)
+
     # nginx keeps every file open: some 13,000 of them.
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     scratch = tempfile.mkdtemp(prefix="bench-volume-")
     master = start_master(options.weed, f"{scratch}/master")
     servers = [
-        volume_server("varve", options.varve, f"{scratch}/varve", master), volume_server("weed", options.weed, f"{scratch}/weed", master),
-        start_nginx(f"{scratch}/nginx")]
+        volume_server("varve", options.varve, f"{scratch}/varve", master),
+        volume_server("weed", options.weed, f"{scratch}/weed", master),
+        start_nginx(f"{scratch}/nginx"),
+    ]
     try:
         files = Files(servers[2], f"{scratch}/nginx")
         sides = [Side(server, new_volume(master, server)) for server in servers[:2]]
