@@ -63,7 +63,7 @@ func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency]
 
 /// Code that several test targets share, in `Tests/Support/<name>`. It is optimized if benchmarks measure it, or if tests spend
 /// their time in it.
-func support(_ name: String, _ optimization: Optimization = .off, _ dependencies: [Target.Dependency])
+func support(_ name: String, _ optimization: Optimization, _ dependencies: [Target.Dependency])
   -> Target
 {
   .target(
@@ -73,7 +73,7 @@ func support(_ name: String, _ optimization: Optimization = .off, _ dependencies
 
 /// An executable that tests start, in `Tests/Probes/<folder>`.
 func probe(
-  _ name: String, _ folder: String, _ optimization: Optimization = .off, _ dependencies: [Target.Dependency]
+  _ name: String, _ folder: String, _ optimization: Optimization, _ dependencies: [Target.Dependency]
 ) -> Target {
   .executableTarget(
     name: name, dependencies: dependencies, path: "Tests/Probes/\(folder)",
@@ -438,35 +438,37 @@ let suites: [Target] = [
   tests(
     "WebSocketTests", in: "Platform",
     ["Core", "HTTPServer", "Runtime", "TestKit", "TLS", "WebSocket", "websocket-probe"]),
-  support("TestKit", ["Core", "Files", "Log", "Observability", "Runtime"]),
+  support("TestKit", .off, ["Core", "Files", "Log", "Observability", "Runtime"]),
   support("EchoService", .speed, ["Core", "GRPC", "Protobuf", "Runtime"]),
-  support("AccountsDomain", ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
-  support("BucketTestKit", ["HTTPClient", "Runtime", "S3", "TestKit"]),
   support(
-    "DomainTestKit", ["Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
+    "AccountsDomain", .off, ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
+  support("BucketTestKit", .off, ["HTTPClient", "Runtime", "S3", "TestKit"]),
+  support(
+    "DomainTestKit", .off, ["Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
   support("FilesTesting", .size, ["CLinux", "Core", "Files", "Runtime", "TestKit"]),
-  support("FilesTestKit", ["Core", "Files", "FilesProtocol", "Namespace", "Runtime", "TestKit"]),
+  support("FilesTestKit", .off, ["Core", "Files", "FilesProtocol", "Namespace", "Runtime", "TestKit"]),
   support("IdleClients", .speed, ["Core", "Runtime", "TestKit", "TLS"]),
-  support("KafkaTestKit", ["Core", "KafkaProtocol", "Log", "Runtime"]),
+  support("KafkaTestKit", .off, ["Core", "KafkaProtocol", "Log", "Runtime"]),
   support("TokenTestKit", .speed, ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
   // Processes that tests start, signal and kill.
   probe("crypto-release-check", "CryptoReleaseCheck", .speed, ["Core", "Crypto"]),
   probe(
-    "dos-probe", "DoSProbe",
+    "dos-probe", "DoSProbe", .off,
     [
       "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime", "TLS",
       "WebSocket",
     ]),
-  probe("lifecycle-probe", "LifecycleProbe", ["Observability", "Runtime"]),
-  probe("log-crash-probe", "LogCrashProbe", ["Core", "Files", "FilesTesting", "Log", "Runtime", "TestKit"]),
+  probe("lifecycle-probe", "LifecycleProbe", .off, ["Observability", "Runtime"]),
   probe(
-    "mount-probe", "MountProbe", ["FilesProtocol", "FilesTestKit", "Mount", "Observability", "Runtime"]),
-  probe("needle-crash-probe", "NeedleCrashProbe", ["Core", "Files", "Needles", "Runtime"]),
+    "log-crash-probe", "LogCrashProbe", .off, ["Core", "Files", "FilesTesting", "Log", "Runtime", "TestKit"]),
   probe(
-    "projection-crash-probe", "ProjectionCrashProbe",
+    "mount-probe", "MountProbe", .off, ["FilesProtocol", "FilesTestKit", "Mount", "Observability", "Runtime"]),
+  probe("needle-crash-probe", "NeedleCrashProbe", .off, ["Core", "Files", "Needles", "Runtime"]),
+  probe(
+    "projection-crash-probe", "ProjectionCrashProbe", .off,
     ["AccountsDomain", "Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
   probe(
-    "websocket-probe", "WebSocketProbe",
+    "websocket-probe", "WebSocketProbe", .off,
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
     "Canal", "Catalogue", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
