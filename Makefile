@@ -4,9 +4,10 @@ CONFIGURATION ?= release
 DATA ?= ./data
 PREFIX ?= /usr/local
 export PREFIX DESTDIR
+TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .DEFAULT_GOAL := help
-.PHONY: help run varve build volume install uninstall test crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-volume build-times coverage schemas clean
+.PHONY: help run varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-volume build-times coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
@@ -17,11 +18,11 @@ run: varve ## build varve and start a node on DATA (default ./data), with a port
 varve: ## build varve
 	@scripts/setup --run-only
 	@[ -d .build ] || echo "The first build takes about 9 minutes on 2 cores."
-	swift build -c $(CONFIGURATION) --product varve
+	scripts/build -c $(CONFIGURATION) --product varve
 
-build: ## build all targets and tests, debug
+build: ## build all programs and tests
 	@scripts/setup
-	swift build --build-tests
+	scripts/build -c $(CONFIGURATION) --build-tests --disable-xctest
 
 volume: varve ## build bin/varve-volume, a volume server that can be started by its path alone
 	@mkdir -p bin
@@ -33,25 +34,31 @@ install: varve ## install varve, its manual pages and shell completions in PREFI
 uninstall: ## remove what `make install` installed
 	@ops/install --remove
 
-test: ## build and run all tests, each fuzz target for a moment, and tests of optimized builds
+test: ## run the tests that every change must pass; PART=LogTests or PART=kafka selects a folder, ONLY=word tests in it
 	@scripts/setup
-	@scripts/test
+	@$(TEST) $(PART)
+
+test-long: ## the same at full length, with kill loops, whole foreign suites and every MySQL release
+	@scripts/setup
+	@$(TEST) --long $(PART)
 
 crash-test: ## test the log and the projection engine with thousands of simulated and real crashes
 	@scripts/setup
 	@scripts/crash-test
 
-test-sanitize: ## run the tests under AddressSanitizer, then ThreadSanitizer
+test-sanitize: ## run the Swift tests in debug builds under AddressSanitizer, then ThreadSanitizer
 	@scripts/setup
-	@scripts/test --sanitize address
-	@scripts/test --sanitize thread
+	@$(TEST) --sanitize address $(or $(PART),Swift)
+	@$(TEST) --sanitize thread $(or $(PART),Swift)
 
-lint: ## check formatting, source rules, shell scripts and generated code
+lint: ## check formatting, source rules, scripts and generated code
 	@scripts/setup
 	@scripts/lint
 
-format: ## format the Swift files
+format: ## format the Swift and Python files
+	@scripts/setup
 	swift format --in-place --recursive --parallel Package.swift Sources Tests Benchmarks/Sources
+	.venv/bin/ruff format
 
 fuzz: ## fuzz every target for FUZZ_SECONDS (default 600), or TARGET=name only
 	@scripts/setup

@@ -51,6 +51,7 @@ import Testing
       ("Runtime", "Platform/Runtime", "HTTPServer", "Platform/HTTPServer"),
       ("AdminGateway", "Gateways/AdminGateway", "Node", "Node"),
       ("Node", "Node", "varve", "varve"),
+      ("Node", "Node", "Commands", "Commands"),
     ])
   func rejectsForbiddenImports(from: String, fromPath: String, to: String, toPath: String) {
     let source = PackageTarget(name: from, path: "Sources/\(fromPath)", dependencies: [])
@@ -67,7 +68,8 @@ import Testing
 
   @Test(
     arguments: [
-      ("varve", "varve", "Node", "Node"),
+      ("varve", "varve", "Commands", "Commands"),
+      ("Commands", "Commands", "Node", "Node"),
       ("Node", "Node", "AdminGateway", "Gateways/AdminGateway"),
       ("SyncGateway", "Gateways/SyncGateway", "Sync", "Projections/Sync"),
       ("SyncGateway", "Gateways/SyncGateway", "HTTPServer", "Platform/HTTPServer"),

@@ -3,7 +3,7 @@ import TestKit
 
 /// The layers of the source tree, from the lowest.
 enum Layer {
-  case system, platform, log, dataPlane, projections, gateways, node, executables, tests
+  case system, platform, log, dataPlane, projections, gateways, node, commands, executables, tests
 }
 
 /// One target of the manifest.
@@ -26,6 +26,7 @@ struct PackageTarget {
     case "Projections": .projections
     case "Gateways": .gateways
     case "Node": .node
+    case "Commands", "RecordStreams": .commands
     default: .executables
     }
   }
@@ -112,11 +113,14 @@ enum ImportRules {
   /// The reason why an import is forbidden; nil when it is allowed.
   static func objection(to source: PackageTarget, importing destination: PackageTarget) -> String? {
     if destination.layer == .executables { return "nothing imports an executable" }
+    if destination.layer == .commands && ![.commands, .executables].contains(source.layer) {
+      return "only the program imports its commands"
+    }
     if destination.layer == .tests { return "only tests import tests" }
     if source.path == destination.path || destination.layer == .system { return nil }
     switch source.layer {
     case .system: return "a C library imports no Swift target"
-    case .node, .executables, .tests: return nil
+    case .node, .commands, .executables, .tests: return nil
     case .platform:
       guard destination.layer == .platform else { return "Platform imports nothing above it" }
       guard let from = level(of: source), let to = level(of: destination) else {
