@@ -1,5 +1,5 @@
 // swift-tools-version: 6.2
-// Every target with the targets that it may import. Imports point one way: varve → Gateways → Projections → Log →
+// Every target with the targets that it may import. Imports point one way: Commands → Gateways → Projections → Log →
 // Platform. docs/architecture.md says why; Tests/Program/ArchitectureTests fails on an edge that points the other way.
 
 import PackageDescription
