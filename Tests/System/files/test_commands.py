@@ -1,29 +1,29 @@
-"""The commands `varve files`: the scenarios of WormFS's tests by their ids, its configuration, the import, and --as-of.
-
-Usage: commands.py PROGRAM
-
-T-MD-10 compares two constants, and has nothing to observe.
-"""
+"""The commands `varve files`: storing, listing and verifying, earlier states, and the way from WormFS to Varve."""
 
 import concurrent.futures
 import datetime
 import glob
 import json
 import os
-import random
 import re
 import shutil
 import sqlite3
-import subprocess
-import sys
-import tempfile
 import uuid
+from random import randbytes
 
-import wormfs_directory as wormfs
-from files_node import ROOT, Node, expect, expect_in, read, wait, write
+import pytest
 
-FOUND, LOST, USAGE, DATA, CONFIGURATION = 3, 4, 64, 65, 78
-content = random.Random(1).randbytes
+from ..harness import ROOT, VARVE, run, wait
+from . import wormfs_directory as wormfs
+from .files_node import BAD_CONFIGURATION, BAD_DATA, DATA_LOST, ISSUES_FOUND, USAGE, FilesNode, read, write
+
+
+@pytest.fixture
+def node(folder, has_passed):
+    node = FilesNode.with_disks(folder, 6, {"files.stripe": "64KiB", "files.file_size_maximum": "2MiB"}).start()
+    yield node
+    if has_passed():
+        node.stop()
 
 
 def totals(node):
@@ -33,7 +33,7 @@ def totals(node):
 
 def verify(node, *options):
     """The exit code, the issues and the summary."""
-    result = node.files("verify", "--json", *options, code=None)
+    result = node.command("files", "verify", "--json", *options, code=None)
     lines = [json.loads(line) for line in result.stdout.splitlines()]
     return result.returncode, lines[:-1], lines[-1]
 
@@ -49,145 +49,196 @@ def at_once(function, values):
         return list(pool.map(function, values))
 
 
-# WormFS's scenarios
+# Storing and retrieving
 
 
-def check_empty(node):
-    expect("T-MD-02, T-SN-01, T-MD-07: a new store", totals(node), (0, 0, 0, 0))
-    expect("an empty list", node.files("list"), "No files stored.\n")
+def test_new_file_system_is_empty_and_healthy(node):
+    assert totals(node) == (0, 0, 0, 0)
+    assert node.files("list") == "No files stored.\n"
     code, issues, summary = verify(node, "--deep")
-    expect("T-IC-01: nothing to check", (code, issues, summary["files"]), (0, [], 0))
-    expect("T-CL-01: health-check", node.files("health-check"), "OK\n")
-    version = subprocess.run([node.program, "--version"], capture_output=True, text=True, check=True).stdout
-    expect("T-CL-02: version", bool(re.match(r"varve \d+\.\d+", version)), True)
+    assert (code, issues, summary["files"]) == (0, [], 0)
+    assert node.files("health-check") == "OK\n"
 
 
-def check_one_file(node):
+def test_version_is_printed():
+    assert re.match(r"varve \d+\.\d+", run([VARVE, "--version"]).stdout)
+
+
+def test_stored_file_is_listed_counted_and_spread_over_the_disks(node):
     # Smaller stripes have fewer chunks.
-    data = content(5120)
+    data = randbytes(5120)
     file = node.store("/test/one", data)
-    listed = [(entry["file_id"], entry["path"], entry["size"], entry["stripes"], entry["chunks"]) for entry in node.objects("list")]
-    expect("T-SN-02, T-IN-01, T-MD-03: list", listed, [(file, "/test/one", 5120, 1, 6)])
-    expect("T-SN-02, T-IN-01: content", node.retrieve(file), data)
-    expect("T-MD-07: totals", totals(node), (1, 1, 6, 5120))
-    expect("the table", node.files("list").splitlines(), [
-        "Stored files:", f"{'File ID':36} {'Path':50} {'Size':12} {'Stripes':8} {'Chunks':10}", "-" * 120,
-        f"{file} {'/test/one':50} {'5.0 KB':12} {'1':8} {'6':10}"])
+    listed = [
+        (entry["file_id"], entry["path"], entry["size"], entry["stripes"], entry["chunks"]) for entry in node.objects("list")
+    ]
+    assert listed == [(file, "/test/one", 5120, 1, 6)]
+    assert node.retrieve(file) == data
+    assert totals(node) == (1, 1, 6, 5120)
+    assert node.files("list").splitlines() == [
+        "Stored files:",
+        f"{'File ID':36} {'Path':50} {'Size':12} {'Stripes':8} {'Chunks':10}",
+        "-" * 120,
+        f"{file} {'/test/one':50} {'5.0 KB':12} {'1':8} {'6':10}",
+    ]
     stats = node.files("stats")
-    expect_in("stats", stats, "\n  Total files: 1\n  Total chunks: 6\n  Total size: 5.0 KB\n  Available space: ")
-    expect_in("stats", stats, "\n  Erasure coding: 4+2 (data+parity shards)\n  Stripe size: 64.0 KB\n")
+    assert "\n  Total files: 1\n  Total chunks: 6\n  Total size: 5.0 KB\n  Available space: " in stats
+    assert "\n  Erasure coding: 4+2 (data+parity shards)\n  Stripe size: 64.0 KB\n" in stats
     names = sorted(re.search(r"chunk_(\d+_\d+)", path)[1] for path in node.chunks())
-    expect("T-MD-01, T-MD-06: chunks are named by stripe and index", names, [f"0_{chunk}" for chunk in range(6)])
-    expect("T-MD-05: a chunk on each disk", [len(node.chunks(f"d{disk}")) for disk in range(6)], [1] * 6)
+    assert names == [f"0_{chunk}" for chunk in range(6)], "chunks are named by stripe and index"
+    assert [len(node.chunks(f"d{disk}")) for disk in range(6)] == [1] * 6, "a chunk on each disk"
     for mode in ("--quick", "--shallow", "--deep"):
         code, issues, summary = verify(node, mode)
-        expect(f"T-IC-02, T-IC-03: {mode}", (code, issues, summary["files"]), (0, [], 1))
+        assert (code, issues, summary["files"]) == (0, [], 1), mode
 
-    expect_in("T-MD-04: an existing path", node.store("/test/one", b"other", code=DATA), "/test/one exists")
-    expect("T-MD-04: nothing changed", (node.retrieve("/test/one"), totals(node)), (data, (1, 1, 6, 5120)))
-    file = node.store("/test/one", data * 2, "--replace")
-    expect("T-MD-03: another size", totals(node), (1, 1, 6, 10240))
+
+def test_existing_file_is_replaced_only_on_request(node):
+    data = randbytes(5120)
+    node.store("/test/one", data)
+    assert "/test/one exists" in node.store("/test/one", b"other", code=BAD_DATA)
+    assert (node.retrieve("/test/one"), totals(node)) == (data, (1, 1, 6, 5120))
+    node.store("/test/one", data * 2, "--replace")
+    assert totals(node) == (1, 1, 6, 10240)
+
+
+def test_deleting_a_file_leaves_the_others(node):
+    node.store("/test/one", randbytes(5120))
+    file = node.store("/test/one", randbytes(10240), "--replace")
     other = node.store("/test/two", b"two")
-    expect("output of delete", node.files("delete", "-f", file), "File deleted successfully!\n")
-    node.files("retrieve", "-f", file, "-o", "deleted", code=DATA)
-    expect("T-IN-04: the other file stays", (node.paths(), node.retrieve(other)), (["/test/two"], b"two"))
+    assert node.files("delete", "-f", file) == "File deleted successfully!\n"
+    node.files("retrieve", "-f", file, "-o", "deleted", code=BAD_DATA)
+    assert (node.paths(), node.retrieve(other)) == (["/test/two"], b"two"), "the other file stays"
     node.files("delete", "-f", other)
-    expect("T-SN-03, T-MD-06: all is deleted", (node.paths(), totals(node)), ([], (0, 0, 0, 0)))
+    assert (node.paths(), totals(node)) == ([], (0, 0, 0, 0))
 
 
-def check_errors(node):
+def test_failed_commands_leave_nothing_behind(node):
     deleted, unknown = node.files("restore"), str(uuid.uuid4())
-    node.files("store", "-f", "absent", "-p", "/a", code=DATA)
-    expect_in("T-IN-06, T-MD-09: retrieve", node.files("retrieve", "-f", unknown, "-o", "unknown", code=DATA), "there is no file")
-    expect("no output is left", [name for name in os.listdir(node.folder) if "unknown" in name], [])
-    expect_in("T-IN-06, T-MD-09: delete", node.files("delete", "-f", unknown, code=DATA), "there is no file")
+    node.files("store", "-f", "absent", "-p", "/a", code=BAD_DATA)
+    assert "there is no file" in node.files("retrieve", "-f", unknown, "-o", "unknown", code=BAD_DATA)
+    assert [name for name in os.listdir(node.folder) if "unknown" in name] == [], "no output is left"
+    assert "there is no file" in node.files("delete", "-f", unknown, code=BAD_DATA)
     node.files("delete", "-f", "no-id", code=USAGE)
-    expect_in("T-SN-06, T-IN-06: an empty file", node.store("/empty", b"", "--reject-empty", code=DATA), "is empty")
+    assert "is empty" in node.store("/empty", b"", "--reject-empty", code=BAD_DATA)
     node.store("relative", b"x", code=USAGE)
-    node.store("/a/../b", b"x", code=DATA)
-    expect_in("T-SN-04, T-IN-09: the size limit", node.store("/new/deep/large", content(3 << 20), code=DATA).lower(), "too large")
+    node.store("/a/../b", b"x", code=BAD_DATA)
+    assert "too large" in node.store("/new/deep/large", randbytes(3 << 20), code=BAD_DATA).lower()
     # The path is free only if the directories of the failed call are gone.
     node.store("/new", b"")
-    expect("failed calls leave nothing", (node.paths(), totals(node), node.files("restore")), (["/new"], (1, 0, 0, 0), deleted))
-    expect("an empty file", node.retrieve("/new"), b"")
+    assert (node.paths(), totals(node), node.files("restore")) == (["/new"], (1, 0, 0, 0), deleted), "failed calls leave nothing"
+    assert node.retrieve("/new") == b""
+
+
+def test_retrieving_keeps_pipes_links_and_modes(node):
+    node.store("/new", b"")
     pipe, link, private = (f"{node.folder}/{name}" for name in ("pipe", "link", "private"))
     os.mkfifo(pipe)
-    expect_in("a pipe is not replaced", node.files("retrieve", "-f", "/new", "-o", pipe, code=USAGE), "not a regular file")
+    assert "not a regular file" in node.files("retrieve", "-f", "/new", "-o", pipe, code=USAGE)
     os.chmod(write(private, "old"), 0o600)
     os.symlink(private, link)
     node.files("retrieve", "-f", "/new", "-o", link)
-    expect("links and modes stay", (os.path.islink(link), os.stat(private).st_mode & 0o777, read(private)), (True, 0o600, b""))
+    assert (os.path.islink(link), os.stat(private).st_mode & 0o777, read(private)) == (True, 0o600, b""), "links and modes stay"
 
 
-def check_many_files(node):
-    files = {f"/many/{size}": content(size) for size in (512, 1024, 1536, 2047, 200 << 10, 1 << 20)}
-    ids = at_once(lambda path: node.store(path, files[path]), files)
-    expect("T-IN-03, T-IN-10: content", at_once(node.retrieve, ids), list(files.values()))
-    expect("T-IN-03: total size", totals(node)[3], sum(map(len, files.values())))
+def store_many(node):
+    """Stores files of various sizes at once. Returns their content by path, and their IDs."""
+    files = {f"/many/{size}": randbytes(size) for size in (512, 1024, 1536, 2047, 200 << 10, 1 << 20)} | {"/new": b""}
+    return files, at_once(lambda path: node.store(path, files[path]), files)
+
+
+def test_files_of_many_sizes_are_stored_at_once(node):
+    files, ids = store_many(node)
+    assert at_once(node.retrieve, ids) == list(files.values())
+    assert totals(node)[3] == sum(map(len, files.values()))
     large = node.objects("list", "--prefix", f"/many/{200 << 10}")[0]
-    expect("T-IN-02: stripes and chunks", (large["stripes"], large["chunks"]), (4, 24))
+    assert (large["stripes"], large["chunks"]) == (4, 24)
     sizes = [line[88:100].strip() for line in node.files("list").splitlines()[3:]]
-    expect("T-CL-03: sizes", sizes, ["1.0 KB", "1.0 MB", "1.5 KB", "2.0 KB", "200.0 KB", "512 B", "0 B"])
-
-    versions = [content(100_000) for _ in range(4)]
-    codes = [result.returncode for result in at_once(lambda data: node.store("/race", data, code=None), versions)]
-    expect("one of a race wins", sorted(codes), [0, DATA, DATA, DATA])
-    expect("the content of the winner", node.retrieve("/race"), versions[codes.index(0)])
-    return files
+    assert sizes == ["1.0 KB", "1.0 MB", "1.5 KB", "2.0 KB", "200.0 KB", "512 B", "0 B"]
 
 
-def check_restart(node, files):
+def test_one_of_several_stores_to_a_path_wins(node):
+    def store(data):
+        return node.command("files", "store", "-f", node.source(data), "-p", "/race", code=None).returncode
+
+    versions = [randbytes(100_000) for _ in range(4)]
+    codes = at_once(store, versions)
+    assert sorted(codes) == [0, BAD_DATA, BAD_DATA, BAD_DATA], "one of a race wins"
+    assert node.retrieve("/race") == versions[codes.index(0)], "the content of the winner"
+
+
+def test_files_survive_a_crash_and_are_listed_without_a_node(node):
+    files, _ = store_many(node)
     before = node.objects("list"), totals(node)
     node.kill()
-    expect("T-IN-05, T-MD-08: without a node", (node.objects("list"), totals(node)), before)
+    assert (node.objects("list"), totals(node)) == before
     node.start()
-    expect("T-IN-05: content", at_once(node.retrieve, files), list(files.values()))
+    assert at_once(node.retrieve, files) == list(files.values())
 
 
-def check_damage(node):
-    known, data = set(node.chunks()), content(150_000)
+def test_damage_is_reported_and_tolerated_up_to_the_parity(node):
+    data = randbytes(150_000)
+    node.store("/intact", randbytes(5000))
+    known = set(node.chunks())
     file = node.store("/damaged", data)
     chunks = {re.search(r"chunk_(\d+_\d+)", path)[1]: path for path in node.chunks() if path not in known}
     flip(chunks["1_5"], -1)
-    expect("T-IC-05: --quick reads no content", verify(node, "--quick", "--file", file)[:2], (0, []))
+    assert verify(node, "--quick", "--file", file)[:2] == (0, []), "--quick reads no content"
     code, issues, _ = verify(node, "--shallow", "--file", file)
     found = [(issue["file_id"], issue["stripe"], issue["chunk"], bool(issue["type"] and issue["severity"])) for issue in issues]
-    expect("T-IC-04, T-IC-05: an issue", (code, found), (FOUND, [(file, 1, 5, True)]))
+    assert (code, found) == (ISSUES_FOUND, [(file, 1, 5, True)])
     node.stop()
     for name in ("0_0", "0_1", "1_2", "2_3", "2_4"):
         os.remove(chunks[name])
-    expect("T-IN-07: two chunks of each stripe are lost", node.retrieve(file), data)
+    assert node.retrieve(file) == data, "two chunks of each stripe are lost"
     for name, path in chunks.items():
         if name in ("2_0", "2_1", "2_2"):
             os.remove(path)
     code, issues, summary = verify(node, "--deep", "--file", file)
-    expect("T-IC-06: lost data", (code, summary["lost_stripes"], "critical" in {issue["severity"].lower() for issue in issues}), (LOST, 1, True))
-    expect("a lost file", node.files("retrieve", "-f", file, "-o", "lost", code=None).returncode != 0, True)
-    expect("no output is left", glob.glob(f"{node.folder}/*lost*") + glob.glob(f"{node.folder}/.*lost*"), [])
+    assert (code, summary["lost_stripes"], "critical" in {issue["severity"].lower() for issue in issues}) == (DATA_LOST, 1, True)
+    assert node.command("files", "retrieve", "-f", file, "-o", "lost", code=None).returncode != 0
+    assert glob.glob(f"{node.folder}/*lost*") + glob.glob(f"{node.folder}/.*lost*") == [], "no output is left"
 
 
-# The past
+def test_policy_without_parity_is_ignored_with_a_warning(folder):
+    """The cluster accepts a policy without parity, which files cannot have."""
+    with FilesNode.with_disks(folder, 6) as node:
+        node.files("list")
+        node.command("cluster", "policy", "set", "/bare", "-k", "2", "-m", "0")
+        node.start().store("/bare/file", randbytes(5000))
+        assert (len(node.chunks()), len(node.lines("policy ignored"))) == (6, 1)
 
 
-def check_past(node):
+# Earlier states
+
+
+def test_listing_shows_an_earlier_time_or_offset(node):
+    store_many(node)
+    node.store("/race", b"race")
     before = node.paths()
     # Events have milliseconds.
-    moment = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(milliseconds=2)
-    wait("the clock", lambda: datetime.datetime.now(datetime.timezone.utc) > moment)
-    offset = next(json.loads(line)["position"] for line in node.run("projections", "list", "--json").splitlines() if '"files"' in line)
+    moment = datetime.datetime.now(datetime.UTC) + datetime.timedelta(milliseconds=2)
+    wait("the clock", lambda: datetime.datetime.now(datetime.UTC) > moment)
+    projections = node.command("projections", "list", "--json").stdout
+    offset = next(json.loads(line)["position"] for line in projections.splitlines() if '"files"' in line)
     node.files("delete", "-f", "/race")
     node.store("/later", b"later")
-    expect("--as-of a time", node.paths("--as-of", moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")), before)
-    expect("--as-of an offset", node.paths("--as-of", str(offset)), before)
-    expect("--as-of the beginning", node.files("list", "--as-of", "0"), "No files stored.\n")
-    expect("--as-of the end", node.objects("list", "--as-of", "end"), node.objects("list"))
-    expect("--as-of with a prefix", node.paths("--as-of", str(offset), "--prefix", "/ra"), ["/race"])
-    expect("temporary files", glob.glob(f"{node.folder}/varve-files-*"), [])
-    expect_in("replay --verify", node.run("replay", "--verify"), "files.inodes")
-    expect_in("replay", node.run("replay", "--projection", "files"), "rebuilt as generation")
+    assert node.paths("--as-of", moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")) == before
+    assert node.paths("--as-of", str(offset)) == before
+    assert node.files("list", "--as-of", "0") == "No files stored.\n"
+    assert node.objects("list", "--as-of", "end") == node.objects("list")
+    assert node.paths("--as-of", str(offset), "--prefix", "/ra") == ["/race"], "--as-of with a prefix"
+    assert glob.glob(f"{node.folder}/varve-files-*") == []
 
 
-# Configuration
+def test_tables_are_rebuilt_from_the_log(node):
+    files, _ = store_many(node)
+    node.files("delete", "-f", "/new")
+    del files["/new"]
+    assert "files.inodes" in node.command("replay", "--verify").stdout
+    assert "rebuilt as generation" in node.command("replay", "--projection", "files").stdout
+    assert at_once(node.retrieve, files) == list(files.values())
+
+
+# WormFS's configuration
 
 NODE_ID = "550e8400-e29b-41d4-a716-446655440000"
 # As WormFS writes it.
@@ -201,42 +252,58 @@ erasure_config:
 min_free_space: 1024
 max_file_size: 107374182400
 """
+EXAMPLE = (ROOT / "docs/examples/storage_node.yaml").read_text()
+CONFIGURATION = "config/storage_node.yaml"
 
 
-def check_configuration(program, folder):
-    node = Node(program, folder, "-c", "config/storage_node.yaml")
+def show_configuration(folder, text, *options, code=0):
+    write(folder / CONFIGURATION, text)
+    return run([VARVE, "config", "show", "-c", CONFIGURATION, *options], cwd=folder, code=code)
 
-    def show(text, *options, code=0):
-        write(f"{folder}/config/storage_node.yaml", text)
-        if code:
-            return node.run("config", "show", code=code)
-        result = node.run("config", "show", "--format", "json", *options, code=None)
-        expect(result.stderr, result.returncode, 0)
-        return {entry["key"]: entry["value"] for entry in json.loads(result.stdout)}, result.stderr
 
-    values, warnings = show(PLAIN)
+def show(folder, text, *options):
+    """The values of a configuration by key, and the warnings."""
+    result = show_configuration(folder, text, "--format", "json", *options)
+    return {entry["key"]: entry["value"] for entry in json.loads(result.stdout)}, result.stderr
+
+
+def test_plain_wormfs_configuration_is_translated(folder):
+    values, warnings = show(folder, PLAIN)
     keys = ("data", "files.node", "files.data_chunks", "files.allow_fewer_disks")
-    expect("T-SN-05: the plain form", ([values[key] for key in keys], warnings), (["data/varve", NODE_ID, 4, True], ""))
-    expect("a disk beside WormFS's chunks", values["files.disks"]["default"]["path"], "data/chunks/varve")
-    expect("options override it", show(PLAIN, "--set", "files.data_chunks=3")[0]["files.data_chunks"], 3)
-    expect_in("unknown keys", show(PLAIN + "colour: red\nchunk_placement: {x: 1}\n")[1], "without effect: colour, chunk_placement.x\n")
+    assert ([values[key] for key in keys], warnings) == (["data/varve", NODE_ID, 4, True], "")
+    assert values["files.disks"]["default"]["path"] == "data/chunks/varve", "a disk beside WormFS's chunks"
+    assert show(folder, PLAIN, "--set", "files.data_chunks=3")[0]["files.data_chunks"] == 3
+    assert "without effect: colour, chunk_placement.x\n" in show(folder, PLAIN + "colour: red\nchunk_placement: {x: 1}\n")[1]
 
-    example = read(f"{ROOT}/docs/examples/storage_node.yaml").decode()
-    values, warnings = show(example)
-    expect("the example", (sorted(values["files.disks"]), values["files.parity_chunks"]), (["primary", "secondary", "tertiary"], 1))
-    expect("scrubbing", values["files.scrub.rate"].replace(" ", ""), "10MiB")
-    expect_in("keys that do not apply", warnings, "without effect: networking\n")
-    expect_in("too few disks", show(example.replace("data_shards: 2", "data_shards: 4"))[1], "3 disks are too few for 5 shards")
-    values, warnings = show(example + "storage_root: single\n")
-    expect("storage_root comes first", (list(values["files.disks"]), "storage_config.disks" in warnings), (["default"], True))
 
-    for text, old, new, key in (
-        (PLAIN, "1024", "0", "min_free_space"), (PLAIN, "107374182400", "0", "max_file_size"), (PLAIN, NODE_ID, "x", "node_id"),
-        (PLAIN, "data_shards: 4", "data_shards: 0", "erasure_config.data_shards"), (PLAIN, "65536", "large", "erasure_config.stripe_size"),
-        (PLAIN, "data_shards: 4", "data_shards: 254", "erasure_config.parity_shards"), (example, "secondary", "primary", "storage_config.disks"),
-    ):
-        expect_in(f"T-IN-08: {new} for {old}", show(text.replace(old, new), code=CONFIGURATION), key)
-    expect_in("our files stay strict", show("data: x\nstorage_root: y\n", code=CONFIGURATION), "storage_root: no such key")
+def test_wormfs_configuration_with_several_disks_is_translated(folder):
+    values, warnings = show(folder, EXAMPLE)
+    assert (sorted(values["files.disks"]), values["files.parity_chunks"]) == (["primary", "secondary", "tertiary"], 1)
+    assert values["files.scrub.rate"].replace(" ", "") == "10MiB"
+    assert "without effect: networking\n" in warnings
+    assert "3 disks are too few for 5 shards" in show(folder, EXAMPLE.replace("data_shards: 2", "data_shards: 4"))[1]
+    values, warnings = show(folder, EXAMPLE + "storage_root: single\n")
+    assert (list(values["files.disks"]), "storage_config.disks" in warnings) == (["default"], True)
+
+
+INVALID_VALUES = [
+    (PLAIN, "1024", "0", "min_free_space"),
+    (PLAIN, "107374182400", "0", "max_file_size"),
+    (PLAIN, NODE_ID, "x", "node_id"),
+    (PLAIN, "data_shards: 4", "data_shards: 0", "erasure_config.data_shards"),
+    (PLAIN, "65536", "large", "erasure_config.stripe_size"),
+    (PLAIN, "data_shards: 4", "data_shards: 254", "erasure_config.parity_shards"),
+    (EXAMPLE, "secondary", "primary", "storage_config.disks"),
+]
+
+
+@pytest.mark.parametrize("text, old, new, key", INVALID_VALUES, ids=[case[3] for case in INVALID_VALUES])
+def test_invalid_wormfs_value_is_refused_with_its_key(folder, text, old, new, key):
+    assert key in show_configuration(folder, text.replace(old, new), code=BAD_CONFIGURATION).stderr
+
+
+def test_own_configuration_does_not_accept_wormfs_keys(folder):
+    assert "storage_root: no such key" in show_configuration(folder, "data: x\nstorage_root: y\n", code=BAD_CONFIGURATION).stderr
 
 
 # Import
@@ -247,17 +314,16 @@ def snapshot(root):
 
 
 def import_files(node, root, code):
-    result = node.files("import", root, "--json", code=None)
-    expect(f"exit code of the import\n{result.stdout}{result.stderr}", result.returncode, code)
+    result = node.command("files", "import", root, "--json", code=code)
     return {line["file_id"]: line for line in map(json.loads, result.stdout.splitlines())}
 
 
-def check_import(program, folder):
+def test_import_takes_what_is_readable_and_reports_the_rest(folder):
     root, files = f"{folder}/wormfs", {}
     wormfs.create(root)
 
     def add(path, size, stored=None, **options):
-        data = content(size)
+        data = randbytes(size)
         file, chunks = wormfs.store(root, path, data, **options)
         files[file] = (stored or path, data)
         return file, chunks
@@ -274,101 +340,71 @@ def check_import(program, folder):
     nameless, chunks = add("/nameless", 9000)
     write(f"{chunks}/chunk_index.json", "{")
     files[nameless] = (f"/lost+found/{nameless}", files[nameless][1])
-    overwritten, chunks = wormfs.store(root, "/earlier", content(9000))
+    overwritten, chunks = wormfs.store(root, "/earlier", randbytes(9000))
     add("/same hash", 100, folder=chunks)
 
-    lost, lost_chunks = wormfs.store(root, "/gone/lost", lost_data := content(9000))
+    lost, lost_chunks = wormfs.store(root, "/gone/lost", lost_data := randbytes(9000))
     for chunk in range(3):
         os.rename(f"{lost_chunks}/chunk_1_{chunk}.dat", f"{folder}/chunk_1_{chunk}.dat")
-    wrong, wrong_chunks = wormfs.store(root, "/gone/wrong", content(100), checksum=1)
-    short, short_chunks = wormfs.store(root, "/gone/short", content(9000))
+    wrong, wrong_chunks = wormfs.store(root, "/gone/wrong", randbytes(100), checksum=1)
+    short, short_chunks = wormfs.store(root, "/gone/short", randbytes(9000))
     for path in glob.glob(f"{short_chunks}/chunk_2_*"):
         os.remove(path)
     taken, _ = wormfs.store(root, "/taken", b"theirs")
 
-    with Node.with_disks(program, f"{folder}/node", 3, "files.data_chunks=2", "files.parity_chunks=1").start() as node:
+    with FilesNode.with_disks(folder / "node", 3, {"files.data_chunks": 2, "files.parity_chunks": 1}).start() as node:
         node.store("/taken", b"ours")
-        node.files("import", node.folder, code=DATA)
+        node.files("import", node.folder, code=BAD_DATA)
         before = snapshot(root)
-        report = import_files(node, root, LOST)
-        outcomes = dict.fromkeys(files, "imported") | dict.fromkeys((lost, wrong, short, overwritten), "unreadable") | {taken: "refused"}
-        expect("outcomes", {file: line["outcome"] for file, line in report.items()}, outcomes)
-        expect("damage is reported", report[damaged]["note"], "6 chunks were missing or corrupt")
-        expect("paths", node.paths(), sorted([path for path, _ in files.values()] + ["/taken"]))
-        expect("content by id", at_once(node.retrieve, files), [data for _, data in files.values()])
-        expect("the existing file", node.retrieve("/taken"), b"ours")
-        expect("nothing of failed files", re.findall("upload|gone", node.files("restore")), [])
-        expect("chunks are spread", all(node.chunks(f"d{disk}") for disk in range(3)), True)
+        report = import_files(node, root, DATA_LOST)
+        outcomes = (
+            dict.fromkeys(files, "imported") | dict.fromkeys((lost, wrong, short, overwritten), "unreadable") | {taken: "refused"}
+        )
+        assert {file: line["outcome"] for file, line in report.items()} == outcomes
+        assert report[damaged]["note"] == "6 chunks were missing or corrupt"
+        assert node.paths() == sorted([path for path, _ in files.values()] + ["/taken"])
+        assert at_once(node.retrieve, files) == [data for _, data in files.values()]
+        assert node.retrieve("/taken") == b"ours"
+        assert re.findall("upload|gone", node.files("restore")) == [], "nothing of failed files"
+        assert all(node.chunks(f"d{disk}") for disk in range(3))
         tables = sqlite3.connect(f"file:{glob.glob(f'{node.folder}/data/projections/files/*.sqlite')[0]}?mode=ro", uri=True)
         times = dict(tables.execute("SELECT file_id, modified_ns FROM inodes"))
         tables.close()
-        expect("times", {times[uuid.UUID(file).bytes] for file in files if file != nameless}, {1_700_000_000_123_456_789})
-        expect("the source is unchanged", snapshot(root) == before, True)
+        assert {times[uuid.UUID(file).bytes] for file in files if file != nameless} == {1_700_000_000_123_456_789}
+        assert snapshot(root) == before, "the source is unchanged"
 
         os.rename(f"{folder}/chunk_1_0.dat", f"{lost_chunks}/chunk_1_0.dat")
         for path in (wrong_chunks, short_chunks, chunks):
             shutil.rmtree(path)
         node.stop()
-        result = node.files("import", root, code=None)
-        expect("again, without a node", (result.returncode, result.stdout.splitlines()[-1]),
-               (FOUND, "1 files imported (8.8 KB), 6 present already, 1 refused, 0 unreadable"))
-        expect_in("the refusal", result.stdout, f"refused: /taken ({wormfs.folder_of('/taken')}): /taken exists")
-        expect("the file that was lost", node.retrieve(lost), lost_data)
+        result = node.command("files", "import", root, code=ISSUES_FOUND)
+        assert result.stdout.splitlines()[-1] == "1 files imported (8.8 KB), 6 present already, 1 refused, 0 unreadable"
+        assert f"refused: /taken ({wormfs.folder_of('/taken')}): /taken exists" in result.stdout
+        assert node.retrieve(lost) == lost_data, "the file that was lost"
 
 
-def check_moving(program, folder):
+def test_moving_from_wormfs_leaves_its_chunks_untouched(folder):
     """The steps of docs/files-wormfs.md."""
-    root, data = f"{folder}/data/chunks", content(100_000)
+    root, data = f"{folder}/data/chunks", randbytes(100_000)
     wormfs.create(root)
     file, _ = wormfs.store(root, "/moved", data)
     for path in glob.glob(f"{root}/*/*/*"):
         os.utime(path, (0, 0))
-    before = snapshot(root)
-    write(f"{folder}/config/storage_node.yaml", PLAIN)
-    with Node(program, folder, "-c", "config/storage_node.yaml") as node:
-        expect("the import", node.files("import", "data/chunks"), "1 files imported (97.7 KB), 0 present already, 0 refused, 0 unreadable\n")
+    write(folder / CONFIGURATION, PLAIN)
+    with FilesNode(folder, options=["-c", CONFIGURATION]) as node:
+        assert node.files("import", "data/chunks") == "1 files imported (97.7 KB), 0 present already, 0 refused, 0 unreadable\n"
         node.start()
-        remote = Node(program, folder, "--node", node.address, "--key-file", "data/varve/identities/local.psk")
+        remote = FilesNode(folder, options=["--node", node.address, "--key-file", "data/varve/identities/local.psk"])
         second, _ = wormfs.store(root, "/second", b"second")
         before = snapshot(root)
         outcomes = {id: line["outcome"] for id, line in import_files(remote, "data/chunks", 0).items()}
-        expect("a repeated import, with --node", outcomes, {file: "present", second: "imported"})
+        assert outcomes == {file: "present", second: "imported"}, "a repeated import, with --node"
         node.files("repair", "--orphans")
-        expect("the content", node.retrieve(file), data)
+        assert node.retrieve(file) == data
         node.files("delete", "-f", file)
-        expect_in("a deleted file keeps its id", import_files(node, "data/chunks", FOUND)[file]["note"], "a deleted file has the id")
-        write(f"{folder}/varve.yaml", Node(program, folder, *node.options).run("config", "show", "--format", "yaml"))
-    expect_in("the converted configuration", Node(program, folder, "-c", "varve.yaml").files("restore"), file)
-    other = Node(program, folder, "--data", "other", "--set", "files.disks={a: {path: data/chunks}}")
-    expect_in("WormFS's directory as a disk", other.files("list", code=CONFIGURATION), "has chunks of WormFS")
-    expect("WormFS's chunks are unchanged", (snapshot(root) == before, glob.glob(f"{root}/.*")), (True, []))
-
-
-def check_unusable_policy(program, folder):
-    """The cluster accepts a policy without parity, which files cannot have."""
-    with Node.with_disks(program, folder, 6) as node:
-        node.files("list")
-        node.run("cluster", "policy", "set", "/bare", "-k", "2", "-m", "0")
-        node.start().store("/bare/file", content(5000))
-        expect("chunks and warnings", (len(node.chunks()), len(node.lines("policy ignored"))), (6, 1))
-
-
-def check_scenarios(program, folder):
-    with Node.with_disks(program, folder, 6, "files.stripe=64KiB", "files.file_size_maximum=2MiB").start() as node:
-        check_empty(node)
-        check_one_file(node)
-        check_errors(node)
-        check_restart(node, check_many_files(node))
-        check_past(node)
-        check_damage(node)
-
-
-def main():
-    with tempfile.TemporaryDirectory(prefix="varve-files-") as folder:
-        for check in (check_scenarios, check_unusable_policy, check_configuration, check_import, check_moving):
-            check(sys.argv[1], f"{folder}/{check.__name__}")
-    print("files commands: ok")
-
-
-if __name__ == "__main__":
-    main()
+        assert "a deleted file has the id" in import_files(node, "data/chunks", ISSUES_FOUND)[file]["note"]
+        write(f"{folder}/varve.yaml", show_configuration(folder, PLAIN, "--format", "yaml").stdout)
+    assert file in FilesNode(folder, options=["-c", "varve.yaml"]).files("restore")
+    other = FilesNode(folder, {"files.disks": {"a": {"path": "data/chunks"}}}, ["--data", "other"])
+    assert "has chunks of WormFS" in other.files("list", code=BAD_CONFIGURATION)
+    assert (snapshot(root) == before, glob.glob(f"{root}/.*")) == (True, []), "WormFS's chunks are unchanged"

@@ -1,7 +1,4 @@
-"""The API of the file system against hostile clients: grpcio, with OpenSSL's s_client for the pre-shared keys.
-
-Usage: hostile.py PROGRAM
-"""
+"""The API of the file system against hostile clients: grpcio, with OpenSSL's s_client for the pre-shared keys."""
 
 import contextlib
 import errno
@@ -9,18 +6,17 @@ import itertools
 import os
 import queue
 import socket
-import subprocess
-import sys
-import tempfile
 import threading
 import uuid
 import zlib
 
 import grpc
+import pytest
 from google.protobuf import descriptor_pool, message_factory
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
-from files_node import PATIENCE, Node, expect, read, wait, write
+from ..harness import PATIENCE, Process, run, wait
+from .files_node import FilesNode, read, write
 
 SERVICE = "wormfs.WormFSService"
 USERS = {"root": "role=admin", "alice": "uid=1000", "bob": "uid=1001", "carol": "uid=1002", "reader": "uid=1003\nrole=readonly"}
@@ -31,6 +27,15 @@ PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0
 
 def s_client(node, *options):
     return ["openssl", "s_client", "-quiet", "-nocommands", "-no_ign_eof", "-alpn", "h2", "-connect", node.address, *options]
+
+
+def key_options(user, key):
+    return "-psk_identity", user, "-psk", key
+
+
+def try_handshake(node, *options):
+    """Sends the preface of HTTP/2, and returns the result of s_client when the node has closed the connection."""
+    return run(s_client(node, *options, "-ign_eof"), input=PREFACE, text=False, code=None)
 
 
 class Refused(Exception):
@@ -52,12 +57,13 @@ class Client:
             self.channel = grpc.insecure_channel(f"unix:{path}", [("grpc.default_authority", "localhost")])
             ready = grpc.channel_ready_future(self.channel)
             with listener.accept()[0] as connection:
-                self.tunnel = subprocess.Popen(
-                    s_client(node, "-tls1_3", "-psk_identity", user, "-psk", KEYS[user]),
-                    stdin=connection, stdout=connection, stderr=subprocess.DEVNULL)
+                command = s_client(node, "-tls1_3", *key_options(user, KEYS[user]))
+                self.tunnel = Process(command, node.folder / "tunnels.log", stdin=connection, stdout=connection)
         ready.result(PATIENCE)
         if not Client.service:
-            Client.service = descriptor_pool.DescriptorPool(ProtoReflectionDescriptorDatabase(self.channel)).FindServiceByName(SERVICE)
+            Client.service = descriptor_pool.DescriptorPool(ProtoReflectionDescriptorDatabase(self.channel)).FindServiceByName(
+                SERVICE
+            )
 
     def __enter__(self):
         return self
@@ -65,7 +71,6 @@ class Client:
     def __exit__(self, *error):
         self.channel.close()
         self.tunnel.kill()
-        self.tunnel.wait()
 
     def stream(self, name, requests, session=None):
         """On the wire every call is a stream in both directions. A request is a dictionary or bytes."""
@@ -93,7 +98,9 @@ class Client:
 
     def refused(self, number, name, cause=None, session=None, /, **fields):
         """Expects an errno, and with a cause also the line of the log."""
-        expect(f"{name} {fields} of {self.user}", os.strerror(self.outcome(name, fields, session=session)[1]), os.strerror(number))
+        assert os.strerror(self.outcome(name, fields, session=session)[1]) == os.strerror(number), (
+            f"{name} {fields} of {self.user}"
+        )
         if cause is not None:
             logged(self.node, "call refused", user=self.user, method=name, cause=cause)
 
@@ -102,43 +109,84 @@ def logged(node, message, count=1, **fields):
     wait(f"the log line '{message}' {fields}", lambda: len(node.lines(message, **fields)) >= count)
 
 
-def check_handshakes(node):
-    def key(user, digits):
-        return "-psk_identity", user, "-psk", digits
+@pytest.fixture
+def node(folder):
+    settings = {
+        "files.data_chunks": 2,
+        "files.parity_chunks": 1,
+        "files.identities": "identities",
+        "files.open_files_maximum": OPEN_FILES,
+        "files.sessions_maximum": SESSIONS,
+        "log.level": "debug",
+    }
+    node = FilesNode.with_disks(folder, 3, settings)
+    for name, properties in USERS.items():
+        node.add_user(name, KEYS[name], properties)
+    return node.start()
 
+
+@pytest.fixture
+def root(node):
+    with Client(node, "root") as client:
+        yield client
+
+
+@pytest.fixture
+def alice(node):
+    with Client(node, "alice") as client:
+        yield client
+
+
+@pytest.fixture
+def bob(node):
+    with Client(node, "bob") as client:
+        yield client
+
+
+@pytest.fixture
+def home(root):
+    """The inode number of /home, in which all users may create files."""
+    return root.Mkdir(parent=1, name=b"home", mode=0o1777).attr.ino
+
+
+def test_handshakes_without_the_right_key_fail(node):
     attempts = {
-        "a wrong key": ("-tls1_3", *key("alice", KEYS["bob"])), "an unknown user": ("-tls1_3", *key("mallory", KEYS["bob"])),
-        "a path as the user": ("-tls1_3", *key("../identities/alice", KEYS["alice"])), "no key": ("-tls1_3",),
-        "TLS 1.2": ("-tls1_2", *key("alice", KEYS["alice"])),
+        "a wrong key": ("-tls1_3", *key_options("alice", KEYS["bob"])),
+        "an unknown user": ("-tls1_3", *key_options("mallory", KEYS["bob"])),
+        "a path as the user": ("-tls1_3", *key_options("../identities/alice", KEYS["alice"])),
+        "no key": ("-tls1_3",),
+        "TLS 1.2": ("-tls1_2", *key_options("alice", KEYS["alice"])),
     }
     for count, (what, options) in enumerate(attempts.items(), 1):
-        result = subprocess.run(s_client(node, *options, "-ign_eof"), input=PREFACE, capture_output=True, timeout=PATIENCE)
-        expect(f"{what}: {result.stderr}", (result.stdout, b"alert" in result.stderr), (b"", True))
+        result = try_handshake(node, *options)
+        assert result.stdout == b"" and b"alert" in result.stderr, what
         logged(node, "TLS handshake failed", count)
     logged(node, "unknown user refused", user="mallory")
     host, port = node.address.split(":")
     with socket.create_connection((host, int(port)), PATIENCE) as plain, contextlib.suppress(ConnectionResetError):
         plain.sendall(PREFACE)
-        expect("plaintext gets at most an alert", plain.recv(1) in (b"", b"\x15"), True)
+        assert plain.recv(1) in (b"", b"\x15"), "plaintext gets at most an alert"
     logged(node, "TLS handshake failed", len(attempts) + 1)
 
 
-def check_messages(node, alice):
+@pytest.mark.parametrize("user", ["alice", "root"])
+def test_malformed_messages_do_not_end_the_node(node, home, user, request):
+    client = request.getfixturevalue(user)
     for message in (b"\x0a\x7f", b"\xff" * 11, b"\x0a\x03\x12\x01\xff", b"\x7b" * 10_000):
-        expect(f"malformed {message[:12]}", alice.outcome("GetAttr", message)[0] in ("INTERNAL", "INVALID_ARGUMENT"), True)
+        assert client.outcome("GetAttr", message)[0] in ("INTERNAL", "INVALID_ARGUMENT"), f"malformed {message[:12]}"
     logged(node, "gRPC call failed", method="GetAttr")
-    expect("a message of 64 MiB", alice.outcome("GetAttr", bytes(64 << 20))[0], "RESOURCE_EXHAUSTED")
+    assert client.outcome("GetAttr", bytes(64 << 20))[0] == "RESOURCE_EXHAUSTED", "a message of 64 MiB"
     # No method ends the node, whatever it gets.
     largest = b"".join(bytes([field << 3]) + b"\xff" * 9 + b"\x01" for field in range(1, 15))
-    for method in alice.service.methods:
+    for method in client.service.methods:
         if method.name not in ("WatchEvents", "CloseSession", "OpenSession"):
             for requests in ((), (b"",), (largest,)):
                 with contextlib.suppress(IndexError):
-                    alice.outcome(method.name, *requests)
-    expect("the node serves", alice.HealthCheck().status, 1)
+                    client.outcome(method.name, *requests)
+    assert client.HealthCheck().status == 1
 
 
-def check_paths(alice, home):
+def test_invalid_paths_and_names_are_refused(alice, home):
     for path, cause in (("/home/../secret", ". or .."), ("/home/./a", ". or .."), ("/home/a\0b", "NUL")):
         alice.refused(errno.EINVAL, "GetAttr", cause, ref={"path": path})
         alice.refused(errno.EINVAL, "StoreFile", cause, path=path)
@@ -153,7 +201,7 @@ def check_paths(alice, home):
     alice.refused(errno.ENOENT, "RetrieveFile", ref={"path": "/home/out"})
 
 
-def check_permissions(root, alice, bob, home):
+def test_users_cannot_reach_the_files_of_others(root, alice, bob, home):
     alice.StoreFile(path="/home/own", mode=0o600, data=b"secret")
     own = {"path": "/home/own"}
     alice.SetXattr(ref=own, name=b"user.note", value=b"secret")
@@ -164,27 +212,40 @@ def check_permissions(root, alice, bob, home):
     bob.refused(errno.EPERM, "SetAttr", "", ref=own, valid=1, attr={"mode": 0o777})
     bob.refused(errno.EPERM, "StoreFile", "", path="/home/own", data=b"other")
     bob.refused(errno.EPERM, "DeleteFile", "", ref=own)
-    bob.refused(errno.EACCES, "Open", "", ref=own, reopens=True, caller={"uid": 1001, "gid": 1001, "groups": [0, 1000], "checked": True})
+    bob.refused(
+        errno.EACCES, "Open", "", ref=own, reopens=True, caller={"uid": 1001, "gid": 1001, "groups": [0, 1000], "checked": True}
+    )
     alice.refused(errno.ENODATA, "GetXattr", ref=own, name=b"trusted.note")
-    expect("attributes of the owner", (list(alice.ListXattr(ref=own).names), alice.GetXattr(ref=own, name=b"user.note").value), ([b"user.note"], b"secret"))
+    assert (list(alice.ListXattr(ref=own).names), alice.GetXattr(ref=own, name=b"user.note").value) == (
+        [b"user.note"],
+        b"secret",
+    ), "attributes of the owner"
 
+
+def test_users_cannot_act_as_others(alice, bob, home):
+    alice.StoreFile(path="/home/own", mode=0o600, data=b"secret")
+    own = {"path": "/home/own"}
     for caller in ({"uid": 0, "gid": 0}, {"uid": 1000, "gid": 1001}, {"uid": 1001, "gid": 1000}):
         bob.refused(errno.EPERM, "Open", "may act only as", ref=own, caller=caller)
     bob.refused(errno.EPERM, "Create", "may act only as", parent=home, name=b"x", uid=0, mode=0o4755)
     alice.refused(errno.EPERM, "SetAttr", "", ref=own, valid=2, attr={"uid": 0})
+
+
+def test_only_root_creates_devices(root, alice, home):
     for kind in ("BLOCK_DEVICE", "CHARACTER_DEVICE"):
         alice.refused(errno.EPERM, "Mknod", "a device", parent=home, name=b"sda", mode=0o666, kind=kind, rdev=0x800)
     alice.Mknod(parent=home, name=b"pipe", mode=0o666, kind="PIPE")
     root.Mknod(parent=home, name=b"sda", mode=0o600, kind="BLOCK_DEVICE", rdev=0x800)
 
-    # Numbers and ids do not lead past a closed directory.
+
+def test_inode_numbers_and_ids_do_not_lead_past_a_closed_directory(alice, bob, home):
     closed = alice.Mkdir(parent=home, name=b"closed", mode=0o700).attr.ino
     inner = alice.Mkdir(parent=closed, name=b"inner", mode=0o777).attr.ino
     events = bob.stream("WatchEvents", [{}])
     next(events)
     file = alice.Create(parent=inner, name=b"hidden", mode=0o666).attr
     alice.Mkdir(parent=home, name=b"visible", mode=0o700)
-    expect("the first name that another user sees", next(event.name for event in events if event.name), b"visible")
+    assert next(event.name for event in events if event.name) == b"visible", "the first name that another user sees"
     events.cancel()
     for ref in ({"ino": file.ino}, {"file_id": file.file_id}):
         bob.refused(errno.EACCES, "Open", "cannot be searched", ref=ref)
@@ -193,10 +254,11 @@ def check_permissions(root, alice, bob, home):
     bob.refused(errno.EACCES, "ReadDir", "cannot be searched", ino=inner)
     bob.refused(errno.EACCES, "Unlink", "cannot be searched", parent=inner, name=b"hidden")
     alice.Unlink(parent=inner, name=b"hidden")
-    expect("a deleted file that is open", alice.GetAttr(ref={"ino": file.ino}).attr.nlink, 0)
+    assert alice.GetAttr(ref={"ino": file.ino}).attr.nlink == 0, "a deleted file that is open"
 
 
-def check_handles(alice, bob):
+def test_handles_and_sessions_belong_to_their_client(alice, bob, home):
+    alice.StoreFile(path="/home/own", mode=0o600, data=b"secret")
     session = alice.OpenSession().session
     for name in (None, session):
         handle = alice.Open(ref={"path": "/home/own"}, open_flags=os.O_RDWR, session=name).handle
@@ -205,28 +267,57 @@ def check_handles(alice, bob):
         bob.refused(errno.EACCES, "Truncate", "another client", ref={"handle": handle})
     bob.refused(errno.ESTALE, "Read", None, session, handle=handle, length=1)
     bob.CloseSession(session=bob.OpenSession(previous=session).session)
-    expect("the session of another user stays", alice.Read(handle=handle, length=9, session=session).data, b"secret")
+    assert alice.Read(handle=handle, length=9, session=session).data == b"secret", "the session of another user stays"
     alice.CloseSession(session=session)
     alice.refused(errno.ESTALE, "Read", handle=handle)
     alice.refused(errno.EBADF, "Read", handle=b"short")
     alice.refused(errno.EBADF, "Write", handle=alice.Open(ref={"path": "/home/own"}).handle, data=b"x")
 
 
-def check_roles(node, alice):
-    for method in ("ListFiles", "GetTotals", "ListDeletedFiles", "RestoreFile", "CheckFiles", "ReadStripe", "WriteStripe",
-                   "SetStoragePolicy", "GetClusterStatus", "GetNodeHealth"):
+def test_administration_needs_the_admin_role(alice, home):
+    for method in (
+        "ListFiles",
+        "GetTotals",
+        "ListDeletedFiles",
+        "RestoreFile",
+        "CheckFiles",
+        "ReadStripe",
+        "WriteStripe",
+        "SetStoragePolicy",
+        "GetClusterStatus",
+        "GetNodeHealth",
+    ):
         alice.refused(errno.EPERM, method, "needs the role admin")
     alice.refused(errno.EPERM, "StoreFile", "needs the role admin", path="/home/id", file_id=uuid.uuid4().bytes)
+
+
+def test_readonly_role_changes_nothing(node, alice, home):
     alice.StoreFile(path="/home/public", mode=0o666, data=b"public")
     public = {"path": "/home/public"}
     with Client(node, "reader") as reader:
-        for method in ("SetAttr", "Truncate", "Mkdir", "Rmdir", "Unlink", "Rename", "Symlink", "Link", "Mknod", "SetXattr", "RemoveXattr",
-                       "Create", "Write", "Fallocate", "StoreFile", "DeleteFile"):
+        for method in (
+            "SetAttr",
+            "Truncate",
+            "Mkdir",
+            "Rmdir",
+            "Unlink",
+            "Rename",
+            "Symlink",
+            "Link",
+            "Mknod",
+            "SetXattr",
+            "RemoveXattr",
+            "Create",
+            "Write",
+            "Fallocate",
+            "StoreFile",
+            "DeleteFile",
+        ):
             reader.refused(errno.EROFS, method, "readonly")
         for flags in (os.O_WRONLY, os.O_RDWR, os.O_TRUNC):
             reader.refused(errno.EROFS, "Open", "readonly", ref=public, open_flags=flags)
         reader.refused(errno.EROFS, "AcquireLock", "", ref=public, lock={"mode": "WRITE"})
-        expect("reading", reader.RetrieveFile(ref=public).data, b"public")
+        assert reader.RetrieveFile(ref=public).data == b"public"
 
 
 def names(client, directory):
@@ -242,13 +333,13 @@ def begin_upload(root, directory, **fields):
     return call, requests
 
 
-def check_uploads(node, root):
+def test_failed_and_cancelled_uploads_leave_nothing(node, root):
     directory, file_id = root.Mkdir(parent=1, name=b"uploads", mode=0o755).attr.ino, uuid.uuid4().bytes
     for fields in ({"size": 2}, {"crc32": 1}, {"policy": {"data_shards": 999}}, {"mtime": {"nsec": 1 << 30}}, {"file_id": b"x"}):
         root.refused(errno.EINVAL, "StoreFile", "", **{"path": "/uploads/new/file", "data": b"x", "file_id": file_id} | fields)
-    expect("failed uploads leave nothing", names(root, directory), [])
+    assert names(root, directory) == [], "failed uploads leave nothing"
     call, requests = begin_upload(root, directory, path="/uploads/file", file_id=file_id)
-    expect("an upload is not listed", node.paths("--prefix", "/uploads"), [])
+    assert node.paths("--prefix", "/uploads") == [], "an upload is not listed"
     root.refused(errno.EEXIST, "StoreFile", path="/other", file_id=file_id)
     call.cancel()
     requests.put(None)
@@ -256,14 +347,32 @@ def check_uploads(node, root):
     again = {"path": "/policy", "file_id": file_id, "policy": policy, "data": bytes(10_000), "crc32": zlib.crc32(bytes(10_000))}
     wait("the removal of a cancelled upload", lambda: root.outcome("StoreFile", again)[0] == "OK")
     stored = root.ListFiles(prefix="/policy").files[0]
-    expect("the policy of an upload", (names(root, directory), stored.stripe_count, stored.chunk_count), ([], 3, 6))
+    assert (names(root, directory), stored.stripe_count, stored.chunk_count) == ([], 3, 6), "the policy of an upload"
 
-    call, requests = begin_upload(root, directory, path="/uploads/file")
+
+def name_like_uploads(root, alice, home):
+    """The next start removes unfinished uploads, and must not take these for some."""
+
+    def upload(attributes):
+        return f".upload-{uuid.UUID(bytes=attributes.file_id)}".encode()
+
+    root.StoreFile(path="/victim", mode=0o600, data=b"precious")
+    victim = alice.GetAttr(ref={"path": "/victim"}).attr
+    alice.Link(ref={"ino": victim.ino}, parent=home, name=upload(victim))
+    directory = alice.Mkdir(parent=home, name=b"upload", mode=0o700).attr
+    alice.Rename(old_parent=home, old_name=b"upload", new_parent=home, new_name=upload(directory))
+
+
+def test_restart_removes_unfinished_uploads_and_nothing_else(node, root, alice, home):
+    name_like_uploads(root, alice, home)
+    directory = root.Mkdir(parent=1, name=b"uploads", mode=0o755).attr.ino
+    # The call must be kept, since grpcio cancels it when it is collected.
+    _call, requests = begin_upload(root, directory, path="/uploads/file")
     node.kill()
     requests.put(None)
     with Client(node.start(), "root") as root:
-        expect("an upload after a crash", names(root, directory), [])
-        expect("a file that was linked as an upload", root.RetrieveFile(ref={"path": "/victim"}).data, b"precious")
+        assert names(root, directory) == [], "an upload after a crash"
+        assert root.RetrieveFile(ref={"path": "/victim"}).data == b"precious", "a file that was linked as an upload"
 
 
 def begins_watch(client):
@@ -275,44 +384,34 @@ def begins_watch(client):
     return events.cancel()
 
 
-def check_policies(root, alice, home):
+def test_impossible_policies_are_refused(root, alice, home):
     file = {"ino": alice.Create(parent=home, name=b"policy", mode=0o600).attr.ino}
     for policy, cause in ((b"1+254/67108864", "with its parity"), (b"1+2/67108864", "with its parity"), (b"200+1/4096", "disks")):
         alice.refused(errno.EINVAL, "SetXattr", cause, ref=file, name=b"user.wormfs.policy", value=policy)
     alice.SetXattr(ref=file, name=b"user.wormfs.policy", value=b"1+2/4096")
     root.refused(errno.EINVAL, "SetStoragePolicy", "", scope_path="/home", policy={"data_shards": 2, "stripe_size": 4096})
-    expect("a refused policy is not stored", root.GetStoragePolicy(scope_path="/home").policy.parity_shards, 1)
+    assert root.GetStoragePolicy(scope_path="/home").policy.parity_shards == 1, "a refused policy is not stored"
 
 
-def check_listings(node, root):
+def test_listings_cope_with_odd_names_and_deep_trees(node, root):
     directory = root.Mkdir(parent=1, name=b"listed", mode=0o755).attr.ino
     for name in (b"\x80", b"\x81", b"\xff"):
         root.Release(handle=root.Create(parent=directory, name=name, mode=0o644).handle)
     pages = itertools.islice(root.stream("ListFiles", [{"prefix": "/listed/", "page_size": 1}]), 10)
-    expect("pages of names that are not UTF-8", [len(page.files) for page in pages], [1, 1, 1, 0])
+    assert [len(page.files) for page in pages] == [1, 1, 1, 0], "pages of names that are not UTF-8"
     for _ in range(20):
         directory = root.Mkdir(parent=directory, name=b"d" * 255, mode=0o755).attr.ino
-    expect("a tree that is too deep", node.paths("--prefix=/listed/d"), ["/listed" + f"/{'d' * 255}" * 16 + "/"])
+    assert node.paths("--prefix=/listed/d") == ["/listed" + f"/{'d' * 255}" * 16 + "/"], "a tree that is too deep"
     root.Mkdir(parent=directory, name=b"directory", mode=0o755)
     root.Rmdir(parent=directory, name=b"directory")
     root.StoreFile(path="/listed/deleted", data=b"x")
     root.DeleteFile(ref={"path": "/listed/deleted"})
     deleted = [file.path for page in root.stream("ListDeletedFiles", [{}]) for file in page.files]
-    expect("a file deleted after a directory", deleted.count("/listed/deleted"), 1)
+    assert deleted.count("/listed/deleted") == 1, "a file deleted after a directory"
 
 
-def name_like_uploads(root, alice, home):
-    """The next start removes unfinished uploads, and must not take these for some."""
-    def upload(attributes):
-        return f".upload-{uuid.UUID(bytes=attributes.file_id)}".encode()
-    root.StoreFile(path="/victim", mode=0o600, data=b"precious")
-    victim = alice.GetAttr(ref={"path": "/victim"}).attr
-    alice.Link(ref={"ino": victim.ino}, parent=home, name=upload(victim))
-    directory = alice.Mkdir(parent=home, name=b"upload", mode=0o700).attr
-    alice.Rename(old_parent=home, old_name=b"upload", new_parent=home, new_name=upload(directory))
-
-
-def check_limits(node, bob):
+def test_open_files_sessions_and_watches_of_a_user_are_limited(node, alice, bob, home):
+    alice.StoreFile(path="/home/public", mode=0o666, data=b"public")
     public = {"ref": {"path": "/home/public"}}
     with contextlib.ExitStack() as stack:
         first, second = (stack.enter_context(Client(node, "carol")) for _ in range(2))
@@ -354,11 +453,11 @@ def check_limits(node, bob):
             """The memory of the node, in KiB, after that many refusals."""
             for _ in range(count // 100):
                 calls = [second.stream("Open", [public]) for _ in range(100)]
-                expect("refusals", {call.code().name for call in calls}, {"RESOURCE_EXHAUSTED"})
+                assert {call.code().name for call in calls} == {"RESOURCE_EXHAUSTED"}
             return int(read(f"/proc/{node.process.pid}/statm").split()[1]) * 4
 
         before = flood(500)
-        expect("refusals take no memory", flood(2000) - before < 16_384, True)
+        assert flood(2000) - before < 16_384, "refusals take no memory"
         first.Release(handle=handles[0])
         second.Open(**public)
         second.refused(errno.EMFILE, "Open", **public)
@@ -369,44 +468,14 @@ def check_limits(node, bob):
             wait("the session of a closed connection", lambda: first.outcome("OpenSession", {})[0] == "OK")
 
 
-def check_removal(node, bob, alice, identities):
+def test_removed_and_disabled_users_are_disconnected(node, alice, bob):
+    identities = node.folder / "identities"
     alice_file = f"{identities}/alice.psk"
     os.remove(f"{identities}/bob.psk")
     write(alice_file, read(alice_file) + b"\ndisabled\n")
     for client in (bob, alice):
         logged(node, "closing connection of a removed user", user=client.user)
         client.tunnel.wait(PATIENCE)
-        expect("a call of a removed user", client.outcome("HealthCheck", {})[0], "UNAVAILABLE")
-        options = "-tls1_3", "-psk_identity", client.user, "-psk", KEYS[client.user], "-ign_eof"
-        expect("a removed user connects", subprocess.run(s_client(node, *options), input=PREFACE, capture_output=True, timeout=PATIENCE).stdout, b"")
+        assert client.outcome("HealthCheck", {})[0] == "UNAVAILABLE", "a call of a removed user"
+        assert try_handshake(node, "-tls1_3", *key_options(client.user, KEYS[client.user])).stdout == b""
         logged(node, "unknown user refused", user=client.user)
-
-
-def main():
-    settings = ("files.data_chunks=2", "files.parity_chunks=1", f"files.open_files_maximum={OPEN_FILES}", f"files.sessions_maximum={SESSIONS}")
-    with contextlib.ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="varve-"))
-        identities = f"{folder}/identities"
-        for name, lines in USERS.items():
-            os.chmod(write(f"{identities}/{name}.psk", f"{KEYS[name]}\n{lines}"), 0o600)
-        node = stack.enter_context(Node.with_disks(sys.argv[1], folder, 3, "files.identities=identities", *settings)).start()
-        check_handshakes(node)
-        root, alice, bob = (stack.enter_context(Client(node, name)) for name in ("root", "alice", "bob"))
-        home = root.Mkdir(parent=1, name=b"home", mode=0o1777).attr.ino
-        check_messages(node, alice)
-        check_messages(node, root)
-        check_paths(alice, home)
-        check_permissions(root, alice, bob, home)
-        check_handles(alice, bob)
-        check_roles(node, alice)
-        check_policies(root, alice, home)
-        check_listings(node, root)
-        name_like_uploads(root, alice, home)
-        check_limits(node, bob)
-        check_removal(node, bob, alice, identities)
-        check_uploads(node, root)
-    print("files hostile clients: ok")
-
-
-if __name__ == "__main__":
-    main()

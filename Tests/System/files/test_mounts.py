@@ -1,299 +1,310 @@
-"""Programs in the mounts of a node: its own, and those of `varve mount`. The programs are in Tests/System/mount."""
+"""The mounts of a node: its own, and those of `varve mount`. The programs that work in them are in Tests/System/mount."""
 
-import argparse
 import fcntl
 import itertools
-import multiprocessing
 import os
 import random
 import shutil
 import sqlite3
 import subprocess
 import sys
-import tempfile
 import time
+from functools import partial
 
-from files_node import PATIENCE, ROOT, Node, expect, expect_in, free_port, read, wait, write
+import pytest
+
+from ..harness import PATIENCE, ROOT, VARVE, Process, run, wait
+from ..mount.programs import PROGRAMS
+from .files_node import FilesNode, read, write
+
+pytestmark = pytest.mark.needs("root", "fuse")
 
 STRIPE = 64 << 10
 # A removed directory has no attributes, as on NFS.
 POSIX_EXCEPTIONS = ("rmdir effects_of_rmdir, listing it",)
 
 
-def workload(name, *arguments):
-    return subprocess.Popen([sys.executable, f"{ROOT}/Tests/System/mount/{name}.py", *map(str, arguments)], stdin=subprocess.DEVNULL)
-
-
 class Mounts:
-    """A node with five disks at 2+2, of which two are tmpfs, its own mount, and two others."""
+    """A node with five disks at 2+2, of which two are tmpfs. It has a mount of its own and two remote ones."""
 
-    def __init__(self, options, folder):
-        self.options, self.folder = options, folder
-        os.chmod(folder, 0o755)
+    def __init__(self, folder):
+        self.folder = folder
         self.own, *self.remote = (f"{folder}/{name}" for name in ("own", "first", "second"))
-        self.small = [f"{folder}/d3", f"{folder}/d4"]
-        for directory in (self.own, *self.remote, *self.small):
+        self.small_disks = [f"{folder}/d3", f"{folder}/d4"]
+        for directory in (self.own, *self.small_disks):
             os.mkdir(directory)
-        self.node = Node.with_disks(
-            options.varve, folder, 5, "files.data_chunks=2", "files.parity_chunks=2", f"files.stripe={STRIPE}",
-            "files.mounts=[own]", "files.disk_check_interval=1s", "files.keep_deleted=30s", "files.lease=60s")
-        self.node.listen, self.clients = f"127.0.0.1:{free_port()}", []
+        for directory in self.small_disks:
+            run(["mount", "-t", "tmpfs", "tmpfs", directory])
+        settings = {
+            "files.data_chunks": 2,
+            "files.parity_chunks": 2,
+            "files.stripe": STRIPE,
+            "files.mounts": ["own"],
+            "files.disk_check_interval": "1s",
+            "files.keep_deleted": "30s",
+            "files.lease": "60s",
+        }
+        self.node = FilesNode.with_disks(folder, 5, settings).start()
+        self.clients = [self.mount(directory) for directory in self.remote]
 
-    def __enter__(self):
-        for directory in self.small:
-            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", directory], check=True)
-        self.node.start()
-        for directory in self.remote:
-            with open(f"{directory}.log", "wb") as log:
-                self.clients.append(subprocess.Popen([self.node.program, "mount", self.node.address, directory], cwd=self.folder, stderr=log))
-            wait("the mount", lambda: os.path.ismount(directory))
-        return self
+    def mount(self, directory):
+        os.mkdir(directory)
+        client = Process([VARVE, "mount", self.node.address, directory], f"{directory}.log", cwd=self.folder)
+        client.wait_until("the mount", lambda: "node ready" in client.output() and os.path.ismount(directory))
+        return client
 
-    def __exit__(self, *error):
-        for client in self.clients:
-            client.kill()
-            client.wait()
-        self.node.kill()
-        for directory in (self.own, *self.remote, *self.small):
-            subprocess.run(["umount", "--lazy", "--quiet", directory])
+    def stop_clients(self):
+        while self.clients:
+            self.clients.pop().stop()
 
-    def limit(self, is_full):
+    def set_full(self, is_full):
         """Takes the free space of two disks, or gives it back."""
-        for directory in self.small:
+        for directory in self.small_disks:
             size = shutil.disk_usage(directory).used + (256 << 10) if is_full else "50%"
-            subprocess.run(["mount", "-o", f"remount,size={size}", directory], check=True)
+            run(["mount", "-o", f"remount,size={size}", directory])
 
-    def restart(self):
-        self.node.kill()
-        self.node.start()
-
-    def finish(self):
-        # Another mount namespace has copies of the mounts, which must not keep them from ending.
-        with subprocess.Popen(["unshare", "--mount", "sh", "-c", "echo; read line"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
-            other.stdout.readline()
-            for client in self.clients:
-                client.terminate()
-                expect("exit code of a mount", client.wait(PATIENCE), 0)
-        expect_in("verify", self.node.files("verify", "--deep"), "no issues")
-        self.node.stop()
-        self.node.run("replay", "--verify", "--projection=files")
+    def start_program(self, name, *arguments):
+        """Starts a program of Tests/System/mount."""
+        command = [sys.executable, "-m", f"Tests.System.mount.{name}", *arguments]
+        return Process(command, self.folder / f"{name}.log", cwd=ROOT, env={"TMPDIR": self.folder})
 
 
-def first_entry(mounts):
-    """The first entry of a new file system has the lowest position."""
+@pytest.fixture
+def mounts(folder, has_passed):
+    mounts = Mounts(folder)
+    yield mounts
+    if has_passed():
+        mounts.stop_clients()
+        mounts.node.verify_and_stop()
+
+
+# Semantics
+
+
+def test_first_entry_of_a_new_file_system_is_listed_once(mounts):
+    """It has the lowest position in a directory, at which a listing could begin again and again."""
     os.mkdir(f"{mounts.own}/first")
     for directory in (mounts.own, mounts.remote[0]):
         with os.scandir(directory) as entries:
-            expect("names", [entry.name for entry in itertools.islice(entries, 1000)].count("first"), 1)
+            assert [entry.name for entry in itertools.islice(entries, 1000)].count("first") == 1
 
 
-def posix(mounts):
-    """Each call has the result that it has on ext4."""
+@pytest.mark.needs("ext4")
+def test_calls_have_the_results_that_they_have_on_ext4(mounts):
     def results(directory):
         os.mkdir(directory)
-        return subprocess.check_output([sys.executable, f"{ROOT}/Tests/System/mount/posix.py", directory], text=True, timeout=PATIENCE).splitlines()
-    if subprocess.check_output(["stat", "-f", "-c", "%T", mounts.folder]) != b"ext2/ext3\n":
-        return print("skipped: needs temporary files on ext4")
+        return run([sys.executable, ROOT / "Tests/System/mount/posix.py", directory]).stdout.splitlines()
+
     expected = results(f"{mounts.folder}/ext4")
     for directory in (f"{mounts.own}/own", f"{mounts.remote[0]}/remote"):
         pairs = zip(expected, results(directory), strict=True)
-        expect(f"differences in {directory}", [pair for pair in pairs if pair[0] != pair[1] and not pair[0].startswith(POSIX_EXCEPTIONS)], [])
+        assert [pair for pair in pairs if pair[0] != pair[1] and not pair[0].startswith(POSIX_EXCEPTIONS)] == [], directory
 
 
-def coherence(mounts):
-    """One mount sees what another has closed, or has written under a lock."""
-    directories = [mounts.own, *mounts.remote]
+def test_mount_sees_what_another_has_closed(mounts):
+    paths = [f"{directory}/closed" for directory in (mounts.own, *mounts.remote)]
     for number in range(60):
-        content = os.urandom(number * 1000 % 7000 + 1)
-        write(f"{directories[number % 3]}/closed", content)
-        wait("the name", lambda: os.path.exists(f"{directories[(number + 1) % 3]}/closed"))
-        expect("content after a close", read(f"{directories[(number + 1) % 3]}/closed"), content)
-    databases = [sqlite3.connect(f"{directory}/database", isolation_level=None) for directory in directories]
+        content, written, other = os.urandom(number * 1000 % 7000 + 1), paths[number % 3], paths[(number + 1) % 3]
+        write(written, content)
+        wait("the name", partial(os.path.exists, other))
+        assert read(other) == content
+
+
+def test_mount_sees_what_another_has_written_under_a_lock(mounts):
+    paths = [f"{directory}/database" for directory in (mounts.own, *mounts.remote)]
+    databases = [sqlite3.connect(path, timeout=PATIENCE, isolation_level=None) for path in paths]
     databases[0].executescript("CREATE TABLE counter (value); INSERT INTO counter VALUES (0)")
     for number in range(60):
-        expect("counter", databases[number % 3].execute("UPDATE counter SET value = value + 1 RETURNING value").fetchall(), [(number + 1,)])
+        rows = databases[number % 3].execute("UPDATE counter SET value = value + 1 RETURNING value").fetchall()
+        assert rows == [(number + 1,)]
     for database in databases:
         database.close()
 
 
-def policies(mounts):
-    """New files have the policy of their directory."""
+def test_new_files_have_the_policy_of_their_directory(mounts):
     name, directory = "user.wormfs.policy", f"{mounts.remote[0]}/policy"
     os.mkdir(directory)
     os.setxattr(directory, name, b"3+2/8192")
     write(f"{directory}/below/file", bytes(16384))
     os.removexattr(directory, name)
-    expect("the inherited policy", os.getxattr(directory, name), f"2+2/{STRIPE}".encode())
+    assert os.getxattr(directory, name) == f"2+2/{STRIPE}".encode()
     [file] = mounts.node.objects("list", "--prefix=/policy/")
-    expect("stripes and chunks", (file["stripes"], file["chunks"]), (2, 10))
+    assert (file["stripes"], file["chunks"]) == (2, 10)
 
 
-def times(mounts):
-    """Times outside of 64 bits of nanoseconds, which end in the years 1677 and 2262, are clamped."""
-    cases = {-2**63 * 100: -2**63, -2**63 + 10**9: -2**63 + 10**9, -1: -1, 2**63 * 100: 2**63 - 1}
+def test_extreme_times_are_clamped(mounts):
+    """Nanoseconds in 64 bits reach from the year 1677 to 2262."""
+    limit = 2**63
+    cases = {-limit * 100: -limit, -limit + 10**9: -limit + 10**9, -1: -1, limit * 100: limit - 1}
     for directory in (mounts.own, mounts.remote[0]):
         for given, kept in cases.items():
             name = f"times/{os.path.basename(directory)}{given}"
             os.utime(write(f"{directory}/{name}", b"old"), ns=(given, given))
             for seen in (directory, mounts.remote[1]):
-                expect(f"the time of {seen}/{name}", os.stat(f"{seen}/{name}").st_mtime_ns, kept)
-            expect("content", mounts.node.retrieve(f"/{name}"), b"old")
-    expect("files", len(mounts.node.paths("--prefix=/times/")), 2 * len(cases))
+                assert os.stat(f"{seen}/{name}").st_mtime_ns == kept, f"{seen}/{name}"
+            assert mounts.node.retrieve(f"/{name}") == b"old"
+    assert len(mounts.node.paths("--prefix=/times/")) == 2 * len(cases)
 
 
-def privileges(mounts):
-    """A user's write clears the set-user-id bit, also after the user has switched O_APPEND off."""
-    def overwrite(path):
-        os.setuid(1000)
-        with open(path, "ab", 0) as file:
-            fcntl.fcntl(file, fcntl.F_SETFL, 0)
-            os.pwrite(file.fileno(), b"new", 0)
+OVERWRITE_AS_USER = """
+import fcntl, os, sys
+os.setuid(1000)
+with open(sys.argv[1], "ab", 0) as file:
+    fcntl.fcntl(file, fcntl.F_SETFL, 0)
+    os.pwrite(file.fileno(), b"new", 0)
+"""
+
+
+def test_write_of_a_user_clears_the_setuid_bit_after_append_is_switched_off(mounts):
     for directory in (mounts.own, mounts.remote[0]):
         path = write(f"{directory}/privileged", b"old")
         os.chmod(path, 0o4777)
-        writer = multiprocessing.get_context("fork").Process(target=overwrite, args=(path,))
-        writer.start()
-        writer.join()
-        expect("content and mode", (read(path), oct(os.stat(path).st_mode & 0o7777)), (b"new", "0o777"))
+        run([sys.executable, "-c", OVERWRITE_AS_USER, path])
+        assert (read(path), oct(os.stat(path).st_mode & 0o7777)) == (b"new", "0o777")
         os.unlink(path)
 
 
-def hold_files(directory, connection):
-    """In a process of its own: a process that starts the node would flush them first."""
-    with open(f"{directory}/locked", "w+b", 0) as locked, tempfile.TemporaryFile(dir=directory, buffering=0) as deleted:
-        fcntl.flock(locked, fcntl.LOCK_EX)
-        deleted.write(b"unflushed")
-        connection.send(None)
-        connection.recv()
-        os.fsync(deleted.fileno())
-        os.posix_fadvise(deleted.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        connection.send(os.pread(deleted.fileno(), 100, 0))
-
-
-def restart(mounts):
-    """Locks, unflushed writes and deleted files of a client survive a crash of the node."""
-    ours, theirs = multiprocessing.Pipe()
-    multiprocessing.Process(target=hold_files, args=(mounts.remote[0], theirs), daemon=True).start()
-    theirs.close()
-    ours.recv()
-    mounts.restart()
+def test_locks_and_unflushed_writes_and_deleted_files_survive_a_crash_of_the_node(mounts):
+    command = [sys.executable, ROOT / "Tests/System/files/file_holder.py", mounts.remote[0]]
+    holder = Process(command, mounts.folder / "holder.log", stdin=subprocess.PIPE)
+    holder.wait_until("the lock", lambda: "holding" in holder.output())
+    mounts.node.kill()
+    mounts.node.start()
     with open(f"{mounts.own}/locked", "rb") as other:
-        try:
+        with pytest.raises(BlockingIOError):
             fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            raise SystemExit("two clients hold the lock")
-        except BlockingIOError:
-            ours.send(None)
-        expect("the deleted file", ours.recv(), b"unflushed")
+        holder.stdin.close()
+        assert holder.finish() == "holding\nunflushed\n"
         fcntl.flock(other, fcntl.LOCK_EX)
 
 
-def helper(mounts):
-    """The helper of mount(8) returns when the directory is ready, and the program ends with the mount."""
-    directory, key = f"{mounts.folder}/helper", f"{mounts.folder}/data/identities/local.psk"
-    os.mkdir(directory)
-    write(f"{mounts.own}/seen", b"seen")
-    command = [f"{ROOT}/ops/mount.varve", mounts.node.address, directory, "-o"]
-    environment = os.environ | {"VARVE": mounts.node.program}
-    expect("exit code without a key", subprocess.run([*command, "key_file=missing"], env=environment, capture_output=True).returncode, 32)
-    subprocess.run([*command, f"ro,noauto,_netdev,identity=local,key_file={key}"], env=environment, check=True, timeout=PATIENCE)
-    try:
-        expect("content", read(f"{directory}/seen"), b"seen")
-        expect("writable", os.access(directory, os.W_OK), False)
-    finally:
-        subprocess.run(["umount", directory], check=True)
-    wait("the end of the program", lambda: not any(directory.encode() in command_line(name) for name in os.listdir("/proc")))
-
-
-def detached(mounts):
-    """A program whose mount was detached does not unmount the next one in its directory."""
-    directory = f"{mounts.folder}/detached"
-    os.mkdir(directory)
-    with subprocess.Popen([mounts.node.program, "mount", mounts.node.address, directory], cwd=mounts.folder, stderr=subprocess.PIPE) as old:
-        try:
-            next(line for line in old.stderr if b"node ready" in line)
-            held = os.open(directory, os.O_PATH)
-            subprocess.run(["umount", "--lazy", directory], check=True)
-            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", directory], check=True)
-            old.terminate()
-            expect("exit code, and the next mount", (old.wait(PATIENCE), os.path.ismount(directory)), (0, True))
-            os.close(held)
-        finally:
-            old.kill()
-            subprocess.run(["umount", "--lazy", "--quiet", directory])
+# Mounting and unmounting
 
 
 def command_line(process):
     try:
         return read(f"/proc/{process}/cmdline")
-    except OSError:
+    except (FileNotFoundError, ProcessLookupError):
         return b""
 
 
-def programs(mounts):
-    arguments = ["--short", "git", "sqlite", "sqlite-wal", "random"] if mounts.options.short else []
-    expect("exit code of the programs", workload("programs", mounts.own, *arguments).wait(), 0)
+def test_mount_helper_returns_when_the_directory_is_ready_and_ends_with_the_mount(mounts):
+    directory, key = f"{mounts.folder}/helper", mounts.node.data / "identities/local.psk"
+    os.mkdir(directory)
+    write(f"{mounts.own}/seen", b"seen")
+    command = [ROOT / "ops/mount.varve", mounts.node.address, directory, "-o"]
+    run([*command, "key_file=missing"], code=32, env={"VARVE": VARVE})
+    run([*command, f"ro,noauto,_netdev,identity=local,key_file={key}"], env={"VARVE": VARVE})
+    assert read(f"{directory}/seen") == b"seen"
+    assert not os.access(directory, os.W_OK)
+    run(["umount", directory])
+
+    def has_ended():
+        return not any(directory.encode() in command_line(name) for name in os.listdir("/proc") if name.isdigit())
+
+    wait("the end of the program", has_ended)
 
 
-def crashes(mounts, *arguments):
-    """32 processes work through two mounts while the node is killed or stopped, a disk loses chunks or everything, or two are full."""
-    rng, kills, state = random.Random(), 0, f"{mounts.folder}/journal"
+def test_detached_mount_does_not_unmount_the_next_one_in_its_directory(mounts):
+    directory = f"{mounts.folder}/detached"
+    old = mounts.mount(directory)
+    held = os.open(directory, os.O_PATH)
+    run(["umount", "--lazy", directory])
+    run(["mount", "-t", "tmpfs", "tmpfs", directory])
+    old.stop()
+    assert os.path.ismount(directory)
+    os.close(held)
+
+
+def test_mounts_end_although_another_namespace_has_copies_of_them(mounts):
+    command = ["unshare", "--mount", "sh", "-c", "echo copied; read line"]
+    with Process(command, mounts.folder / "unshare.log", stdin=subprocess.PIPE) as other:
+        other.wait_until("the namespace", lambda: "copied" in other.output())
+        mounts.stop_clients()
+
+
+# Programs
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_program_works_in_a_mount(mounts, name, long, duration, seed):
+    options = ["--keep", f"--seed={seed}", f"--seconds={duration(3, 20)}", *([] if long else ["--short"])]
+    # The limit is that of the test.
+    mounts.start_program("programs", mounts.own, name, *options).finish(seconds=None)
+
+
+# Crashes
+
+ROUND_SECONDS = 20
+KILLS_MINIMUM = 3
+
+
+def damage_chunks(mounts, disk, rng):
+    for path in mounts.node.chunks(disk)[:: rng.randrange(5, 50)]:
+        if rng.random() < 0.5:
+            os.truncate(path, 100)
+        else:
+            os.unlink(path)
+
+
+def empty_disk(mounts, disk, rng):
+    run(["sh", "-c", f"rm -rf {disk}/*"], cwd=mounts.folder)
+
+
+def fill_disks(mounts, disk, rng):
+    mounts.set_full(True)
+
+
+def crash_for_a_round(mounts, harm, seconds, rng, options):
+    """32 processes work through two mounts while the node is killed or stopped, and a disk is harmed. Returns the kills."""
+    journal = mounts.folder / "journal"
+    chaos = mounts.start_program(
+        "chaos",
+        *(f"{directory}/crashes" for directory in mounts.remote),
+        "--rounds=1",
+        f"--state={journal}",
+        f"--stripe={STRIPE}",
+        f"--write={STRIPE // 2}",
+        f"--patience={PATIENCE}",
+        f"--seconds={seconds}",
+        f"--seed={rng.getrandbits(30)}",
+        *options,
+    )
+    # The program does not expect interruptions while it creates its directories.
+    chaos.wait_until("the first worker", (journal / "worker-0.log").exists)
+    disk, end, kills = f"d{rng.randrange(5)}", time.monotonic() + seconds, 0
+    while time.monotonic() < end:
+        time.sleep(rng.uniform(0, 1.5))  # lint:allow-sleep: the moment of the kill is random
+        if rng.random() < 0.1:
+            mounts.node.stop()
+        else:
+            mounts.node.kill()
+            kills += 1
+        harm(mounts, disk, rng)
+        mounts.node.start()
+    mounts.set_full(False)
+    chaos.finish(seconds=5 * PATIENCE)
+    mounts.node.files("repair")
+    return kills
+
+
+def crash_repeatedly(mounts, seconds, seed, *options):
+    rng, end, kills = random.Random(seed), time.monotonic() + seconds, 0
+    harms = itertools.cycle(rng.sample([damage_chunks, empty_disk, fill_disks], 3))
     for directory in mounts.remote:
         os.makedirs(f"{directory}/crashes", exist_ok=True)
-    while kills < mounts.options.kills:
-        chaos = workload(
-            "chaos", *(f"{directory}/crashes" for directory in mounts.remote), "--rounds=1", f"--state={state}", f"--stripe={STRIPE}",
-            f"--write={STRIPE // 2}", f"--patience={PATIENCE}", f"--seconds={4 if mounts.options.short else 20}", *arguments)
-        victim, end = f"d{rng.randrange(5)}", time.monotonic() + (4 if mounts.options.short else 20)
-        harm = rng.choice(["damaged", "damaged", "deleted", "full"])
-        while time.monotonic() < end:
-            time.sleep(rng.uniform(0, 1.5))  # lint:allow-sleep: the moment of the kill is random
-            if rng.random() < 0.1:
-                mounts.node.stop()
-            else:
-                mounts.node.kill()
-                kills += 1
-            if harm == "damaged":
-                for path in mounts.node.chunks(victim)[::rng.randrange(5, 50)]:
-                    os.truncate(path, 100) if rng.random() < 0.5 else os.unlink(path)
-            elif harm == "deleted":
-                subprocess.run(f"rm -rf {victim}/*", shell=True, cwd=mounts.folder, check=True)
-            else:
-                mounts.limit(is_full=True)
-            mounts.node.start()
-        mounts.limit(is_full=False)
-        expect("exit code of the processes", chaos.wait(), 0)
-        mounts.node.files("repair")
-        print(f"{kills} kills, disks {harm}", flush=True)
+    while kills < KILLS_MINIMUM or time.monotonic() < end:
+        harm = next(harms)
+        kills += crash_for_a_round(mounts, harm, min(seconds, ROUND_SECONDS), rng, options)
+        print(f"{kills} kills, {harm.__name__}", flush=True)
 
 
-def locks(mounts):
-    """The same, with processes that do nothing but take locks and append."""
-    crashes(mounts, "--appends")
+@pytest.mark.long
+def test_flushed_changes_survive_crashes_and_damaged_disks(mounts, duration, seed):
+    crash_repeatedly(mounts, duration(4, 3 * ROUND_SECONDS), seed)
 
 
-SCENARIOS = {
-    scenario.__name__: scenario
-    for scenario in (first_entry, posix, coherence, policies, times, privileges, restart, helper, detached, programs, crashes, locks)}
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("varve")
-    parser.add_argument("scenarios", nargs="*", help=f"of {', '.join(SCENARIOS)}; default: all")
-    parser.add_argument("--short", action="store_true", help="few programs, for few seconds")
-    parser.add_argument("--kills", type=int, default=3)
-    options = parser.parse_intermixed_args()
-    if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):
-        print("skipped: needs root and /dev/fuse")
-        sys.exit()
-    temporary = tempfile.mkdtemp(prefix="varve-mounts-")
-    try:
-        with Mounts(options, temporary) as mounts:
-            for name in options.scenarios or SCENARIOS:
-                began = time.monotonic()
-                SCENARIOS[name](mounts)
-                print(f"{name}: ok, {time.monotonic() - began:.1f} s", flush=True)
-            mounts.finish()
-    except BaseException:
-        print(f"the disks, the logs and the journal are kept in {temporary}", file=sys.stderr)
-        raise
-    shutil.rmtree(temporary)
+@pytest.mark.long
+def test_locks_stay_exclusive_across_crashes(mounts, duration, seed):
+    """The processes do nothing but take locks and append. A lock outside the mount shows when two of them hold one within."""
+    crash_repeatedly(mounts, duration(4, 3 * ROUND_SECONDS), seed, "--appends")

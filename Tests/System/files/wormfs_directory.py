@@ -6,7 +6,7 @@ import struct
 import uuid
 import zlib
 
-from files_node import write
+from .files_node import write
 
 # The rows of the Reed-Solomon matrix below the identity.
 PARITY = {(2, 1): ["0302"], (3, 2): ["010101", "0f0806"], (4, 2): ["1b1c1214", "1c1b1412"]}
@@ -24,7 +24,7 @@ def multiply(left, right):
 
 def encode(stripe, data, parity, stripe_bytes):
     size = -(-stripe_bytes // data)
-    shards = [stripe[index * size:(index + 1) * size].ljust(size, b"\0") for index in range(data)]
+    shards = [stripe[index * size : (index + 1) * size].ljust(size, b"\0") for index in range(data)]
     for row in PARITY[data, parity]:
         total = 0
         for factor, shard in zip(bytes.fromhex(row), shards):
@@ -49,18 +49,36 @@ def create(root):
 
 
 def store(root, path, content, data=4, parity=2, stripe_bytes=4096, checksum=None, folder=None):
-    """Returns the id of the file and its folder."""
+    """Returns the ID of the file and its folder."""
     file_id, folder = uuid.uuid4(), folder or f"{root}/{folder_of(path)}"
     index = {
-        "file_id": str(file_id), "file_path": path, "file_size": len(content),
-        "folder_stats": {"chunk_count": 0, "total_size": 0, "last_updated": TIME}, "chunks": {}, "created_at": TIME, "modified_at": TIME,
+        "file_id": str(file_id),
+        "file_path": path,
+        "file_size": len(content),
+        "folder_stats": {"chunk_count": 0, "total_size": 0, "last_updated": TIME},
+        "chunks": {},
+        "created_at": TIME,
+        "modified_at": TIME,
     }
     write(f"{folder}/chunk_index.json", json.dumps(index, indent=2))
     for number, start in enumerate(range(0, len(content), stripe_bytes)):
-        stripe = content[start:start + stripe_bytes]
+        stripe = content[start : start + stripe_bytes]
         for chunk, shard in enumerate(encode(stripe, data, parity, stripe_bytes)):
             header = struct.pack(
-                "<BHI16s16s16sQQBBBIB4x", 1, 83, zlib.crc32(shard), uuid.uuid4().bytes, file_id.bytes, file_id.bytes, start,
-                start + len(stripe), chunk, data, parity, zlib.crc32(content) if checksum is None else checksum, 0)
+                "<BHI16s16s16sQQBBBIB4x",
+                1,
+                83,
+                zlib.crc32(shard),
+                uuid.uuid4().bytes,
+                file_id.bytes,
+                file_id.bytes,
+                start,
+                start + len(stripe),
+                chunk,
+                data,
+                parity,
+                zlib.crc32(content) if checksum is None else checksum,
+                0,
+            )
             write(f"{folder}/chunk_{number}_{chunk}.dat", header + shard)
     return str(file_id), folder

@@ -1,21 +1,22 @@
-"""Has many processes change files at random in one or two mounts of the same file system, while hooks do harm to its server.
+"""Many processes change files at random in one or two mounts of the same file system, while hooks harm its server.
 
-Each process owns a directory, and appends to a few shared files under locks. What was flushed by fsync or close, and each change of
-names that returned, must survive; a single write within a stripe is there wholly or not at all. When a call fails because the server is
-away (EIO, ESTALE, ENOTCONN and the like), the process tries until it is back, looks which of the possible states the file has, and goes
-on. After each round all files are compared with the journal, through the other mount if there are two.
+Each process owns a directory, and appends to a few shared files under locks. What was flushed by fsync or close, and each change
+of names that returned, must survive; a single write within a stripe is there wholly or not at all. When a call fails because the
+server is away (EIO, ESTALE, ENOTCONN and the like), the process tries until it is back, looks which of the possible states the
+file has, and goes on. After each round all files are compared with the journal, through the other mount if there are two.
 
-Hooks are shell commands, with the number of the round in ROUND. For example:
+Hooks are shell commands, with the number of the round in ROUND. For example, in the root of the repository:
 
-  chaos.py /mnt/a /mnt/b --rounds 50 --during 'pkill -KILL -F node.pid; start-node' --interval 3
-  chaos.py /mnt/a --between 'rm -rf disks/2/*' --state journal
-  chaos.py /mnt/a --state journal --rounds 0        # only compares, say after the metadata were recovered
+  python3 -m Tests.System.mount.chaos /mnt/a /mnt/b --rounds 50 --during 'pkill -KILL -F node.pid; start-node' --interval 3
+  python3 -m Tests.System.mount.chaos /mnt/a --between 'rm -rf disks/2/*' --state journal
+  python3 -m Tests.System.mount.chaos /mnt/a --state journal --rounds 0    # only compares, say after a recovery
 """
 
 import argparse
 import contextlib
 import errno
 import fcntl
+import functools
 import multiprocessing
 import os
 import pathlib
@@ -29,8 +30,7 @@ import tempfile
 import time
 import traceback
 
-from checks import Failure
-from model import BLOCK, File, Tree, make_block
+from .model import BLOCK, File, Tree, make_block
 
 POLL_SECONDS = 0.05
 # For so long, a mount may show attributes and names as they were before another mount changed them.
@@ -40,8 +40,21 @@ RECORD = struct.Struct("<8sIQ12s")
 FILES_MAXIMUM = 12
 # ENOENT: while nothing is mounted, the directory below is seen. A file that is really lost is found by what follows.
 INTERRUPTED = {
-    errno.ENOENT, errno.EIO, errno.ESTALE, errno.ENOTCONN, errno.ETIMEDOUT, errno.EAGAIN, errno.ECONNABORTED, errno.ECONNRESET, errno.ECONNREFUSED, errno.EHOSTDOWN,
-    errno.ENODEV, errno.ENXIO, errno.EINTR, errno.ENOLCK}
+    errno.ENOENT,
+    errno.EIO,
+    errno.ESTALE,
+    errno.ENOTCONN,
+    errno.ETIMEDOUT,
+    errno.EAGAIN,
+    errno.ECONNABORTED,
+    errno.ECONNRESET,
+    errno.ECONNREFUSED,
+    errno.EHOSTDOWN,
+    errno.ENODEV,
+    errno.ENXIO,
+    errno.EINTR,
+    errno.ENOLCK,
+}
 FULL = {errno.ENOSPC, errno.EDQUOT}
 
 
@@ -70,9 +83,9 @@ class Worker:
                 return call()
             except OSError as error:
                 if error.errno not in INTERRUPTED:
-                    raise Failure(f"{what}: {error}") from error
+                    raise AssertionError(f"{what}: {error}") from error
                 if time.monotonic() > end:
-                    raise Failure(f"{what} has failed for {self.options.patience} s: {error}") from error
+                    raise AssertionError(f"{what} has failed for {self.options.patience} s: {error}") from error
                 time.sleep(POLL_SECONDS)
 
     def attempt(self, text, call):
@@ -85,7 +98,7 @@ class Worker:
         except OSError as error:
             self.log.write(f"{time.time():.3f} {text}: {error}\n")
             if error.errno not in INTERRUPTED | FULL:
-                raise Failure(f"{text}: {error}") from error
+                raise AssertionError(f"{text}: {error}") from error
             self.interruptions += 1
             return False
 
@@ -103,8 +116,11 @@ class Worker:
     def create(self):
         name, file = self.new_name(), File(self.tree.next_file, self.number)
         self.tree.next_file += 1
-        self.rename_all(f"create {name}, file {file.number}", {**self.tree.names, name: file}, lambda: os.close(
-            os.open(f"{self.folder}/{name}", os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644)))
+        self.rename_all(
+            f"create {name}, file {file.number}",
+            {**self.tree.names, name: file},
+            lambda: os.close(os.open(f"{self.folder}/{name}", os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644)),
+        )
 
     def make_directory(self):
         name = self.new_name() + "/"
@@ -121,7 +137,11 @@ class Worker:
 
     def link(self):
         name, new = self.rng.choice(self.tree.files()), self.new_name()
-        self.rename_all(f"link {name} {new}", {**self.tree.names, new: self.tree.names[name]}, lambda: os.link(f"{self.folder}/{name}", f"{self.folder}/{new}"))
+        self.rename_all(
+            f"link {name} {new}",
+            {**self.tree.names, new: self.tree.names[name]},
+            lambda: os.link(f"{self.folder}/{name}", f"{self.folder}/{new}"),
+        )
 
     def rename(self):
         name, new = self.rng.choice(list(self.tree.names)), self.new_name()
@@ -135,7 +155,10 @@ class Worker:
             if self.tree.names[new] is self.tree.names[name]:
                 return
         names = {other: file for other, file in self.tree.names.items() if other != new}
-        names = {new + other[len(name):] if other == name or name.endswith("/") and other.startswith(name) else other: file for other, file in names.items()}
+        names = {
+            new + other[len(name) :] if other == name or name.endswith("/") and other.startswith(name) else other: file
+            for other, file in names.items()
+        }
         self.rename_all(f"rename {name} {new}", names, lambda: os.rename(f"{self.folder}/{name}", f"{self.folder}/{new}"))
 
     # Bytes
@@ -154,9 +177,12 @@ class Worker:
                 os.fsync(descriptor)
             closing, descriptor = descriptor, None
             os.close(closing)
+
         descriptor = None
         if self.attempt(f"open {name}", open_file):
-            is_flushed = all(self.make_change(descriptor, name, file, change) for change in changes) and self.attempt(f"flush {name}", flush)
+            is_flushed = all(self.make_change(descriptor, name, file, change) for change in changes) and self.attempt(
+                f"flush {name}", flush
+            )
         if descriptor is not None:
             # Its failure was seen, or what it could say has been said.
             with contextlib.suppress(OSError):
@@ -170,17 +196,21 @@ class Worker:
         file.apply(change)
         kind, first, count, version = change
         if kind == "truncate":
-            return self.attempt(f"truncate {name}, file {file.number}, to {first} blocks", lambda: os.ftruncate(descriptor, first * BLOCK))
+            return self.attempt(
+                f"truncate {name}, file {file.number}, to {first} blocks", lambda: os.ftruncate(descriptor, first * BLOCK)
+            )
         data = b"".join(make_block(self.number, file.number, index, version) for index in range(first, first + count))
 
         def write():
             if (written := os.pwrite(descriptor, data, first * BLOCK)) != len(data):
                 # Only a disk that is full, or a server that went away, ends a write early.
                 raise OSError(errno.EIO, f"{written} of {len(data)} bytes written")
+
         return self.attempt(f"write {version} to {name}, file {file.number}, blocks {first} to {first + count - 1}", write)
 
     def recover(self, name, file):
         """Finds out what has become of interrupted changes."""
+
         def flush_and_read():
             descriptor = os.open(f"{self.folder}/{name}", os.O_RDWR)
             try:
@@ -188,6 +218,7 @@ class Worker:
             finally:
                 os.close(descriptor)
             return file.read(f"{self.folder}/{name}")
+
         found = self.persist(f"reading {name} after an interruption", flush_and_read)
         file.accept(f"{self.folder}/{name}", found, self.options.stripe // BLOCK)
 
@@ -207,7 +238,7 @@ class Worker:
         self.persist(f"reading {name}", lambda: self.tree.names[name].compare(f"{self.folder}/{name}"))
 
     def append(self):
-        """Appends a record to a shared file while it holds a lock; half of the files have locks of fcntl, the others of flock."""
+        """Appends a record to a shared file under a lock. Some of the files have locks of fcntl, the others of flock."""
         shared = self.rng.randrange(SHARED_FILES)
         numbers = self.tree.tried.setdefault(shared, [])
         number = len(numbers) + 1
@@ -221,9 +252,10 @@ class Worker:
                 with self.exclusion(shared), open(path, "r+b", 0) as file:
                     size = os.fstat(file.fileno()).st_size
                     if size % RECORD.size:
-                        raise Failure(f"{path} ends within a record: {size} bytes")
+                        raise AssertionError(f"{path} ends within a record: {size} bytes")
                     os.pwrite(file.fileno(), record(self.number, number), size)
                     os.fsync(file.fileno())
+
         if self.attempt(f"append record {number} to shared-{shared}", append):
             self.tree.acknowledged.setdefault(shared, []).append(number)
 
@@ -234,7 +266,7 @@ class Worker:
             try:
                 fcntl.flock(witness, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                raise Failure(f"two processes hold the lock of shared-{shared} at {time.time():.3f}") from None
+                raise AssertionError(f"two processes hold the lock of shared-{shared} at {time.time():.3f}") from None
             yield
 
     # Rounds
@@ -247,8 +279,13 @@ class Worker:
             return self.create()
         full = files >= FILES_MAXIMUM or len(self.tree.names) > 3 * FILES_MAXIMUM
         operation = self.rng.choice(
-            [self.write] * 8 + [self.read] * 4 + [self.append] * 2 + [self.rename] * 2 + [self.remove] * (6 if full else 1)
-            + ([] if full else [self.create, self.create, self.link, self.make_directory]))
+            [self.write] * 8
+            + [self.read] * 4
+            + [self.append] * 2
+            + [self.rename] * 2
+            + [self.remove] * (6 if full else 1)
+            + ([] if full else [self.create, self.create, self.link, self.make_directory])
+        )
         operation()
 
     def run(self, end):
@@ -260,16 +297,18 @@ class Worker:
     def compare(self):
         end = time.monotonic() + CACHE_SECONDS
         while True:
+            # The clock is read first, so that the last attempt begins after the cache has expired.
+            is_late = time.monotonic() > end
             try:
                 self.persist("listing", lambda: self.tree.compare_names(self.folder, self.tree.names))
                 break
-            except Failure:
-                if time.monotonic() > end:
+            except AssertionError:
+                if is_late:
                     raise
                 time.sleep(POLL_SECONDS)
         for name, file in self.tree.names.items():
             if file:
-                self.persist(f"reading {name}", lambda: file.compare(f"{self.folder}/{name}"))
+                self.persist(f"reading {name}", functools.partial(file.compare, f"{self.folder}/{name}"))
 
 
 def work(number, options, round_number, end, results):
@@ -288,7 +327,7 @@ def report(number, results, action, worker):
     try:
         action(worker)
         results.put((number, None, worker.operations, worker.interruptions))
-    except Failure as failure:
+    except AssertionError as failure:
         results.put((number, str(failure), 0, 0))
     except Exception:
         results.put((number, traceback.format_exc(), 0, 0))
@@ -300,26 +339,28 @@ def compare_shared(options, trees):
         path = f"{options.directories[0]}/shared-{shared}"
         data, last = pathlib.Path(path).read_bytes(), dict.fromkeys(range(len(trees)), 0)
         if len(data) % RECORD.size:
-            raise Failure(f"{path} ends within a record: {len(data)} bytes")
+            raise AssertionError(f"{path} ends within a record: {len(data)} bytes")
         found = {worker: set() for worker in last}
         for offset in range(0, len(data), RECORD.size):
-            part = data[offset:offset + RECORD.size]
+            part = data[offset : offset + RECORD.size]
             _, worker, number, _ = RECORD.unpack(part)
             if worker not in last or part != record(worker, number) or number > len(trees[worker].tried.get(shared, [])):
-                raise Failure(f"{path}: at {offset} is a record that nobody wrote: {part}")
+                raise AssertionError(f"{path}: at {offset} is a record that nobody wrote: {part}")
             if number <= last[worker]:
-                raise Failure(f"{path}: at {offset}, record {number} of worker {worker} follows its record {last[worker]}")
+                raise AssertionError(f"{path}: at {offset}, record {number} of worker {worker} follows its record {last[worker]}")
             last[worker] = number
             found[worker].add(number)
         for worker, tree in enumerate(trees):
             if lost := set(tree.acknowledged.get(shared, [])) - found[worker]:
-                raise Failure(f"{path}: {len(lost)} records of worker {worker} were flushed and are lost; first {min(lost)}")
+                raise AssertionError(
+                    f"{path}: {len(lost)} records of worker {worker} were flushed and are lost; first {min(lost)}"
+                )
 
 
 def run_hook(command, round_number):
     done = subprocess.run(command, shell=True, env={**os.environ, "ROUND": str(round_number)}, stdin=subprocess.DEVNULL)
     if done.returncode:
-        raise Failure(f"the hook ended with {done.returncode}: {command}")
+        raise AssertionError(f"the hook ended with {done.returncode}: {command}")
 
 
 class Chaos:
@@ -329,7 +370,10 @@ class Chaos:
 
     def start(self, target, *arguments):
         results = self.context.Queue()
-        processes = [self.context.Process(target=target, args=(number, self.options, *arguments, results), daemon=True) for number in range(self.options.processes)]
+        processes = [
+            self.context.Process(target=target, args=(number, self.options, *arguments, results), daemon=True)
+            for number in range(self.options.processes)
+        ]
         for process in processes:
             process.start()
         return results, processes
@@ -339,12 +383,12 @@ class Chaos:
         operations = interruptions = 0
         failures = []
         for _ in range(self.options.processes):
-            number, failure, done, interrupted = results.get()
+            number, failure, done, interrupted = results.get(timeout=self.options.seconds + 4 * self.options.patience)
             operations, interruptions = operations + done, interruptions + interrupted
             if failure:
                 failures.append(f"worker {number}: {failure}")
         if failures:
-            raise Failure("\n".join(failures[:5]))
+            raise AssertionError("\n".join(failures[:5]))
         return operations, interruptions
 
     def run_round(self, number):
@@ -363,7 +407,10 @@ class Chaos:
 
     def compare(self, number):
         self.collect(self.start(compare, number)[0])
-        trees = [pickle.loads(pathlib.Path(self.options.state, f"worker-{worker}").read_bytes()) for worker in range(self.options.processes)]
+        trees = [
+            pickle.loads(pathlib.Path(self.options.state, f"worker-{worker}").read_bytes())
+            for worker in range(self.options.processes)
+        ]
         compare_shared(self.options, trees)
 
     def prepare(self):
@@ -383,7 +430,12 @@ class Chaos:
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("directories", nargs="+", metavar="DIRECTORY", help="a directory in a mount; another one if it is the same in another mount")
+    parser.add_argument(
+        "directories",
+        nargs="+",
+        metavar="DIRECTORY",
+        help="a directory in a mount; another one if it is the same in another mount",
+    )
     parser.add_argument("--processes", type=int, default=32)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=10, help="the length of a round")
@@ -394,7 +446,9 @@ def main():
     parser.add_argument("--patience", type=float, default=60, help="seconds until a call that goes on failing is an error")
     parser.add_argument("--stripe", type=int, default=1 << 20, help="bytes of a stripe")
     parser.add_argument("--write", type=int, default=128 << 10, help="bytes of the largest write")
-    parser.add_argument("--appends", action="store_true", help="only append to the shared files, so that their locks are always held")
+    parser.add_argument(
+        "--appends", action="store_true", help="only append to the shared files, so that their locks are always held"
+    )
     parser.add_argument("--state", help="a folder outside the mount for the journal; an old one is continued")
     options = parser.parse_args()
     if options.stripe % BLOCK or options.write % BLOCK or not 0 < options.write <= options.stripe:
@@ -419,7 +473,7 @@ def main():
         if options.rounds == 0:
             chaos.compare(0)
             print("all files are as they should be")
-    except Failure as failure:
+    except AssertionError as failure:
         sys.exit(f"{failure}\njournal: {options.state}")
     if is_temporary:
         chaos.remove()

@@ -1,8 +1,8 @@
 """Files as one process should find them, whatever has happened to the server in between.
 
-A file consists of blocks, each written wholly and with the number of its write, so that every block says which write it is from. Writes
-never cross a stripe. While a server is killed, a write, a truncation or a change of names may have happened or not; what was flushed by
-fsync or close, or returned from a change of names, must be there.
+A file consists of blocks, each written wholly and with the number of its write, so that every block says which write it is from.
+Writes never cross a stripe. While a server is killed, a write, a truncation or a change of names may have happened or not; what
+was flushed by fsync or close, or returned from a change of names, must be there.
 """
 
 import hashlib
@@ -10,7 +10,7 @@ import os
 import stat
 import struct
 
-from checks import Failure, open_uncached
+from .page_cache import open_uncached
 
 BLOCK = 4096
 HEADER = struct.Struct("<8sIIQQ")
@@ -28,8 +28,12 @@ def read_version(where, worker, file, index, data):
         return 0
     version = HEADER.unpack_from(data)[4]
     if data != make_block(worker, file, index, version):
-        found = "bytes of no write" if data[:8] != MAGIC else "a mix, or a block of another file: worker {1}, file {2}, block {3}, write {4}".format(*HEADER.unpack_from(data))
-        raise Failure(f"{where}, block {index}: {found}")
+        found = "bytes of no write"
+        if data[:8] == MAGIC:
+            found = "a mix, or a block of another file: worker {}, file {}, block {}, write {}".format(
+                *HEADER.unpack_from(data)[1:]
+            )
+        raise AssertionError(f"{where}, block {index}: {found}")
     return version
 
 
@@ -54,25 +58,26 @@ class File:
             while data := file.read(BLOCK):
                 # Reads are short at the end of a file only.
                 if len(data) != BLOCK:
-                    raise Failure(f"{path}: {len(data)} bytes in block {len(found)}")
+                    raise AssertionError(f"{path}: {len(data)} bytes in block {len(found)}")
                 found.append(read_version(path, self.worker, self.number, len(found), data))
         return found
 
     def accept(self, path, found, stripe):
-        """Checks what is there after an interruption: each stripe as it was at the last flush, or after one of the changes since."""
+        """After an interruption, each stripe must be as it was at the last flush, or after one of the changes since."""
         states = [self.durable]
         for change in self.pending:
             states.append(changed(states[-1], change))
         if len(found) not in map(len, states):
-            raise Failure(f"{path}: {len(found)} blocks; {sorted(set(map(len, states)))} are possible")
+            raise AssertionError(f"{path}: {len(found)} blocks; {sorted(set(map(len, states)))} are possible")
         for first in range(0, len(found), stripe):
-            part = found[first:first + stripe]
-            possible = [(state[first:first + stripe] + [0] * stripe)[:len(part)] for state in states]
+            part = found[first : first + stripe]
+            possible = [(state[first : first + stripe] + [0] * stripe)[: len(part)] for state in states]
             if part not in possible:
-                raise Failure(
+                raise AssertionError(
                     f"{path}: the stripe at block {first} is no state that it ever had.\n  found:      {runs(first, part)}\n"
                     f"  last flush: {runs(first, possible[0])}\n  last write: {runs(first, possible[-1])}\n"
-                    f"  changes since the flush (kind, block, count, number): {self.pending}")
+                    f"  changes since the flush (kind, block, count, number): {self.pending}"
+                )
         self.blocks = found
         self.flushed()
 
@@ -80,8 +85,10 @@ class File:
         found = self.read(path)
         if found != self.blocks:
             different = [index for index, (a, b) in enumerate(zip(found, self.blocks)) if a != b]
-            raise Failure(f"{path}: {len(found)} of {len(self.blocks)} blocks, {len(different)} of them from other writes: " + ", ".join(
-                f"block {index} is from write {found[index]}, not {self.blocks[index]}" for index in different[:5]))
+            raise AssertionError(
+                f"{path}: {len(found)} of {len(self.blocks)} blocks, {len(different)} of them from other writes: "
+                + ", ".join(f"block {index} is from write {found[index]}, not {self.blocks[index]}" for index in different[:5])
+            )
 
 
 def runs(first, versions):
@@ -99,7 +106,7 @@ def changed(blocks, change):
     kind, first, count, version = change
     if kind == "truncate":
         return blocks[:first] + [0] * (first - len(blocks))
-    return blocks[:first] + [0] * (first - len(blocks)) + [version] * count + blocks[first + count:]
+    return blocks[:first] + [0] * (first - len(blocks)) + [version] * count + blocks[first + count :]
 
 
 def list_tree(folder):
@@ -142,5 +149,5 @@ class Tree:
                 return names
         wanted = self.listing(possible[0])
         different = [name for name in sorted(found.keys() | wanted.keys()) if found.get(name, "") != wanted.get(name, "")]
-        raise Failure(f"{folder}: other names or numbers of links: " + "; ".join(
-            f"{name!r} {'has ' + str(found[name]) if name in found else 'is not there'}, expected {wanted.get(name, 'none')}" for name in different[:5]))
+        details = (f"{name!r} has {found.get(name, 'no entry')}, expected {wanted.get(name, 'none')}" for name in different[:5])
+        raise AssertionError(f"{folder}: other names or numbers of links: {'; '.join(details)}")

@@ -10,10 +10,11 @@ import os
 import shutil
 import sys
 
-import posix_content
-import posix_locks
-import posix_names
-import posix_permissions
+# Importing these adds their cases.
+import posix_content  # noqa: F401
+import posix_locks  # noqa: F401
+import posix_names  # noqa: F401
+import posix_permissions  # noqa: F401
 from posix_calls import CASES
 
 

@@ -6,8 +6,22 @@ import mmap
 import os
 
 from posix_calls import (
-    ALICE, LIBC, PAST, as_user, attempt, case, content, create, in_child, libc, links, make_directory, mode, next_tick,
-    opened, times,
+    ALICE,
+    LIBC,
+    PAST,
+    as_user,
+    attempt,
+    case,
+    content,
+    create,
+    in_child,
+    libc,
+    links,
+    make_directory,
+    mode,
+    next_tick,
+    opened,
+    times,
 )
 from posix_names import unusable_names
 

@@ -142,8 +142,7 @@ def deadlock():
     with open("f", "r+b") as file:
         set_lock(file.fileno(), WRITE, 0, 1)
 
-        child = waiting_child(
-            lambda other: set_lock(other, WRITE, 0, 1, waits=True), lambda other: set_lock(other, WRITE, 1, 1))
+        child = waiting_child(lambda other: set_lock(other, WRITE, 0, 1, waits=True), lambda other: set_lock(other, WRITE, 1, 1))
         yield "waiting for each other", attempt(set_lock, file.fileno(), WRITE, 1, 1, waits=True)
         set_lock(file.fileno(), UNLOCK)
         yield "the other", status(child)

@@ -6,8 +6,26 @@ import socket
 import stat
 
 from posix_calls import (
-    ALICE, BOB, EXCHANGE, LIBC, NOREPLACE, STAFF, as_user, attempt, case, content, create, kind, libc, links,
-    make_directory, mode, opened, owner, rename2, times,
+    ALICE,
+    BOB,
+    EXCHANGE,
+    LIBC,
+    NOREPLACE,
+    STAFF,
+    as_user,
+    attempt,
+    case,
+    content,
+    create,
+    kind,
+    libc,
+    links,
+    make_directory,
+    mode,
+    opened,
+    owner,
+    rename2,
+    times,
 )
 
 LONG = "n" * 255
@@ -272,7 +290,10 @@ def flags():
 
 class Entry(ctypes.Structure):
     _fields_ = [
-        ("inode", ctypes.c_uint64), ("offset", ctypes.c_int64), ("length", ctypes.c_uint16), ("kind", ctypes.c_uint8),
+        ("inode", ctypes.c_uint64),
+        ("offset", ctypes.c_int64),
+        ("length", ctypes.c_uint16),
+        ("kind", ctypes.c_uint8),
         ("name", ctypes.c_char * 256),
     ]
 
@@ -371,8 +392,9 @@ def kinds_of_entries():
     os.mkfifo("pipe")
     create("file")
     with os.scandir(".") as listing:
-        found = sorted((entry.name, entry.is_dir(), entry.is_symlink(), entry.inode() == os.lstat(entry.name).st_ino)
-                       for entry in listing)
+        found = sorted(
+            (entry.name, entry.is_dir(), entry.is_symlink(), entry.inode() == os.lstat(entry.name).st_ino) for entry in listing
+        )
     yield "kinds and inodes", found
     yield "of a file", attempt(os.listdir, "file")
     yield "descriptor", attempt(lambda: libc("open", ".", os.O_WRONLY))

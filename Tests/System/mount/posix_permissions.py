@@ -4,7 +4,21 @@ import os
 import stat
 
 from posix_calls import (
-    ALICE, BOB, GUESTS, PAST, STAFF, as_user, attempt, case, create, libc, make_directory, mode, opened, owner, times,
+    ALICE,
+    BOB,
+    GUESTS,
+    PAST,
+    STAFF,
+    as_user,
+    attempt,
+    case,
+    create,
+    libc,
+    make_directory,
+    mode,
+    opened,
+    owner,
+    times,
 )
 from posix_names import unusable_names
 
@@ -79,7 +93,12 @@ def privileges_are_dropped():
     yield "directory", mode("d")
 
 
-CLASSES = {"owner": (ALICE, GUESTS, []), "group": (BOB, STAFF, []), "other group": (BOB, GUESTS, [STAFF]), "others": (BOB, GUESTS, [])}
+CLASSES = {
+    "owner": (ALICE, GUESTS, []),
+    "group": (BOB, STAFF, []),
+    "other group": (BOB, GUESTS, [STAFF]),
+    "others": (BOB, GUESTS, []),
+}
 
 
 @case("permissions")
@@ -88,8 +107,9 @@ def files():
     for bits in (0o400, 0o200, 0o040, 0o020, 0o004, 0o002, 0o077, 0o707, 0o770):
         os.chmod("f", bits)
         for name, user in CLASSES.items():
-            yield f"{bits:03o}, {name}", " ".join(
-                as_user(*user, opened, "f", flags) for flags in (os.O_RDONLY, os.O_WRONLY, os.O_RDWR, os.O_TRUNC)
+            yield (
+                f"{bits:03o}, {name}",
+                " ".join(as_user(*user, opened, "f", flags) for flags in (os.O_RDONLY, os.O_WRONLY, os.O_RDWR, os.O_TRUNC)),
             )
 
 
@@ -100,12 +120,20 @@ def directories():
     for bits in (0o700, 0o500, 0o300, 0o600, 0o070, 0o050, 0o030, 0o060, 0o007, 0o005, 0o003, 0o006):
         os.chmod("d", bits)
         for name, user in CLASSES.items():
-            yield f"{bits:03o}, {name}", " ".join(
-                as_user(*user, call, *arguments) for call, *arguments in (
-                    (lambda: len(os.listdir("d")),), (lambda: os.stat("d/f").st_size,), (os.mkdir, "d/new"),
-                    (os.rmdir, "d/new"), (os.rename, "d/f", "d/f"), (os.chdir, "d"),
-                    (lambda: os.access("d", os.R_OK, effective_ids=True),),
-                )
+            yield (
+                f"{bits:03o}, {name}",
+                " ".join(
+                    as_user(*user, call, *arguments)
+                    for call, *arguments in (
+                        (lambda: len(os.listdir("d")),),
+                        (lambda: os.stat("d/f").st_size,),
+                        (os.mkdir, "d/new"),
+                        (os.rmdir, "d/new"),
+                        (os.rename, "d/f", "d/f"),
+                        (os.chdir, "d"),
+                        (lambda: os.access("d", os.R_OK, effective_ids=True),),
+                    )
+                ),
             )
 
 
@@ -154,11 +182,17 @@ def changes_without_permission():
     make_directory("closed")
     create("closed/f", b"x")
     table = {
-        "mkdir": lambda: os.mkdir("closed/d"), "create": lambda: create("closed/new"), "unlink": lambda: os.unlink("closed/f"),
-        "mkdir, existing": lambda: os.mkdir("closed/f"), "unlink, missing": lambda: os.unlink("closed/missing"),
-        "symlink": lambda: os.symlink("x", "closed/s"), "link": lambda: os.link("own", "closed/l"),
-        "mkfifo": lambda: os.mkfifo("closed/p"), "rename from": lambda: os.rename("closed/f", "f"),
-        "rename to": lambda: os.rename("own", "closed/own"), "truncate": lambda: os.truncate("closed/f", 0),
+        "mkdir": lambda: os.mkdir("closed/d"),
+        "create": lambda: create("closed/new"),
+        "unlink": lambda: os.unlink("closed/f"),
+        "mkdir, existing": lambda: os.mkdir("closed/f"),
+        "unlink, missing": lambda: os.unlink("closed/missing"),
+        "symlink": lambda: os.symlink("x", "closed/s"),
+        "link": lambda: os.link("own", "closed/l"),
+        "mkfifo": lambda: os.mkfifo("closed/p"),
+        "rename from": lambda: os.rename("closed/f", "f"),
+        "rename to": lambda: os.rename("own", "closed/own"),
+        "truncate": lambda: os.truncate("closed/f", 0),
         "mknod": lambda: os.mknod("closed/n", stat.S_IFREG | 0o600),
     }
     create("own", owner=(ALICE, ALICE))

@@ -38,11 +38,11 @@ class File:
     def store(self, offset, content):
         if len(self.bytes) < offset:
             self.bytes.extend(bytes(offset - len(self.bytes)))
-        self.bytes[offset:offset + len(content)] = content
+        self.bytes[offset : offset + len(content)] = content
 
     def read(self):
         offset, length = self.some(SIZE_MAXIMUM)
-        assert os.pread(self.descriptor, length, offset) == self.bytes[offset:offset + length], (offset, length)
+        assert os.pread(self.descriptor, length, offset) == self.bytes[offset : offset + length], (offset, length)
 
     def write(self):
         offset, length = self.some(SIZE_MAXIMUM)
@@ -106,8 +106,11 @@ def main():
     parser.add_argument("--count", type=int, default=10_000)
     options = parser.parse_args()
     file = File(os.path.join(options.directory, f"random-{options.seed}"), random.Random(options.seed))
-    operations = [file.read] * 4 + [file.write] * 4 + [
-        file.append, file.truncate, file.map, file.map, file.allocate, file.reopen, file.check]
+    operations = (
+        [file.read] * 4
+        + [file.write] * 4
+        + [file.append, file.truncate, file.map, file.map, file.allocate, file.reopen, file.check]
+    )
     for number in range(options.count):
         operation = file.numbers.choice(operations)
         try:

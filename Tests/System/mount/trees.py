@@ -8,7 +8,7 @@ import shutil
 import stat
 import time
 
-from checks import Failure, expect, open_uncached, run
+from .page_cache import open_uncached
 
 
 def make_tree(folder, rng, count):
@@ -68,22 +68,32 @@ def compare(wanted, found):
     if wanted != found:
         different = [name for name in sorted(wanted.keys() | found.keys()) if wanted.get(name) != found.get(name)]
         first = different[0]
-        raise Failure(f"{len(different)} of {len(wanted)} entries differ; first {first}:\nexpected {wanted.get(first)}\nfound    {found.get(first)}")
+        raise AssertionError(
+            f"{len(different)} of {len(wanted)} entries differ; first {first}:\n"
+            f"expected {wanted.get(first)}\nfound    {found.get(first)}"
+        )
 
 
 def git(turn):
     """Clones, checks out, commits, packs, and verifies all objects."""
     environment = {
-        **os.environ, "GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0", "GIT_AUTHOR_NAME": "a", "GIT_AUTHOR_EMAIL": "a@b",
-        "GIT_COMMITTER_NAME": "a", "GIT_COMMITTER_EMAIL": "a@b"}
+        "GIT_CONFIG_GLOBAL": "/dev/null",
+        "GIT_CONFIG_NOSYSTEM": "1",
+        "GIT_TERMINAL_PROMPT": "0",
+        "GIT_AUTHOR_NAME": "a",
+        "GIT_AUTHOR_EMAIL": "a@b",
+        "GIT_COMMITTER_NAME": "a",
+        "GIT_COMMITTER_EMAIL": "a@b",
+    }
 
     def call(folder, *arguments):
-        return run("git", "-C", folder, *arguments, environment=environment).strip()
+        return turn.run("git", "-C", folder, *arguments, env=environment).strip()
+
     origin, clone, rng, trees = turn.outside / "origin", turn.folder / "clone", turn.rng, {}
     origin.mkdir()
     call(origin, "init", "--quiet", "--initial-branch=main")
     for commit in range(6):
-        for number in range(60 if turn.is_short else 200):
+        for _ in range(60 if turn.is_short else 200):
             path = origin / f"d{rng.randrange(20)}" / f"e{rng.randrange(3)}" / f"f{rng.randrange(40)}"
             if path.exists() and rng.random() < 0.3:
                 path.unlink()
@@ -100,10 +110,13 @@ def git(turn):
     call(clone, "fsck", "--full", "--strict")
     for revision in [*trees, *reversed(trees)]:
         call(clone, "checkout", "--quiet", revision)
-        expect(call(clone, "status", "--porcelain") == "", "the checkout has changes")
+        assert call(clone, "status", "--porcelain") == "", "the checkout has changes"
         found = {name: facts for name, facts in describe(clone, has_times=False).items() if not name.startswith(b".git")}
         # Empty directories are not kept.
-        compare({name: facts for name, facts in trees[revision].items() if len(facts) > 1}, {name: facts for name, facts in found.items() if len(facts) > 1})
+        compare(
+            {name: facts for name, facts in trees[revision].items() if len(facts) > 1},
+            {name: facts for name, facts in found.items() if len(facts) > 1},
+        )
     call(clone, "checkout", "--quiet", "-b", "more")
     (clone / "more").write_text("more\n")
     call(clone, "add", "more")
@@ -111,7 +124,7 @@ def git(turn):
     call(clone, "gc", "--quiet", "--prune=now")
     call(clone, "fsck", "--full", "--strict")
     call(clone, "push", "--quiet", "origin", "more")
-    expect(call(origin, "rev-parse", "more") == call(clone, "rev-parse", "HEAD"), "the pushed commit is another")
+    assert call(origin, "rev-parse", "more") == call(clone, "rev-parse", "HEAD"), "the pushed commit is another"
     return f"{len(trees)} revisions of about {len(trees[revision])} files"
 
 
@@ -119,12 +132,14 @@ def tar(turn):
     """Extracts an archive, compares it, and archives what was extracted."""
     source, copy, archive = turn.outside / "tree", turn.folder / "tree", turn.outside / "tree.tar"
     count = make_tree(source, turn.rng, 300 if turn.is_short else 3000)
-    run("tar", "--create", "--sparse", "--format=pax", "--file", archive, "--directory", turn.outside, "tree")
-    run("tar", "--extract", "--preserve-permissions", "--file", archive, "--directory", turn.folder)
-    run("tar", "--compare", "--file", archive, "--directory", turn.folder)
+    turn.run("tar", "--create", "--sparse", "--format=pax", "--file", archive, "--directory", turn.outside, "tree")
+    turn.run("tar", "--extract", "--preserve-permissions", "--file", archive, "--directory", turn.folder)
+    turn.run("tar", "--compare", "--file", archive, "--directory", turn.folder)
     compare(describe(source), describe(copy))
-    run("tar", "--create", "--sparse", "--format=pax", "--file", turn.folder / "again.tar", "--directory", turn.folder, "tree")
-    run("tar", "--compare", "--file", turn.folder / "again.tar", "--directory", turn.outside)
+    turn.run(
+        "tar", "--create", "--sparse", "--format=pax", "--file", turn.folder / "again.tar", "--directory", turn.folder, "tree"
+    )
+    turn.run("tar", "--compare", "--file", turn.folder / "again.tar", "--directory", turn.outside)
     return f"{count} files"
 
 
@@ -133,7 +148,7 @@ def rsync(turn):
     source, copy = turn.outside / "tree", turn.folder / "tree"
     count = make_tree(source, turn.rng, 300 if turn.is_short else 3000)
     command = ["rsync", "--archive", "--hard-links", "--checksum", "--delete", f"{source}/", f"{copy}/"]
-    run(*command)
+    turn.run(*command)
     compare(describe(source), describe(copy))
     for path in list(source.rglob("*")):
         if path.is_file() and not path.is_symlink() and turn.rng.random() < 0.2:
@@ -141,10 +156,10 @@ def rsync(turn):
                 path.unlink()
             else:
                 os.truncate(path, turn.rng.randrange(10_000))
-    run(*command, "--inplace")
+    turn.run(*command, "--inplace")
     compare(describe(source), describe(copy))
-    found = run(*command, "--dry-run", "--itemize-changes")
-    expect(found == "", f"rsync would copy again:\n{found[:2000]}")
+    found = turn.run(*command, "--dry-run", "--itemize-changes")
+    assert found == "", f"rsync would copy again:\n{found[:2000]}"
     return f"{count} files"
 
 
@@ -165,12 +180,13 @@ def create(turn):
                     file.flush()
                     os.fsync(file.fileno())
             os.rename(folder / f"new-{number}", folder / str(number))
-        expect(sorted(os.listdir(folder)) == sorted(map(str, range(count))), f"{folder} has other names than were created")
+        assert sorted(os.listdir(folder)) == sorted(map(str, range(count))), f"{folder} has other names than were created"
         for number in range(count):
             with open_uncached(folder / str(number)) as file:
-                expect(file.readall() == content(thread, number), f"{folder}/{number} has other bytes than were written")
+                assert file.readall() == content(thread, number), f"{folder}/{number} has other bytes than were written"
             (folder / str(number)).unlink()
         folder.rmdir()
+
     began = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(threads) as pool:
         for done in [pool.submit(work, thread) for thread in range(threads)]:
@@ -196,18 +212,21 @@ class RandomFile:
     def put(self, offset, data):
         if data:
             self.expected.extend(bytes(max(0, offset - len(self.expected))))
-            self.expected[offset:offset + len(data)] = data
+            self.expected[offset : offset + len(data)] = data
 
     def check(self, what, offset, found):
-        wanted = self.expected[offset:offset + len(found)]
+        wanted = self.expected[offset : offset + len(found)]
         if found != wanted:
             first = next((index for index, (a, b) in enumerate(zip(found, wanted)) if a != b), min(len(found), len(wanted)))
-            raise Failure(f"{what} finds other bytes at {offset + first} of {len(self.expected)}; the last operations:\n" + "\n".join(self.log[-20:]))
+            raise AssertionError(
+                f"{what} finds other bytes at {offset + first} of {len(self.expected)}; the last operations:\n"
+                + "\n".join(self.log[-20:])
+            )
 
     def write(self):
         offset, length = self.span(LARGEST)
         data = self.rng.randbytes(length)
-        expect(os.pwrite(self.file, data, offset) == length, "a short write")
+        assert os.pwrite(self.file, data, offset) == length, "a short write"
         self.put(offset, data)
         return offset, length
 
@@ -224,7 +243,9 @@ class RandomFile:
     def read(self):
         offset, length = self.span(LARGEST)
         found = os.pread(self.file, length, offset)
-        expect(len(found) == max(0, min(length, len(self.expected) - offset)), f"a read of {length} at {offset} of {len(self.expected)} returns {len(found)}")
+        assert len(found) == max(0, min(length, len(self.expected) - offset)), (
+            f"a read of {length} at {offset} of {len(self.expected)} returns {len(found)}"
+        )
         self.check("a read", offset, found)
         return offset, length
 
@@ -244,7 +265,7 @@ class RandomFile:
         with mmap.mmap(self.file, offset + length - start, access=access, offset=start) as memory:
             if is_writing:
                 data = self.rng.randbytes(length)
-                memory[offset - start:] = data
+                memory[offset - start :] = data
                 memory.flush()
                 self.put(offset, data)
             else:
@@ -266,13 +287,22 @@ class RandomFile:
 
     def check_all(self):
         size = os.stat(self.path).st_size
-        expect(size == len(self.expected), f"the size is {size}, not {len(self.expected)}; the last operations:\n" + "\n".join(self.log[-20:]))
+        assert size == len(self.expected), f"the size is {size}, not {len(self.expected)}; the last operations:\n" + "\n".join(
+            self.log[-20:]
+        )
         with open_uncached(self.path) as file:
             self.check("a read of everything", 0, file.readall())
 
     def step(self):
         operation = self.rng.choice(
-            [self.write] * 6 + [self.read] * 8 + [self.append] * 2 + [self.truncate] * 2 + [self.map_read] * 3 + [self.map_write] * 3 + [self.sync, self.reopen])
+            [self.write] * 6
+            + [self.read] * 8
+            + [self.append] * 2
+            + [self.truncate] * 2
+            + [self.map_read] * 3
+            + [self.map_write] * 3
+            + [self.sync, self.reopen]
+        )
         self.log.append(f"{operation.__name__} {operation()}")
 
 

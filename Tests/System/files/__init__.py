@@ -1,0 +1,1 @@
+"""The file system: its commands, its APIs, its disks and its mounts."""
