@@ -1,5 +1,5 @@
 // A library for LD_PRELOAD that stops the wall clock at the second that the file $CLOCK_FILE holds as a native integer.
-// With libfaketime and a clock that stands still, the servers keep a core busy and leave files in /dev/shm.
+// With libfaketime and a clock that stands still, the servers keep a core busy.
 
 #include <fcntl.h>
 #include <stdlib.h>

@@ -232,6 +232,7 @@ def check_timeline(site, user):
     send("statusTsukkomi", 1000, text="汉 😀 'short' post\\")
     send("mono", 1100, cat=1, type=1, id=1, name="Lelouch")
     assert producer.flush(PATIENCE) == 0
+    producer.close()
 
     def rows():
         columns = "tml_cat, tml_type, tml_related, tml_memo, tml_batch, tml_source, tml_dateline"

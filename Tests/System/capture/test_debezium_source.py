@@ -53,16 +53,16 @@ class Forwarder:
     """Sends Debezium's messages to the topics of a node."""
 
     def __init__(self, debezium, port):
-        self.debezium, self.count = debezium, 0
-        self.producer = confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{port}"})
+        self.debezium, self.port, self.count = debezium, port, 0
 
     def forward(self, count):
         """Waits until Debezium has that many messages in all, and sends the new ones."""
         self.debezium.process.wait_until(f"{count} messages", lambda: len(self.debezium.messages()) >= count)
-        for topic, key, value in self.debezium.messages()[self.count :]:
-            self.producer.produce(topic, key=key, value=value)
-            self.count += 1
-        assert self.producer.flush(PATIENCE) == 0
+        with confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{self.port}"}) as producer:
+            for topic, key, value in self.debezium.messages()[self.count :]:
+                producer.produce(topic, key=key, value=value)
+                self.count += 1
+            assert producer.flush(PATIENCE) == 0
 
 
 @pytest.mark.parametrize("release", RELEASES)

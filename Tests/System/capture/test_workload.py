@@ -89,16 +89,21 @@ def kill_at_random(node, server, victims, rng, seconds):
 
 def catch_up(server, node):
     """Waits until the read model has everything that was committed before this call."""
-    server.sql("CREATE TABLE markers (id int PRIMARY KEY)", "INSERT INTO markers VALUES (1)", database="shop")
+    server.sql("CREATE TABLE markers (id int PRIMARY KEY)", database="shop")
 
-    def has_marker():
-        if not node.is_streaming():
-            return False
-        tables = node.tables("canal")
-        found = tables.execute("SELECT id FROM markers").fetchall() == [(1,)]
-        return found and not tables.execute("SELECT name FROM sqlite_schema WHERE name LIKE 'varve_new_%'").fetchall()
+    def pass_marker(number):
+        def has_marker():
+            tables = node.tables("canal")
+            found = tables.execute("SELECT id FROM markers WHERE id = ?", (number,)).fetchall()
+            unfinished = tables.execute("SELECT name FROM sqlite_schema WHERE name LIKE 'varve_new_%'").fetchall()
+            return found and not unfinished and node.is_streaming()
 
-    node.wait_until("the last change", has_marker, 5 * PATIENCE, ignoring=(OSError, sqlite3.OperationalError))
+        server.sql(f"INSERT INTO markers VALUES ({number})", database="shop")
+        node.wait_until(f"marker {number}", has_marker, 5 * PATIENCE, ignoring=(OSError, sqlite3.OperationalError))
+
+    pass_marker(1)
+    # The log has everything now, but the snapshots of some tables may follow the first marker.
+    pass_marker(2)
 
 
 def comparable(kind, left):
