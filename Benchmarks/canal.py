@@ -1,27 +1,29 @@
-"""Measures change data capture from MySQL: rows per second into the durable log, beside a raw copy of the binlog by mysqlbinlog and
-beside Debezium; the delay of a single change; and memory during a large transaction.
+"""Measures change data capture from MySQL: rows per second into the durable log, beside a raw copy of the binlog by mysqlbinlog
+and beside Debezium; the delay of a single change; and memory during a large transaction.
 
 Usage: canal.py PROGRAM [--rows N] [--turns N]
 """
 
 import argparse
-import os
 import shutil
 import statistics
-import subprocess
-import sys
 import tempfile
 import time
+from pathlib import Path
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-sys.path.insert(0, f"{ROOT}/Tests/CanalWorkload")
-from debezium import start_debezium  # noqa: E402
-from workload import Node, Server  # noqa: E402
+from System.capture.node import CaptureNode
+from System.harness import run
+from System.harness.debezium import Debezium
+from System.harness.mysql import CLIENT_PROGRAMS, MySQL
+from System.harness.process import kill_processes
+
+
+def new_node(program, folder, server):
+    return CaptureNode(folder, server, ["bench.*"], {"canal.mirror": False}, program=program)
 
 
 def metric(node, name):
-    output = subprocess.run(["curl", "-s", "--unix-socket", f"{node.data}.sock", "http://node/metrics"], capture_output=True, text=True)
-    return next((float(line.split()[-1]) for line in output.stdout.splitlines() if line.startswith(name + " ")), 0)
+    return node.metrics().get(name, 0)
 
 
 def memory(process):
@@ -32,17 +34,15 @@ def memory(process):
 
 def raw_copy(server, folder, file):
     start = time.monotonic()
-    subprocess.run(
-        [f"{ROOT}/.peers/mysql-9/bin/mysqlbinlog", "--no-defaults", "--read-from-remote-server", "--host=127.0.0.1", f"--port={server.port}",
-         "--user=root", "--raw", f"--result-file={folder}/raw-", file], check=True)
+    source = ["--read-from-remote-server", "--host=127.0.0.1", f"--port={server.port}", "--user=root"]
+    run([CLIENT_PROGRAMS / "mysqlbinlog", "--no-defaults", *source, "--raw", f"--result-file={folder}/raw-", file])
     return time.monotonic() - start
 
 
 def capture(program, server, folder, rows, turn):
     """The time from the start of the capture to its last row, after a start with the same position."""
-    node = Node(program, f"{folder}/turn{turn}", server)
-    shutil.copytree(f"{folder}/empty", node.data)
-    node.settings.update({"canal.tables": "['bench.*']", "canal.mirror": "false"})
+    node = new_node(program, folder / f"turn{turn}", server)
+    shutil.copytree(folder / "empty/data", node.data)
     node.start()
     started = None
     while True:
@@ -79,9 +79,9 @@ def main():
     parser.add_argument("--turns", type=int, default=3)
     parser.add_argument("--dir", default=None, help="a folder on the disk to measure")
     arguments = parser.parse_args()
-    folder = tempfile.mkdtemp(prefix="varve-bench-", dir=arguments.dir)
-    server = Server("mysql-8.4", f"{folder}/server", ["--max-binlog-size=1G", "--innodb-redo-log-capacity=1G"])
-    debezium = None
+    folder = Path(tempfile.mkdtemp(prefix="varve-bench-", dir=arguments.dir)).absolute()
+    options = ["--max-binlog-size=1G", "--innodb-redo-log-capacity=1G", "--performance-schema=ON"]
+    server = MySQL(folder / "server", "mysql-8.4", options)
     try:
         server.start()
         with server.connect() as connection, connection.cursor() as cursor:
@@ -89,34 +89,32 @@ def main():
             rows = side * side
             cursor.execute("CREATE DATABASE bench")
             cursor.execute("USE bench")
-            cursor.execute("CREATE TABLE big (id int unsigned PRIMARY KEY AUTO_INCREMENT, a int, b varchar(60), c datetime, d smallint)")
+            cursor.execute(
+                "CREATE TABLE big (id int unsigned PRIMARY KEY AUTO_INCREMENT, a int, b varchar(60), c datetime, d smallint)"
+            )
             cursor.execute("CREATE TABLE single (id int PRIMARY KEY)")
             cursor.execute("CREATE DATABASE help")
             cursor.execute("CREATE TABLE help.numbers (n int PRIMARY KEY)")
             cursor.execute(f"INSERT INTO help.numbers VALUES {', '.join(f'({number})' for number in range(side))}")
-            node = Node(arguments.program, f"{folder}/empty", server)
-            node.settings.update({"canal.tables": "['bench.*']", "canal.mirror": "false"})
-            node.start()
-            while not node.is_streaming():
-                time.sleep(0.05)
+            node = new_node(arguments.program, folder / "empty", server).start_streaming()
             single = delays(node, cursor, 200)
             node.stop()
             cursor.execute("FLUSH BINARY LOGS")
             cursor.execute("SHOW BINARY LOG STATUS")
             file = cursor.fetchone()[0]
-            debezium = start_debezium(server, folder, "bench")
-            while "snapshot" not in open(f"{folder}/debezium.log").read() and not os.path.getsize(f"{folder}/debezium"):
-                time.sleep(0.1)
-            time.sleep(5)
-            cursor.execute("INSERT INTO big (a, b, c, d) SELECT x.n * y.n, concat('row number ', x.n, ' of ', y.n), '2026-12-24 12:00:00', 7 "
-                           "FROM help.numbers x, help.numbers y")
+            debezium = Debezium(folder / "debezium", server, "bench").start(java_options=())
+            cursor.execute(
+                "INSERT INTO big (a, b, c, d) SELECT x.n * y.n, concat('row number ', x.n, ' of ', y.n), "
+                "'2026-12-24 12:00:00', 7 "
+                "FROM help.numbers x, help.numbers y"
+            )
             start = time.monotonic()
-            begin = os.path.getsize(f"{folder}/debezium")
+            begin = debezium.output.stat().st_size
             time.sleep(10)
             # Bytes of its messages, of which each has the same size but for some digits.
             message = 780
-            debezium_rate = (os.path.getsize(f"{folder}/debezium") - begin) / message / (time.monotonic() - start)
-            debezium.kill()
+            debezium_rate = (debezium.output.stat().st_size - begin) / message / (time.monotonic() - start)
+            debezium.process.kill()
             cursor.execute("FLUSH BINARY LOGS")
         raw, own, used = [], [], []
         for turn in range(arguments.turns):
@@ -127,15 +125,19 @@ def main():
         raw_rate, own_rate = rows / statistics.median(raw), rows / statistics.median(own)
         print(f"{rows} rows in one transaction, median of {arguments.turns} turns")
         print(f"{'raw copy of the binlog (not synced)':40} {raw_rate / 1e6:6.2f} M rows/s")
-        print(f"{'varve, durable':40} {own_rate / 1e6:6.2f} M rows/s   {own_rate / raw_rate:.2f}x of the copy, {own_rate / debezium_rate:.0f}x of Debezium")
+        print(
+            f"{'varve, durable':40} {own_rate / 1e6:6.2f} M rows/s   {own_rate / raw_rate:.2f}x of the copy, "
+            f"{own_rate / debezium_rate:.0f}x of Debezium"
+        )
         print(f"{'Debezium':40} {debezium_rate / 1e6:6.2f} M rows/s")
         print(f"{'memory':40} {max(used):6.0f} MiB")
         single.sort()
-        print(f"{'delay from commit to event':40} p50 {single[len(single) // 2]:.1f} ms, p99 {single[len(single) * 99 // 100]:.1f} ms")
+        print(
+            f"{'delay from commit to event':40} p50 {single[len(single) // 2]:.1f} ms, "
+            f"p99 {single[len(single) * 99 // 100]:.1f} ms"
+        )
     finally:
-        for process in (server.process, debezium):
-            if process and process.poll() is None:
-                process.kill()
+        kill_processes(folder)
         shutil.rmtree(folder, ignore_errors=True)
 
 

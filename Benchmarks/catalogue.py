@@ -1,9 +1,9 @@
-"""Bangumi's API on the log, with a made-up database: subjects beside nginx with the same JSON in files, and beside a small Python server on MySQL;
-searches; and changes of collections beside `varve server` on MySQL.
+"""Bangumi's API on the log, with a made-up database: subjects beside nginx with the same JSON in files, and beside a small
+Python server on MySQL; searches; and changes of collections beside `varve server` on MySQL.
 
-Reading is measured as the other servers are: the server on core 0, wrk on core 1, and CPU time of the server's threads. What needs several
-processes has all cores. `make bench-catalogue` runs it; docs/performance.md says what is aimed for. The database and its imports are kept
-for the next run.
+Reading is measured as the other servers are: the server on core 0, wrk on core 1, and CPU time of the server's threads. What
+needs several processes has all cores. `make bench-catalogue` runs it; docs/performance.md says what is aimed for. The
+database and its imports are kept for the next run.
 """
 
 import argparse
@@ -23,34 +23,27 @@ import tempfile
 import time
 
 import catalogue_data
-from volume import Server, free_port, start_nginx
+from System.harness import free_port, is_listening, wait
+from System.harness.mysql import MySQL
+from volume import Server, start_nginx
 
 HERE = pathlib.Path(__file__).parent
-sys.path.insert(0, str(HERE.parent / "Tests/CanalWorkload"))
-import workload  # noqa: E402
-
 ROWS = ("subject", "latency", "list", "search", "write")
 ALL_CORES = ["taskset", "-c", f"0-{os.cpu_count() - 1}"]
 HEADERS = {"User-Agent": "varve-bench/1", "Content-Type": "application/json"}
 MYSQL_CONNECTIONS = 32
+# After the import, MySQL has gigabytes to write before it ends.
+SHUTDOWN_SECONDS = 1800
 
 
 # The database
 
 
-class Database(workload.Server):
-    """MySQL 8.0 with its standard durability, on an existing data directory."""
-
-    def __init__(self, folder):
-        # workload.Server makes a new one.
-        self.is_mariadb, self.folder, self.port, self.process = False, folder, free_port(), None
-        self.program = f"{workload.ROOT}/.peers/mysql-8.0/bin/mysqld"
-        self.options = [
-            "--mysqlx=OFF", "--innodb-buffer-pool-size=3G", "--innodb-redo-log-capacity=1G", "--max-binlog-size=1G", "--max-connections=500"]
-
-    def stop(self):
-        self.process.terminate()
-        self.process.wait()
+def start_mysql(folder):
+    """MySQL 8.0 with its standard durability and features."""
+    standard = ["--gtid-mode=OFF", "--enforce-gtid-consistency=OFF", "--performance-schema=ON"]
+    sizes = ["--innodb-buffer-pool-size=3G", "--innodb-redo-log-capacity=1G", "--max-binlog-size=1G", "--max-connections=500"]
+    return MySQL(folder, "mysql-8.0", standard + sizes).start()
 
 
 def step(text):
@@ -72,19 +65,19 @@ def prepare(options):
         step("importing them into varve")
         shutil.rmtree(folder / "new", ignore_errors=True)
         began = time.monotonic()
-        subprocess.run([options.varve, "catalogue", "import", folder / "dump.sql", "--data", folder / "new"], check=True, stdout=sys.stderr)
+        subprocess.run(
+            [options.varve, "catalogue", "import", folder / "dump.sql", "--data", folder / "new"], check=True, stdout=sys.stderr
+        )
         (folder / "new").rename(folder / "varve")
         show("import", f"{(folder / 'dump.sql').stat().st_size / 1e6:,.0f} MB of SQL in {time.monotonic() - began:.0f} s")
     if not (folder / "mysql").exists() and (options.wants("subject") or options.wants("list") or options.wants("write")):
         step("importing them into MySQL")
         shutil.rmtree(folder / "new", ignore_errors=True)
-        workload.Server("mysql-8.0", str(folder / "new"), [])
-        server = Database(str(folder / "new"))
-        server.start()
+        server = start_mysql(folder / "new")
         try:
             load_dump(server, folder / "dump.sql")
         finally:
-            server.stop()
+            server.process.stop(seconds=SHUTDOWN_SECONDS)
         (folder / "new").rename(folder / "mysql")
     return folder
 
@@ -115,7 +108,11 @@ def goal(text, is_met):
 
 
 def cpu_nanoseconds(processes):
-    return sum(int(path.read_text().split()[0]) for process in processes for path in pathlib.Path(f"/proc/{process.pid}/task").glob("*/schedstat"))
+    return sum(
+        int(path.read_text().split()[0])
+        for process in processes
+        for path in pathlib.Path(f"/proc/{process.pid}/task").glob("*/schedstat")
+    )
 
 
 class Load:
@@ -128,10 +125,30 @@ class Load:
         for seconds in (options.seconds, 60):
             Load.seed += 1
             before = cpu_nanoseconds(processes)
-            text = subprocess.run([
-                *cores, "wrk", "-t1", "--latency", f"-c{connections}", f"-d{seconds}s", "--timeout", "60s", "-s", HERE / "catalogue.lua",
-                f"http://127.0.0.1:{port}", "--", kind, lines, str(catalogue_data.users(options.subjects)), str(pause), str(Load.seed),
-            ], capture_output=True, text=True, check=True).stdout
+            text = subprocess.run(
+                [
+                    *cores,
+                    "wrk",
+                    "-t1",
+                    "--latency",
+                    f"-c{connections}",
+                    f"-d{seconds}s",
+                    "--timeout",
+                    "60s",
+                    "-s",
+                    HERE / "catalogue.lua",
+                    f"http://127.0.0.1:{port}",
+                    "--",
+                    kind,
+                    lines,
+                    str(catalogue_data.users(options.subjects)),
+                    str(pause),
+                    str(Load.seed),
+                ],
+                capture_output=True,
+                text=True,
+                check=True,
+            ).stdout
             requests = int(re.search(r"(\d+) requests in", text)[1])
             if requests:
                 break
@@ -172,30 +189,61 @@ def get(port, path, body=None):
 
 def start_varve(options, data, scratch, cores=()):
     port = free_port()
-    server = Server("varve", [
-        *cores, options.varve, "serve", "--quiet", "--data", data, "--set", f"admin.listen=unix:{scratch}/{port}.sock", "--set",
-        f"bangumi.http.listen=127.0.0.1:{port}", "--set", "bangumi.requests.maximum=1000000000", "--set",
-        "bangumi.http.requests_per_connection_maximum=1000000000"], port, "/openapi.json")
+    server = Server(
+        "varve",
+        [
+            *cores,
+            options.varve,
+            "serve",
+            "--quiet",
+            "--data",
+            data,
+            "--set",
+            f"admin.listen=unix:{scratch}/{port}.sock",
+            "--set",
+            f"bangumi.http.listen=127.0.0.1:{port}",
+            "--set",
+            "bangumi.requests.maximum=1000000000",
+            "--set",
+            "bangumi.http.requests_per_connection_maximum=1000000000",
+        ],
+        port,
+        "/openapi.json",
+    )
     wait_for_search(port)
     return server
 
 
 def start_varve_on_mysql(options, database):
     port = free_port()
-    return Server("varve server", [
-        *ALL_CORES, "env", f"MYSQL_DSN=mysql://root@127.0.0.1:{database.port}/bangumi", f"MYSQL_MAX_CONNECTION={MYSQL_CONNECTIONS}",
-        # Nothing is searched here, so that it need not build an index.
-        f"HTTP_PORT={port}", "MEILISEARCH_URL=http://127.0.0.1:1", options.varve, "server"], port, "/openapi.json")
+    return Server(
+        "varve server",
+        [
+            *ALL_CORES,
+            "env",
+            f"MYSQL_DSN={database.url('bangumi')}",
+            f"MYSQL_MAX_CONNECTION={MYSQL_CONNECTIONS}",
+            # Nothing is searched here, so that it need not build an index.
+            f"HTTP_PORT={port}",
+            "MEILISEARCH_URL=http://127.0.0.1:1",
+            options.varve,
+            "server",
+        ],
+        port,
+        "/openapi.json",
+    )
 
 
 def wait_for_search(port):
     """Waits until the server has built its search indexes, which keeps a core busy."""
+
     def has_index(kind):
         status, text = get(port, f"/v0/search/{kind}", "{}")
         if status not in (200, 503):
             sys.exit(f"bench-catalogue: searching {kind}: {status} {text}")
         return status == 200
-    workload.wait("building the search indexes", 600, lambda: all(map(has_index, ("subjects", "characters", "persons"))))
+
+    wait("the search indexes", lambda: all(map(has_index, ("subjects", "characters", "persons"))), 600)
 
 
 # Rows
@@ -220,17 +268,30 @@ def measure_subjects(options, varve, database, subjects, lines, scratch):
         (files / str(number)).write_bytes(text)
         size += len(text)
     connection.close()
-    ours, theirs = in_turns(options, *(
-        lambda server=server: Load(options, [server.process], server.port, "subject", lines, 64) for server in (varve, nginx)))
+    ours, theirs = in_turns(
+        options,
+        *(lambda server=server: Load(options, [server.process], server.port, "subject", lines, 64) for server in (varve, nginx)),
+    )
     nginx.stop()
     ratio = middle_ratio(ours, theirs, "per_cpu_second")
-    show("subject", f"{middle(ours, 'per_cpu_second'):,.0f} requests per CPU second, p99 {middle(ours, 'p99'):.1f} ms, {size // len(subjects):,} bytes each")
-    show("", f"nginx, files {middle(theirs, 'per_cpu_second'):,.0f}, p99 {middle(theirs, 'p99'):.1f} ms", ratio, goal("0.5x", ratio >= 0.5))
+    show(
+        "subject",
+        f"{middle(ours, 'per_cpu_second'):,.0f} requests per CPU second, p99 {middle(ours, 'p99'):.1f} ms, "
+        f"{size // len(subjects):,} bytes each",
+    )
+    show(
+        "",
+        f"nginx, files {middle(theirs, 'per_cpu_second'):,.0f}, p99 {middle(theirs, 'p99'):.1f} ms",
+        ratio,
+        goal("0.5x", ratio >= 0.5),
+    )
 
     port = free_port()
-    peers = [subprocess.Popen([sys.executable, HERE / "catalogue_peer.py", str(port), f"{database.folder}/socket"]) for _ in range(os.cpu_count())]
+    peers = [
+        subprocess.Popen([sys.executable, HERE / "catalogue_peer.py", str(port), database.socket]) for _ in range(os.cpu_count())
+    ]
     try:
-        workload.wait("starting aiohttp", 30, lambda: is_listening(port))
+        wait("aiohttp to start", lambda: is_listening(port))
         for number in subjects[:50]:
             found, expected = json.loads(get(port, f"/v0/subjects/{number}")[1]), json.loads((files / str(number)).read_bytes())
             if found != expected:
@@ -244,25 +305,29 @@ def measure_subjects(options, varve, database, subjects, lines, scratch):
     show("", f"aiohttp and MySQL {middle(theirs, 'per_cpu_second'):,.0f}, p99 {middle(theirs, 'p99'):.1f} ms", ratio)
 
 
-def is_listening(port):
-    try:
-        return get(port, "/")[0] == 404
-    except OSError:
-        return False
-
-
 def measure_latency(options, varve, lines):
     loads = [Load(options, [varve.process], varve.port, "subject", lines, 256) for _ in range(options.turns)]
     p99 = middle(loads, "p99")
     text = f"256 connections: p50 {middle(loads, 'p50'):.1f} ms, p99 {p99:.1f} ms at {middle(loads, 'per_second'):,.0f}/s"
     show("latency", text, None, goal("5 ms", p99 < 5))
     loads = [Load(options, [varve.process], varve.port, "subject", lines, 256, pause=50) for _ in range(options.turns)]
-    show("", f"with pauses of 50 ms: p50 {middle(loads, 'p50'):.1f} ms, p99 {middle(loads, 'p99'):.1f} ms at {middle(loads, 'per_second'):,.0f}/s")
+    show(
+        "",
+        f"with pauses of 50 ms: p50 {middle(loads, 'p50'):.1f} ms, "
+        f"p99 {middle(loads, 'p99'):.1f} ms at {middle(loads, 'per_second'):,.0f}/s",
+    )
 
 
 LISTS = [
-    "type=2&sort=rank&limit=30", "type=2&sort=rank&limit=30&offset=300", "type=1&sort=rank&limit=30", "type=2&sort=date&limit=30", "type=4&limit=30",
-    "type=2&year=2012&month=4&limit=30", "type=6&cat=2&sort=rank&limit=30", "type=3&sort=date&limit=30&offset=90"]
+    "type=2&sort=rank&limit=30",
+    "type=2&sort=rank&limit=30&offset=300",
+    "type=1&sort=rank&limit=30",
+    "type=2&sort=date&limit=30",
+    "type=4&limit=30",
+    "type=2&year=2012&month=4&limit=30",
+    "type=6&cat=2&sort=rank&limit=30",
+    "type=3&sort=date&limit=30&offset=90",
+]
 
 
 def measure_lists(options, varve, twin, database, scratch):
@@ -270,10 +335,20 @@ def measure_lists(options, varve, twin, database, scratch):
     for what, queries in sets.items():
         lines = write_lines(f"{scratch}/lists", queries)
         ours, theirs = in_turns(
-            options, lambda: Load(options, [varve.process], varve.port, "list", lines, 1),
-            lambda: Load(options, [twin.process, database.process], twin.port, "list", lines, 1, ALL_CORES))
-        show(what, f"{middle(ours, 'per_cpu_second'):,.0f} requests per CPU second, p50 {middle(ours, 'p50'):.1f} ms, p99 {middle(ours, 'p99'):.1f} ms")
-        show("", f"the same on MySQL {middle(theirs, 'per_cpu_second'):,.0f}, p50 {middle(theirs, 'p50'):.1f} ms", middle_ratio(ours, theirs, "per_cpu_second"))
+            options,
+            lambda lines=lines: Load(options, [varve.process], varve.port, "list", lines, 1),
+            lambda lines=lines: Load(options, [twin.process, database.process], twin.port, "list", lines, 1, ALL_CORES),
+        )
+        show(
+            what,
+            f"{middle(ours, 'per_cpu_second'):,.0f} requests per CPU second, p50 {middle(ours, 'p50'):.1f} ms, "
+            f"p99 {middle(ours, 'p99'):.1f} ms",
+        )
+        show(
+            "",
+            f"the same on MySQL {middle(theirs, 'per_cpu_second'):,.0f}, p50 {middle(theirs, 'p50'):.1f} ms",
+            middle_ratio(ours, theirs, "per_cpu_second"),
+        )
 
 
 def keywords(names):
@@ -282,8 +357,8 @@ def keywords(names):
     for name in names:
         found["whole names"].append(name)
         start = rng.randrange(max(1, len(name) - 2))
-        found["parts"].append(name[start:start + rng.randint(2, 6)].strip() or name)
-        found["prefixes"].append(name[:rng.randint(2, 5)].strip())
+        found["parts"].append(name[start : start + rng.randint(2, 6)].strip() or name)
+        found["prefixes"].append(name[: rng.randint(2, 5)].strip())
     return found
 
 
@@ -294,7 +369,12 @@ def measure_search(options, varve, names, scratch):
         loads = [Load(options, [varve.process], varve.port, "search", lines, 1) for _ in range(options.turns)]
         p50 = middle(loads, "p50")
         text = f"p50 {p50:.2f} ms, p99 {middle(loads, 'p99'):.1f} ms"
-        show(what if what == "search" else "", text if what == "search" else f"{what}: {text}", None, goal("5 ms", p50 < 5) if what == "search" else "")
+        show(
+            what if what == "search" else "",
+            text if what == "search" else f"{what}: {text}",
+            None,
+            goal("5 ms", p50 < 5) if what == "search" else "",
+        )
 
 
 def measure_writes(options, folder, lines, scratch):
@@ -302,8 +382,7 @@ def measure_writes(options, folder, lines, scratch):
     step("copying the databases")
     for name in ("varve", "mysql"):
         subprocess.run(["cp", "-a", "--reflink=auto", folder / name, f"{scratch}/{name}"], check=True)
-    database = Database(f"{scratch}/mysql")
-    database.start()
+    database = start_mysql(f"{scratch}/mysql")
     servers = []
     try:
         servers += [start_varve(options, f"{scratch}/varve", scratch, ALL_CORES)]
@@ -312,12 +391,23 @@ def measure_writes(options, folder, lines, scratch):
         # What others have written is not to be waited for here.
         os.sync()
         ours, theirs = in_turns(
-            options, lambda: Load(options, [varve.process], varve.port, "write", lines, 64, ALL_CORES),
-            lambda: Load(options, [twin.process, database.process], twin.port, "write", lines, 64, ALL_CORES))
+            options,
+            lambda: Load(options, [varve.process], varve.port, "write", lines, 64, ALL_CORES),
+            lambda: Load(options, [twin.process, database.process], twin.port, "write", lines, 64, ALL_CORES),
+        )
         ratio = middle_ratio(ours, theirs, "per_second")
-        show("write", f"{middle(ours, 'per_second'):,.0f} changes/s, durable, p50 {middle(ours, 'p50'):.1f} ms, p99 {middle(ours, 'p99'):.1f} ms")
-        show("", f"the same on MySQL {middle(theirs, 'per_second'):,.0f}/s, p50 {middle(theirs, 'p50'):.1f} ms, p99 {middle(theirs, 'p99'):.1f} ms",
-             ratio, goal("5x", ratio >= 5))
+        show(
+            "write",
+            f"{middle(ours, 'per_second'):,.0f} changes/s, durable, p50 {middle(ours, 'p50'):.1f} ms, "
+            f"p99 {middle(ours, 'p99'):.1f} ms",
+        )
+        show(
+            "",
+            f"the same on MySQL {middle(theirs, 'per_second'):,.0f}/s, p50 {middle(theirs, 'p50'):.1f} ms, "
+            f"p99 {middle(theirs, 'p99'):.1f} ms",
+            ratio,
+            goal("5x", ratio >= 5),
+        )
     finally:
         for server in servers:
             server.process.kill()
@@ -347,8 +437,7 @@ def main():
     database, servers = None, []
     try:
         if options.wants("subject") or options.wants("list"):
-            database = Database(str(folder / "mysql"))
-            database.start()
+            database = start_mysql(folder / "mysql")
         if any(options.wants(row) for row in ROWS[:-1]):
             varve = start_varve(options, folder / "varve", scratch)
             servers.append(varve)

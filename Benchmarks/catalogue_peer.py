@@ -1,4 +1,5 @@
-"""Subjects from Bangumi's tables in MySQL, as a small server with aiohttp: the same queries and the same JSON as `GET /v0/subjects/ID`.
+"""Subjects from Bangumi's tables in MySQL, as a small server with aiohttp: the same queries and the same JSON as `GET
+/v0/subjects/ID`.
 
 Usage: catalogue_peer.py PORT SOCKET. Several processes share the port.
 """
@@ -10,19 +11,33 @@ import re
 import sys
 import threading
 
-from aiohttp import web
 import pymysql
+from aiohttp import web
 
-SUBJECT = f"""SELECT subject_id, subject_type_id, subject_name, subject_name_cn, subject_image, subject_platform, field_infobox, field_summary,
-    field_volumes, field_eps, subject_wish, subject_collect, subject_doing, subject_on_hold, subject_dropped, subject_series, subject_nsfw, subject_ban,
-    field_tags, {', '.join(f'field_rate_{number}' for number in range(1, 11))}, field_rank, CAST(field_date AS CHAR) AS date, field_redirect
+SUBJECT = f"""SELECT subject_id, subject_type_id, subject_name, subject_name_cn, subject_image, subject_platform, field_infobox,
+    field_summary, field_volumes, field_eps, subject_wish, subject_collect, subject_doing, subject_on_hold, subject_dropped,
+    subject_series, subject_nsfw, subject_ban, field_tags, {", ".join(f"field_rate_{number}" for number in range(1, 11))},
+    field_rank, CAST(field_date AS CHAR) AS date, field_redirect
     FROM chii_subjects LEFT JOIN chii_subject_fields ON field_sid = subject_id WHERE subject_id = %s AND subject_nsfw = 0"""
 EPISODES = "SELECT COUNT(*) AS total FROM chii_episodes WHERE ep_subject_id = %s AND ep_ban = 0"
-META_TAGS = """SELECT tag_name FROM chii_tag_neue_list JOIN chii_tag_neue_index ON tag_id = tlt_tid WHERE tlt_uid = 0 AND tlt_cat = 0 AND tlt_mid = %s
-    AND tag_cat = tlt_cat AND tag_type = tlt_type AND tlt_type = %s ORDER BY tlt_tid"""
+META_TAGS = """SELECT tag_name FROM chii_tag_neue_list JOIN chii_tag_neue_index ON tag_id = tlt_tid
+    WHERE tlt_uid = 0 AND tlt_cat = 0 AND tlt_mid = %s AND tag_cat = tlt_cat AND tag_type = tlt_type AND tlt_type = %s
+    ORDER BY tlt_tid"""
 PLATFORMS = {
-    (1, 1001): "漫画", (1, 1002): "小说", (1, 1003): "画集", (2, 1): "TV", (2, 2): "OVA", (2, 3): "剧场版", (2, 5): "WEB", (3, 0): "", (4, 4001): "游戏",
-    (4, 4002): "软件", (6, 1): "日剧", (6, 2): "欧美剧", (6, 3): "华语剧"}
+    (1, 1001): "漫画",
+    (1, 1002): "小说",
+    (1, 1003): "画集",
+    (2, 1): "TV",
+    (2, 2): "OVA",
+    (2, 3): "剧场版",
+    (2, 5): "WEB",
+    (3, 0): "",
+    (4, 4001): "游戏",
+    (4, 4002): "软件",
+    (6, 1): "日剧",
+    (6, 2): "欧美剧",
+    (6, 3): "华语剧",
+}
 IMAGES = {"small": "/r/200", "grid": "/r/100", "large": "", "medium": "/r/800", "common": "/r/400"}
 TAG = re.compile(r's:8:"tag_name";s:\d+:"(.*?)";s:6:"result";s:\d+:"(\d+)";')
 connections = threading.local()
@@ -49,7 +64,8 @@ def infobox(text):
 def subject(number):
     if not hasattr(connections, "cursor"):
         connections.cursor = pymysql.connect(
-            unix_socket=sys.argv[2], user="root", database="bangumi", charset="utf8mb4", autocommit=True).cursor(pymysql.cursors.DictCursor)
+            unix_socket=sys.argv[2], user="root", database="bangumi", charset="utf8mb4", autocommit=True
+        ).cursor(pymysql.cursors.DictCursor)
     cursor = connections.cursor
     if not cursor.execute(SUBJECT, (number,)):
         return None
@@ -69,8 +85,11 @@ def subject(number):
         "tags": [{"name": name, "count": int(count), "total_count": 0} for name, count in TAG.findall(row["field_tags"])],
         "infobox": infobox(row["field_infobox"]),
         "rating": {
-            "rank": row["field_rank"] if total else 0, "total": total, "count": {str(rate + 1): count for rate, count in enumerate(rates)},
-            "score": int(sum((rate + 1) * count for rate, count in enumerate(rates)) * 10 / total + 0.5) / 10 if total else 0},
+            "rank": row["field_rank"] if total else 0,
+            "total": total,
+            "count": {str(rate + 1): count for rate, count in enumerate(rates)},
+            "score": int(sum((rate + 1) * count for rate, count in enumerate(rates)) * 10 / total + 0.5) / 10 if total else 0,
+        },
         "total_episodes": episodes,
         "collection": {name: row[f"subject_{name}"] for name in ("on_hold", "dropped", "wish", "collect", "doing")},
         "id": row["subject_id"],
