@@ -77,6 +77,7 @@ class World:
         if not self.switched_off:
             yield
             return
-        with pytest.raises((AssertionError, TimeoutError, Unreadable)):
+        with pytest.raises((AssertionError, TimeoutError, Unreadable)) as failure:
             async with asyncio.timeout(SECONDS_WITHOUT_WORKAROUND):
                 yield
+        print(f"with {self.switched_off}: {failure.value!r}")
