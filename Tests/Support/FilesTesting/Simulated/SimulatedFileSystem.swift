@@ -1,3 +1,4 @@
+import CLinux
 public import Files
 import Glibc
 public import Runtime
