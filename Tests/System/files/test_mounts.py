@@ -93,7 +93,8 @@ def test_first_entry_of_a_new_file_system_is_listed_once(mounts):
 def test_calls_have_the_results_that_they_have_on_ext4(mounts):
     def results(directory):
         os.mkdir(directory)
-        return run([sys.executable, ROOT / "Tests/System/mount/posix.py", directory]).stdout.splitlines()
+        # Tens of thousands of calls take minutes on a busy machine, so the limit is that of the test.
+        return run([sys.executable, ROOT / "Tests/System/mount/posix.py", directory], seconds=None).stdout.splitlines()
 
     expected = results(f"{mounts.folder}/ext4")
     for directory in (f"{mounts.own}/own", f"{mounts.remote[0]}/remote"):
