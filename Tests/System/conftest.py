@@ -86,10 +86,10 @@ def seed(pytestconfig):
 in_use, released, kept = set(), set(), set()
 
 
-def temporary_folder(name):
+def temporary_folder(name, parent=None):
     # The name is short because the path of a Unix socket has at most 107 bytes.
     name = re.sub(r"\W+", "-", name.removeprefix("test_").removesuffix(".py"))[:20]
-    path = Path(tempfile.mkdtemp(prefix=f"varve-{name}-")).resolve()
+    path = Path(tempfile.mkdtemp(prefix=f"varve-{name}-", dir=parent)).resolve()
     # Some peers refuse to run as root, and their users have to get through.
     path.chmod(0o755)
     in_use.add(path)

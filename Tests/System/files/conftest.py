@@ -1,13 +1,27 @@
-"""Fixtures that let a test end even if a mount or a node hangs."""
+"""Folders in memory, and fixtures that let a test end even if a mount or a node hangs."""
 
+import shutil
 import sys
 
 import pytest
 
+from ..conftest import temporary_folder
 from ..harness import Process
 from . import watchdog
 
 TIME_LIMIT = pytest.StashKey()
+MEMORY, MEMORY_BYTES_MINIMUM = "/dev/shm", 2 << 30
+
+
+def needs(request, ability):
+    return any(ability in marker.args for marker in request.node.iter_markers("needs"))
+
+
+@pytest.fixture
+def folder(request, long):
+    """Each disk of a node has 1000 directories. On a real disk, creating and removing them can take longer than a short test."""
+    is_in_memory = not long and not needs(request, "ext4") and shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MINIMUM
+    yield from temporary_folder(request.node.name, MEMORY if is_in_memory else None)
 
 
 def pytest_timeout_set_timer(item, settings):
@@ -17,8 +31,7 @@ def pytest_timeout_set_timer(item, settings):
 @pytest.fixture(autouse=True)
 def abort_mounts(request, folder):
     """Aborts the mounts of a test at its time limit, and at its end, so that the processes that use them can be killed."""
-    needs_fuse = any("fuse" in marker.args for marker in request.node.iter_markers("needs"))
-    if needs_fuse and TIME_LIMIT in request.node.stash:
+    if needs(request, "fuse") and TIME_LIMIT in request.node.stash:
         Process([sys.executable, watchdog.__file__, folder, request.node.stash[TIME_LIMIT]], folder / "watchdog.log")
     yield
     watchdog.abort_mounts(folder)
