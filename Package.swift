@@ -23,11 +23,21 @@ enum Optimization: String {
   case size = "-Osize"
   /// For code that runs at the start, on an operator's command, or in tests.
   case off = "-Onone"
+}
 
-  /// Tests link the modules of the release build, so that everything is compiled once. That needs `-enable-testing`.
-  var settings: [SwiftSetting] {
-    rules + [.unsafeFlags([rawValue, "-enable-testing"], .when(configuration: .release))]
-  }
+/// The targets that tests import with `@testable`. Tests link the modules of the release build, so that everything is compiled
+/// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
+let testable: Set = [
+  "Catalogue", "CatalogueGateway", "Cluster", "Commands", "Crypto", "Database", "FilesGateway", "FilesHTTP",
+  "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "Log", "log-crash-probe", "MySQL",
+  "MySQLCapture", "Needles", "Observability", "Projections", "Protobuf", "protoc-gen-varve", "Redis",
+  "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket", "websocket-probe",
+]
+
+/// The compiler settings of a target.
+func settings(_ name: String, _ optimization: Optimization) -> [SwiftSetting] {
+  let flags = [optimization.rawValue] + (testable.contains(name) ? ["-enable-testing"] : [])
+  return rules + [.unsafeFlags(flags, .when(configuration: .release))]
 }
 
 /// A library in `Sources/<layer>/<name>`, or in `Sources/<name>` if it is a layer by itself.
@@ -36,7 +46,7 @@ func library(
 ) -> Target {
   .target(
     name: name, dependencies: dependencies, path: layer.map { "Sources/\($0)/\(name)" },
-    swiftSettings: optimization.settings)
+    swiftSettings: settings(name, optimization))
 }
 
 /// A library of generic code that optimized builds specialize in its callers: one flag instead of `@inlinable` on every
@@ -58,7 +68,7 @@ func system(_ name: String, pkgConfig: String, debian: String) -> Target {
 func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
   .testTarget(
     name: name, dependencies: dependencies, path: "Tests/\(layer)/\(name)",
-    swiftSettings: Optimization.off.settings, linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
+    swiftSettings: settings(name, .off), linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
 }
 
 /// Code that several test targets share, in `Tests/Support/<name>`. It is optimized if benchmarks measure it, or if tests spend
@@ -68,7 +78,7 @@ func support(_ name: String, _ optimization: Optimization, _ dependencies: [Targ
 {
   .target(
     name: name, dependencies: dependencies, path: "Tests/Support/\(name)",
-    swiftSettings: optimization.settings)
+    swiftSettings: settings(name, optimization))
 }
 
 /// An executable that tests start, in `Tests/Probes/<folder>`.
@@ -77,14 +87,14 @@ func probe(
 ) -> Target {
   .executableTarget(
     name: name, dependencies: dependencies, path: "Tests/Probes/\(folder)",
-    swiftSettings: optimization.settings)
+    swiftSettings: settings(name, optimization))
 }
 
 /// The fuzz targets: one libFuzzer program. Only its own code reports coverage, unless the whole build has `--sanitize=fuzzer`.
 func fuzzTargets(_ dependencies: [Target.Dependency]) -> Target {
   .executableTarget(
     name: "fuzz", dependencies: dependencies, path: "Tests/Fuzz/Sources",
-    swiftSettings: Optimization.off.settings + [
+    swiftSettings: settings("fuzz", .off) + [
       .enableExperimentalFeature("Extern"), .unsafeFlags(["-sanitize=fuzzer"]),
     ],
     linkerSettings: [.unsafeFlags(["-sanitize=fuzzer", "-use-ld=lld"])])
@@ -197,7 +207,7 @@ let gateways: [Target] = [
   library(
     "LogGateway", in: "Gateways", .size,
     ["Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
-  library("KafkaProtocol", in: "Gateways", .speed, ["Core"]),
+  library("KafkaProtocol", in: "Gateways", .size, ["Core"]),
   library(
     "KafkaGateway", in: "Gateways", .size,
     ["Core", "CPcre2", "Crypto", "Files", "KafkaProtocol", "Log", "Observability", "Runtime", "TLS"]),
@@ -284,10 +294,11 @@ let programs: [Target] = [
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
-    name: "varve", dependencies: ["Commands"], swiftSettings: Optimization.off.settings,
+    name: "varve", dependencies: ["Commands"], swiftSettings: settings("varve", .off),
     linkerSettings: [.unsafeFlags(["-static-stdlib"], .when(configuration: .release))]),
   .executableTarget(
-    name: "protoc-gen-varve", dependencies: ["Core", "Protobuf"], swiftSettings: Optimization.off.settings),
+    name: "protoc-gen-varve", dependencies: ["Core", "Protobuf"],
+    swiftSettings: settings("protoc-gen-varve", .off)),
 ]
 
 let suites: [Target] = [
