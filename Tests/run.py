@@ -146,7 +146,7 @@ def plan(options):
         return not options.parts or not set(names).isdisjoint(options.parts)
 
     limit = (120 if options.long or options.sanitize else 30) * MINUTE
-    env = {"VARVE_TEST_LONG": int(options.long)}
+    env = {"LONG_TESTS": int(options.long)}
     if options.sanitize:
         scratch = f".build-{options.sanitize}"
         programs = Path(scratch, "debug").absolute()

@@ -17,7 +17,7 @@ import Testing
       return String(decoding: output, as: UTF8.self)
     } catch {
       let said = "\(error)"
-      return said.firstMatch(of: /ended with (\d+)/).map { "curl: \($0.1)" } ?? said
+      return said.firstMatch(of: /exited\((\d+)\)/).map { "curl: \($0.1)" } ?? said
     }
   }
 
