@@ -82,7 +82,9 @@ public final class IdentityDirectory: Sendable {
       logger.error(
         "too many identity files", ["path": .describing(path), "maximum": .int(Self.usersMaximum)])
     }
-    for name in stamps.keys where !remaining.contains(name) { (users[name], stamps[name]) = (nil, nil) }
+    // A file that was new when it was read has a user but no stamp, and an invalid one a stamp but no user.
+    users = users.filter { remaining.contains($0.key) }
+    stamps = stamps.filter { remaining.contains($0.key) }
     for name in remaining { read(name, &users[name], &stamps[name]) }
     replace(users, stamps)
   }
