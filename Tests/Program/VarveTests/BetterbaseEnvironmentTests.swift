@@ -28,8 +28,7 @@ import Testing
     return failure?.messages.joined(separator: "\n") ?? ""
   }
 
-  @Test("E1, E2, E8: an issuer is enough, and tables are in files without a database") func standard() throws
-  {
+  @Test("An issuer is enough, and tables are in files without a database") func standard() throws {
     let node = try load()
     #expect(node.sync.http.addresses.map(\.description) == ["0.0.0.0:5379"])
     #expect(node.sync.issuers.map(\.keysURL) == ["https://accounts.example.com/.well-known/jwks.json"])
@@ -41,7 +40,7 @@ import Testing
     #expect(try complaint(["DATABASE_URL": " "]).contains("DATABASE_URL"))
   }
 
-  @Test("E3 to E7: addresses, issuers and audiences") func access() throws {
+  @Test("Addresses, issuers and audiences") func access() throws {
     #expect(try complaint(["LISTEN_ADDR": "nowhere"]).contains("LISTEN_ADDR"))
     #expect(try complaint(["TRUSTED_ISSUERS": " "]).contains("TRUSTED_ISSUERS"))
     #expect(try complaint(["TRUSTED_ISSUERS": "accounts.example.com"]).contains("TRUSTED_ISSUERS"))
@@ -56,7 +55,7 @@ import Testing
     #expect(node.sync.audiences == ["one", "two"])
   }
 
-  @Test("E9 to E11, E15: files on a disk") func disk() throws {
+  @Test("Files on a disk") func disk() throws {
     for variables in [["FILE_STORAGE_BACKEND": "local"], ["FILE_STORAGE": "fs"]] {
       let files = try load(variables).sync.files
       #expect(files.store == .disk && files.path == "./data/files")
@@ -67,7 +66,7 @@ import Testing
     #expect(try complaint(["FILE_STORAGE_BACKEND": "gcs"]).contains("FILE_STORAGE_BACKEND is \"gcs\""))
   }
 
-  @Test("E12 to E14, E16: files in a bucket") func bucket() throws {
+  @Test("Files in a bucket") func bucket() throws {
     let files = try load(Self.bucket).sync.files
     #expect(files.store == .s3 && files.endpoint == "https://minio:9000" && files.region == "us-east-1")
     #expect(files.bucket == "files" && files.accessKey == "id" && files.secretKey?.reveal() == "secret")
@@ -83,7 +82,7 @@ import Testing
     }
   }
 
-  @Test("E17 to E21: the key that users are counted by") func identityKey() throws {
+  @Test("The key that users are counted by") func identityKey() throws {
     let key = String(repeating: "0a", count: 32)
     #expect(try load(["IDENTITY_HASH_KEY": " \(key)\n"]).sync.options().actors != nil)
     #expect(try load(["IDENTITY_HASH_KEY": ""]).sync.options().actors == nil)
@@ -93,7 +92,7 @@ import Testing
     #expect(throws: CommandFailure.self) { try wrong.sync.options() }
   }
 
-  @Test("Z1 to Z5: other servers") func federation() throws {
+  @Test("Other servers") func federation() throws {
     let key = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"
     let entry = "https://Peer.example.com/.well-known/jwks.json#fed-1=\(key)"
     let unset = try load().sync.federation

@@ -16,7 +16,7 @@ import Testing
     }
   }
 
-  @Test("Y1 to Y6, Z7: keys are made, promoted and retired") func federationKeys() throws {
+  @Test("Keys are made, promoted and retired") func federationKeys() throws {
     let bench = try LogCommandFixture()
     #expect(try keygen(bench).code == 64)
     #expect(try keygen(bench, "--domain", "https://").code == 64)
@@ -41,7 +41,7 @@ import Testing
     #expect(unknown.code == 65 && unknown.errors.contains("there is no key"))
   }
 
-  @Test("A1, A13, A15, X1, Z6, Z8: a server as the original's containers run it") func serve() throws {
+  @Test("A server as the original's containers run it") func serve() throws {
     let (bench, client) = (try LogCommandFixture(), try SyncClient())
     #expect(try bench.run(["sync", "migrate", "--data", bench.data]).output == "migrations complete\n")
     let variables = [
@@ -86,7 +86,7 @@ import Testing
     #expect(file[.posixPermissions] as? Int == 0o600)
   }
 
-  @Test("A2: without its database the server says so, and comes back with it") func databaseAway() throws {
+  @Test("Without its database the server says so, and comes back with it") func databaseAway() throws {
     let server = try PostgresServer()
     let (bench, client) = (try PostgresFixture(server), try SyncClient())
     let node = try SyncNode(bench, client)

@@ -1,4 +1,4 @@
-"""Google's Python protobuf behind lines of text, for Tests/WireTests/Protobuf.
+"""Google's Python protobuf behind lines of text, for Tests/Platform/ProtobufTests.
 
 usage: protobuf_peer.py DESCRIPTOR_SET < requests > answers
 

@@ -46,8 +46,6 @@ class FilesNode(Node):
         identities = self.folder / self.settings.get("files.identities", "data/identities")
         path = write(identities / f"{name}.psk", f"{key}\n{properties}\n")
         os.chmod(path, 0o600)
-        # The node treats a file that is less than a second old as still being written. No test should depend on that second.
-        os.utime(path, (0, 0))
 
     def command(self, *arguments, code=0):
         """Like `run`, but with the node's configuration."""

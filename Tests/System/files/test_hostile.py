@@ -479,3 +479,14 @@ def test_removed_and_disabled_users_are_disconnected(node, alice, bob):
         assert client.outcome("HealthCheck", {})[0] == "UNAVAILABLE", "a call of a removed user"
         assert try_handshake(node, "-tls1_3", *key_options(client.user, KEYS[client.user])).stdout == b""
         logged(node, "unknown user refused", user=client.user)
+
+
+def test_user_is_removed_with_a_key_file_that_was_still_new(node):
+    # The node reads a new file again and again, in case it is still being written. With this time it stays new.
+    key_file = node.folder / "identities/bob.psk"
+    node.stop()
+    os.utime(key_file, (2**32, 2**32))
+    with Client(node.start(), "bob") as bob:
+        key_file.unlink()
+        logged(node, "closing connection of a removed user", user="bob")
+        bob.tunnel.wait(PATIENCE)

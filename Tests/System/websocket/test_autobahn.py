@@ -1,15 +1,12 @@
 """The Autobahn test suite against the WebSocket server and client of Tests/Probes/WebSocketProbe."""
 
-import asyncio
 import collections
 import json
-import os
-import tempfile
 
 import pytest
 
 from ..harness import PROGRAMS, Process, free_port, is_listening, run
-from ..harness.installed import INSTALLATION_PATIENCE, installed
+from ..harness.installed import INSTALLATION_PATIENCE, install_from_conda, installed
 
 pytestmark = pytest.mark.long
 
@@ -23,20 +20,9 @@ def pytest_generate_tests(metafunc):
     metafunc.parametrize("cases", metafunc.config.option.autobahn.split(","))
 
 
-async def install_python_2(folder):
-    # Importing it takes time that the runs without this suite need not spend.
-    from rattler import Gateway, VirtualPackage, install, solve
-
-    channel = os.environ.get("CONDA_CHANNEL_ALIAS", "https://conda.anaconda.org").rstrip("/") + "/conda-forge"
-    with tempfile.TemporaryDirectory(dir=folder.parent) as cache:
-        gateway = Gateway(cache_dir=cache)
-        packages = await solve([channel], ["python=2.7", "pip"], gateway=gateway, virtual_packages=VirtualPackage.detect())
-        await install(packages, target_prefix=folder, cache_dir=cache, show_progress=False)
-
-
 def install_suite(folder):
     """The suite runs only on Python 2.7, which Debian no longer has."""
-    asyncio.run(install_python_2(folder))
+    install_from_conda(folder, "python=2.7", "pip")
     run([folder / "bin/python", "-m", "pip", "install", f"autobahntestsuite=={RELEASE}"], seconds=INSTALLATION_PATIENCE)
 
 
