@@ -14,7 +14,7 @@ let rules: [SwiftSetting] = [
   .treatAllWarnings(as: .error),
 ]
 
-/// How a release build compiles a module. Optimizing takes three quarters of the compiler's time, so it is kept for code that
+/// The level of a module in a release build. Optimizing takes three quarters of the compiler's time, so it is kept for code that
 /// runs often: docs/building.md.
 enum Optimization: String {
   /// For code that runs for each byte or record.
@@ -457,7 +457,7 @@ let suites: [Target] = [
   support(
     "DomainTestKit", .off, ["Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
   support("FilesTesting", .size, ["CLinux", "Core", "Files", "Runtime", "TestKit"]),
-  support("FilesTestKit", .off, ["Core", "Files", "FilesProtocol", "Namespace", "Runtime", "TestKit"]),
+  support("FilesTestKit", .speed, ["Core", "Files", "FilesProtocol", "Namespace", "Runtime", "TestKit"]),
   support("IdleClients", .speed, ["Core", "Runtime", "TestKit", "TLS"]),
   support("KafkaTestKit", .off, ["Core", "KafkaProtocol", "Log", "Runtime"]),
   support("TokenTestKit", .speed, ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),

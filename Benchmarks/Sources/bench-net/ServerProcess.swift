@@ -38,7 +38,8 @@ final class ServerProcess {
   static func python(_ script: String, _ arguments: [String] = [], port: Int) throws -> ServerProcess {
     let python = Repository.root.appendingPathComponent(".venv/bin/python").path
     guard FileManager.default.isExecutableFile(atPath: python) else {
-      throw BenchmarkFailure("\(python) is missing: run scripts/setup, which installs the peers, and scripts/bench")
+      throw BenchmarkFailure(
+        "\(python) is missing: run scripts/setup, which installs the peers, and scripts/bench")
     }
     return try ServerProcess(python, ["-c", script] + arguments + ["\(port)"], port: port)
   }

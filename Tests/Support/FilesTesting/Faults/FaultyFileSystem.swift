@@ -31,7 +31,9 @@ public func blockThread(for duration: Duration) {
   var remaining = timespec(
     tv_sec: Int(nanoseconds / 1_000_000_000), tv_nsec: Int(nanoseconds % 1_000_000_000))
   var requested = remaining
-  while nanosleep(&requested, &remaining) != 0 && errno == EINTR { requested = remaining }
+  while nanosleep(&requested, &remaining) != 0 && errno == EINTR {  // lint:allow-sleep: a slow disk
+    requested = remaining
+  }
 }
 
 /// A backend that applies a fault plan to each call before it passes the call on.
