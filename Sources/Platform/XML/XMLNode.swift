@@ -81,11 +81,13 @@ extension XMLNode {
 
   /// Parses a well-formed document without a document type.
   ///
-  /// - Parameter resolvesNamespaces: if false, a prefix stays part of the local name. Use true only for small
-  ///   documents: Expat copies a namespace for each attribute of an element before any limit is checked.
+  /// - Parameter resolvesNamespaces: if false, a prefix stays part of the local name.
   public init(parsing document: ByteBuffer, within limits: Limits, resolvesNamespaces: Bool) throws(XMLError)
   {
     guard document.count <= Int32.max else { throw XMLError(reason: "the document is too large", offset: 0) }
+    // Expat copies a namespace for each attribute of an element before it calls us, so a small document could take hundreds
+    // of megabytes. A first pass that leaves the prefixes alone checks the limits before that work is done.
+    if resolvesNamespaces { _ = try XMLNode(parsing: document, within: limits, resolvesNamespaces: false) }
     let parser =
       resolvesNamespaces ? XML_ParserCreateNS(nil, XML_Char(TreeBuilder.separator)) : XML_ParserCreate(nil)
     guard let parser else { throw XMLError(reason: "no memory for a parser", offset: 0) }
@@ -161,7 +163,13 @@ private final class TreeBuilder {
     endText()
     var node = XMLNode(name: name(expanded))
     while refusal == nil, let key = pair[0], let value = pair[1] {
-      node.attributes.append(XMLNode.Attribute(name: name(key), value: String(cString: value)))
+      let (written, value) = (String(cString: key), String(cString: value))
+      if written == "xmlns" || written.hasPrefix("xmlns:") {
+        // The declaration of a namespace is not an attribute. Expat reports it only if it does not resolve it.
+        if value.utf8.count > limits.nameBytes { refuse("a name is too long") }
+      } else {
+        node.attributes.append(XMLNode.Attribute(name: name(key), value: value))
+      }
       pair += 2
     }
     open.append(node)

@@ -74,6 +74,8 @@ private func times(_ count: Int, _ text: String) -> String { String(repeating: t
       times(depth, "<a>") + times(depth, "</a>"),
       "<a>" + times(XMLNode.Limit.names - 1 + excess, "<b/>") + "</a>",
       "<" + times(XMLNode.Limit.nameBytes + excess, "a") + "/>",
+      "<a>" + times(XMLNode.Limit.names - 1 + excess, "<b xmlns='n'/>") + "</a>",
+      "<a xmlns:n='" + times(XMLNode.Limit.nameBytes + excess, "n") + "'/>",
       "<a/>" + times(XMLNode.Limit.bytes - 4 + excess, " "),
     ] {
       #expect(((try? XMLNode(parsing: ByteBuffer(text))) != nil) == (excess == 0))
