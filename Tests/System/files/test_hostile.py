@@ -490,3 +490,9 @@ def test_user_is_removed_with_a_key_file_that_was_still_new(node):
         key_file.unlink()
         logged(node, "closing connection of a removed user", user="bob")
         bob.tunnel.wait(PATIENCE)
+
+
+def test_users_are_removed_with_their_directory(node, bob):
+    (node.folder / "identities").rename(node.folder / "removed")
+    logged(node, "closing connection of a removed user", user="bob")
+    assert try_handshake(node, "-tls1_3", *key_options("bob", KEYS["bob"])).stdout == b""

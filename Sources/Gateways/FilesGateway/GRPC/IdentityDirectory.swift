@@ -73,7 +73,14 @@ public final class IdentityDirectory: Sendable {
   /// Reads new and changed files. It blocks: not for an event loop.
   public func reload() throws(FileError) {
     let suffix = FileUser.fileExtension
-    let entries = try files.list(path, entriesMaximum: 2 * Self.usersMaximum)
+    let entries: [DirectoryEntry]
+    do throws(FileError) {
+      entries = try files.list(path, entriesMaximum: 2 * Self.usersMaximum)
+    } catch {
+      // The key files have gone with their directory.
+      if error.isNotFound { replace([:], [:]) }
+      throw error
+    }
     let names = entries.map(\.name).filter { $0.hasSuffix(suffix) && !$0.hasPrefix(".") }
       .map { String($0.dropLast(suffix.utf8.count)) }
     var (users, stamps) = state.withLock { ($0.users, $0.stamps) }
