@@ -137,7 +137,7 @@ def plan(options):
     """The jobs for the chosen parts, in the order in which they are to start."""
     # The targets of the whole program take longest, so they come first.
     targets = sorted(Path("Tests").glob("*/*Tests"), key=lambda path: (path.parent.name != "Program", path))
-    folders = sorted(path.parent for path in Path("Tests/System").glob("*/test_*.py"))
+    folders = sorted({path.parent for path in Path("Tests/System").rglob("test_*.py")})
     known = {part for path in targets + folders for part in path.parts[1:]} | {"Swift", "Fuzz", "Probes"}
     if unknown := set(options.parts) - known:
         sys.exit(f"test: error: unknown part {', '.join(sorted(unknown))}. The parts are: {', '.join(sorted(known))}")
@@ -146,7 +146,8 @@ def plan(options):
         return not options.parts or not set(names).isdisjoint(options.parts)
 
     limit = (120 if options.long or options.sanitize else 30) * MINUTE
-    env = {"LONG_TESTS": int(options.long)}
+    # Options that pytest took from the caller's environment could leave tests out in silence.
+    env = {"LONG_TESTS": int(options.long), "PYTEST_ADDOPTS": ""}
     if options.sanitize:
         scratch = f".build-{options.sanitize}"
         programs = Path(scratch, "debug").absolute()
@@ -158,7 +159,7 @@ def plan(options):
         programs, build = Path(".build/release").absolute(), ["scripts/build"]
     env["BUILT_PROGRAMS"] = programs
 
-    folders = [path for path in dict.fromkeys(folders) if is_chosen(*path.parts)]
+    folders = [path for path in folders if is_chosen(*path.parts)]
     varve = Build("build varve", [*build, "--product", "varve"], 120 * MINUTE) if folders else None
     # The compiler takes what the system tests leave.
     everything = Build("build tests", ["nice", *build, "--build-tests", "--disable-xctest"], 120 * MINUTE, varve)
