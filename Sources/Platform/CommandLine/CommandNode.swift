@@ -1,26 +1,52 @@
+import Runtime
+
 /// A command or a group of commands, with the command's type erased. `ArgumentParser` first assigns each
 /// argument to an option or positional by the descriptions; then `make` converts the texts into the command's
 /// fields.
 public struct CommandNode: Sendable {
   public let about: CommandDescription
   public let children: [CommandNode]
-  public let options: [OptionDescription]
-  public let positionals: [PositionalDescription]
+  public var options: [OptionDescription] { arguments.options }
+  public var positionals: [PositionalDescription] { arguments.positionals }
+
+  private struct Arguments: Sendable {
+    var options: [OptionDescription] = []
+    var positionals: [PositionalDescription] = []
+    let make:
+      @Sendable (ParsedArguments, _ environment: [String: String]) throws(CommandLineError) -> any Command
+  }
+
+  private let declare: @Sendable () -> Arguments
+  private let declared = LockedValue<Arguments?>(nil)
+
+  /// Declared on first use: a run needs one command, and declaring all would take a fifth of a node's start.
+  private var arguments: Arguments {
+    declared.withLock { declared in
+      let arguments = declared ?? declare()
+      declared = arguments
+      return arguments
+    }
+  }
 
   /// Creates the command from the parsed arguments.
-  let make:
-    @Sendable (ParsedArguments, _ environment: [String: String]) throws(CommandLineError) -> any Command
+  func make(_ parsed: ParsedArguments, _ environment: [String: String]) throws(CommandLineError)
+    -> any Command
+  {
+    try arguments.make(parsed, environment)
+  }
 
-  public static func command<C: Command>(_ type: C.Type) -> CommandNode {
-    var declaration = ArgumentDeclaration<C>()
-    C.declare(&declaration)
-    let (options, positionals, rules) = (declaration.options, declaration.positionals, declaration.rules)
-    return CommandNode(
-      about: C.about, children: [], options: options.map(\.description),
-      positionals: positionals.map(\.description),
-      make: { parsed, environment throws(CommandLineError) in
+  public static func command<C: Command>(_ type: C.Type) -> CommandNode { command(type, about: C.about) }
+
+  static func command<C: Command>(_ type: C.Type, about: CommandDescription) -> CommandNode {
+    CommandNode(about: about, children: []) {
+      var declaration = ArgumentDeclaration<C>()
+      C.declare(&declaration)
+      let (options, positionals, rules) = (declaration.options, declaration.positionals, declaration.rules)
+      return Arguments(options: options.map(\.description), positionals: positionals.map(\.description)) {
+        parsed, environment throws(CommandLineError) in
         try parsed.command(C(), options, positionals, rules, environment)
-      })
+      }
+    }
   }
 
   /// Creates a group of commands, which cannot run itself.
@@ -30,10 +56,9 @@ public struct CommandNode: Sendable {
     precondition(!commands.isEmpty, "the group \(name) has no commands")
     precondition(
       Set(commands.map(\.about.name)).count == commands.count, "a command is declared twice in \(name)")
-    return CommandNode(
-      about: CommandDescription(name, summary, purpose: purpose), children: commands, options: [],
-      positionals: [],
-      make: { _, _ in preconditionFailure("a group is not a command") })
+    return CommandNode(about: CommandDescription(name, summary, purpose: purpose), children: commands) {
+      Arguments { _, _ in preconditionFailure("a group is not a command") }
+    }
   }
 
   var isGroup: Bool { !children.isEmpty }

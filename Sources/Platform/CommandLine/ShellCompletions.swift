@@ -14,7 +14,6 @@ struct CompletionsCommand: Command {
 
   /// Creates the command with the program's name in its examples.
   static func node(of program: String) -> CommandNode {
-    let node = CommandNode.command(CompletionsCommand.self)
     let fishFile = "~/.config/fish/completions/\(program).fish"
     let described = CommandDescription(
       about.name, about.summary,
@@ -22,8 +21,7 @@ struct CompletionsCommand: Command {
         CommandExample("source <(\(program) completions bash)", "Completes in this bash session."),
         CommandExample("\(program) completions fish > \(fishFile)", "Completes in all new fish sessions."),
       ])
-    return CommandNode(
-      about: described, children: [], options: node.options, positionals: node.positionals, make: node.make)
+    return .command(CompletionsCommand.self, about: described)
   }
 
   var shell = Shell.bash
