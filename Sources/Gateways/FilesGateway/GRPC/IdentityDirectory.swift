@@ -73,7 +73,7 @@ public final class IdentityDirectory: Sendable {
   /// Reads new and changed files. It blocks: not for an event loop.
   public func reload() throws(FileError) {
     let suffix = FileUser.fileExtension
-    let entries: [DirectoryEntry]
+    let entries: [Files.DirectoryEntry]
     do throws(FileError) {
       entries = try files.list(path, entriesMaximum: 2 * Self.usersMaximum)
     } catch {
