@@ -17,9 +17,9 @@ let rules: [SwiftSetting] = [
 /// The level of a module in a release build. Optimizing takes three quarters of the compiler's time, so it is kept for code that
 /// runs often: docs/building.md.
 enum Optimization: String {
-  /// For code that runs for each byte or record.
+  /// For code that runs for each byte or record, or for each of very many requests.
   case speed = "-O"
-  /// For code that runs a few times for each request.
+  /// For code that mostly waits for other servers, or leaves its work to faster modules.
   case size = "-Osize"
   /// For code that runs at the start, on an operator's command, or in tests.
   case off = "-Onone"
@@ -174,7 +174,7 @@ let log: [Target] = [
 let dataPlane: [Target] = [
   library("ErasureCoding", in: "DataPlane", .speed, ["CIsal", "CMappedCoding", "Core", "Runtime"]),
   library(
-    "Chunks", in: "DataPlane", .size,
+    "Chunks", in: "DataPlane", .speed,
     ["Core", "Crypto", "ErasureCoding", "Files", "JSON", "Observability", "Runtime"]),
   library(
     "Needles", in: "DataPlane", .speed, ["Core", "ErasureCoding", "Files", "JSON", "Protobuf", "Runtime"]),
@@ -193,7 +193,7 @@ let projections: [Target] = [
   library("Catalogue", in: "Projections", .size, ["Core", "CUtf8proc", "CZlib", "JSON"]),
   library("Cluster", in: "Projections", .off, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
-    "Namespace", in: "Projections", .size,
+    "Namespace", in: "Projections", .speed,
     ["Core", "Database", "Files", "Log", "Projections", "Protobuf", "Runtime"]),
   library("Volumes", in: "Projections", .size, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
@@ -207,9 +207,9 @@ let gateways: [Target] = [
   library(
     "LogGateway", in: "Gateways", .size,
     ["Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
-  library("KafkaProtocol", in: "Gateways", .size, ["Core"]),
+  library("KafkaProtocol", in: "Gateways", .speed, ["Core"]),
   library(
-    "KafkaGateway", in: "Gateways", .size,
+    "KafkaGateway", in: "Gateways", .speed,
     ["Core", "CPcre2", "Crypto", "Files", "KafkaProtocol", "Log", "Observability", "Runtime", "TLS"]),
   library(
     "BangumiWorkers", in: "Gateways", .size,
@@ -224,18 +224,18 @@ let gateways: [Target] = [
       "Log", "MySQL", "Observability", "Projections", "Redis", "Runtime",
     ]),
   library(
-    "MySQLCapture", in: "Gateways", .size,
+    "MySQLCapture", in: "Gateways", .speed,
     ["Canal", "Core", "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Runtime"]),
   library("VolumeProtocol", in: "Gateways", .size, ["Core", "GRPC", "Protobuf"]),
   library(
-    "VolumeGateway", in: "Gateways", .size,
+    "VolumeGateway", in: "Gateways", .speed,
     [
       "Core", "Crypto", "CXXHash", "Files", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Images", "JSON",
       "Needles", "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol",
       "Volumes",
     ]),
   library(
-    "FilesProtocol", in: "Gateways", .size,
+    "FilesProtocol", in: "Gateways", .speed,
     ["Cluster", "Core", "Crypto", "Files", "GRPC", "Namespace", "Protobuf", "Runtime"]),
   library(
     "FilesClient", in: "Gateways", .size,
@@ -244,7 +244,7 @@ let gateways: [Target] = [
       "Runtime", "TLS",
     ]),
   library(
-    "FilesGateway", in: "Gateways", .size,
+    "FilesGateway", in: "Gateways", .speed,
     [
       "Chunks", "Cluster", "Core", "Crypto", "Database", "Files", "FilesProtocol", "GRPC", "HTTP",
       "HTTPServer", "Log", "Namespace", "Observability", "Projections", "Protobuf", "Runtime", "TLS",
@@ -256,11 +256,11 @@ let gateways: [Target] = [
       "Runtime", "XML",
     ]),
   library(
-    "Mount", in: "Gateways", .size,
+    "Mount", in: "Gateways", .speed,
     ["CFuse", "Core", "Files", "FilesProtocol", "Namespace", "Observability", "Runtime"]),
   library("SyncProtocol", in: "Gateways", .speed, ["CBOR", "Core", "Crypto", "JSON", "Protobuf", "Sync"]),
   library(
-    "SyncGateway", in: "Gateways", .size,
+    "SyncGateway", in: "Gateways", .speed,
     [
       "Core", "Crypto", "Database", "Files", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Observability",
       "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
