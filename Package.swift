@@ -36,7 +36,11 @@ let testable: Set = [
 
 /// The compiler settings of a target.
 func settings(_ name: String, _ optimization: Optimization) -> [SwiftSetting] {
-  let flags = [optimization.rawValue] + (testable.contains(name) ? ["-enable-testing"] : [])
+  var flags = [optimization.rawValue]
+  if testable.contains(name) { flags.append("-enable-testing") }
+  // Testing keeps the compiler from proving those checks unnecessary, and here they would run for each value of each row.
+  // Debug builds still have them.
+  if name == "Database" { flags.append("-enforce-exclusivity=unchecked") }
   return rules + [.unsafeFlags(flags, .when(configuration: .release))]
 }
 
