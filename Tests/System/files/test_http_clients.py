@@ -441,6 +441,8 @@ def test_owners_modes_links_and_policies_from_a_mount_are_respected(node, client
     assert client.patch("/shared/file", "<x:secret/>", "ann") == ["200"]
     os.chmod(f"{mount}/shared/file", 0o4600)
     client.request(204, "PUT", "/shared/file", "new")
+    # The kernel shows the replaced file until the node's notification has reached it.
+    wait("the new file in the mount", lambda: os.path.getsize(f"{mount}/shared/file") == len("new"))
     assert status("/shared/file") == (1000, 50, 0o600)
     assert client.properties("/shared/file", user="bob").find(".//{urn:x}secret") is None
     client.request(201, "PUT", "/shared/bob", "bob's", user="bob")
