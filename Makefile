@@ -17,7 +17,7 @@ run: varve ## build varve and start a node on DATA (default ./data), with a port
 
 varve: ## build varve
 	@scripts/setup --run-only
-	@[ -d .build ] || echo "The first build takes about 9 minutes on 2 cores."
+	@[ -d .build ] || echo "The first build takes 6 to 12 minutes on 2 cores, depending on their speed."
 	scripts/build -c $(CONFIGURATION) --product varve
 
 build: ## build all programs and tests
