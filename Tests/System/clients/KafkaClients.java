@@ -113,6 +113,7 @@ class KafkaClients {
     private final KafkaConsumer<String, String> consumer;
     private final Map<String, Integer> seen;
     private volatile boolean isStopping;
+    private boolean isDone;
     private volatile CloseOptions closing = CloseOptions.timeout(Duration.ofSeconds(10));
     private volatile Exception error;
 
@@ -130,7 +131,7 @@ class KafkaClients {
 
         @Override public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
           revoked.addAndGet(partitions.size());
-          if (!owned.isEmpty()) consumer.commitSync();
+          if (!owned.isEmpty() && !isDone) consumer.commitSync();
           owned.removeAll(partitions);
         }
       });
@@ -139,10 +140,12 @@ class KafkaClients {
 
     @Override public void run() {
       try {
-        while (!isStopping) {
+        // A member that left with uncommitted records would have them delivered twice, and rightly so.
+        while (!isDone) {
           for (var record : consumer.poll(Duration.ofMillis(100))) seen.merge(record.value(), 1, Integer::sum);
           try {
             consumer.commitSync();
+            isDone = isStopping;
           } catch (RebalanceInProgressException ignored) {
             // The next poll takes part in the rebalance.
           }

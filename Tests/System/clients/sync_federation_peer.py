@@ -303,7 +303,8 @@ async def stay(hers, his, issuer, space):
             except (ConnectionClosed, OSError):
                 await asyncio.sleep(0.05)
 
-    assert "errors" not in await b.call("subscribe", spaces=[{"id": space, "since": 0, "ucan": write}])
+    subscribed = await b.call("subscribe", spaces=[{"id": space, "since": 0, "ucan": write}])
+    assert "errors" not in subscribed, subscribed
     await alice_pushes()
     assert (await b.hear("sync"))["records"][0]["blob"] == pushed[-1]
     blob = os.urandom(8)

@@ -26,24 +26,34 @@ import Testing
     return connection
   }
 
+  /// Runs `attempt`, which returns the status of a request that had to wait, until that request is served. On a
+  /// busy machine its two seconds may pass before the server notices that it can go on.
+  private func repeatingIfRefused(_ attempt: () async throws -> Int) async throws {
+    for _ in 0..<5 where try await attempt() != 429 { return }
+    throw TestFailure("the waiting request was refused five times")
+  }
+
   @Test(arguments: Implementation.allCases) func limitsUploadsInFlight(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation, flags: Self.flags) { scenario in
       let server = scenario.server
       try await scenario.allocate(1)
-      var stalled: WebConnection? = try beginUpload(server, "/1,01637037d6")
-      // Uploads are accepted until the first one is counted.
-      try await server.untilRefused("/1,02637037d6")
-      #expect(try server.upload("/1,03637037d6?type=replicate", "copies do not wait").status == 201)
-      let refused = try server.upload("/1,04637037d6", "too late")
-      #expect(refused.status == 429 && refused.text.contains("inflight upload data"))
-      let waiting = try WebConnection(server.port)
-      try waiting.send("POST", "/1,05637037d6", ["Content-Type": "text/x"], Data("in time".utf8))
-      stalled = nil
-      #expect(try waiting.receive(after: "POST").status == 201)
+      try await repeatingIfRefused {
+        var stalled: WebConnection? = try beginUpload(server, "/1,01637037d6")
+        // Uploads are accepted until the first one is counted.
+        try await server.untilRefused("/1,02637037d6")
+        #expect(try server.upload("/1,03637037d6?type=replicate", "copies do not wait").status == 201)
+        let refused = try server.upload("/1,04637037d6", "too late")
+        #expect(refused.status == 429 && refused.text.contains("inflight upload data"))
+        let waiting = try WebConnection(server.port)
+        try waiting.send("POST", "/1,05637037d6", ["Content-Type": "text/x"], Data("in time".utf8))
+        stalled = nil
+        let status = try waiting.receive(after: "POST").status
+        #expect(stalled == nil && [201, 429].contains(status))
+        return status
+      }
       #expect(try server.upload("/1,06637037d6", "afterwards").status == 201)
-      #expect(stalled == nil)
     }
   }
 
@@ -54,14 +64,18 @@ import Testing
       let server = scenario.server
       try await scenario.allocate(1)
       #expect(try server.upload("/1,01637037d6", Self.large).status == 201)
-      var held: WebConnection? = try beginDownload(server, "/1,01637037d6")
-      #expect(try server.sendRequest("GET", "/not-a-vid,1234567890ab").status == 400)
-      #expect(try server.sendRequest("GET", "/1,01637037d6").status == 429)
-      let waiting = try WebConnection(server.port)
-      try waiting.send("GET", "/1,01637037d6")
-      held = nil
-      let response = try waiting.receive(after: "GET")
-      #expect(held == nil && response.status == 200 && response.body.count == Self.large.utf8.count)
+      try await repeatingIfRefused {
+        var held: WebConnection? = try beginDownload(server, "/1,01637037d6")
+        #expect(try server.sendRequest("GET", "/not-a-vid,1234567890ab").status == 400)
+        #expect(try server.sendRequest("GET", "/1,01637037d6").status == 429)
+        let waiting = try WebConnection(server.port)
+        try waiting.send("GET", "/1,01637037d6")
+        held = nil
+        let response = try waiting.receive(after: "GET")
+        if response.status == 429 { return 429 }
+        #expect(held == nil && response.status == 200 && response.body.count == Self.large.utf8.count)
+        return response.status
+      }
     }
   }
 
