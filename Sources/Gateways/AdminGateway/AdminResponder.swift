@@ -241,6 +241,7 @@ extension HealthState {
   fileprivate var word: String {
     switch self {
     case .ready: "ready"
+    case .degraded: "degraded"
     case .notReady: "not ready"
     case .failed: "failed"
     }
@@ -249,7 +250,7 @@ extension HealthState {
   fileprivate var reason: String? {
     switch self {
     case .ready: nil
-    case .notReady(let reason), .failed(let reason): reason
+    case .degraded(let reason), .notReady(let reason), .failed(let reason): reason
     }
   }
 }

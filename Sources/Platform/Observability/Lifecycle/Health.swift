@@ -4,10 +4,19 @@ import Runtime
 public enum HealthState: Equatable, Sendable {
   /// The component works.
   case ready
+  /// It works, except for a part that needs an operator. The process stays ready, since the rest is served.
+  case degraded(reason: String)
   /// It does not work now, and may later: starting, catching up, draining.
   case notReady(reason: String)
   /// It will not work until the process is restarted.
   case failed(reason: String)
+
+  public var isReady: Bool {
+    switch self {
+    case .ready, .degraded: true
+    case .notReady, .failed: false
+    }
+  }
 }
 
 /// The health of all components of a process. The admin port serves liveness at /healthz and readiness at
@@ -42,7 +51,13 @@ public final class Health: Sendable {
       self.report.isReady ? 1 : 0
     }
     registry.gauge("varve_component_ready", help: "1 while the component is ready.", labels: ["component"]) {
-      self.report.components.map { ([$0.name], $0.state == .ready ? 1 : 0) }
+      self.report.components.map { ([$0.name], $0.state.isReady ? 1 : 0) }
+    }
+    registry.gauge(
+      "varve_component_degraded", help: "1 while a part of a ready component needs an operator.",
+      labels: ["component"]
+    ) {
+      self.report.components.map { ([$0.name], $0.state.isReady && $0.state != .ready ? 1 : 0) }
     }
   }
 }
@@ -77,5 +92,5 @@ public struct HealthReport: Equatable, Sendable {
   }
 
   /// Readiness (/readyz): true when every component is ready.
-  public var isReady: Bool { components.allSatisfy { $0.state == .ready } }
+  public var isReady: Bool { components.allSatisfy(\.state.isReady) }
 }

@@ -183,6 +183,7 @@ private struct Idle: Service {
     arguments: [
       ([], true, true),
       ([.ready], true, true),
+      ([.ready, .degraded(reason: "a partition is damaged")], true, true),
       ([.ready, .notReady(reason: "catching up")], true, false),
       ([.ready, .failed(reason: "disk gone")], false, false),
     ] as [([HealthState], Bool, Bool)])
