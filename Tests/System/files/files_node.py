@@ -42,10 +42,14 @@ class FilesNode(Node):
         self.wait_until("the file system to open", lambda: self.lines("file system open"))
         return self
 
+    def key_file(self, user):
+        return self.folder / self.settings.get("files.identities", "data/identities") / f"{user}.psk"
+
     def add_user(self, name, key, properties):
-        identities = self.folder / self.settings.get("files.identities", "data/identities")
-        path = write(identities / f"{name}.psk", f"{key}\n{properties}\n")
-        os.chmod(path, 0o600)
+        os.chmod(write(self.key_file(name), f"{key}\n{properties}\n"), 0o600)
+
+    def key(self, user):
+        return self.key_file(user).read_text().split()[0]
 
     def command(self, *arguments, code=0):
         """Like `run`, but with the node's configuration."""

@@ -12,101 +12,20 @@ import zlib
 
 import grpc
 import pytest
-from google.protobuf import descriptor_pool, message_factory
-from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
-from ..harness import PATIENCE, Process, run, wait
+from ..harness import PATIENCE, run, wait
+from .client import Client, key_options, logged, s_client
 from .files_node import FilesNode, read, write
 
-SERVICE = "wormfs.WormFSService"
 USERS = {"root": "role=admin", "alice": "uid=1000", "bob": "uid=1001", "carol": "uid=1002", "reader": "uid=1003\nrole=readonly"}
 KEYS = {name: os.urandom(32).hex() for name in USERS}
 OPEN_FILES, SESSIONS = 200, 8
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
 
 
-def s_client(node, *options):
-    return ["openssl", "s_client", "-quiet", "-nocommands", "-no_ign_eof", "-alpn", "h2", "-connect", node.address, *options]
-
-
-def key_options(user, key):
-    return "-psk_identity", user, "-psk", key
-
-
 def try_handshake(node, *options):
     """Sends the preface of HTTP/2, and returns the result of s_client when the node has closed the connection."""
     return run(s_client(node, *options, "-ign_eof"), input=PREFACE, text=False, code=None)
-
-
-class Refused(Exception):
-    """The status and the errno of a call."""
-
-
-class Client:
-    """One connection. Methods are called by their names, with the fields of the request; messages are known by reflection."""
-
-    service = None
-
-    def __init__(self, node, user):
-        self.node, self.user = node, user
-        path = f"{node.folder}/{os.urandom(4).hex()}.socket"
-        with socket.socket(socket.AF_UNIX) as listener:
-            listener.bind(path)
-            listener.listen()
-            listener.settimeout(PATIENCE)
-            self.channel = grpc.insecure_channel(f"unix:{path}", [("grpc.default_authority", "localhost")])
-            ready = grpc.channel_ready_future(self.channel)
-            with listener.accept()[0] as connection:
-                command = s_client(node, "-tls1_3", *key_options(user, KEYS[user]))
-                self.tunnel = Process(command, node.folder / "tunnels.log", stdin=connection, stdout=connection)
-        ready.result(PATIENCE)
-        if not Client.service:
-            Client.service = descriptor_pool.DescriptorPool(ProtoReflectionDescriptorDatabase(self.channel)).FindServiceByName(
-                SERVICE
-            )
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *error):
-        self.channel.close()
-        self.tunnel.kill()
-
-    def stream(self, name, requests, session=None):
-        """On the wire every call is a stream in both directions. A request is a dictionary or bytes."""
-        method = self.service.methods_by_name[name]
-        request, response = map(message_factory.GetMessageClass, (method.input_type, method.output_type))
-        call = self.channel.stream_stream(f"/{SERVICE}/{name}", response_deserializer=response.FromString)
-        encoded = (fields if isinstance(fields, bytes) else request(**fields).SerializeToString() for fields in requests)
-        return call(encoded, timeout=PATIENCE, metadata=[("wormfs-session", session)] if session else [])
-
-    def call(self, name, *requests, session=None):
-        try:
-            return list(self.stream(name, requests, session))[0]
-        except grpc.RpcError as error:
-            raise Refused(error.code().name, int(dict(error.trailing_metadata() or ()).get("wormfs-errno", 0))) from None
-
-    def __getattr__(self, name):
-        return lambda session=None, **fields: self.call(name, fields, session=session)
-
-    def outcome(self, name, *requests, session=None):
-        try:
-            self.call(name, *requests, session=session)
-        except Refused as refusal:
-            return refusal.args
-        return "OK", 0
-
-    def refused(self, number, name, cause=None, session=None, /, **fields):
-        """Expects an errno, and with a cause also the line of the log."""
-        assert os.strerror(self.outcome(name, fields, session=session)[1]) == os.strerror(number), (
-            f"{name} {fields} of {self.user}"
-        )
-        if cause is not None:
-            logged(self.node, "call refused", user=self.user, method=name, cause=cause)
-
-
-def logged(node, message, count=1, **fields):
-    wait(f"the log line '{message}' {fields}", lambda: len(node.lines(message, **fields)) >= count)
 
 
 @pytest.fixture

@@ -1,0 +1,35 @@
+"""A clock that tests can move, by libfaketime."""
+
+import glob
+import time
+
+
+class Clock:
+    """The time of a server that is started with `environment`, and of the clients that the test simulates."""
+
+    def __init__(self, folder):
+        self.file, self.start, self.ahead, self.speed = folder / "clock", time.time(), 0, 1
+        self.environment = {}
+
+    def now(self):
+        return self.start + (time.time() - self.start) * self.speed + self.ahead
+
+    def control(self, speed=1):
+        """Takes over the clock of a server that starts later. On a slow clock, no client misses a deadline of the server."""
+        self.speed = speed
+        self.environment = {
+            "LD_PRELOAD": glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0],
+            "FAKETIME_TIMESTAMP_FILE": self.file,
+            "FAKETIME_CACHE_DURATION": 1,
+            # Without this, the library changes the environment, next to which Swift looks for the arguments.
+            "FAKETIME_SHARED": "/none /none",
+        }
+        self.advance(0)
+
+    def advance(self, seconds):
+        """Jumps ahead, as when a laptop wakes up. A running server follows within a second."""
+        assert self.environment, "the server's clock is not under control"
+        self.ahead += seconds
+        draft = self.file.with_suffix(".new")
+        draft.write_text(f"+{self.ahead}" + (f" x{self.speed}" if self.speed != 1 else ""))
+        draft.replace(self.file)
