@@ -93,7 +93,7 @@ package final class EventLogService: Service {
     if health.state != state { health.state = state }
   }
 
-  /// Ready when all partitions accept appends. A full disk resolves itself once there is space, and a restart does
+  /// Ready when all partitions accept appends. A lack of space or descriptors resolves itself, and a restart does
   /// not repair a damaged partition: both are only `notReady`. Any other failed write requires a restart: `failed`.
   package static func health(of partitions: [(id: PartitionID, standing: Partition.Status)]) -> HealthState {
     var state = HealthState.ready
@@ -101,7 +101,7 @@ package final class EventLogService: Service {
       switch standing {
       case .open: continue
       case .stopped(let error):
-        if case .stopped(_, let cause) = error, !cause.isOutOfSpace {
+        if case .stopped(_, let cause) = error, !cause.isOutOfResources {
           return .failed(reason: error.description)
         }
         state = .notReady(reason: error.description)

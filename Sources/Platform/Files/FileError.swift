@@ -31,6 +31,12 @@ public enum FileError: Error, Equatable, Sendable {
   public var isNotFound: Bool { number == .notFound }
 
   public var isOutOfSpace: Bool { number == .noSpace || number == .quotaExceeded }
+
+  /// True if the process or the system has too many open files, which says nothing about the disk.
+  public var isOutOfDescriptors: Bool { number == .tooManyOpenFiles || number == .tooManyOpenFilesInSystem }
+
+  /// True for a lack of space or descriptors. Unlike other errors, it ends without a repair or a restart.
+  public var isOutOfResources: Bool { isOutOfSpace || isOutOfDescriptors }
 }
 
 extension FileError {
@@ -183,6 +189,8 @@ public struct ErrorNumber: Error, RawRepresentable, Hashable, Sendable {
   public static let invalid = ErrorNumber(rawValue: EINVAL)
   /// EMFILE: the process has reached its limit of open files.
   public static let tooManyOpenFiles = ErrorNumber(rawValue: EMFILE)
+  /// ENFILE: the system has reached its limit of open files.
+  public static let tooManyOpenFilesInSystem = ErrorNumber(rawValue: ENFILE)
   public static let fileTooBig = ErrorNumber(rawValue: EFBIG)
   public static let noSpace = ErrorNumber(rawValue: ENOSPC)
   /// EROFS: the file system is read-only.

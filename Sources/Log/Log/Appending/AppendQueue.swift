@@ -72,6 +72,7 @@ struct AppendQueue: ~Copyable {
 
   /// Requests to the writer besides writing.
   struct WriterRequests {
+    /// Periodic maintenance: rolls the active segment if it is old, and closes the files if they are idle.
     var roll = false
     var reopen = false
     /// Resumed once the writer no longer uses the partition's files.

@@ -37,6 +37,8 @@ final class PartitionWriter {
   private var delay = GroupCommitDelay()
   /// Time of the active segment's first write, in milliseconds since 1970.
   private var segmentSince: Int64?
+  /// True if nothing was written since the last maintenance.
+  private var isIdle = true
 
   init(
     _ recovered: RecoveredPartition, directory: SegmentDirectory, settings: TopicSettings,
@@ -66,8 +68,8 @@ final class PartitionWriter {
     let now = shared.time.monotonic
     let (readiness, requests) = queue.withLock { ($0.readiness(now: now), $0.takeWriterRequests()) }
     if let waiter = requests.retire {
-      segment?.abandon()
       segment = nil
+      durableEndFile = nil
       hasClosed = true
       waiter.resume()
     }
@@ -75,7 +77,11 @@ final class PartitionWriter {
     if let settings = requests.settings { self.settings = settings }
     guard segment != nil else { return nil }
     do throws(FileError) {
-      if requests.roll { try rollIfOld() }
+      if requests.roll {
+        try rollIfOld()
+        if isIdle { try syncAndCloseFiles() }
+        isIdle = true
+      }
       switch readiness {
       case .now:
         awaitReturningCallers(unless: hasOtherWork)
@@ -140,7 +146,10 @@ final class PartitionWriter {
   /// Preallocation makes the next syncs cheaper, which matters only if a caller waits for them.
   private func write(preallocating: Bool) throws(FileError) {
     if spare.isEmpty { return }
+    isIdle = false
     try removeMarker()
+    // If descriptors are lacking, the append must fail before its records are durable.
+    try openDurableEndFile()
     let sealed = compressor.seal(&spare, compression: settings.compression)
     var from = 0
     while from < sealed.batches.count {
@@ -209,19 +218,18 @@ final class PartitionWriter {
     }
   }
 
-  /// Space to preallocate: as much as the segment has, within limits. Small topics stay small, and busy ones
-  /// rarely change the file's metadata.
+  /// Space to preallocate: as much as the segment has, up to a limit, and the rest of the last block. Small
+  /// topics stay small, and busy ones rarely change the file's metadata.
   private func preallocationBytes(_ segment: SegmentWriter, adding bytes: Int) -> Int {
     if settings.preallocation == .none { return 0 }
     let end = segment.bytes + bytes
-    return max(
-      0, min(min(max(end, Self.preallocationMinimum), Self.preallocationMaximum), settings.segmentBytes - end)
-    )
+    let blocks = (end + min(end, Self.preallocationMaximum)) / Self.blockBytes + 1
+    return max(0, min(blocks * Self.blockBytes, settings.segmentBytes) - end)
   }
 
   /// The next segment is preallocated once the active one is a quarter full.
   private static let preallocationDivisor = 4
-  private static let preallocationMinimum = 64 << 10
+  private static let blockBytes = 4096
   private static let preallocationMaximum = 8 << 20
 
   // MARK: Syncing
@@ -242,7 +250,7 @@ final class PartitionWriter {
     unsyncedSince = nil
     if highWatermark == writtenEnd { return }
     highWatermark = writtenEnd
-    if durableEndFile == nil { durableEndFile = try HighWatermark(directory) }
+    try openDurableEndFile()
     try durableEndFile?.write(highWatermark)
     let woken = table.recordDurable(
       end: highWatermark, firstOpenTransaction: producers.openTransactions.values.min(), newlyAborted)
@@ -262,6 +270,28 @@ final class PartitionWriter {
 
   private func syncIfDue(_ now: MonotonicInstant) throws(FileError) {
     if isFlushDue(now) { try sync() }
+  }
+
+  // MARK: Open files
+
+  /// The descriptors of a partition that is being written: the active segment and the high watermark.
+  static let descriptors = 2
+
+  var hasOpenFiles: Bool { durableEndFile != nil || segment?.isOpen == true }
+
+  /// Makes all written records durable and closes the files. The next write opens them again.
+  func closeFiles() {
+    do throws(FileError) { try syncAndCloseFiles() } catch { fail(error) }
+  }
+
+  private func syncAndCloseFiles() throws(FileError) {
+    try sync()
+    try segment?.closeFile()
+    try durableEndFile.take()?.file.close()
+  }
+
+  private func openDurableEndFile() throws(FileError) {
+    if durableEndFile == nil { durableEndFile = try HighWatermark(directory) }
   }
 
   // MARK: Rolling
@@ -301,7 +331,7 @@ final class PartitionWriter {
 
   /// Stops the partition: nothing is acknowledged after a failed write or sync.
   private func fail(_ error: FileError) {
-    segment?.abandon()
+    // Released files are closed. Errors of that are irrelevant, because recovery checks the files.
     segment = nil
     durableEndFile = nil
     spare.clear()
@@ -329,6 +359,7 @@ final class PartitionWriter {
       }
       segment = recovered.writer
       producers = recovered.producers
+      hasMarker = recovered.hasMarker
       writtenEnd = recovered.end
       highWatermark = recovered.end
       newlyAborted.removeAll()
@@ -357,8 +388,9 @@ final class PartitionWriter {
       try sync()
       guard let last = segment else { return }
       segment = nil
-      try last.close()
+      // Nothing has changed since the marker was written.
       if hasMarker { return }
+      try last.close()
       try writeAbortedTransactions(since: last.base)
       try ProducerSnapshots(directory: directory).write(producers, at: highWatermark)
       let segments = table.segments

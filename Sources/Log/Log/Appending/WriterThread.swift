@@ -1,3 +1,4 @@
+import Observability
 import Runtime
 
 /// The thread that writes the partitions assigned to it. It sleeps until it is notified of a partition with
@@ -13,9 +14,16 @@ final class WriterThread: Sendable {
   private let semaphore = ThreadSemaphore()
   private let thread = LockedValue<SystemThread?>(nil)
   private let time: any TimeSource
+  private let openPartitionsMaximum: Int
+  private let openFiles: Gauge
 
-  init(name: String, time: any TimeSource) throws(ThreadError) {
+  /// - Parameters:
+  ///   - openFilesMaximum: the limit of descriptors that the thread's partitions keep between writes.
+  ///   - openFiles: counts those descriptors.
+  init(name: String, time: any TimeSource, openFilesMaximum: Int, openFiles: Gauge) throws(ThreadError) {
     self.time = time
+    self.openFiles = openFiles
+    openPartitionsMaximum = max(1, openFilesMaximum / PartitionWriter.descriptors)
     let started = try SystemThread.start(name: name) { [self] in run() }
     thread.withLock { $0 = started }
     // A manual clock notifies the thread when it advances.
@@ -55,6 +63,8 @@ final class WriterThread: Sendable {
     var pending: ContiguousArray<Partition> = []
     // Partitions with a deadline.
     var timed: [ObjectIdentifier: (partition: Partition, due: MonotonicInstant)] = [:]
+    // Partitions with open files, in the order in which they opened them.
+    var open: [Partition] = []
     while true {
       let mustStop = state.withLock { state in
         swap(&state.pending, &pending)
@@ -66,12 +76,25 @@ final class WriterThread: Sendable {
         for (_, entry) in timed where entry.due <= now { pending.append(entry.partition) }
       }
       for partition in pending {
+        let wasOpen = partition.hasOpenFiles
         let due = partition.serve { pending.count > 1 || hasWork(besides: partition) }
         timed[ObjectIdentifier(partition)] = due.map { (partition, $0) }
+        if partition.hasOpenFiles != wasOpen { update(&open, with: partition) }
       }
       if pending.isEmpty { sleep(until: timed.values.map(\.due).min()) }
       pending.removeAll(keepingCapacity: true)
     }
+  }
+
+  /// Adds a partition that has opened its files, or removes one that has closed them.
+  ///
+  /// At the limit the oldest one closes its files, even if it is busy. Opening them again costs microseconds,
+  /// and this way appends to open partitions need no bookkeeping.
+  private func update(_ open: inout [Partition], with partition: Partition) {
+    let before = open.count
+    if partition.hasOpenFiles { open.append(partition) } else { open.removeAll { $0 === partition } }
+    if open.count > openPartitionsMaximum { open.removeFirst().closeFiles() }
+    openFiles.increment(by: Int64((open.count - before) * PartitionWriter.descriptors))
   }
 
   private func hasWork(besides partition: Partition) -> Bool {

@@ -49,7 +49,7 @@ public final class Partition: Sendable {
       directory, settings: settings, segments: recovered.segments, active: recovered.writer?.index,
       first: recovered.first, end: recovered.end,
       firstOpenTransaction: recovered.producers.openTransactions.values.min(), aborted: recovered.aborted,
-      damage: recovered.damage, onDamage: { damaged.note($0) })
+      damage: recovered.damage, readerFiles: shared.readerFiles, onDamage: { damaged.note($0) })
     metrics = shared.metrics.partitionMetrics(for: directory.partition.topic)
     preallocator = SegmentPreallocator(scheduler: shared.scheduler, time: shared.time, logger: shared.logger)
     writer = ThreadConfined(
@@ -81,6 +81,12 @@ public final class Partition: Sendable {
     writer.value.service(hasOtherWork: hasOtherWork)
   }
 
+  /// Called by the writer thread only.
+  var hasOpenFiles: Bool { writer.value.hasOpenFiles }
+
+  /// Called by the writer thread only.
+  func closeFiles() { writer.value.closeFiles() }
+
   /// Schedules the partition on its writer thread.
   func wakeWriter() { thread.notify(self) }
 
@@ -105,7 +111,7 @@ public final class Partition: Sendable {
   func retire() async {
     let error = LogError.unknownTopic(id.topic)
     queue.withLock { $0.refuse(with: error) }.fail(with: error)
-    table.close()
+    table.retire()
     await suspend { (waiter: Waiter<Void>) in updateWriterRequests { $0.retire = waiter } }
   }
 

@@ -34,7 +34,7 @@ public struct BatchReader: Sendable {
 
   private struct OpenSegment {
     let info: ReadableSegment
-    let file: File
+    let file: ReaderFile
     /// Identifies the file, which may be renamed or replaced.
     let inode: UInt64
   }
@@ -76,6 +76,8 @@ public struct BatchReader: Sendable {
         throw error
       }
       guard let batch = found else {
+        // The file was closed, and is opened again at the next offset.
+        if segment == nil { continue }
         // End of the segment.
         if try !openFollowing() { return nil }
         continue
@@ -126,7 +128,7 @@ public struct BatchReader: Sendable {
   /// Discards the buffer. Records that were returned already cannot be revoked.
   private mutating func restart() throws(LogError) {
     truncations = source.truncations
-    try closeSegment()
+    segment = nil
     block = ByteBuffer()
     let extent = try source.extent(options.isolation)
     knownEnd = extent.end
@@ -146,7 +148,7 @@ public struct BatchReader: Sendable {
     } else if table.extent(options.isolation).end <= nextOffset {
       return true
     }
-    guard segment.info.bytes == nil else { return false }
+    guard segment.info.bytes == nil, segment.file.use() != nil else { return false }
     return table.activeBytes(of: segment.info.base).map { $0 - position <= Self.inlineBytes } ?? false
   }
 
@@ -175,8 +177,10 @@ public struct BatchReader: Sendable {
           source.directory.partition, requested: nextOffset, first: extent.first, end: extent.end)
       }
       do throws(FileError) {
-        return try openFile(of: found)
+        try openFile(of: found)
+        break
       } catch {
+        if source.isRetired { break }
         // Retention or compaction may have removed the segment before it was opened.
         let extent = try source.extent(options.isolation)
         if error.isNotFound && extent.first > nextOffset {
@@ -188,6 +192,11 @@ public struct BatchReader: Sendable {
         candidate = try source.segment(of: nextOffset.value)
       }
     }
+    // Checked after the file was opened, because it may belong to a new topic of the same name.
+    if source.isRetired {
+      segment = nil
+      throw .unknownTopic(source.directory.partition.topic)
+    }
   }
 
   private mutating func openFile(of found: ReadableSegment) throws(FileError) {
@@ -197,39 +206,31 @@ public struct BatchReader: Sendable {
     let info = ReadableSegment(
       base: found.base, bytes: found.bytes == nil ? nil : status.bytes, activeIndex: found.activeIndex,
       version: found.version, isSwap: found.isSwap)
-    segment = OpenSegment(info: info, file: file, inode: status.inode)
+    position = try startPosition(in: info, file)
+    segment = OpenSegment(info: info, file: ReaderFile(file, in: source.readerFiles), inode: status.inode)
     block = ByteBuffer()
-    do throws(FileError) {
-      position = try startPosition(in: info)
-    } catch {
-      // A retry must not use the position in the previous file.
-      segment = nil
-      throw error
-    }
   }
 
   /// The position at which to start in a segment; 0 if its index is invalid.
-  private func startPosition(in found: ReadableSegment) throws(FileError) -> Int {
+  private func startPosition(in found: ReadableSegment, _ file: File) throws(FileError) -> Int {
     if nextOffset.value <= found.base { return 0 }
     if let active = found.activeIndex { return active.position(of: nextOffset.value) }
     // The index files belong to the replaced segment.
     if found.isSwap { return 0 }
     let position = try SegmentIndexReader(directory: source.directory, base: found.base)
       .position(of: nextOffset.value)
-    return try isBatch(at: position, in: found) ? position : 0
+    return try isBatch(at: position, in: found, file) ? position : 0
   }
 
-  private func isBatch(at position: Int, in found: ReadableSegment) throws(FileError) -> Bool {
+  private func isBatch(at position: Int, in found: ReadableSegment, _ file: File) throws(FileError) -> Bool {
     if position == 0 { return true }
     if let bytes = found.bytes, position >= bytes { return false }
-    guard let segment else { return false }
     var bytes = ByteBuffer()
-    try segment.file.read(into: &bytes, count: RecordBatchHeader.byteCount, at: position)
+    try file.read(into: &bytes, count: RecordBatchHeader.byteCount, at: position)
     guard let header = BatchDetector.header(bytes), header.baseOffset >= found.base,
       header.baseOffset <= nextOffset.value
     else { return false }
-    try segment.file.read(
-      into: &bytes, count: header.totalBytes - bytes.count, at: position + bytes.count)
+    try file.read(into: &bytes, count: header.totalBytes - bytes.count, at: position + bytes.count)
     let batch = bytes
     return batch.count == header.totalBytes
       && batch.withReadableBytes { RecordBatch.checksumIsRight(header, $0) }
@@ -249,7 +250,7 @@ public struct BatchReader: Sendable {
     }
     let owner = try source.segment(of: nextOffset.value)
     let isCurrent = try owner.map { owner throws(LogError) in try isOpen(owner) } ?? false
-    try closeSegment()
+    segment = nil
     if isCurrent {
       // Compaction removed the remaining records before the next segment.
       nextOffset = max(nextOffset, LogOffset(following.base))
@@ -275,15 +276,9 @@ public struct BatchReader: Sendable {
     }
   }
 
-  private mutating func closeSegment() throws(LogError) {
-    guard let open = segment else { return }
-    segment = nil
-    do throws(FileError) { try open.file.close() } catch { throw .file(error) }
-  }
-
   // MARK: Batches
 
-  /// The batch at the current position; nil at the end of the segment.
+  /// The batch at the current position; nil at the end of the segment, or if its file was closed.
   private mutating func readBatch() throws(LogError) -> RecordBatch? {
     guard let segment else { return nil }
     let end = segment.info.bytes ?? .max
@@ -320,6 +315,7 @@ public struct BatchReader: Sendable {
   private func endOfSegment(_ segment: OpenSegment, because error: RecordError) throws(LogError)
     -> RecordBatch?
   {
+    if self.segment == nil { return nil }
     // The active segment may have been sealed meanwhile, so that another one has the requested offset.
     if segment.info.bytes == nil, try source.segment(after: segment.info.base) != nil {
       let owner = try source.segment(of: nextOffset.value)
@@ -336,14 +332,18 @@ public struct BatchReader: Sendable {
     return .damaged(damage)
   }
 
-  /// Fills the block up to `count` bytes; false if the file has fewer.
+  /// Fills the block up to `count` bytes; false if the file has fewer, or was closed, which resets `segment`.
   private mutating func makeReadable(_ count: Int, in segment: OpenSegment) throws(LogError) -> Bool {
     if block.count >= count { return true }
     let blockBytes = max(count, options.blockBytes)
     let readable = min(blockBytes, (segment.info.bytes ?? .max) - position)
     if readable < count { return false }
+    guard let file = segment.file.use() else {
+      self.segment = nil
+      return false
+    }
     do throws(FileError) {
-      try segment.file.extend(&block, to: readable, at: position)
+      try file.extend(&block, to: readable, at: position)
     } catch {
       throw .file(error)
     }

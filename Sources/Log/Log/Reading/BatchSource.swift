@@ -26,10 +26,16 @@ protocol BatchSource: Sendable {
   var truncations: Int { get }
   /// Corruption that was found in the segment at `base` when the partition was opened.
   func damage(inSegment base: Int64) -> Corruption?
+  /// The limit on the files that readers keep open; nil for none.
+  var readerFiles: ReaderFiles? { get }
+  /// True once the topic is deleted. The directory may then belong to a new topic of the same name.
+  var isRetired: Bool { get }
 }
 
 extension BatchSource {
   var truncations: Int { 0 }
+  var readerFiles: ReaderFiles? { nil }
+  var isRetired: Bool { false }
 
   func damage(inSegment base: Int64) -> Corruption? { nil }
 }

@@ -41,6 +41,7 @@ struct PartitionRecovery {
       try hideDeletedRecords(in: &recovered)
       // From the first append on, other processes read up to the published high watermark.
       if recovered.writer != nil { try HighWatermark.publish(recovered.end, directory) }
+      try recovered.writer?.closeFile()
       return recovered
     } catch {
       throw .file(error)

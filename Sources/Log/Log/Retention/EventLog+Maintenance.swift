@@ -3,13 +3,14 @@ import Observability
 import Runtime
 
 extension EventLog {
-  /// Rolls old segments, reopens partitions that stopped because the disk was full, and runs retention and
-  /// compaction where they are due.
+  /// Rolls old segments, closes idle files, reopens partitions that stopped for lack of space or descriptors,
+  /// and runs retention and compaction where they are due.
   func runMaintenance() {
+    shared.readerFiles.closeIdle()
     for partition in partitions {
       switch partition.status {
       case .open: partition.updateWriterRequests { $0.roll = true }
-      case .stopped(.stopped(_, let cause)) where cause.isOutOfSpace:
+      case .stopped(.stopped(_, let cause)) where cause.isOutOfResources:
         partition.updateWriterRequests { $0.reopen = true }
       case .stopped, .readOnly: break
       }

@@ -119,11 +119,8 @@ final class ActiveIndex: Sendable {
 
   func seal() { builder.withLock { $0.seal() } }
 
-  func write(to files: inout IndexFiles, all: Bool = false) throws(FileError) {
-    // The arrays are copied on write, so the files are written without the lock.
-    let copy = builder.withLock { $0 }
-    try files.write(copy, all: all)
-  }
+  /// The arrays are copied on write, so the files can be written from this without the lock.
+  var entries: IndexBuilder { builder.withLock { $0 } }
 
   func position(of offset: Int64) -> Int { builder.withLock { $0.position(of: offset) } }
   func offset(before timestamp: Int64) -> Int64 { builder.withLock { $0.offset(before: timestamp) } }

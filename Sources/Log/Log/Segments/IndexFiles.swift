@@ -3,9 +3,11 @@ import Files
 
 /// The two index files of a segment. They are caches: readers validate every lookup against the batch that it
 /// leads to.
+///
+/// The files are open only while entries are written, which happens once in 2 MiB of batches.
 struct IndexFiles {
-  private let offsetFile: File
-  private let timeFile: File
+  private let directory: SegmentDirectory
+  private let base: Int64
   private var writtenOffsets = 0
   private var writtenTimes = 0
 
@@ -13,26 +15,44 @@ struct IndexFiles {
   /// intervals.
   static let entriesAtOnce = 512
 
+  /// Creates empty files.
   init(_ directory: SegmentDirectory, base: Int64) throws(FileError) {
-    offsetFile = try directory.files.open(directory.index(base), [.read, .write, .create, .truncate])
-    timeFile = try directory.files.open(directory.timeIndex(base), [.read, .write, .create, .truncate])
+    self.directory = directory
+    self.base = base
+    for path in [directory.index(base), directory.timeIndex(base)] {
+      try directory.files.open(path, [.write, .create, .truncate]).close()
+    }
   }
 
-  /// Writes new entries, if there are enough for a write or `all` is set.
-  mutating func write(_ index: IndexBuilder, all: Bool = false) throws(FileError) {
-    if index.offsets.count - writtenOffsets >= (all ? 1 : Self.entriesAtOnce) {
-      try Self.write(index.offsets[writtenOffsets...], to: offsetFile, at: writtenOffsets)
+  /// Writes new entries, if there are enough for a write.
+  mutating func write(_ index: IndexBuilder) throws(FileError) {
+    if index.offsets.count - writtenOffsets >= Self.entriesAtOnce {
+      try write(index.offsets[writtenOffsets...], to: directory.index(base)).close()
       writtenOffsets = index.offsets.count
     }
-    if index.times.count - writtenTimes >= (all ? 1 : Self.entriesAtOnce) {
-      try Self.write(index.times[writtenTimes...], to: timeFile, at: writtenTimes)
+    if index.times.count - writtenTimes >= Self.entriesAtOnce {
+      try write(index.times[writtenTimes...], to: directory.timeIndex(base)).close()
       writtenTimes = index.times.count
     }
   }
 
-  private static func write<Entry: IndexEntry>(
-    _ entries: some Collection<Entry>, to file: File, at index: Int
-  ) throws(FileError) {
+  /// Writes all entries durably. Earlier ones are written again: their files were closed without a sync, so
+  /// the kernel may have failed to write them back and forgotten the error.
+  func seal(_ index: IndexBuilder) throws(FileError) {
+    let files = [
+      try write(index.offsets[...], to: directory.index(base)),
+      try write(index.times[...], to: directory.timeIndex(base)),
+    ]
+    for file in files {
+      try file.syncData()
+      try file.close()
+    }
+  }
+
+  /// Writes entries at their position in a file, and returns the open file.
+  private func write<Entry: IndexEntry>(
+    _ entries: ArraySlice<Entry>, to path: FilePath
+  ) throws(FileError) -> File {
     var bytes = ByteBuffer(capacity: entries.count * Entry.byteCount)
     bytes.withWritableBytes(minimum: entries.count * Entry.byteCount) { memory in
       guard var target = memory.baseAddress else { return 0 }
@@ -42,15 +62,9 @@ struct IndexFiles {
       }
       return entries.count * Entry.byteCount
     }
-    try file.write(bytes, at: index * Entry.byteCount)
-  }
-
-  /// Syncs and closes the files.
-  func seal() throws(FileError) {
-    try offsetFile.syncData()
-    try timeFile.syncData()
-    try offsetFile.close()
-    try timeFile.close()
+    let file = try directory.files.open(path, [.write, .create])
+    try file.write(bytes, at: entries.startIndex * Entry.byteCount)
+    return file
   }
 
   /// Replaces the index files of a sealed segment.

@@ -5,6 +5,7 @@ import Runtime
 /// thread updates it; readers share it.
 final class SegmentTable: BatchSource {
   let directory: SegmentDirectory
+  let readerFiles: ReaderFiles?
   private let state: LockedValue<State>
   /// Found when the partition was opened.
   private let damage: Corruption?
@@ -29,6 +30,7 @@ final class SegmentTable: BatchSource {
     var reopenCount = 0
     var truncations = 0
     var isClosed = false
+    var isRetired = false
   }
 
   /// A reader that waits for records at the end of the partition.
@@ -54,9 +56,11 @@ final class SegmentTable: BatchSource {
     _ directory: SegmentDirectory, settings: TopicSettings, segments: ContiguousArray<SegmentInfo>,
     active: ActiveIndex?, first: Int64, end: Int64, firstOpenTransaction: Int64? = nil,
     aborted: AbortedTransactions = AbortedTransactions(), damage: Corruption? = nil,
+    readerFiles: ReaderFiles? = nil,
     onDamage: @escaping @Sendable (Corruption) -> Void
   ) {
     self.directory = directory
+    self.readerFiles = readerFiles
     self.damage = damage
     self.onDamage = onDamage
     state = LockedValue(
@@ -328,6 +332,14 @@ final class SegmentTable: BatchSource {
 
   /// Number of waiting readers.
   var waiting: Int { state.withLock { $0.tails.count } }
+
+  var isRetired: Bool { state.withLock { $0.isRetired } }
+
+  /// Closes the table of a deleted topic.
+  func retire() {
+    state.withLock { $0.isRetired = true }
+    close()
+  }
 
   /// Resumes all waiting readers.
   func close() {

@@ -16,8 +16,9 @@ final class SegmentWriter {
   /// True if there are writes since the last sync.
   private(set) var isDirty = false
 
-  private let file: File
-  /// Opened by the first write; until then the index files of the previous process are valid.
+  /// Nil while the partition is idle.
+  private var file: File?
+  /// Created by the first write; until then the index files of the previous process are valid.
   private var indexFiles: IndexFiles?
 
   /// Continues a segment whose batches end at `bytes`, where its file was truncated.
@@ -62,6 +63,24 @@ final class SegmentWriter {
     return writer
   }
 
+  // MARK: The descriptor
+
+  var isOpen: Bool { file != nil }
+
+  /// Closes the file until the next write.
+  func closeFile() throws(FileError) {
+    // The kernel reports a failed write-back reliably only to descriptors that were open at the time.
+    precondition(!isDirty, "a segment is synced before its file is closed")
+    try file.take()?.close()
+  }
+
+  private func openFile() throws(FileError) -> File {
+    if let file { return file }
+    let opened = try directory.files.open(directory.log(base), [.read, .write])
+    file = opened
+    return opened
+  }
+
   // MARK: Writing
 
   /// Appends whole batches.
@@ -73,28 +92,25 @@ final class SegmentWriter {
   func write(
     _ headers: some Collection<RecordBatchHeader>, _ batches: UnsafeRawBufferPointer, preallocationBytes: Int
   ) throws(FileError) {
+    let file = try openFile()
+    if indexFiles == nil { indexFiles = try IndexFiles(directory, base: base) }
     isDirty = true
     let end = bytes + batches.count
     if end > preallocatedEnd && preallocationBytes > 0 {
-      try writePreallocating(batches, zeros: preallocationBytes)
+      try writePreallocating(batches, zeros: preallocationBytes, to: file)
     } else {
       try file.write(batches, at: bytes)
       preallocatedEnd = max(preallocatedEnd, end)
     }
     index.note(headers, from: bytes)
     bytes = end
-    try writeIndex(all: false)
-  }
-
-  private func writeIndex(all: Bool) throws(FileError) {
-    if indexFiles == nil { indexFiles = try IndexFiles(directory, base: base) }
-    guard var files = indexFiles else { return }
-    try index.write(to: &files, all: all)
-    indexFiles = files
+    try indexFiles?.write(index.entries)
   }
 
   /// Writes batches followed by zeros, which preallocate space for the next ones.
-  private func writePreallocating(_ batches: UnsafeRawBufferPointer, zeros: Int) throws(FileError) {
+  private func writePreallocating(
+    _ batches: UnsafeRawBufferPointer, zeros: Int, to file: File
+  ) throws(FileError) {
     var buffers = [batches]
     var remaining = zeros
     while remaining > 0 {
@@ -116,12 +132,13 @@ final class SegmentWriter {
   private static let zeros = Zeros(count: 1 << 20)
 
   func sync() throws(FileError) {
-    try file.syncData()
+    try file?.syncData()
     isDirty = false
   }
 
   /// Preallocates `count` bytes after the batches, durably.
   func preallocate(_ count: Int) throws(FileError) {
+    let file = try openFile()
     var end = preallocatedEnd
     while end < bytes + count {
       let length = min(bytes + count - end, Self.zeros.count)
@@ -134,19 +151,14 @@ final class SegmentWriter {
 
   /// Truncates preallocated space, syncs and closes the files.
   func close() throws(FileError) {
+    let file = try openFile()
     index.seal()
     if preallocatedEnd > bytes { try file.truncate(to: bytes) }
     try file.sync()
     isDirty = false
-    try writeIndex(all: true)
-    try indexFiles?.seal()
-    try file.close()
-  }
-
-  /// Closes the files without another write, after the disk failed. Recovery checks them.
-  func abandon() {
-    // Released files are closed. Errors of that are irrelevant: the partition is stopped.
-    indexFiles = nil
+    if indexFiles == nil { indexFiles = try IndexFiles(directory, base: base) }
+    try indexFiles?.seal(index.entries)
+    try closeFile()
   }
 }
 

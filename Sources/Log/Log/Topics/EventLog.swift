@@ -18,6 +18,9 @@ public final class EventLog: Sendable {
     /// Keys in one compaction pass; partitions with more need several. A pass with this many keys uses up to
     /// 96 MiB, and 144 MiB for a moment while the table grows.
     public var compactionKeysMaximum = 3 << 20
+    /// Files that stay open between writes and between reads, half for each. Other partitions open theirs when
+    /// they are used.
+    public var openFilesMaximum = 256
 
     public init(path: FilePath) { self.path = path }
   }
@@ -87,16 +90,21 @@ public final class EventLog: Sendable {
     _ configuration: Configuration, files: any FileSystem, pool: BlockingPool, time: any TimeSource,
     logger: Logger, registry: MetricRegistry
   ) throws(LogError) -> EventLogDependencies {
+    let metrics = EventLogMetrics(registry)
+    let (threads, half) = (max(1, configuration.writerThreads), configuration.openFilesMaximum / 2)
     var writers: [WriterThread] = []
     do throws(ThreadError) {
-      for index in 0..<max(1, configuration.writerThreads) {
-        writers.append(try WriterThread(name: "log-writer-\(index)", time: time))
+      for index in 0..<threads {
+        writers.append(
+          try WriterThread(
+            name: "log-writer-\(index)", time: time, openFilesMaximum: half / threads,
+            openFiles: metrics.openFiles))
       }
       let scheduler = try MaintenanceScheduler(
         name: "log-maintenance", interval: configuration.maintenanceInterval, time: time)
       return EventLogDependencies(
         files: files, time: time, pool: pool, logger: logger, writers: writers, scheduler: scheduler,
-        metrics: EventLogMetrics(registry))
+        metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles))
     } catch {
       for writer in writers { writer.stop() }
       throw .thread(error)

@@ -13,8 +13,11 @@ struct EventLogMetrics: Sendable {
   private let bytesOut: MetricFamily<Counter>
   private let deletedBytes: MetricFamily<Counter>
   private let compactedBytes: MetricFamily<Counter>
+  let openFiles: Gauge
 
   init(_ registry: MetricRegistry) {
+    openFiles = registry.gauge(
+      "varve_log_open_files", help: "Files that the log keeps open for writers and readers.")
     appendSeconds = registry.histogram(
       "varve_log_append_seconds", help: "Time from an append until its records are durable.",
       labels: ["topic"], buckets: .seconds)
@@ -67,4 +70,5 @@ struct EventLogDependencies: Sendable {
   let writers: [WriterThread]
   let scheduler: MaintenanceScheduler
   let metrics: EventLogMetrics
+  let readerFiles: ReaderFiles
 }

@@ -29,9 +29,9 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
 }
 
 extension EngineError {
-  /// True if the log's disk is full.
-  var isOutOfSpace: Bool {
-    if case .log(.stopped(_, let cause)) = self { cause.isOutOfSpace } else { false }
+  /// True if the log lacks disk space or descriptors.
+  var isOutOfResources: Bool {
+    if case .log(.stopped(_, let cause)) = self { cause.isOutOfResources } else { false }
   }
 
   /// Maps an error of reading the log from the tables' position.

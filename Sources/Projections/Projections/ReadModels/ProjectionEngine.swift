@@ -209,9 +209,9 @@ public final class ProjectionEngine: Sendable {
   }
 
   /// Starts a new generation for a projection whose tables contain events that the log failed to sync. If
-  /// only the disk is full, the log retries those events later.
+  /// it only lacks space or descriptors, the log retries those events later.
   private func replaceStalled(_ service: any RunningProjection) async throws(EngineError) {
-    if service.lastErrors.values.contains(where: \.isOutOfSpace) { return }
+    if service.lastErrors.values.contains(where: \.isOutOfResources) { return }
     let models = configuration.readModels
     let generation = try await beginGeneration(of: service.name, service.version)
     try await models.open(generation, on: service.tables.loop).closing {}
