@@ -3,12 +3,14 @@ import Configuration
 import Glibc
 import Node
 import Observability
+import Runtime
 
 /// The program `varve` and the list of its commands.
 package enum Varve {
   package static func main() async {
     // Block signals before any thread starts, because threads inherit the signal mask.
     ProcessSignals.block()
+    DescriptorBudget.raiseProcessLimit()
     if let code = await runVolumeServer() { exit(code.rawValue) }
     exit(await program.run().rawValue)
   }

@@ -43,7 +43,7 @@ package struct NodeDependencies: Sendable {
     logger = logs.logger("node")
     try CrashReport.install(logs: logs)
 
-    var runtime = EventLoopGroup.Configuration()
+    var runtime = EventLoopGroup.Configuration.server
     if configuration.runtime.loops > 0 { runtime.loops = configuration.runtime.loops }
     runtime.poolThreads = configuration.runtime.blockingThreads
     runtime.poolQueueLimit = configuration.runtime.blockingQueue
@@ -52,10 +52,10 @@ package struct NodeDependencies: Sendable {
     _ = ProcessMetrics(registry: metrics)
     logs.register(in: metrics)
     health.register(in: metrics)
-    loops = EventLoopService(group, metrics: metrics)
+    loops = EventLoopService(group, metrics: metrics, logger: logger)
 
     log = EventLogService(
-      Self.eventLog(configuration), topics: configuration.topics, pool: group.pool,
+      Self.eventLog(configuration, group.descriptors), topics: configuration.topics, pool: group.pool,
       logger: logs.logger("log"), metrics: metrics, health: health.component("log"), time: time)
     projections = ProjectionService(
       try ReadModelStorage(configuration),
@@ -204,10 +204,13 @@ package struct NodeDependencies: Sendable {
     return configuration.follow.address.map { .node($0) } ?? .ownLog
   }
 
-  private static func eventLog(_ configuration: NodeConfiguration) -> EventLog.Configuration {
+  private static func eventLog(
+    _ configuration: NodeConfiguration, _ descriptors: DescriptorBudget
+  ) -> EventLog.Configuration {
     var log = EventLog.Configuration(path: FilePath(configuration.data) / DataDirectory.logDirectoryName)
     log.writerThreads = configuration.eventLog.writerThreads
     log.maintenanceInterval = configuration.eventLog.maintenanceInterval
+    log.openFilesMaximum = descriptors.log
     return log
   }
 

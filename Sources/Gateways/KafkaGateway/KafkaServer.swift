@@ -38,6 +38,7 @@ public final class KafkaServer: Sendable {
     server = try SocketServer(
       listeningAt: configuration.addresses, on: group, limits: configuration.connections
     ) { connection in
+      connection.activity.markIdle()
       guard let tls = configuration.tls else {
         return await KafkaConnection.serve(Transport(connection), shared)
       }

@@ -32,7 +32,7 @@ package struct CatalogueNode: Sendable {
       sink: DescriptorSink.standardError(), format: logging.format == .json ? .json : .logfmt,
       levels: logging.level)
     try CrashReport.install(logs: logs)
-    let (time, metrics, group) = (SystemTime(), MetricRegistry(), try EventLoopGroup())
+    let (time, metrics, group) = (SystemTime(), MetricRegistry(), try EventLoopGroup(.server))
     _ = ProcessMetrics(registry: metrics)
     let pool = bangumi.catalogue(
       on: group,
@@ -45,7 +45,8 @@ package struct CatalogueNode: Sendable {
       on: .mysql(pool), timeline: timeline, group: group, metrics: metrics, logger: logs.logger("search"),
       time: time)
     services = [
-      EventLoopService(group, metrics: metrics), TimelineProducerService(producer: timeline),
+      EventLoopService(group, metrics: metrics, logger: logs.logger("node")),
+      TimelineProducerService(producer: timeline),
       EmbeddedSearchService(search: search, loop: group.next()),
       HTTPService(
         HTTPServer.Configuration(

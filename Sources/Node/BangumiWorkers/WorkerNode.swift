@@ -21,7 +21,7 @@ package struct WorkerNode: Sendable {
       sink: DescriptorSink.standardError(), format: settings.logging.format == .json ? .json : .logfmt,
       levels: settings.logging.level)
     try CrashReport.install(logs: logs)
-    let (time, metrics, group) = (SystemTime(), MetricRegistry(), try EventLoopGroup())
+    let (time, metrics, group) = (SystemTime(), MetricRegistry(), try EventLoopGroup(.server))
     _ = ProcessMetrics(registry: metrics)
     logs.register(in: metrics)
     health.register(in: metrics)
@@ -47,15 +47,16 @@ package struct WorkerNode: Sendable {
           metrics: metrics, logger: logger, time: time)
       }
     }
+    var adminPort = HTTPServer.Configuration(
+      name: "admin", address: try SocketAddress(resolving: .tcp(settings.http), key: "HTTP_HOST"))
+    adminPort.connections.isAdmin = true
     let admin = HTTPService(
-      HTTPServer.Configuration(
-        name: "admin", address: try SocketAddress(resolving: .tcp(settings.http), key: "HTTP_HOST")),
-      on: group,
+      adminPort, on: group,
       handler: AdminResponder(
         health: health, metrics: metrics,
         version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: time),
       metrics: metrics, logger: logger, time: time)
-    var services: [any Service] = [EventLoopService(group, metrics: metrics), worker, admin]
+    var services: [any Service] = [EventLoopService(group, metrics: metrics, logger: logger), worker, admin]
     if settings.worker == .timeline {
       let timeline = TimelineService(
         database: settings.services.databaseClient(on: loop), on: loop, time: time

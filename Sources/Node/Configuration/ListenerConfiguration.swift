@@ -62,6 +62,7 @@ extension ListenerConfiguration {
   package static var admin: ListenerConfiguration {
     var listener = ListenerConfiguration()
     listener.addresses = [.tcp(HostPort(host: "127.0.0.1", port: 7070))]
+    listener.connections.isAdmin = true
     listener.connections.connectionsMaximum = 256
     listener.connections.connectionsPerAddressMaximum = 256
     // No page of the admin port takes a request body.

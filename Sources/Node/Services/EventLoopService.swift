@@ -1,18 +1,64 @@
 package import Observability
 package import Runtime
 
-/// The event loops as a service that starts first and stops last.
+/// The event loops as a service that starts first and stops last. It also reports on their descriptors.
 package struct EventLoopService: Service {
+  private static let warningInterval = Duration.seconds(10)
+  private static let limitHint =
+    "raise the hard limit of open files: LimitNOFILE= in systemd, --ulimit nofile= in Docker, or ulimit -n"
+
   private let group: EventLoopGroup
+  private let logger: Logger
   package var name: String { "loops" }
 
   /// Registers the metrics of the loops.
-  package init(_ group: EventLoopGroup, metrics: MetricRegistry) {
+  package init(_ group: EventLoopGroup, metrics: MetricRegistry, logger: Logger) {
     self.group = group
+    self.logger = logger
     Self.register(group, in: metrics)
+    Self.registerDescriptors(of: group, in: metrics)
+  }
+
+  package func start() async throws {
+    let budget = group.descriptors
+    var fields: LoggingFields = ["limit": .int(budget.limit), "connections": .int(budget.clients)]
+    if budget.limit >= DescriptorBudget.recommendedLimit { return logger.info("descriptor limit", fields) }
+    fields.append("hint", .string(Self.limitHint))
+    logger.warning("descriptor limit is low", fields)
+  }
+
+  /// Warns while clients wait for descriptors.
+  package func run() async throws {
+    var reported: UInt64 = 0
+    while true {
+      try await SystemTime().sleep(for: Self.warningInterval)
+      let waits = group.clientConnections.statistics.waits
+      if waits == reported { continue }
+      reported = waits
+      logger.warning(
+        "connection limit reached, closing idle connections",
+        ["connections": .int(group.descriptors.clients), "hint": .string(Self.limitHint)])
+    }
   }
 
   package func stop(deadline: MonotonicInstant) async { await group.shutdown() }
+
+  private static func registerDescriptors(of group: EventLoopGroup, in registry: MetricRegistry) {
+    let (budget, connections) = (group.descriptors, group.clientConnections)
+    let shares = ["clients": budget.clients, "admin": budget.admin, "log": budget.log, "other": budget.other]
+    registry.gauge(
+      "varve_descriptor_budget", help: "Shares of the limit of open files.", labels: ["share"]
+    ) { shares.map { (labels: [$0.key], value: Double($0.value)) } }
+    registry.gauge("varve_client_connections", help: "Open connections of all ports except the admin port.") {
+      Double(connections.statistics.open)
+    }
+    registry.counter(
+      "varve_client_connection_waits_total", help: "Times that a new connection waited for a descriptor."
+    ) { Double(connections.statistics.waits) }
+    registry.counter(
+      "varve_client_connection_evictions_total", help: "Idle connections that were closed for new ones."
+    ) { Double(connections.statistics.evictions) }
+  }
 
   private static func register(_ group: EventLoopGroup, in registry: MetricRegistry) {
     @Sendable func each(_ read: (EventLoopStatistics) -> Double) -> [(labels: [String], value: Double)] {

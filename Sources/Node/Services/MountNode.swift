@@ -38,7 +38,8 @@ package struct MountNode: Sendable {
     try CrashReport.install(logs: logs)
     let group = try EventLoopGroup()
     services = [
-      EventLoopService(group, metrics: MetricRegistry()),
+      // A mount accepts no connections, so there is nothing to say about their limit.
+      EventLoopService(group, metrics: MetricRegistry(), logger: .disabled),
       MountService(configuration, on: group, logger: logs.logger("mount")),
     ]
   }

@@ -84,7 +84,8 @@ package final class VolumeListener: Service {
     _ core: VolumeCoreService, _ address: SocketAddress, on group: EventLoopGroup, metrics: MetricRegistry,
     logger: Logger, health: Health
   ) -> VolumeListener {
-    let configuration = HTTPServer.Configuration(name: "volume-metrics", address: address)
+    var configuration = HTTPServer.Configuration(name: "volume-metrics", address: address)
+    configuration.connections.isAdmin = true
     return VolumeListener(configuration, core, on: group, metrics: metrics, logger: logger) { _ in
       AdminResponder(
         health: health, metrics: metrics,

@@ -43,10 +43,10 @@ package struct VolumeNode: Sendable {
     logs = try LoggingPipeline(sink: DescriptorSink.standardError(), levels: levels)
     logger = logs.logger("volume")
     try CrashReport.install(logs: logs)
-    group = try EventLoopGroup()
+    group = try EventLoopGroup(.server)
     _ = ProcessMetrics(registry: metrics)
     logs.register(in: metrics)
-    loops = EventLoopService(group, metrics: metrics)
+    loops = EventLoopService(group, metrics: metrics, logger: logger)
 
     let disks = try SeaweedSettings(
       name: "volume.toml", path: nil, directory: options.configurationDirectory, environment: environment,

@@ -159,6 +159,7 @@ extension Exchange {
     case .http2: return .http2
     case .failed(let error, let began): return await reject(error, began)
     case .request(let framing, let began):
+      http1.pointee.activity.markBusy()
       http1.pointee.begin(request, framing)
       return await runHandler(began)
     }
@@ -290,6 +291,7 @@ extension Exchange {
       } else {
         .abort
       }
+    if case .nextRequest = nextStep { http1.pointee.activity.markIdle() }
     // Release the receive buffer, which holds the request, for reuse.
     request.fields.removeAll()
     fields.removeAll()

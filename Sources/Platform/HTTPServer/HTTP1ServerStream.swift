@@ -33,6 +33,7 @@ struct HTTP1ServerStream: ~Copyable {
   var transport: Transport
   /// Cached: it is read several times per request.
   let loop: EventLoop
+  let activity: ConnectionActivity
   let context: HTTPServerContext
   /// The request id for log lines.
   let current = CurrentRequest()
@@ -59,6 +60,7 @@ struct HTTP1ServerStream: ~Copyable {
 
   init(_ transport: consuming Transport, _ context: HTTPServerContext) {
     loop = transport.loop
+    activity = transport.activity
     self.transport = transport
     self.context = context
     parser = HTTP1RequestParser(limits: context.configuration.limits)

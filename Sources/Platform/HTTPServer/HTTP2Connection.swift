@@ -26,6 +26,8 @@ final class HTTP2Connection: @unchecked Sendable {
   let context: HTTPServerContext
   let loop: EventLoop
   let client: HTTPServerConnection
+  /// Nil if the client has logged in with TLS: its connection may have a session, so it never counts as idle.
+  private var activity: ConnectionActivity?
   var stage = Stage.serving
   /// The number of streams with a task or waiting for one.
   var tasks = 0
@@ -67,6 +69,11 @@ final class HTTP2Connection: @unchecked Sendable {
     defer { client.close() }
     context.configuration.onHTTP2Connection?(client)
     let connection = HTTP2Connection(session, context, transport.loop, client)
+    if client.security?.peerCertificate == nil && client.security?.preSharedKeyIdentity == nil {
+      connection.activity = transport.activity
+    } else {
+      transport.activity.markBusy()
+    }
     _ = await transport.split(
       reading: { reader in await connection.read(reader) },
       writing: { writer in await connection.write(writer) })
@@ -229,7 +236,9 @@ extension HTTP2Connection {
       process(&reader.input)
       while let event = session.nextEvent() {
         switch event {
-        case .requested(let stream): if !respondInline(to: stream) { accept(stream) }
+        case .requested(let stream):
+          activity?.markBusy()
+          if !respondInline(to: stream) { accept(stream) }
         case .pong: if case .shutdownAnnounced = stage { shutDown() }
         case .goingAway: break
         }
@@ -244,7 +253,7 @@ extension HTTP2Connection {
       // After GOAWAY a client may still send frames, even without open streams.
       if case .serving = stage, !session.wantsToReceive { return .graceful }
       let isIdle = tasks == 0 && session.streams.isEmpty
-      if !isIdle { idleSince = loop.now }
+      if isIdle { activity?.markIdle() } else { idleSince = loop.now }
       if isIdle, case .shuttingDown = stage { return .graceful }
       do throws(NetworkError) {
         let deadline = nextDeadline(began, idleSince: isIdle ? idleSince : nil)

@@ -51,6 +51,7 @@ public final class HTTPServer: Sendable {
     server = try SocketServer(
       listeningAt: configuration.addresses, on: group, limits: configuration.connections
     ) { connection in
+      connection.activity.markIdle()
       guard let tls = context.configuration.tls else {
         return await Self.serve(Transport(connection), context)
       }

@@ -12,6 +12,8 @@ import TLS
 struct KafkaConnection {
   private let shared: ConnectionDependencies
   private let session: ClientSession
+  /// The connection is idle until the client has logged in and sent a request.
+  private let activity: ConnectionActivity
 
   static func serve(_ transport: consuming Transport, _ shared: ConnectionDependencies) async {
     shared.metrics.connections.increment()
@@ -26,7 +28,7 @@ struct KafkaConnection {
         isPrivate: transport.security != nil || peer.ip?.isLoopback ?? true,
         certificate: transport.security?.peerCertificate.map { [$0.subject] + $0.names + $0.identifiers }
           ?? []))
-    let connection = KafkaConnection(shared: shared, session: session)
+    let connection = KafkaConnection(shared: shared, session: session, activity: transport.activity)
     let _: (Void, Void) = await transport.split(
       reading: { reader in
         await connection.read(reader)
@@ -163,6 +165,7 @@ struct KafkaConnection {
         for part in response { writer.write(part) }
       }
       if let entry = requests.first {
+        if session.authentication.isComplete { activity.markBusy() }
         if entry.frame.key == ProduceRequest.call.key && session.authentication.isComplete {
           if produces.count < shared.configuration.pendingProducesMaximum {
             requests.removeFirst()
@@ -183,6 +186,7 @@ struct KafkaConnection {
           guard let response else { return }
           for part in response { writer.write(part) }
           if session.authentication.hasFailed { return }
+          if session.authentication.isComplete { activity.markBusy() }
           continue
         }
       } else if requests.isFinished && produces.isEmpty {

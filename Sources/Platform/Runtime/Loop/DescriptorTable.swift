@@ -75,6 +75,10 @@ struct DescriptorSlot {
   var timer: TimerQueue<TimerTarget>.Handle?
   /// The time at which `timer` fires; later deadlines need no timer of their own.
   var armed = UInt64.max
+  /// The limit of the server that accepted the connection.
+  var connectionLimit: ConnectionLimit?
+  /// Nil while the connection is busy: see `ConnectionActivity`.
+  var idleSince: MonotonicInstant?
 }
 
 /// The wait that a timer ends.
@@ -128,6 +132,7 @@ struct DescriptorTable {
     slot.pointee.ready = []
     slot.pointee.received = ByteBuffer()
     slot.pointee.unsent = nil
+    slot.pointee.connectionLimit = nil
   }
 
   private mutating func grow(to newCount: Int) {

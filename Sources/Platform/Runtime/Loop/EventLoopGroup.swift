@@ -14,14 +14,26 @@ public final class EventLoopGroup: Sendable {
     /// Prefix of the threads' names.
     public var name = "varve"
     public var time: any TimeSource = SystemTime()
+    /// The descriptors that `DescriptorBudget` divides.
+    public var descriptorLimit = DescriptorBudget.limitMaximum
 
     /// By default one loop per core that the process may use.
     public init(loops: Int = EventLoopGroup.coreCount) { self.loops = loops }
+
+    /// The configuration of a server's group, which has all descriptors of the process.
+    public static var server: Configuration {
+      var configuration = Configuration()
+      configuration.descriptorLimit = DescriptorBudget.processLimit
+      return configuration
+    }
   }
 
   public let loops: [EventLoop]
   /// The loops' pool for blocking work.
   public let pool: BlockingPool
+  public let descriptors: DescriptorBudget
+  /// The limit on the connections of all servers, except for the admin port.
+  public let clientConnections: ConnectionLimit
 
   private let nextIndex = Atomic(0)
 
@@ -46,6 +58,8 @@ public final class EventLoopGroup: Sendable {
       throw error
     }
     self.loops = loops
+    descriptors = DescriptorBudget(limit: configuration.descriptorLimit, loops: loops.count)
+    clientConnections = ConnectionLimit(descriptors.clients, on: loops)
   }
 
   deinit {

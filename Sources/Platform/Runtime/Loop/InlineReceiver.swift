@@ -65,6 +65,7 @@ extension EventLoop {
     if unsent == nil, core.pointee.inlineInput.isEmpty, received < writable {
       core.pointee.inlineInput.clear()
       slot.pointee.reading.deadline = receiver.receiveDeadline(after: core.pointee.now).nanoseconds
+      if slot.pointee.idleSince != nil { slot.pointee.idleSince = core.pointee.now }
       core.pointee.counts.inlineReceives &+= 1
       return true
     }

@@ -92,6 +92,10 @@ public struct Connection: ~Copyable {
   /// A handle with which another task can abort the connection.
   public var breaker: ConnectionAbortHandle { ConnectionAbortHandle(stream: reader.stream) }
 
+  public var activity: ConnectionActivity {
+    ConnectionActivity(loop: loop, descriptor: reader.stream.descriptor)
+  }
+
   /// True once the server that accepted this connection drains.
   public var isDraining: Bool { reader.stream.isDraining }
 

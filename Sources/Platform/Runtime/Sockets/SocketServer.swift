@@ -7,11 +7,13 @@ public final class SocketServer: Sendable {
   public typealias Handler = @Sendable (consuming Connection) async -> Void
 
   public struct Limits: Sendable {
-    /// Open connections. At the limit the server stops accepting, and further connections wait in the
-    /// kernel's backlog.
+    /// Open connections. The group's `DescriptorBudget` may allow fewer. `ConnectionLimit` says what happens
+    /// at the limit.
     public var connectionsMaximum = 16_384
     /// Open connections of one IP address. Further ones are closed at once.
     public var connectionsPerAddressMaximum = 4_096
+    /// True for the admin port, which has descriptors of its own.
+    public var isAdmin = false
 
     public init() {}
   }
@@ -54,7 +56,7 @@ public final class SocketServer: Sendable {
   let group: EventLoopGroup
   let state = LockedValue(State())
   private let limits: Limits
-  private let permits: AsyncSemaphore
+  private let permits: ConnectionLimit
   private let handler: Handler
 
   /// Starts listening.
@@ -77,7 +79,10 @@ public final class SocketServer: Sendable {
     self.group = group
     self.limits = limits
     self.handler = handler
-    permits = AsyncSemaphore(permits: limits.connectionsMaximum)
+    permits =
+      limits.isAdmin
+      ? ConnectionLimit(min(limits.connectionsMaximum, group.descriptors.admin), on: group.loops)
+      : ConnectionLimit(limits.connectionsMaximum, on: group.loops, within: group.clientConnections)
     state.withLock { state in
       for shared in sockets {
         state.sockets += shared
@@ -142,7 +147,7 @@ public final class SocketServer: Sendable {
       while true {
         try await listener.ready()
         // Take the permit only when a connection is pending, so that idle loops do not hold any.
-        do throws(CancellationError) { try await permits.acquire() } catch { throw .cancelled }
+        do throws(CancellationError) { try await permits.acquire(on: loop) } catch { throw .cancelled }
         var admitted = false
         defer { if !admitted { permits.release() } }
         if let (descriptor, peer) = try await listener.take() {
@@ -180,6 +185,7 @@ public final class SocketServer: Sendable {
     do throws(NetworkError) {
       let connection = try Connection(adopting: descriptor, on: loop)
       let stream = connection.reader.stream
+      loop.core.pointee.descriptors[descriptor].pointee.connectionLimit = permits
       let isDraining = state.withLock { state in
         state.connections[number]?.descriptor = (descriptor, stream.generation)
         return state.isDraining

@@ -125,6 +125,9 @@ public final class AsyncSemaphore: Sendable {
   /// The number of waiting tasks.
   var waiting: Int { state.withLock { $0.waiters.count } }
 
+  /// Takes a permit if that needs no waiting.
+  func tryAcquire() -> Bool { state.withLock { $0.take(1) } }
+
   /// Takes permits, and waits while too few are free. Each permit must be released.
   public func acquire(_ count: Int = 1) async throws(CancellationError) {
     let serial: UInt64? = state.withLock { state in

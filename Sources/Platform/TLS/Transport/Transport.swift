@@ -139,6 +139,8 @@ public struct Transport: ~Copyable {
   /// Lets other tasks abort the connection.
   public var breaker: ConnectionAbortHandle { connection.breaker }
 
+  public var activity: ConnectionActivity { connection.activity }
+
   public var isDraining: Bool { connection.isDraining }
 
   public var localAddress: SocketAddress? { connection.localAddress }
