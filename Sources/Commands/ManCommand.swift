@@ -38,9 +38,10 @@ struct ManCommand: Command {
   private static func write(_ pages: [ManPage], to directory: FilePath) throws(CommandFailure) {
     let files = LocalFileSystem()
     do throws(FileError) {
-      try files.createDirectories(directory)
+      try files.createDirectories(directory, mode: .userDirectory)
       for page in pages {
-        let file = try files.open(directory / "\(page.name).1", [.write, .create, .truncate])
+        let file = try files.open(
+          directory / "\(page.name).1", [.write, .create, .truncate], mode: .userFile)
         try file.write(ByteBuffer(page.roff), at: 0)
         try file.close()
       }

@@ -42,6 +42,7 @@ package struct NodeDependencies: Sendable {
     logs = try Self.pipeline(configuration.log)
     logger = logs.logger("node")
     try CrashReport.install(logs: logs)
+    logger.warnIfExposed(FilePath(configuration.data))
 
     var runtime = EventLoopGroup.Configuration.server
     if configuration.runtime.loops > 0 { runtime.loops = configuration.runtime.loops }

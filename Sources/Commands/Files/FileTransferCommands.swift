@@ -109,7 +109,7 @@ struct FileRetrieveCommand: DataCommand {
     if let old, old.kind != .file { throw CommandFailure(.usage, "\(output) is not a regular file") }
     let (temporary, path) = try files.createTemporaryFile(
       in: target.parent, for: target.name,
-      mode: old.map { FileMode(rawValue: $0.mode.rawValue & 0o777) } ?? .file)
+      mode: old.map { FileMode(rawValue: $0.mode.rawValue & 0o777) } ?? .userFile)
     do {
       try await options.connect(console) { client in
         var request = Wormfs_RetrieveFileRequest()

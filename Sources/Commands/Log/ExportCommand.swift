@@ -84,7 +84,7 @@ struct ExportCommand: DataCommand {
     if try files.exists(path) {
       throw CommandFailure(.cannotCreate, "\(path) already exists", hint: "choose another file")
     }
-    let (file, temporary) = try files.createTemporaryFile(in: path.parent, for: path.name, mode: .file)
+    let (file, temporary) = try files.createTemporaryFile(in: path.parent, for: path.name)
     do {
       var position = 0
       _ = try write(header, readers, progress) { bytes in

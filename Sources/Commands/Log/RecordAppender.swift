@@ -109,7 +109,8 @@ struct AckWriter {
   init(path: String, _ console: Console) throws(FileError) {
     target =
       path == "-"
-      ? .console(console) : .file(try LocalFileSystem().open(FilePath(path), [.write, .create, .truncate]))
+      ? .console(console)
+      : .file(try LocalFileSystem().open(FilePath(path), [.write, .create, .truncate], mode: .userFile))
   }
 
   mutating func write(_ partition: Int, _ receipt: AppendReceipt) throws {

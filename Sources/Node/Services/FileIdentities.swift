@@ -17,13 +17,13 @@ package enum FileIdentities {
   /// Creates the key of the local user, if it is missing.
   static func createLocal(in directory: FilePath) throws(FileError) {
     let files = LocalFileSystem()
-    try files.createDirectories(directory, mode: FileMode(rawValue: 0o700))
+    try files.createDirectories(directory)
     let path = file(of: localUser, in: directory)
     if try files.exists(path) { return }
     var key = ByteBuffer()
     key.append(repeating: 0, count: FileUser.Limit.keyBytes.lowerBound)
     key.withMutableReadableBytes { SystemRandom().fill($0) }
     let content = "\(Hex.encode(key.readable))\nuid=0\ngid=0\nrole=admin\n"
-    try files.replace(atomically: path, with: ByteBuffer(content), mode: FileMode(rawValue: 0o600))
+    try files.replace(atomically: path, with: ByteBuffer(content))
   }
 }

@@ -64,6 +64,7 @@ package final class FilesNodeService: Service {
     let (registry, disks) = try await FileDisks(
       configuration: configuration, cluster: cluster, namespace: namespace, pool: pool, logger: logger
     ).register()
+    for disk in disks { logger.warnIfExposed(disk.path) }
     var settings = ChunkStoreConfiguration(
       nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: disks)
     settings.placement.allowsDegraded = configuration.allowsFewerDisks

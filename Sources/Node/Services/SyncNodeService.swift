@@ -159,6 +159,7 @@ package final class SyncNodeService: Service {
     case .none: return nil
     case .disk:
       let path = files.path.map { FilePath($0) } ?? data / "files"
+      if files.path != nil { logger.warnIfExposed(path) }
       return try await DiskBlobStore(
         path, files: fileSystem)
     case .s3:

@@ -40,7 +40,7 @@ package struct KEKFile {
     if let key = try load() { return key }
     let secret = SecretBytes(randomCount: KeyEncryptionKey.byteCount)
     let text = secret.withBytes { Hex.encode($0) }
-    try files.replace(atomically: path, with: ByteBuffer("\(text)\n"), mode: .ownerOnly)
+    try files.replace(atomically: path, with: ByteBuffer("\(text)\n"))
     return try KeyEncryptionKey(secret)
   }
 }

@@ -18,7 +18,7 @@ package struct DataDirectory: ~Copyable, Sendable {
   /// Creates the directory if it is missing and takes the lock. Throws `FileError.locked` with the lock's holder.
   package init(_ files: some FileSystem, at path: FilePath, time: some TimeSource) throws(FileError) {
     let exists = try files.exists(path)
-    try files.createDirectories(path, mode: FileMode(rawValue: 0o750))
+    try files.createDirectories(path)
     lock = try FileLock(files, at: path / Self.lockName, as: .current(time: time))
     isNew = !exists
     self.path = path

@@ -41,6 +41,7 @@ package final class VolumeCoreService: Service {
   package var server: VolumeServer? { opened.withLock { $0 } }
 
   package func start() async throws {
+    for location in options.locations { logger.warnIfExposed(location.path, in: files) }
     let backends = try await master.configuration().storageBackends
     if !backends.isEmpty {
       let storages = try BucketStorages(

@@ -16,7 +16,7 @@ public struct FileLock: ~Copyable, Sendable {
   ///     lock a file of that name.
   ///   - holder: the file's content: `LockHolder.current(time:)`.
   public init(_ files: some FileSystem, at path: FilePath, as holder: LockHolder) throws(FileError) {
-    let file = try files.open(path, [.read, .write, .create], mode: .file)
+    let file = try files.open(path, [.read, .write, .create])
     do {
       try file.lock()
     } catch {

@@ -197,7 +197,7 @@ extension FileSystem {
   ///   - directory: the directory of the final file, since a rename must stay on one file system.
   ///   - purpose: the final name, which becomes part of the temporary one.
   public func createTemporaryFile(
-    in directory: FilePath, for purpose: String, mode: FileMode = .ownerOnly
+    in directory: FilePath, for purpose: String, mode: FileMode = .file
   ) throws(FileError) -> (file: File, path: FilePath) {
     // Truncated, so that the temporary name is not too long.
     let label = String(decoding: purpose.utf8.prefix(128), as: UTF8.self)
@@ -288,7 +288,7 @@ extension FileSystem {
     while true {
       let path = directory / "\(prefix)\(backend.makeUniqueName())"
       do {
-        try createDirectory(path, mode: FileMode(rawValue: 0o700))
+        try createDirectory(path)
         return path
       } catch {
         collisions += 1

@@ -160,10 +160,12 @@ public struct FileMode: RawRepresentable, Hashable, Sendable {
 
   public init(rawValue: UInt32) { self.rawValue = rawValue & 0o7777 }
 
-  /// 0644.
-  public static let file = FileMode(rawValue: 0o644)
-  /// 0600, for secrets and locks.
-  public static let ownerOnly = FileMode(rawValue: 0o600)
-  /// 0755.
-  public static let directory = FileMode(rawValue: 0o755)
+  /// 0600, the default: nearly every file has data of users, or secrets.
+  public static let file = FileMode(rawValue: 0o600)
+  /// 0700, the default.
+  public static let directory = FileMode(rawValue: 0o700)
+  /// 0666, for a file that a command writes for its user. The umask decides, as it does for cp(1).
+  public static let userFile = FileMode(rawValue: 0o666)
+  /// 0777, for a directory of such files.
+  public static let userDirectory = FileMode(rawValue: 0o777)
 }

@@ -226,11 +226,11 @@ import Testing
 
   @Test(arguments: Subject.allCases) func reportsFileStatusAndFreeSpace(_ subject: Subject) throws {
     try subject.withDirectory { files, base in
-      let file = try files.open(base / "file", [.write, .create], mode: .ownerOnly)
+      let file = try files.open(base / "file", [.write, .create])
       try file.write(ByteBuffer("12345"), at: 0)
       let status = try files.status(of: base / "file")
       #expect(status.kind == .file && status.bytes == 5 && status.links == 1)
-      #expect(status.mode == .ownerOnly)
+      #expect(status.mode == FileMode(rawValue: 0o600))
       #expect(try file.status() == status)
       #expect(number { () throws(FileError) in _ = try files.status(of: base / "no") } == .notFound)
       #expect(number { () throws(FileError) in _ = try files.status(of: base / "file/no") } == .notDirectory)

@@ -180,7 +180,7 @@ extension NeedleVolume {
     let (bytes, target, files) = (Int(clamping: object.fileBytes), paths.path(.data), parts.files)
     let (data, temporary) = try await onDisks { () throws(NeedleError) in
       try NeedleError.wrapFileErrors { () throws(FileError) in
-        try files.createTemporaryFile(in: target.parent, for: target.name, mode: .file)
+        try files.createTemporaryFile(in: target.parent, for: target.name)
       }
     }
     do throws(NeedleError) {

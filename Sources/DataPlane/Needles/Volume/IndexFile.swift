@@ -19,7 +19,7 @@ public struct IndexFile: ~Copyable {
     self.target = target
     self.width = width
     let path: FilePath
-    (file, path) = try files.createTemporaryFile(in: target.parent, for: target.name, mode: .file)
+    (file, path) = try files.createTemporaryFile(in: target.parent, for: target.name)
     temporary = TemporaryName(files, path)
     buffer = ByteBuffer(capacity: Self.blockBytes)
   }

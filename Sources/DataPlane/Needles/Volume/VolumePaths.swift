@@ -101,7 +101,7 @@ public struct VolumePaths: Hashable, Sendable {
       let source = try files.open(old.path(.index), .read)
       let bytes = try source.status().bytes
       let (copy, temporary) = try files.createTemporaryFile(
-        in: indexDirectory, for: path(.index).name, mode: .file)
+        in: indexDirectory, for: path(.index).name)
       try source.copy(at: 0, length: bytes, to: copy, at: 0)
       try copy.sync()
       try files.renameDurably(temporary, to: path(.index))

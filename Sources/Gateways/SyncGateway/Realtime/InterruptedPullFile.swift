@@ -61,7 +61,7 @@ public final class InterruptedPullFile: Sendable {
     // After a failure the next change is stored with all others.
     revision.withLock { $0 = current }
     do throws(FileError) {
-      try await files.replace(atomically: path, with: document, mode: .ownerOnly)
+      try await files.replace(atomically: path, with: document)
     } catch {
       logger.warning("interrupted pulls not stored", ["cause": .error(error)])
     }

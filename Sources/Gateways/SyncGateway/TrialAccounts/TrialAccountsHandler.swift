@@ -36,7 +36,7 @@ public final class TrialAccountsHandler: Sendable {
   }
 
   private func store(_ accounts: TrialAccounts) async throws(FileError) {
-    try await files.replace(atomically: path, with: accounts.document, mode: .ownerOnly)
+    try await files.replace(atomically: path, with: accounts.document)
   }
 
   /// The keys that verify access tokens.

@@ -175,7 +175,7 @@ struct IncomingFile: Sendable {
     self.service = service
     self.target = target
     (file, path) = try await service.onDisk("failed to create file") { () throws(FileError) in
-      try files.createTemporaryFile(in: target.parent, for: target.name, mode: .file)
+      try files.createTemporaryFile(in: target.parent, for: target.name)
     }
   }
 

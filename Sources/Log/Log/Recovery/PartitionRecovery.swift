@@ -229,7 +229,7 @@ struct PartitionRecovery {
   /// Replaces an empty segment by a new file. The directory sync after its creation may have failed, and the
   /// kernel then does not write the old name again.
   private func restart(_ empty: SegmentInfo) throws(FileError) -> SegmentWriter {
-    let (file, path) = try files.createTemporaryFile(in: directory.path, for: "segment", mode: .file)
+    let (file, path) = try files.createTemporaryFile(in: directory.path, for: "segment")
     try file.close()
     return try SegmentWriter.begin(
       directory, base: empty.base, preallocated: PreallocatedSegment(path: path, bytes: 0))

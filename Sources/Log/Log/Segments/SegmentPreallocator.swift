@@ -58,7 +58,7 @@ final class SegmentPreallocator: Sendable {
   private func make(bytes: Int, in directory: SegmentDirectory) -> PreallocatedSegment? {
     do throws(FileError) {
       let (file, path) = try directory.files.createTemporaryFile(
-        in: directory.path, for: "segment", mode: .file)
+        in: directory.path, for: "segment")
       do throws(FileError) {
         try write(bytes, to: file)
         return PreallocatedSegment(path: path, bytes: bytes)

@@ -141,7 +141,7 @@ struct RepairExecution {
       guard case .rewrite(let runs) = action.action else { continue }
       let source = try files.open(action.path, .read)
       let (file, temporary) = try files.createTemporaryFile(
-        in: directory.path, for: action.path.name, mode: .file)
+        in: directory.path, for: action.path.name)
       var end = 0
       for run in runs {
         try source.copy(at: run.positions.lowerBound, length: run.positions.count, to: file, at: end)

@@ -63,7 +63,7 @@ public final class EventLog: Sendable {
   ) throws(LogError) {
     self.configuration = configuration
     do throws(FileError) {
-      try files.createDirectories(configuration.path, mode: FileMode(rawValue: 0o750))
+      try files.createDirectories(configuration.path)
       lock = LockedValue(
         try FileLock(files, at: configuration.path / Self.lockName, as: .current(time: time)))
     } catch {

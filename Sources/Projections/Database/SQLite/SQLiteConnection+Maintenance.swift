@@ -142,7 +142,7 @@ extension SQLiteConnection {
     progress: (_ copied: Int, _ total: Int) throws(DatabaseError) -> Void = { _, _ in }
   ) throws(DatabaseError) {
     let source = try handle
-    let descriptor = Glibc.open(target, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o640)
+    let descriptor = Glibc.open(target, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
     guard descriptor >= 0 else { throw .cannotOpen(target: target, reason: String(cString: strerror(errno))) }
     defer { Glibc.close(descriptor) }
     do throws(DatabaseError) {

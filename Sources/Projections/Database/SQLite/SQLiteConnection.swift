@@ -50,7 +50,7 @@ final class SQLiteConnection: @unchecked Sendable {
   private static func makeFile(_ path: String) throws(DatabaseError) {
     // O_EXCL avoids opening an existing file: closing any descriptor of it would release all locks of this
     // process on it, including SQLite's (POSIX advisory locks).
-    let descriptor = Glibc.open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o640)
+    let descriptor = Glibc.open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
     if descriptor >= 0 {
       Glibc.close(descriptor)
     } else if errno != EEXIST {

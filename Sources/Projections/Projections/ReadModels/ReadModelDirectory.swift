@@ -89,7 +89,7 @@ public struct ReadModelDirectory: ReadModels {
   public func newGeneration(of projection: ProjectionName, version: Int) throws(EngineError) -> Generation {
     let newest = try generations(of: projection).last?.number ?? 0
     try EngineError.wrapFileErrors { () throws(FileError) in
-      try files.createDirectories(path / projection.text, mode: FileMode(rawValue: 0o750))
+      try files.createDirectories(path / projection.text)
     }
     return Generation(projection, number: newest + 1, version: version)
   }

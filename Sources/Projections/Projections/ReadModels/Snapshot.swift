@@ -66,7 +66,7 @@ extension ReadModelDirectory: SnapshotStore {
     let folder = snapshots(of: generation.projection)
     let temporary = folder / Self.unfinishedName
     try EngineError.wrapFileErrors { () throws(FileError) in
-      try files.createDirectories(folder, mode: FileMode(rawValue: 0o750))
+      try files.createDirectories(folder)
       // Left by an interrupted copy.
       if try files.exists(temporary) { try files.remove(temporary) }
     }
@@ -103,7 +103,7 @@ extension ReadModelDirectory: SnapshotStore {
       let source = try files.open(file(of: snapshot), .read)
       let bytes = try source.status().bytes
       let target = file(of: generation)
-      let (copy, temporary) = try files.createTemporaryFile(in: target.parent, for: target.name, mode: .file)
+      let (copy, temporary) = try files.createTemporaryFile(in: target.parent, for: target.name)
       try source.copy(at: 0, length: bytes, to: copy, at: 0)
       try copy.sync()
       try copy.close()

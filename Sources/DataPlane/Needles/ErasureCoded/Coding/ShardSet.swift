@@ -114,7 +114,7 @@ final class TemporaryFileSet: Sendable {
     var entries: [Int: Entry] = [:]
     do throws(FileError) {
       for (number, target) in targets {
-        let (file, path) = try files.createTemporaryFile(in: target.parent, for: target.name, mode: .file)
+        let (file, path) = try files.createTemporaryFile(in: target.parent, for: target.name)
         entries[number] = Entry(file: file, temporary: path, target: target)
       }
     } catch {

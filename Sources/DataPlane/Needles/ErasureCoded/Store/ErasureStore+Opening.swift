@@ -165,7 +165,7 @@ extension VolumePaths {
       guard let bytes = try files.sizeIfExists(original), try files.sizeIfExists(copy) ?? 0 == 0 else {
         continue
       }
-      let (target, temporary) = try files.createTemporaryFile(in: copy.parent, for: copy.name, mode: .file)
+      let (target, temporary) = try files.createTemporaryFile(in: copy.parent, for: copy.name)
       try files.open(original, .read).copy(at: 0, length: bytes, to: target, at: 0)
       try target.sync()
       try files.renameDurably(temporary, to: copy)
