@@ -118,6 +118,10 @@ extension ChunkStore {
         throw .file(error)
       }
     } catch {
+      if case .file(let cause) = error, cause.isOutOfDescriptors {
+        // This says nothing about the disk, so its state stays until the next check.
+        return log.warning("disk not checked", ["path": .describing(path), "cause": .error(cause)])
+      }
       failure = "\(error)"
     }
     let change = state.withLock { state in
@@ -195,6 +199,7 @@ extension ChunkStore {
 
   /// Records that a disk failed to write or read a chunk, and begins a check.
   func recordFailure(of disk: DiskNumber, _ error: FileError) {
+    if error.isOutOfDescriptors { return }
     if error.isOutOfSpace {
       state.withLock { $0.monitor.wasFull(disk) }
       return

@@ -156,7 +156,7 @@ extension ChunkStore {
       if error.isNotFound {
         // The whole disk may be missing.
         if disk.state == .online { beginCheck(of: number) }
-      } else if error.number != .tooManyOpenFiles {
+      } else {
         recordFailure(of: number, error)
       }
       kind = error.isNotFound ? .missing : .unreadable("\(error)")

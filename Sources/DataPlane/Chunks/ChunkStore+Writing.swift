@@ -72,7 +72,7 @@ extension ChunkStore {
         switch failures[index] {
         case nil: stripe.disks[chunks[position]] = disk
         case .folderTaken(let owner): ownFailure = .folderTaken(stripe.folder, by: owner)
-        case .file(let error) where error.number == .tooManyOpenFiles: ownFailure = .file(error)
+        case .file(let error) where error.isOutOfDescriptors: ownFailure = .file(error)
         case .file(let error):
           recordFailure(of: disk, error)
           failedDisks.insert(disk)
