@@ -32,6 +32,7 @@ package struct NodeDependencies: Sendable {
   package let filesHTTP: FilesHTTPService
   package let admin: HTTPService
   private let loops: EventLoopService
+  private let access: AccessService
   /// The contexts of the listeners with TLS.
   private let tls: [ListenerTLS]
 
@@ -94,9 +95,9 @@ package struct NodeDependencies: Sendable {
       data: FilePath(configuration.data), isGateway: configuration.follow.node != nil,
       projections: projections,
       on: group, metrics: metrics, logger: logs.logger("sync"), time: time)
+    access = try AccessService(configuration, log: log, logger: logs.logger("access"), time: time)
     var logService = LogRPCService.Configuration()
-    logService.access = try configuration.access.access()
-    logService.nodeTopics = DomainTopics.names.union(KafkaBroker.internalTopics)
+    logService.access = access.rules
     if !configuration.grpc.addresses.isEmpty && logService.access.isClosed {
       throw CommandFailure(
         .configuration, "grpc.listen is set, but no client has access",
@@ -116,10 +117,12 @@ package struct NodeDependencies: Sendable {
       configuration.kafka, try configuration.kafka.server(tls: kafkaTLS),
       configuration.kafka.addresses.isEmpty
         ? nil
-        : try configuration.kafka.authenticator(configuration.access, verifyToken: kafkaTokens?.verify),
+        : try configuration.kafka.authenticator(
+          access.rules, configuration.access, verifyToken: kafkaTokens?.verify),
       tokens: kafkaTokens, log: log, on: group, metrics: metrics, logger: logs.logger("kafka"), time: time)
     bridges = KafkaBridgeService(
-      configuration.bridges, log: log, metrics: metrics, logger: logs.logger("bridge"), time: time)
+      configuration.bridges, reserved: configuration.reservedNames, log: log, metrics: metrics,
+      logger: logs.logger("bridge"), time: time)
     canal = CanalNodeService(
       configuration.canal, log: log, projections: projections, on: group, metrics: metrics, health: health,
       logger: logs.logger("canal"), time: time)
@@ -157,7 +160,7 @@ package struct NodeDependencies: Sendable {
     limits.stopWithin = shutdownDeadline
     var services: [any Service] = [loops, log, projections, sync, canal]
     services += workers
-    services += [catalogue, files, filesHTTP, grpc, kafka, bridges, admin] as [any Service]
+    services += [catalogue, files, filesHTTP, access, grpc, kafka, bridges, admin] as [any Service]
     let node = try Node(services: services, logs: logs, health: health, limits: limits)
     for listener in tls {
       node.onReload("certificates of \(listener.name)") { [pool = group.pool] in

@@ -49,7 +49,7 @@ enum BridgeCommands {
           .usage, "there is no bridge \(name.text)", hint: "the configuration has: \(known)")
       }
       bridges.append(
-        bridge.bridge(name: name, domainTopics: DomainTopics.names, logger: logger))
+        bridge.bridge(name: name, reserved: configuration.reservedNames, logger: logger))
     }
     return bridges
   }

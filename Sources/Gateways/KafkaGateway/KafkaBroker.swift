@@ -11,8 +11,6 @@ public final class KafkaBroker: Sendable {
     public var createsTopics = true
     /// Partitions of topics that are created without a number.
     public var defaultPartitions = 1
-    /// Topics that only their domain writes.
-    public var domainTopics: Set<String> = []
 
     public init() {}
   }
@@ -61,9 +59,10 @@ public final class KafkaBroker: Sendable {
   }
 }
 
-/// The context of a call: its version and the client.
+/// The context of a call: its version, its declared operations and the client.
 struct CallContext {
   let version: Int16
+  let operations: CallOperations
   let session: ClientSession
 
   var rights: LogAccess.Rights { session.rights }

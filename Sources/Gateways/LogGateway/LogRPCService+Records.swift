@@ -14,16 +14,16 @@ extension LogRPCService {
   public func append(
     _ request: Varve_Log_V1_AppendRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_AppendResponse {
-    try await append(request, to: try log(for: call, .append, toChange: request.topic))
+    try await append(request, to: try authorize(call, .append, on: .topic(request.topic)).log)
   }
 
   public func appendAll(
     _ requests: GRPCRequestStream<Varve_Log_V1_AppendRequest>,
     _ responses: GRPCResponseWriter<Varve_Log_V1_AppendResponse>, _ call: GRPCCall
   ) async throws(GRPCStatus) {
-    let (log, rights) = try log(for: call, .append)
+    let (log, rights) = try authorize(call, .append, on: .cluster)
     for try await request in requests {
-      try rights.check(permission(.append, toChange: request.topic), on: request.topic)
+      try rights.check(.append, on: .topic(request.topic))
       try await responses.send(try await append(request, to: log))
     }
   }
@@ -48,7 +48,6 @@ extension LogRPCService {
       }
       options.producer = ProducerSequence(id: producer.id, epoch: epoch, sequence: producer.sequence)
     }
-    if request.topic == TopicName.metadata.text { throw GRPCStatus(LogError.internalTopic(.metadata)) }
     let topic = try await topic(request.topic, in: log)
     let records = request.records.map { Record($0) }
     let index = try partition(for: request, records, of: topic)
@@ -129,7 +128,7 @@ extension LogRPCService {
   public func findOffset(
     _ request: Varve_Log_V1_FindOffsetRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_FindOffsetResponse {
-    let log = try log(for: call, .read, on: request.topic)
+    let log = try authorize(call, .read, on: .topic(request.topic)).log
     var response = Varve_Log_V1_FindOffsetResponse()
     response.offset = try await mapError { () throws(LogError) in
       let id = try Self.partition(request.topic, request.partition)
@@ -141,7 +140,7 @@ extension LogRPCService {
   private func partition(
     _ request: Varve_Log_V1_ReadRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Partition {
-    let log = try log(for: call, .read, on: request.topic)
+    let log = try authorize(call, .read, on: .topic(request.topic)).log
     return try await mapError { () throws(LogError) in
       try log.partition(try Self.partition(request.topic, request.partition))
     }

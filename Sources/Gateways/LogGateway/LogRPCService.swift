@@ -8,8 +8,6 @@ import Runtime
 public struct LogRPCService: Sendable {
   public struct Configuration: Sendable {
     public var access = LogAccess()
-    /// Topics that only nodes write.
-    public var nodeTopics: Set<String> = []
     /// The interval at which a tail without new records reports its position, and checks for a shutdown.
     public var tailInterval = Duration.seconds(2)
 
@@ -18,7 +16,7 @@ public struct LogRPCService: Sendable {
   }
 
   /// Nil while the log is not open.
-  let source: @Sendable () -> EventLog?
+  private let source: @Sendable () -> EventLog?
   let configuration: Configuration
 
   /// - Parameter source: returns the log; nil while it is not open.
@@ -29,34 +27,15 @@ public struct LogRPCService: Sendable {
 
   public var service: GRPCService { Varve_Log_V1_LogService.service(self) }
 
-  /// The log and the caller's rights, after a check of the permission on some topic at least.
-  func log(
-    for call: GRPCCall, _ permission: LogAccess.Permission
-  ) throws(GRPCStatus) -> (EventLog, LogAccess.Rights) {
-    let rights = try configuration.access.admit(call, permission)
+  /// The log and the caller's rights, if the caller may perform an operation on a resource. Calls have no other way to the log. Those
+  /// that find their resources in the log or in a stream begin with the cluster, and then check each of them.
+  func authorize(
+    _ call: GRPCCall, _ operation: LogOperation, on resource: LogResource
+  ) throws(GRPCStatus) -> (log: EventLog, rights: LogAccess.Rights) {
+    let rights = try configuration.access.rights(of: call)
+    try rights.check(operation, on: resource)
     guard let log = source() else { throw GRPCStatus(.unavailable, "the log is not open") }
     return (log, rights)
-  }
-
-  /// The log, after a check that the caller may change a topic or its records.
-  func log(
-    for call: GRPCCall, _ permission: LogAccess.Permission, toChange topic: String
-  ) throws(GRPCStatus) -> EventLog {
-    try log(for: call, self.permission(permission, toChange: topic), on: topic)
-  }
-
-  /// The permission that a change of a topic or its records needs.
-  func permission(_ permission: LogAccess.Permission, toChange topic: String) -> LogAccess.Permission {
-    configuration.nodeTopics.contains(topic) ? .node : permission
-  }
-
-  /// The log, after a check of the caller's permission on a topic.
-  func log(
-    for call: GRPCCall, _ permission: LogAccess.Permission, on topic: String
-  ) throws(GRPCStatus) -> EventLog {
-    let (log, rights) = try log(for: call, permission)
-    try rights.check(permission, on: topic)
-    return log
   }
 }
 
@@ -66,13 +45,13 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func topics(
     _ request: Varve_Log_V1_TopicsRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_TopicsResponse {
-    let (log, rights) = try log(for: call, .read)
+    let (log, rights) = try authorize(call, .describe, on: .cluster)
     var response = Varve_Log_V1_TopicsResponse()
     if request.topic.isEmpty {
-      response.topics = log.topics.filter { rights.permission(on: $0.name.text) >= .read }
+      response.topics = log.topics.filter { rights.allows(.describe, on: .topic($0.name.text)) }
         .map { Self.listing($0) }
     } else {
-      try rights.check(.read, on: request.topic)
+      try rights.check(.describe, on: .topic(request.topic))
       response.topics = [Self.listing(try await topic(request.topic, in: log))]
     }
     return response
@@ -81,7 +60,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func createTopic(
     _ request: Varve_Log_V1_CreateTopicRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_CreateTopicResponse {
-    let log = try log(for: call, .manage, toChange: request.name)
+    let log = try authorize(call, .manage, on: .topic(request.name)).log
     var response = Varve_Log_V1_CreateTopicResponse()
     response.topic = try await mapError { () throws(LogError) in
       let name = try TopicName(request.name)
@@ -94,7 +73,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func alterTopic(
     _ request: Varve_Log_V1_AlterTopicRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_AlterTopicResponse {
-    let log = try log(for: call, .manage, toChange: request.name)
+    let log = try authorize(call, .manage, on: .topic(request.name)).log
     let name = try await mapError { () throws(LogError) in try TopicName(request.name) }
     let newSettings = try await mapError { () throws(LogError) in try Self.settings(request.settings, name) }
     let expected = request.hasPrevious ? request.previous : nil
@@ -119,7 +98,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func deleteTopic(
     _ request: Varve_Log_V1_DeleteTopicRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_DeleteTopicResponse {
-    let log = try log(for: call, .manage, toChange: request.name)
+    let log = try authorize(call, .manage, on: .topic(request.name)).log
     try await mapError { () throws(LogError) in try await log.deleteTopic(try TopicName(request.name)) }
     return Varve_Log_V1_DeleteTopicResponse()
   }
@@ -161,9 +140,9 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func positions(
     _ request: Varve_Log_V1_PositionsRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_PositionsResponse {
-    let (log, rights) = try log(for: call, .read)
+    let (log, rights) = try authorize(call, .describe, on: .cluster)
     var response = Varve_Log_V1_PositionsResponse()
-    let positions = log.consumers.filter { rights.permission(on: $0.partition.topic.text) >= .read }
+    let positions = log.consumers.filter { rights.allows(.describe, on: $0.resource) }
     for position in positions where request.consumer.isEmpty || position.name.text == request.consumer {
       var message = Varve_Log_V1_Position()
       message.consumer = position.name.text
@@ -181,7 +160,8 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func commitPosition(
     _ request: Varve_Log_V1_CommitPositionRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_CommitPositionResponse {
-    let log = try log(for: call, .append, on: request.topic)
+    let resource = LogResource.position(consumer: request.consumer, topic: request.topic)
+    let (log, rights) = try authorize(call, .append, on: resource)
     let kind: ConsumerKind
     switch request.kind {
     case .consumer: kind = .consumer
@@ -195,28 +175,30 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
         try ConsumerName(request.consumer), try Self.partition(request.topic, request.partition),
         position: LogOffset(request.position), kind: kind)
     }
+    await rights.claim(resource)
     return Varve_Log_V1_CommitPositionResponse()
   }
 
   public func removePosition(
     _ request: Varve_Log_V1_RemovePositionRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_RemovePositionResponse {
-    let (log, rights) = try log(for: call, .append)
+    let (log, rights) = try authorize(call, .append, on: .cluster)
     if request.hasPartition && request.topic.isEmpty {
       throw GRPCStatus(.invalidArgument, "a partition requires a topic")
     }
-    var response = Varve_Log_V1_RemovePositionResponse()
-    response.count = try await mapError { () throws(LogError) in
-      let consumer = try ConsumerName(request.consumer)
-      let found = log.consumers.filter {
-        $0.name == consumer && (request.topic.isEmpty || $0.partition.topic.text == request.topic)
-          && (!request.hasPartition || $0.partition.index == Int(request.partition))
-          && rights.permission(on: $0.partition.topic.text) >= .append
-      }
-      if found.isEmpty { throw .unknownConsumer(consumer.text) }
-      for position in found { try await log.removeConsumer(consumer, position.partition) }
-      return UInt32(found.count)
+    let consumer = try await mapError { () throws(LogError) in try ConsumerName(request.consumer) }
+    let found = log.consumers.filter {
+      $0.name == consumer && (request.topic.isEmpty || $0.partition.topic.text == request.topic)
+        && (!request.hasPartition || $0.partition.index == Int(request.partition))
+        && rights.allows(.describe, on: $0.resource)
     }
+    if found.isEmpty { throw GRPCStatus(LogError.unknownConsumer(consumer.text)) }
+    for position in found { try rights.check(.append, on: position.resource) }
+    try await mapError { () throws(LogError) in
+      for position in found { try await log.removeConsumer(consumer, position.partition) }
+    }
+    var response = Varve_Log_V1_RemovePositionResponse()
+    response.count = UInt32(found.count)
     return response
   }
 
@@ -227,6 +209,10 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     }
     return PartitionID(name, Int(index))
   }
+}
+
+extension ConsumerPosition {
+  fileprivate var resource: LogResource { .position(consumer: name.text, topic: partition.topic.text) }
 }
 
 extension GRPCStatus {

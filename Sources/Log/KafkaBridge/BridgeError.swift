@@ -53,7 +53,7 @@ extension BridgeError: CustomStringConvertible {
     case .refused(let topic, let partition, let offset, let reason):
       "the target refuses the record of \(topic)-\(partition) at offset \(offset): \(reason); "
         + "raise the limit, or skip the record with `varve bridge seek`"
-    case .domainTopic(let topic): "\(topic) belongs to a domain and can only be copied to Kafka"
+    case .domainTopic(let topic): "\(topic) is reserved for the node and can only be copied to Kafka"
     }
   }
 }

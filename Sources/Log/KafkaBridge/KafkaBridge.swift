@@ -21,8 +21,8 @@ public final class KafkaBridge: Sendable {
     public var topics: TopicSelection
     /// Copies changes of topic settings, not only the settings of new topics.
     public var copiesSettings = true
-    /// Local topics that only their domain writes.
-    public var domainTopics: Set<String> = []
+    /// The local topics that only the node writes.
+    public var reserved = ReservedNames()
     /// The interval in which new topics and partitions are looked for.
     public var refreshInterval = Duration.seconds(5)
     /// The delay before a failed partition is tried again.
@@ -126,17 +126,6 @@ public enum LogIdentity {
 }
 
 extension EventLog {
-  /// Creates a topic if it is missing.
-  func topic(_ name: TopicName, creating settings: TopicSettings) async throws(LogError) -> Topic {
-    if let topic = topics.first(where: { $0.name == name }) { return topic }
-    do throws(LogError) {
-      return try await createTopic(name, settings)
-    } catch .topicExists {
-      // Another bridge was first.
-      return try topic(name)
-    }
-  }
-
   /// Creates a compacted topic of a bridge if it is missing.
   func bridgeTopic(_ name: String) async throws(LogError) -> Partition {
     var settings = TopicSettings()

@@ -11,6 +11,8 @@ import Runtime
 package struct BangumiConfiguration: ConfigurationSection {
   /// The topic of users' actions.
   static let timelineTopic = "timeline"
+  static let canalDeadLetterTopic = "canal.dead-letters"
+  static let timelineDeadLetterTopic = "timeline.dead-letters"
 
   package var hasCanalWorker = false
   package var hasTimelineWorker = false
@@ -128,7 +130,8 @@ package struct BangumiConfiguration: ConfigurationSection {
             readModel, of: projection, in: log, consumer: try ConsumerName("bangumi:canal"))
           return CanalWorker(
             try services.canalServices(
-              deadLetters: .log(log, try TopicName("canal.dead-letters")), on: loop, group, metrics: metrics,
+              deadLetters: .log(log, try TopicName(Self.canalDeadLetterTopic)), on: loop, group,
+              metrics: metrics,
               time: time),
             reading: .captured(input), metrics: metrics, logger: logger, time: time)
         })
@@ -144,7 +147,7 @@ package struct BangumiConfiguration: ConfigurationSection {
           let input = LogInput(log, topic: topic, consumer: try ConsumerName("bangumi:timeline"))
           return TimelineWorker(
             database: services.databaseClient(on: loop),
-            deadLetters: .log(log, try TopicName("timeline.dead-letters")), reading: .log(input),
+            deadLetters: .log(log, try TopicName(Self.timelineDeadLetterTopic)), reading: .log(input),
             metrics: metrics,
             logger: logger, time: time)
         })

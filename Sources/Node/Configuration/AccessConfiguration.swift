@@ -10,6 +10,8 @@ package struct AccessConfiguration: ConfigurationSection {
     package var token: Secret?
     package var permission = LogAccess.Permission.read
     package var topics: [String] = []
+    package var groups: [String] = []
+    package var transactionalIDs: [String] = []
     package var certificate: String?
     package var subject: String?
 
@@ -22,11 +24,19 @@ package struct AccessConfiguration: ConfigurationSection {
       )
       section.key(
         "right", \.permission, .choice,
-        "Permission. read: read records; append: read, append and commit positions; manage: also create, change and delete topics; node: also write the topics of domains, for sync servers that follow this node."
+        "Permission. read: read records; append: read, append and commit positions; manage: also create, change and delete topics; node: also read and write the reserved topics, for nodes that follow this one."
       )
       section.list(
         "topics", \.topics, of: .string(bytes: 1...250), count: 0...1000,
-        "Topics to which the permission is limited; all topics unless one is set. `shop.*` stands for all that begin with `shop.`."
+        "Topics to which the permission is limited; all topics unless one is set. `shop.*` stands for all that begin with `shop.`. Reserved topics, such as `canal`, can be read only if they are named here."
+      )
+      section.list(
+        "groups", \.groups, of: .string(bytes: 1...1000), count: 0...1000,
+        "Consumer groups, and consumers with positions, that the client may use, with `*` as in topics. Not set: all that do not belong to another client."
+      )
+      section.list(
+        "transactional_ids", \.transactionalIDs, of: .string(bytes: 1...1000), count: 0...1000,
+        "Transactional IDs that the client may use, with `*` as in topics. Not set: all that do not belong to another client."
       )
       section.key(
         "certificate", \.certificate, .string(bytes: 1...1000),
@@ -63,6 +73,8 @@ package struct AccessConfiguration: ConfigurationSection {
       }
       var rule = LogAccess.Grant(grant.permission, name: name.text, token: grant.token?.reveal())
       if !grant.topics.isEmpty { rule.topics = grant.topics }
+      if !grant.groups.isEmpty { rule.groups = grant.groups }
+      if !grant.transactionalIDs.isEmpty { rule.transactionalIDs = grant.transactionalIDs }
       rule.certificate = grant.certificate
       rule.subject = grant.subject
       access.add(rule)

@@ -2,6 +2,7 @@ import CommandLine
 package import Configuration
 package import KafkaBridge
 import KafkaClient
+package import Log
 package import Observability
 
 /// A bridge between the event log and a Kafka cluster.
@@ -31,15 +32,15 @@ package struct BridgeConfiguration: ConfigurationSection {
       "Copy changes of cleanup, retention and maximum sizes. New topics always get the source's settings.")
   }
 
-  /// - Parameter domainTopics: topics that cannot be written.
+  /// - Parameter reserved: the topics that cannot be written.
   package func bridge(
-    name: EntryName, domainTopics: Set<String>, logger: Logger
+    name: EntryName, reserved: ReservedNames, logger: Logger
   ) -> KafkaBridge.Configuration {
     let client = cluster.client(name: name.text, logger: logger.with(["bridge": .string(name.text)]))
     var bridge = KafkaBridge.Configuration(
       name: name.text, direction: direction, client: client, topics: TopicSelection(topics, prefix: prefix))
     bridge.copiesSettings = copiesSettings
-    bridge.domainTopics = domainTopics
+    bridge.reserved = reserved
     return bridge
   }
 }

@@ -76,11 +76,13 @@ extension KafkaConfiguration {
 
   /// Checks the passwords of Kafka clients, which are the access tokens.
   ///
-  /// - Parameter verifyToken: nil without `issuers`.
+  /// - Parameters:
+  ///   - rules: the rules that `access` has made.
+  ///   - verifyToken: nil without `issuers`.
   package func authenticator(
-    _ access: AccessConfiguration, verifyToken: KafkaAuthenticator.TokenVerifier?
+    _ rules: LogAccess, _ access: AccessConfiguration, verifyToken: KafkaAuthenticator.TokenVerifier?
   ) throws(CommandFailure) -> KafkaAuthenticator {
-    var rules = try access.access()
+    var rules = rules
     rules.anonymous = anonymous ?? (isOnLoopback ? .manage : access.anonymous)
     if rules.isClosed {
       throw CommandFailure(

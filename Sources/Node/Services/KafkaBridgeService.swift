@@ -1,5 +1,5 @@
 import KafkaBridge
-import Log
+package import Log
 package import Observability
 package import Runtime
 
@@ -17,11 +17,12 @@ package final class KafkaBridgeService: Service {
 
   /// - Parameter log: must be open when this service starts.
   package init(
-    _ bridges: [EntryName: BridgeConfiguration], log: EventLogService, metrics: MetricRegistry,
+    _ bridges: [EntryName: BridgeConfiguration], reserved: ReservedNames, log: EventLogService,
+    metrics: MetricRegistry,
     logger: Logger, time: some TimeSource
   ) {
     configurations = bridges.sorted { $0.key < $1.key }.map { name, bridge in
-      bridge.bridge(name: name, domainTopics: DomainTopics.names, logger: logger)
+      bridge.bridge(name: name, reserved: reserved, logger: logger)
     }
     self.log = log
     self.logger = logger

@@ -41,7 +41,6 @@ package final class KafkaNodeService: Service {
     var broker = KafkaBroker.Configuration()
     broker.createsTopics = settings.createsTopics
     broker.defaultPartitions = settings.defaultPartitions
-    broker.domainTopics = DomainTopics.names
     self.broker = broker
   }
 

@@ -52,7 +52,7 @@ struct GatewayFixture: Sendable {
     var limited = LogAccess.Grant(.manage, name: "limited", token: limitedToken)
     limited.topics = ["jobs*"]
     configuration.access.add(limited)
-    configuration.nodeTopics = ["events-of-nodes"]
+    configuration.access.reserved.topics = ["events-of-nodes"]
     configuration.tailInterval = .milliseconds(50)
     let logs = try LoggingPipeline(sink: MemorySink(), levels: try LogLevels(parsing: "debug"))
     let router = GRPCRouter(

@@ -37,6 +37,9 @@ public final class KafkaAuthenticator: Sendable {
   ///   - tokens: the tokens of `access`, by their names.
   ///   - verifyToken: nil if there is no identity provider.
   public init(_ access: LogAccess, tokens: [String: String], verifyToken: TokenVerifier? = nil) {
+    var access = access
+    access.servesNodes = false
+    access.reserved.internalTopics.formUnion(KafkaBroker.internalTopics)
     self.access = access
     self.verifyToken = verifyToken
     var users: [String: User] = [:]
@@ -66,7 +69,7 @@ public final class KafkaAuthenticator: Sendable {
     }
     return AuthenticationState(
       rights: rights, certificate: certificate.first, mechanisms: mechanisms,
-      isComplete: rights.permission > .none)
+      isComplete: rights.allows(.describe, on: .cluster))
   }
 
   // MARK: Mechanisms

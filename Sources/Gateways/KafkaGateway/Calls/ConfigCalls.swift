@@ -21,7 +21,7 @@ extension KafkaBroker {
           var configs: [DescribeConfigsResponse.Resource.Config]
           switch requested.resourceType {
           case ResourceType.topic:
-            let topic = try topic(requested.resourceName, context.rights, .read).get()
+            let topic = try topic(requested.resourceName, context).get()
             configs = TopicConfig.all.map { $0.described(topic.settings, request) }
           case ResourceType.broker: configs = brokerConfigs(context.session.advertised)
           default: throw CallFailure(.invalidRequest, "only topics and brokers have settings")
@@ -46,7 +46,7 @@ extension KafkaBroker {
       let names = [
         (
           ResourceType.topic,
-          log.topics.map(\.name.text).filter { permission(context.rights, on: $0) >= .read }
+          log.topics.map(\.name.text).filter { allows(.topic($0), context) }
         ),
         (ResourceType.broker, [String(Self.nodeID)]),
       ]
@@ -154,10 +154,7 @@ extension KafkaBroker {
       guard type == ResourceType.topic else {
         throw CallFailure(.invalidRequest, "only topics can be changed; the node has a configuration file")
       }
-      let topic = try topic(name, context.rights, .read).get()
-      if permission(context.rights, on: name) < .manage || Self.internalTopics.contains(name) {
-        throw CallFailure(.topicAuthorizationFailed, "\(name) cannot be changed by this user")
-      }
+      let topic = try topic(name, context).get()
       var settings = topic.settings
       for (name, change) in changes {
         try TopicConfig.apply([(name, Self.value(of: name, change, settings))], to: &settings)

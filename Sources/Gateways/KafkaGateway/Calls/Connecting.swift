@@ -53,7 +53,7 @@ extension KafkaBroker {
       if let expires { lifetime = max(1, expires * 1000 - time.wall.milliseconds) }
       session.authentication.rights = rights
       session.authentication.user = rights.name
-      session.authentication.isComplete = true
+      session.authentication.isComplete = rights.allows(.describe, on: .cluster)
     } else {
       session.authentication.exchange = next
     }
@@ -75,7 +75,7 @@ extension KafkaBroker {
         }
       ]
       if request.includeClusterAuthorizedOperations {
-        $0.clusterAuthorizedOperations = ACLOperation.bits(ofCluster: context.rights.permission)
+        $0.clusterAuthorizedOperations = ACLOperation.bits(ofCluster: context.rights)
       }
     }
   }

@@ -9,16 +9,16 @@ extension KafkaBroker {
   ) async -> ConsumerGroupHeartbeatResponse {
     do throws(CallFailure) {
       if let error = refusal(request.groupID, context) { throw CallFailure(error) }
-      let names = request.subscribedTopicNames ?? []
-      if let name = names.first(where: { permission(context.rights, on: $0) < .read }) {
-        throw CallFailure(.topicAuthorizationFailed, "the user may not read \(name)")
+      for name in request.subscribedTopicNames ?? [] {
+        if let failure = denial(.topic(name), context) { throw failure }
       }
+      await context.rights.claim(.group(request.groupID))
       return try await groups.heartbeat(
         request, clientID: context.session.clientID, clientHost: context.session.host
       ) { pattern in
         Set(
           log.topics.map(\.name.text).filter {
-            pattern.matches($0) && permission(context.rights, on: $0) >= .read
+            pattern.matches($0) && allows(.topic($0), context)
           })
       }
     } catch {
@@ -42,7 +42,7 @@ extension KafkaBroker {
           } else if let group = groups.consumerGroup(id) {
             describe(group, names, &$0)
             if request.includeAuthorizedOperations {
-              $0.authorizedOperations = ACLOperation.bits(ofGroup: context.rights.permission)
+              $0.authorizedOperations = ACLOperation.bits(ofGroup: id, context.rights)
             }
           } else {
             // Clients then ask for a group with the classic protocol.

@@ -47,7 +47,7 @@ extension KafkaBroker {
       $0.name = requested.name
       $0.topicID = requested.topicID
     }
-    let topic = self.topic(requested.name, id: requested.topicID, context.rights, .read)
+    let topic = self.topic(requested.name, id: requested.topicID, context)
     for partition in requested.partitions {
       var result = FetchResponse.Topic.Partition {
         $0.partition = partition.partition
@@ -119,7 +119,7 @@ extension KafkaBroker {
   func listOffsets(_ request: ListOffsetsRequest, _ context: CallContext) async -> ListOffsetsResponse {
     var response = ListOffsetsResponse()
     for requested in request.topics {
-      let topic = self.topic(requested.name, context.rights, .read)
+      let topic = self.topic(requested.name, context)
       var listed = ListOffsetsResponse.Topic { $0.name = requested.name }
       for partition in requested.partitions {
         var result = ListOffsetsResponse.Topic.Partition { $0.partition = partition.partition }
@@ -177,7 +177,7 @@ extension KafkaBroker {
   ) -> OffsetForLeaderEpochResponse {
     OffsetForLeaderEpochResponse {
       $0.topics = request.topics.map { requested in
-        let topic = self.topic(requested.name, context.rights, .read)
+        let topic = self.topic(requested.name, context)
         return OffsetForLeaderEpochResponse.Topic {
           $0.name = requested.name
           $0.partitions = requested.partitions.map { partition in

@@ -35,13 +35,6 @@ extension KafkaBroker {
     }
   }
 
-  /// The error for a group that the user may not use.
-  func refusal(_ group: String, _ context: CallContext) -> KafkaError? {
-    // Longer ones cannot be keys of Kafka's records.
-    if group.isEmpty || group.utf8.count > Int16.max { return .invalidGroupID }
-    return context.rights.permission >= .read ? nil : .groupAuthorizationFailed
-  }
-
   // MARK: Members
 
   func joinGroup(_ request: JoinGroupRequest, _ context: CallContext) async -> JoinGroupResponse {
@@ -51,6 +44,7 @@ extension KafkaBroker {
       $0.memberID = request.memberID
     }
     if refused.errorCode != .notCoordinator { return refused }
+    await context.rights.claim(.group(request.groupID))
     let session = Duration.milliseconds(Int64(request.sessionTimeoutMs))
     let join = ClassicGroup.JoinRequest(
       memberID: request.memberID, instanceID: request.groupInstanceID, clientID: context.session.clientID,
@@ -113,7 +107,7 @@ extension KafkaBroker {
     var commits: [GroupCoordinator.Commit] = []
     var errors: [TopicPartition: KafkaError] = [:]
     for topic in request.topics {
-      let found = self.topic(topic.name, context.rights, .read)
+      let found = self.topic(topic.name, context)
       for partition in topic.partitions {
         let key = TopicPartition(topic: topic.name, partition: partition.partition)
         if refused != .none {
@@ -133,6 +127,7 @@ extension KafkaBroker {
         }
       }
     }
+    if !commits.isEmpty { await context.rights.claim(.group(request.groupID)) }
     let result = await groups.commit(commits, of: request.groupID)
     return OffsetCommitResponse {
       $0.topics = request.topics.map { topic in
@@ -203,9 +198,11 @@ extension KafkaBroker {
     let committed = groups.offsets(of: group)
     let unstable = isStable ? groups.unstableOffsets(of: group) : []
     let all = Dictionary(grouping: committed.keys, by: \.topic).mapValues { $0.map(\.partition).sorted() }
-    let listed = requested ?? all.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
+    let listed =
+      requested
+      ?? all.filter { allows(.topic($0.key), context) }.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     return listed.map { topic, partitions in
-      let isReadable = permission(context.rights, on: topic) >= .read
+      let isReadable = allows(.topic(topic), context)
       return OffsetFetchResponse.Group.Topic {
         $0.name = topic
         $0.partitions = partitions.map { partition in
@@ -238,7 +235,8 @@ extension KafkaBroker {
       topic.partitions.map { TopicPartition(topic: topic.name, partition: $0.partition) }
     }
     let error = await groups.deleteOffsets(
-      requested.filter { !subscribed.contains($0.topic) }, of: request.groupID)
+      requested.filter { allows(.topic($0.topic), context) && !subscribed.contains($0.topic) },
+      of: request.groupID)
     return OffsetDeleteResponse {
       $0.topics = request.topics.map { topic in
         OffsetDeleteResponse.Topic {
@@ -246,7 +244,9 @@ extension KafkaBroker {
           $0.partitions = topic.partitions.map { partition in
             OffsetDeleteResponse.Topic.Partition {
               $0.partition = partition.partition
-              $0.errorCode = subscribed.contains(topic.name) ? .groupSubscribedToTopic : error
+              $0.errorCode =
+                denial(.topic(topic.name), context)?.error
+                ?? (subscribed.contains(topic.name) ? .groupSubscribedToTopic : error)
             }
           }
         }
@@ -257,7 +257,6 @@ extension KafkaBroker {
   // MARK: Administration
 
   func listGroups(_ request: ListGroupsRequest, _ context: CallContext) -> ListGroupsResponse {
-    if context.rights.permission < .read { return ListGroupsResponse() }
     let states = Set(request.statesFilter.map { $0.lowercased() })
     let types = Set(request.typesFilter.map { $0.lowercased() })
     let classic = groups.descriptions().map { group in
@@ -275,7 +274,7 @@ extension KafkaBroker {
     return ListGroupsResponse {
       $0.groups = (classic + consumer).filter { group in
         (states.isEmpty || states.contains(group.groupState.lowercased()))
-          && (types.isEmpty || types.contains(group.groupType))
+          && (types.isEmpty || types.contains(group.groupType)) && allows(.group(group.groupID), context)
       }
     }
   }
@@ -291,7 +290,7 @@ extension KafkaBroker {
           }
         }
         if request.includeAuthorizedOperations {
-          group.authorizedOperations = ACLOperation.bits(ofGroup: context.rights.permission)
+          group.authorizedOperations = ACLOperation.bits(ofGroup: id, context.rights)
         }
         if group.groupState == GroupCoordinator.unknownGroupState && context.version >= 6 {
           group.errorCode = .groupIDNotFound

@@ -11,7 +11,7 @@ extension KafkaBroker {
     if let named = request.topics, !(named.isEmpty && context.version == 0) {
       for topic in named { topics.append(await describe(topic, request, context)) }
     } else {
-      for topic in log.topics where permission(context.rights, on: topic.name.text) >= .read {
+      for topic in log.topics where allows(.topic(topic.name.text), context) {
         topics.append(describe(topic, request, context))
       }
     }
@@ -27,7 +27,7 @@ extension KafkaBroker {
       $0.controllerID = Self.nodeID
       $0.topics = topics
       if request.includeClusterAuthorizedOperations {
-        $0.clusterAuthorizedOperations = ACLOperation.bits(ofCluster: context.rights.permission)
+        $0.clusterAuthorizedOperations = ACLOperation.bits(ofCluster: context.rights)
       }
     }
   }
@@ -37,13 +37,13 @@ extension KafkaBroker {
   ) async -> MetadataResponse.Topic {
     // Java's client sends an empty name with an id.
     let name = named.topicID == .zero ? named.name ?? "" : ""
-    var found = topic(name, id: named.topicID, context.rights, .read)
+    var found = topic(name, id: named.topicID, context)
     let mayCreate = context.version < 4 || request.allowAutoTopicCreation
     if case .failure(let failure) = found, failure.error == .unknownTopicOrPartition, mayCreate,
       configuration.createsTopics
     {
       // As Kafka does it: a producer would otherwise wait in vain for the topic.
-      let isAllowed = permission(context.rights, on: name) >= .append
+      let isAllowed = context.rights.allows(.append, on: .topic(name))
       found = isAllowed ? await createTopic(name) : .failure(CallFailure(.topicAuthorizationFailed))
     }
     switch found {
@@ -90,7 +90,7 @@ extension KafkaBroker {
       }
       if request.includeTopicAuthorizedOperations {
         $0.topicAuthorizedOperations = ACLOperation.bits(
-          ofTopic: permission(context.rights, on: topic.name.text))
+          ofTopic: topic.name.text, context.rights)
       }
     }
   }
@@ -104,14 +104,14 @@ extension KafkaBroker {
     var remaining = max(1, min(Int(request.responsePartitionLimit), 2000))
     var response = DescribeTopicPartitionsResponse()
     var names = request.topics.map(\.name).sorted()
-    if names.isEmpty { names = log.topics.map(\.name.text) }
+    if names.isEmpty { names = log.topics.map(\.name.text).filter { allows(.topic($0), context) } }
     for name in names where name >= request.cursor?.topicName ?? "" {
       if remaining == 0 {
         response.nextCursor = DescribeTopicPartitionsResponse.NextCursor { $0.topicName = name }
         break
       }
       let first = request.cursor?.topicName == name ? Int(max(0, request.cursor?.partition ?? 0)) : 0
-      switch topic(name, context.rights, .read) {
+      switch topic(name, context) {
       case .failure(let failure):
         response.topics.append(
           DescribeTopicPartitionsResponse.Topic {
@@ -153,7 +153,7 @@ extension KafkaBroker {
         }
       }
       $0.topicAuthorizedOperations = ACLOperation.bits(
-        ofTopic: permission(context.rights, on: topic.name.text))
+        ofTopic: topic.name.text, context.rights)
     }
   }
 }

@@ -1,6 +1,7 @@
 import Core
 import KafkaProtocol
 import Log
+import Observability
 
 /// Operations of Kafka's access control, which responses list as bits.
 enum ACLOperation: Int32 {
@@ -13,24 +14,47 @@ enum ACLOperation: Int32 {
     operations.reduce(0) { $0 | 1 << $1.rawValue }
   }
 
-  static func bits(ofTopic permission: LogAccess.Permission) -> Int32 {
+  static func bits(ofTopic name: String, _ rights: LogAccess.Rights) -> Int32 {
     var operations: [ACLOperation] = []
-    if permission >= .read { operations += [.read, .describe, .describeConfigs] }
-    if permission >= .append { operations.append(.write) }
-    if permission >= .manage { operations += [.create, .delete, .alter, .alterConfigs] }
+    if rights.allows(.read, on: .topic(name)) { operations += [.read, .describe, .describeConfigs] }
+    if rights.allows(.append, on: .topic(name)) { operations.append(.write) }
+    if rights.allows(.manage, on: .topic(name)) { operations += [.create, .delete, .alter, .alterConfigs] }
     return bits(operations)
   }
 
-  static func bits(ofCluster permission: LogAccess.Permission) -> Int32 {
+  static func bits(ofCluster rights: LogAccess.Rights) -> Int32 {
     var operations: [ACLOperation] = []
-    if permission >= .read { operations += [.describe, .describeConfigs] }
-    if permission >= .append { operations.append(.idempotentWrite) }
-    if permission >= .manage { operations += [.create, .alter, .alterConfigs] }
+    if rights.allows(.describe, on: .cluster) { operations += [.describe, .describeConfigs] }
+    if rights.allows(.append, on: .cluster) { operations.append(.idempotentWrite) }
+    if rights.allows(.manage, on: .cluster) { operations += [.create, .alter, .alterConfigs] }
     return bits(operations)
   }
 
-  static func bits(ofGroup permission: LogAccess.Permission) -> Int32 {
-    permission >= .read ? bits([.read, .describe, .delete]) : 0
+  static func bits(ofGroup id: String, _ rights: LogAccess.Rights) -> Int32 {
+    var operations: [ACLOperation] = []
+    if rights.allows(.describe, on: .group(id)) { operations.append(.describe) }
+    if rights.allows(.read, on: .group(id)) { operations.append(.read) }
+    if rights.allows(.manage, on: .group(id)) { operations.append(.delete) }
+    return bits(operations)
+  }
+}
+
+/// The operation that a call performs on each kind of resource. Resources of a kind that the call does not declare are refused.
+struct CallOperations: Sendable {
+  /// Nil for the calls that authenticate a client. All others need at least the right to describe the cluster.
+  var cluster: LogOperation? = .describe
+  var topic: LogOperation?
+  var group: LogOperation?
+  var transactionalID: LogOperation?
+
+  func operation(on resource: LogResource) -> LogOperation? {
+    switch resource {
+    case .cluster: cluster
+    case .topic: topic
+    case .group: group
+    case .transactionalID: transactionalID
+    case .position: nil
+    }
   }
 }
 
@@ -38,31 +62,63 @@ extension KafkaBroker {
   /// Topics that only the coordinators write.
   public static let internalTopics: Set<String> = [GroupStorage.topicName, TransactionCoordinator.topicName]
 
-  /// The permission of a user on a topic. Only a domain writes its topic, since its tables are computed from the
-  /// events; and only users that are known may read it.
-  func permission(_ rights: LogAccess.Rights, on topic: String) -> LogAccess.Permission {
-    let permission = rights.permission(on: topic)
-    if configuration.domainTopics.contains(topic) {
-      return rights.name == nil ? .none : min(permission, .read)
+  /// The error for a resource on which the client may not perform the operation of its call; nil if it may.
+  func denial(_ resource: LogResource, _ context: CallContext) -> CallFailure? {
+    let error: KafkaError =
+      switch resource {
+      case .cluster, .position: .clusterAuthorizationFailed
+      case .topic: .topicAuthorizationFailed
+      case .group: .groupAuthorizationFailed
+      case .transactionalID: .transactionalIDAuthorizationFailed
+      }
+    guard let operation = context.operations.operation(on: resource) else { return CallFailure(error) }
+    let denial = context.rights.denial(of: operation, on: resource) {
+      switch resource {
+      case .group(let id): Set(groups.offsets(of: id).keys.map(\.topic))
+      case .transactionalID(let id): transactions.topics(of: id).subtracting(Self.internalTopics)
+      case .cluster, .topic, .position: []
+      }
     }
-    return permission
+    return denial.map { CallFailure(error, $0.description) }
   }
 
-  /// Finds a topic that the user may use.
+  func allows(_ resource: LogResource, _ context: CallContext) -> Bool { denial(resource, context) == nil }
+
+  /// The error for a group that the client may not use.
+  func refusal(_ group: String, _ context: CallContext) -> KafkaError? {
+    // Longer ones cannot be keys of Kafka's records.
+    if group.isEmpty || group.utf8.count > Int16.max { return .invalidGroupID }
+    return loggedDenial(.group(group), context)
+  }
+
+  /// The error for a transactional ID that the client may not use.
+  func refusal(transactionalID id: String, _ context: CallContext) -> KafkaError? {
+    loggedDenial(.transactionalID(id), context)
+  }
+
+  /// Most responses about groups and transactions have no field for a message, so the reason is logged, once for each connection.
+  private func loggedDenial(_ resource: LogResource, _ context: CallContext) -> KafkaError? {
+    guard let failure = denial(resource, context) else { return nil }
+    if !context.session.hasLoggedDenial {
+      context.session.hasLoggedDenial = true
+      logger.info(
+        "Kafka request denied",
+        ["cause": .string(failure.message ?? ""), "address": .string(context.session.host)])
+    }
+    return failure.error
+  }
+
+  /// Finds a topic on which the client may perform the operation of its call.
   ///
   /// - Parameter id: used instead of the name if it is not zero.
-  func topic(
-    _ name: String, id: UUID = .zero, _ rights: LogAccess.Rights, _ needed: LogAccess.Permission
-  ) -> Result<Topic, CallFailure> {
+  func topic(_ name: String, id: UUID = .zero, _ context: CallContext) -> Result<Topic, CallFailure> {
     if id != .zero {
-      guard let topic = log.topic(id: id), permission(rights, on: topic.name.text) >= needed else {
+      guard let topic = log.topic(id: id), context.rights.allows(.read, on: .topic(topic.name.text)) else {
         return .failure(CallFailure(.unknownTopicID))
       }
-      return .success(topic)
+      return denial(.topic(topic.name.text), context).map { .failure($0) } ?? .success(topic)
     }
-    guard permission(rights, on: name) >= needed else {
-      return .failure(CallFailure(.topicAuthorizationFailed))
-    }
+    if let failure = denial(.topic(name), context) { return .failure(failure) }
     do throws(LogError) {
       return .success(try log.topic(TopicName(name)))
     } catch {

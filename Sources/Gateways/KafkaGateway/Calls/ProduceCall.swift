@@ -5,10 +5,11 @@ import Runtime
 
 extension KafkaBroker {
   /// Queues the records of a request for the disk. `produce` completes when all are durable or refused.
-  func produce(_ request: ProduceRequest, into produce: PendingProduce, _ session: ClientSession) async {
+  func produce(_ request: ProduceRequest, into produce: PendingProduce, _ context: CallContext) async {
+    let denied = request.transactionalID.flatMap { denial(.transactionalID($0), context) }
     let isAcknowledged = [-1, 0, 1].contains(request.acks)
     for (topicIndex, topic) in request.topics.enumerated() {
-      let found = self.topic(topic.name, id: topic.topicID, session.rights, .append)
+      let found = self.topic(topic.name, id: topic.topicID, context)
       for (partitionIndex, partition) in topic.partitions.enumerated() {
         let position = PendingProduce.Position(topic: topicIndex, partition: partitionIndex)
         guard isAcknowledged else {
@@ -19,11 +20,11 @@ extension KafkaBroker {
           produce.refuse(position, CallFailure(.invalidTopic, "only the coordinators write this topic"))
           continue
         }
-        switch self.partition(partition.partition, of: found) {
+        switch self.partition(partition.partition, of: denied.map { .failure($0) } ?? found) {
         case .failure(let failure): produce.refuse(position, failure)
         case .success(let target):
           await append(
-            partition.records, of: request.transactionalID, to: target, position, produce, session)
+            partition.records, of: request.transactionalID, to: target, position, produce, context.session)
         }
       }
     }

@@ -41,9 +41,7 @@ extension KafkaBroker {
   private func settings(
     of requested: CreateTopicsRequest.Topic, _ context: CallContext
   ) throws(CallFailure) -> TopicSettings {
-    if permission(context.rights, on: requested.name) < .manage {
-      throw CallFailure(.topicAuthorizationFailed, "creating topics needs the permission manage")
-    }
+    if let failure = denial(.topic(requested.name), context) { throw failure }
     do throws(LogError) {
       let name = try TopicName(requested.name)
       if log.topics.contains(where: { $0.name == name }) { throw .topicExists(name) }
@@ -85,7 +83,7 @@ extension KafkaBroker {
     var response = DeleteTopicsResponse()
     for target in requested {
       let found = topic(
-        target.name ?? "", id: target.name == nil ? target.topicID : .zero, context.rights, .read)
+        target.name ?? "", id: target.name == nil ? target.topicID : .zero, context)
       var result = DeleteTopicsResponse.Topic {
         $0.name = target.name
         $0.topicID = target.topicID
@@ -94,7 +92,6 @@ extension KafkaBroker {
         let topic = try found.get()
         result.name = topic.name.text
         result.topicID = topic.id
-        try checkManagement(of: topic, context)
         do throws(LogError) { try await log.deleteTopic(topic.name) } catch { throw CallFailure(error) }
       } catch {
         result.errorCode = error.error
@@ -105,13 +102,6 @@ extension KafkaBroker {
     return response
   }
 
-  private func checkManagement(of topic: Topic, _ context: CallContext) throws(CallFailure) {
-    let name = topic.name.text
-    if permission(context.rights, on: name) < .manage || Self.internalTopics.contains(name) {
-      throw CallFailure(.topicAuthorizationFailed, "\(name) cannot be changed by this user")
-    }
-  }
-
   func createPartitions(
     _ request: CreatePartitionsRequest, _ context: CallContext
   ) async -> CreatePartitionsResponse {
@@ -119,8 +109,7 @@ extension KafkaBroker {
     for requested in request.topics {
       var result = CreatePartitionsResponse.Topic { $0.name = requested.name }
       do throws(CallFailure) {
-        let topic = try topic(requested.name, context.rights, .read).get()
-        try checkManagement(of: topic, context)
+        let topic = try topic(requested.name, context).get()
         let count = Int(requested.count)
         guard count > topic.partitions.count else {
           throw CallFailure(.invalidPartitions, "the topic has \(topic.partitions.count) partitions already")
@@ -147,13 +136,12 @@ extension KafkaBroker {
   func deleteRecords(_ request: DeleteRecordsRequest, _ context: CallContext) async -> DeleteRecordsResponse {
     var response = DeleteRecordsResponse()
     for requested in request.topics {
-      let topic = topic(requested.name, context.rights, .read)
+      let topic = topic(requested.name, context)
       var deleted = DeleteRecordsResponse.Topic { $0.name = requested.name }
       for partition in requested.partitions {
         var result = DeleteRecordsResponse.Topic.Partition { $0.partition = partition.partition }
         do throws(CallFailure) {
           let target = try self.partition(partition.partition, of: topic).get()
-          try checkManagement(of: topic.get(), context)
           guard target.settings.cleanup.deletes else {
             throw CallFailure(.policyViolation, "compaction alone deletes records of \(requested.name)")
           }
@@ -186,7 +174,7 @@ extension KafkaBroker {
     }
     let directory = DescribeLogDirsResponse.Directory {
       $0.logDir = log.path.string
-      for topic in log.topics where permission(context.rights, on: topic.name.text) >= .read {
+      for topic in log.topics where allows(.topic(topic.name.text), context) {
         let partitions = topic.partitions.filter { partition in
           requested.map { $0[topic.name.text]?.contains(Int32(partition.id.index)) ?? false } ?? true
         }

@@ -10,19 +10,20 @@ extension KafkaBroker {
   {
     guard let id = request.transactionalID else {
       return InitProducerIdResponse {
-        if context.rights.permission < .append {
-          $0.errorCode = .clusterAuthorizationFailed
+        if let failure = denial(.cluster, context) {
+          $0.errorCode = failure.error
         } else {
           $0.producerID = TransactionCoordinator.newProducerID
           $0.producerEpoch = 0
         }
       }
     }
-    if context.rights.permission < .append {
-      return InitProducerIdResponse { $0.errorCode = .transactionalIDAuthorizationFailed }
+    if let error = refusal(transactionalID: id, context) {
+      return InitProducerIdResponse { $0.errorCode = error }
     }
     switch await transactions.initProducer(request, id: id) {
     case .success(let producer):
+      await context.rights.claim(.transactionalID(id))
       return InitProducerIdResponse {
         $0.producerID = producer.producerID
         $0.producerEpoch = producer.epoch
@@ -46,24 +47,23 @@ extension KafkaBroker {
     var refused: [TopicPartition: KafkaError] = [:]
     var partitions: Set<TopicPartition> = []
     for topic in request.topics {
-      let found = self.topic(topic.name, context.rights, .append)
+      let found = self.topic(topic.name, context)
       for index in topic.partitions {
         let key = TopicPartition(topic: topic.name, partition: index)
         partitions.insert(key)
-        if Self.internalTopics.contains(topic.name) {
-          refused[key] = .topicAuthorizationFailed
-        } else if case .failure(let failure) = partition(index, of: found) {
+        if case .failure(let failure) = partition(index, of: found) {
           refused[key] = failure.error
         }
       }
     }
     var error: KafkaError = .operationNotAttempted
-    if context.rights.permission < .append {
-      error = .transactionalIDAuthorizationFailed
+    if let denied = refusal(transactionalID: request.transactionalID, context) {
+      error = denied
       refused = [:]
     } else if refused.isEmpty {
       let failure = await transactions.add(
         partitions, to: request.transactionalID, producerID: request.producerID, epoch: request.producerEpoch)
+      if failure == nil { await context.rights.claim(.transactionalID(request.transactionalID)) }
       error = Self.error(failure, context)
     }
     return AddPartitionsToTxnResponse {
@@ -84,7 +84,9 @@ extension KafkaBroker {
   func addOffsetsToTransaction(
     _ request: AddOffsetsToTxnRequest, _ context: CallContext
   ) async -> AddOffsetsToTxnResponse {
-    if let error = refusal(request.groupID, context) {
+    if let error = refusal(transactionalID: request.transactionalID, context)
+      ?? refusal(request.groupID, context)
+    {
       return AddOffsetsToTxnResponse { $0.errorCode = error }
     }
     let failure = await transactions.add(
@@ -101,7 +103,11 @@ extension KafkaBroker {
   func commitOffsetsInTransaction(
     _ request: TxnOffsetCommitRequest, _ context: CallContext
   ) async -> TxnOffsetCommitResponse {
-    var error = refusal(request.groupID, context) ?? .none
+    var error =
+      refusal(transactionalID: request.transactionalID, context) ?? refusal(request.groupID, context) ?? .none
+    if error == .none && !request.topics.allSatisfy({ allows(.topic($0.name), context) }) {
+      error = .topicAuthorizationFailed
+    }
     if error == .none && (request.generationID >= 0 || !request.memberID.isEmpty) {
       let partitions = request.topics.flatMap { topic in
         topic.partitions.map { TopicPartition(topic: topic.name, partition: $0.partition) }
@@ -126,6 +132,7 @@ extension KafkaBroker {
       }
       let tooLong = commits.contains { $0.value.metadata.utf8.count > GroupCoordinator.metadataBytesMaximum }
       error = tooLong ? .offsetMetadataTooLarge : await commit(commits, request)
+      if error == .none && !commits.isEmpty { await context.rights.claim(.group(request.groupID)) }
     }
     return TxnOffsetCommitResponse {
       $0.topics = request.topics.map { topic in
@@ -155,6 +162,9 @@ extension KafkaBroker {
   }
 
   func endTransaction(_ request: EndTxnRequest, _ context: CallContext) async -> EndTxnResponse {
+    if let error = refusal(transactionalID: request.transactionalID, context) {
+      return EndTxnResponse { $0.errorCode = error }
+    }
     let failure = await transactions.end(
       request.transactionalID, producerID: request.producerID, epoch: request.producerEpoch,
       committing: request.committed)
@@ -170,9 +180,9 @@ extension KafkaBroker {
     let names = Set(ProducerTransaction.Status.allCases.map(\.name))
     return ListTransactionsResponse {
       $0.unknownStateFilters = request.stateFilters.filter { !names.contains($0) }
-      if context.rights.permission < .read { return }
       $0.transactions = transactions.descriptions().filter { transaction in
-        (request.stateFilters.isEmpty || request.stateFilters.contains(transaction.status.name))
+        allows(.transactionalID(transaction.id), context)
+          && (request.stateFilters.isEmpty || request.stateFilters.contains(transaction.status.name))
           && (request.producerIDFilters.isEmpty || request.producerIDFilters.contains(transaction.producerID))
           && (request.durationFilter < 0
             || transaction.startedAt >= 0 && now - transaction.startedAt >= request.durationFilter)
@@ -194,8 +204,8 @@ extension KafkaBroker {
       $0.transactions = request.transactionalIDs.map { id in
         DescribeTransactionsResponse.Transaction {
           $0.transactionalID = id
-          guard context.rights.permission >= .read else {
-            $0.errorCode = .transactionalIDAuthorizationFailed
+          if let error = refusal(transactionalID: id, context) {
+            $0.errorCode = error
             return
           }
           guard let transaction = known[id] else {
@@ -223,7 +233,7 @@ extension KafkaBroker {
   {
     DescribeProducersResponse {
       $0.topics = request.topics.map { requested in
-        let topic = self.topic(requested.name, context.rights, .read)
+        let topic = self.topic(requested.name, context)
         return DescribeProducersResponse.Topic {
           $0.name = requested.name
           $0.partitions = requested.partitions.map { index in

@@ -17,6 +17,7 @@ final class ClientSession: @unchecked Sendable {
   /// The client's library, from its first ApiVersions request.
   var software: String?
   var authentication: AuthenticationState
+  var hasLoggedDenial = false
   /// Open readers of partitions that the client is far behind in, by the partition.
   var readers: [PartitionID: LogSubscription] = [:]
 

@@ -208,14 +208,14 @@ struct KafkaConnection {
 
   /// Queues the records of a request; nil if the connection must be closed.
   private func beginProduce(_ entry: RequestQueue.Entry) async -> PendingProduce? {
-    guard OfferedCalls.all.supports(entry.frame) else {
+    guard let context = OfferedCalls.all.context(of: entry.frame, session) else {
       refuse(entry.frame)
       return nil
     }
     do throws(MessageCodingError) {
       let request: ProduceRequest = try entry.frame.message()
       let produce = PendingProduce(request, entry, session)
-      await shared.broker.produce(request, into: produce, session)
+      await shared.broker.produce(request, into: produce, context)
       return produce
     } catch {
       refuse(entry.frame, error)
@@ -229,7 +229,7 @@ struct KafkaConnection {
     if let clientID = frame.clientID { session.clientID = clientID }
     let hasExpired = session.authentication.expires.map { $0 < shared.broker.time.wall.seconds } ?? false
     guard
-      (session.authentication.isComplete && !hasExpired) || OfferedCalls.authenticating.contains(frame.key)
+      (session.authentication.isComplete && !hasExpired) || OfferedCalls.all.authenticates(frame)
     else {
       var found: LoggingFields = ["client": .string(session.clientID)]
       if let certificate = session.authentication.certificate {

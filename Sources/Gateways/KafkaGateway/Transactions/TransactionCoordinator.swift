@@ -359,6 +359,11 @@ final class TransactionCoordinator: Sendable {
 
   // MARK: Descriptions
 
+  /// The topics of the open transaction of a transactional id.
+  func topics(of id: String) -> Set<String> {
+    producer(id)?.state.withLock { Set($0.partitions.map(\.topic)) } ?? []
+  }
+
   /// All transactions, by their ids.
   func descriptions() -> [ProducerTransaction] {
     producers.withLock { $0.values.map { $0.state.withLock { $0 } } }.sorted { $0.id < $1.id }

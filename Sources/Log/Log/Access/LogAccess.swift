@@ -1,18 +1,19 @@
 import Core
 import Crypto
 
-/// The clients that may use the event log over the network: tokens and their permissions.
+/// The clients that may use the event log over the network, and their grants. gRPC and the Kafka protocol find a client's `Rights`
+/// here, and those decide on each of its requests.
 public struct LogAccess: Sendable {
   /// The permissions of a client; each includes the previous ones.
   public enum Permission: String, CaseIterable, Comparable, Sendable {
     case none
-    /// Read topics, records and positions.
+    /// Read topics, records and positions, and consume in groups.
     case read
-    /// Append records and commit positions.
+    /// Append records, use transactions and commit positions.
     case append
     /// Create, change and delete topics.
     case manage
-    /// Write the topics of domains too. Their tables are computed from the events, so only nodes that follow this one need this.
+    /// Read and write the reserved topics too. Only nodes that follow this one need this.
     case node
 
     public static func < (left: Self, right: Self) -> Bool { left.rank < right.rank }
@@ -28,31 +29,19 @@ public struct LogAccess: Sendable {
     }
   }
 
-  /// The rights of a client.
-  public struct Rights: Hashable, Sendable {
-    /// The name of the grant; nil for clients without one.
-    public let name: String?
-    public let permission: Permission
-    /// The topics to which the permission applies; nil for all. See `Grant.topics`.
-    fileprivate let topics: [String]?
-    fileprivate let anonymous: Permission
-
-    /// The permission on a topic, which need not exist.
-    public func permission(on topic: String) -> Permission {
-      guard let topics else { return permission }
-      let isListed = topics.contains { name in
-        name.hasSuffix("*") ? topic.hasPrefix(name.dropLast()) : topic == name
-      }
-      return isListed ? permission : anonymous
-    }
-  }
-
   /// A permission for clients with a token or a certificate.
+  ///
+  /// In its lists, a name that ends in `*` stands for all names that begin like it.
   public struct Grant: Sendable {
+    /// Empty for anonymous clients.
     public var name: String
     public var permission: Permission
-    /// Names of topics to which the permission is limited. One that ends in `*` stands for all that begin like it.
+    /// The topics to which the permission is limited; nil for all that are not reserved.
     public var topics: [String]?
+    /// The consumer groups, and the consumers with positions, that the client may use; nil for all that are not another client's.
+    public var groups: [String]?
+    /// The transactional IDs that the client may use; nil for all that are not another client's.
+    public var transactionalIDs: [String]?
     /// The subject of a client's certificate, one of its host names or one of its URIs.
     public var certificate: String?
     /// The user in tokens of an identity provider.
@@ -68,7 +57,12 @@ public struct LogAccess: Sendable {
 
   /// The permission of clients without a token.
   public var anonymous = Permission.none
-  private var grants: [Grant] = []
+  public var reserved = ReservedNames()
+  /// False on a port that following nodes do not use. There, not even the permission `node` changes a reserved topic.
+  public var servesNodes = true
+  /// Shared by all ports of a node.
+  public var owners = ResourceOwners()
+  private(set) var grants: [Grant] = []
 
   /// Denies all calls.
   public init() {}
@@ -83,9 +77,7 @@ public struct LogAccess: Sendable {
   }
 
   /// The rights of clients without a token.
-  public var anonymousRights: Rights {
-    Rights(name: nil, permission: anonymous, topics: nil, anonymous: anonymous)
-  }
+  public var anonymousRights: Rights { Rights(nil, in: self) }
 
   /// The rights of a token; nil if it is unknown.
   public func rights(ofToken token: String) -> Rights? {
@@ -93,24 +85,37 @@ public struct LogAccess: Sendable {
     // All grants are compared, so that the duration reveals nothing about the tokens.
     var found: Grant?
     for grant in grants where grant.digest == digest { found = grant }
-    return found.map { rights(of: $0) }
+    return found.map { Rights($0, in: self) }
   }
 
   /// The rights of a certificate with these names; nil if there is no grant for it.
   public func rights(ofCertificate names: [String]) -> Rights? {
-    grants.first { $0.certificate.map { names.contains($0) } ?? false }.map { rights(of: $0) }
+    grants.first { $0.certificate.map { names.contains($0) } ?? false }.map { Rights($0, in: self) }
   }
 
   /// The rights of a user of an identity provider; nil if there is no grant for it.
   public func rights(ofSubject subject: String) -> Rights? {
-    grants.first { $0.subject == subject }.map { rights(of: $0) }
-  }
-
-  private func rights(of grant: Grant) -> Rights {
-    Rights(
-      name: grant.name, permission: max(grant.permission, anonymous), topics: grant.topics,
-      anonymous: anonymous)
+    grants.first { $0.subject == subject }.map { Rights($0, in: self) }
   }
 
   fileprivate static func digest(_ token: String) -> Digest<SHA256> { SHA256.hash(ByteBuffer(token)) }
+}
+
+/// The topics and positions that belong to the node itself.
+public struct ReservedNames: Sendable {
+  /// Topics that only the node writes. They hold credentials and private data, so a grant must have their full name to read them.
+  public var topics: Set<String> = []
+  /// The beginnings of the names of further such topics. A grant may name these with a pattern.
+  public var topicPrefixes: [String] = []
+  /// Topics in which the node keeps the state of its clients. They are read like any other, and no client changes them.
+  public var internalTopics: Set<String> = [TopicName.metadata.text]
+  /// The beginnings of the names under which the node stores its own positions.
+  public var consumerPrefixes: [String] = []
+
+  public init() {}
+
+  /// True if the topic is one of `topics`, or has one of `topicPrefixes`.
+  public func contains(topic: String) -> Bool {
+    topics.contains(topic) || topicPrefixes.contains { topic.hasPrefix($0) }
+  }
 }

@@ -126,6 +126,17 @@ public final class EventLog: Sendable {
     }
   }
 
+  /// The topic with a name, which is created if it is missing.
+  public func topic(_ name: TopicName, creating settings: TopicSettings) async throws(LogError) -> Topic {
+    if let topic = topics.first(where: { $0.name == name }) { return topic }
+    do throws(LogError) {
+      return try await createTopic(name, settings)
+    } catch .topicExists {
+      // Another task was first.
+      return try topic(name)
+    }
+  }
+
   /// The topic with an id; nil if it does not exist.
   public func topic(id: UUID) -> Topic? {
     state.withLock { state in state.topics.values.first { $0.id == id } }

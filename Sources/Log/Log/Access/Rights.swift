@@ -1,0 +1,215 @@
+/// The object of a client's request.
+public enum LogResource: Hashable, Sendable, CustomStringConvertible {
+  /// The node as a whole, for requests that name nothing else.
+  case cluster
+  case topic(String)
+  case group(String)
+  case transactionalID(String)
+  /// The positions of a consumer in the partitions of a topic.
+  case position(consumer: String, topic: String)
+
+  /// Also the key of the resource's owner on disk.
+  public var description: String {
+    switch self {
+    case .cluster: "cluster"
+    case .topic(let name): "topic \(name)"
+    case .group(let id): "group \(id)"
+    case .transactionalID(let id): "transactional ID \(id)"
+    case .position(let consumer, let topic): "position of \(consumer) in \(topic)"
+    }
+  }
+}
+
+/// The action of a client's request on a resource.
+public enum LogOperation: Sendable {
+  /// Look at settings, offsets or members.
+  case describe
+  /// Read records; join a group and commit its offsets.
+  case read
+  /// Append records; run transactions; move or remove a position.
+  case append
+  /// Create, change or delete a topic; delete a group or its offsets.
+  case manage
+
+  public var permission: LogAccess.Permission {
+    switch self {
+    case .describe, .read: .read
+    case .append: .append
+    case .manage: .manage
+    }
+  }
+}
+
+/// A request that a client may not make.
+public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
+  public enum Reason: Hashable, Sendable {
+    case lacks(LogAccess.Permission)
+    /// The grant has a list for this kind of resource, without this one.
+    case notListed
+    /// The topic is reserved, and the grant does not name it.
+    case closedTopic
+    /// The request would change a topic or a position of the node itself.
+    case reserved
+    /// Another grant lists the resource, or has used it first.
+    case otherOwner
+    /// The group, transaction or position involves topics that the grant does not cover.
+    case otherTopics
+  }
+
+  /// The name of the grant; nil for clients without one.
+  public let user: String?
+  public let resource: LogResource
+  public let reason: Reason
+
+  public var description: String {
+    let entry = user.map { "access.tokens.\($0)" } ?? "an entry of access.tokens"
+    let user = user ?? "a client without a token"
+    let list =
+      switch resource {
+      case .cluster, .topic: "topics"
+      case .group, .position: "groups"
+      case .transactionalID: "transactional_ids"
+      }
+    return switch reason {
+    case .lacks(let permission): "\(user) lacks the permission \(permission.rawValue) on \(resource)"
+    case .notListed: "\(resource) is not among the \(list) of \(entry)"
+    case .closedTopic: "\(resource) is reserved for the node; to read it, name it in the topics of \(entry)"
+    case .reserved: "\(resource) is reserved for the node, and clients cannot create, change or delete it"
+    case .otherOwner:
+      "\(resource) belongs to another user; to share it, list it under \(list) in each user's entry of access.tokens"
+    case .otherTopics: "\(resource) involves topics that are not among the topics of \(entry)"
+    }
+  }
+}
+
+extension LogAccess {
+  /// The authorizer of one client. It allows what the client's grant allows, and what anonymous clients may do.
+  public struct Rights: Sendable {
+    private let access: LogAccess
+    private let anonymous: Grant
+    private let grant: Grant?
+
+    init(_ grant: Grant?, in access: LogAccess) {
+      self.access = access
+      self.grant = grant
+      anonymous = Grant(access.anonymous, name: "")
+    }
+
+    /// The name of the grant; nil for clients without one.
+    public var name: String? { grant?.name }
+
+    /// The reason why a request is not allowed; nil if it is.
+    ///
+    /// - Parameter topics: returns the topics on which a group has offsets, or to which a transaction has written.
+    public func denial(
+      of operation: LogOperation, on resource: LogResource, topics: () -> Set<String> = { [] }
+    ) -> AccessDenial? {
+      // The two grants are judged apart: the topics of one must never combine with the permission of the other.
+      guard let reason = refusal(operation, resource, grant ?? anonymous, topics),
+        grant == nil || refusal(operation, resource, anonymous, topics) != nil
+      else { return nil }
+      return AccessDenial(user: name, resource: resource, reason: reason)
+    }
+
+    public func allows(_ operation: LogOperation, on resource: LogResource) -> Bool {
+      denial(of: operation, on: resource) == nil
+    }
+
+    /// Makes the client the owner of a group, a transactional ID or a position that it begins to use, unless that has one.
+    public func claim(_ resource: LogResource) async {
+      // Without grants, all clients are the same user.
+      if access.grants.isEmpty { return }
+      let user = name ?? anonymous.name
+      if owner(of: resource) ?? user == user { await access.owners.record(user, asOwnerOf: resource) }
+    }
+
+    // MARK: Rules
+
+    private func refusal(
+      _ operation: LogOperation, _ resource: LogResource, _ grant: Grant, _ topics: () -> Set<String>
+    ) -> AccessDenial.Reason? {
+      let isChange = operation.permission > .read
+      let isNode = grant.permission == .node && access.servesNodes
+      var needed = operation.permission
+      switch resource {
+      case .topic(let name) where isChange:
+        if access.reserved.internalTopics.contains(name) { return .reserved }
+        if access.reserved.contains(topic: name) && !isNode { return .reserved }
+      case .position(let consumer, _) where isChange:
+        if access.reserved.consumerPrefixes.contains(where: { consumer.hasPrefix($0) }) && !isNode {
+          return .reserved
+        }
+      case .group(let id) where isChange:
+        // A consumer may delete its own group.
+        if grant.groups?.covers(id) ?? (owner(of: resource) == grant.name) { needed = .read }
+      default: break
+      }
+      if grant.permission < needed { return .lacks(needed) }
+
+      switch resource {
+      case .cluster: return nil
+      case .topic(let name): return refusal(operation, topic: name, grant)
+      case .group(let id): return refusal(operation, resource, named: id, in: \.groups, grant, topics)
+      case .transactionalID(let id):
+        return refusal(operation, resource, named: id, in: \.transactionalIDs, grant, topics)
+      case .position(let consumer, let topic):
+        if refusal(.describe, topic: topic, grant) != nil { return .otherTopics }
+        return refusal(operation, resource, named: consumer, in: \.groups, grant, topics)
+      }
+    }
+
+    /// The rules for the name of a topic.
+    private func refusal(_ operation: LogOperation, topic: String, _ grant: Grant) -> AccessDenial.Reason? {
+      guard access.reserved.contains(topic: topic), grant.permission < .node else {
+        return grant.topics?.covers(topic) ?? true ? nil : .notListed
+      }
+      if operation == .describe && grant.isOperator { return nil }
+      // A pattern such as `files*` is meant for the user's own topics, and must not open `files`.
+      let isNamed =
+        access.reserved.topics.contains(topic) ? grant.topics?.contains(topic) : grant.topics?.names(topic)
+      return isNamed == true ? nil : .closedTopic
+    }
+
+    /// The rules for the names that clients choose themselves: groups, consumers and transactional IDs.
+    private func refusal(
+      _ operation: LogOperation, _ resource: LogResource, named name: String,
+      in list: KeyPath<Grant, [String]?>, _ grant: Grant, _ topics: () -> Set<String>
+    ) -> AccessDenial.Reason? {
+      if let listed = grant[keyPath: list] { return listed.covers(name) ? nil : .notListed }
+      // Programs that monitor the lag of consumers describe all groups.
+      if grant.isOperator || grant.hasAllTopics && operation == .describe { return nil }
+      if owner(of: resource) ?? grant.name != grant.name { return .otherOwner }
+      if access.grants.contains(where: { $0[keyPath: list]?.names(name) ?? false }) { return .otherOwner }
+      // This protects the resources whose owner is not known, because they have not been used for long.
+      if !grant.hasAllTopics && topics().contains(where: { refusal(operation, topic: $0, grant) != nil }) {
+        return .otherTopics
+      }
+      return nil
+    }
+
+    /// The owner of a resource. Users that have been removed from the configuration own nothing.
+    private func owner(of resource: LogResource) -> String? {
+      guard let user = access.owners.owner(of: resource) else { return nil }
+      let exists =
+        user == anonymous.name ? anonymous.permission > .none : access.grants.contains { $0.name == user }
+      return exists ? user : nil
+    }
+  }
+}
+
+extension LogAccess.Grant {
+  fileprivate var hasAllTopics: Bool { topics?.contains("*") ?? true }
+
+  /// True if the grant manages all topics, and therefore the groups, positions and transactions of all users.
+  fileprivate var isOperator: Bool { permission >= .manage && hasAllTopics }
+}
+
+extension [String] {
+  /// True if one of the patterns matches the name.
+  fileprivate func covers(_ name: String) -> Bool { contains("*") || names(name) }
+
+  /// True if one of the patterns matches the name, and is more than just `*`.
+  fileprivate func names(_ name: String) -> Bool {
+    contains { $0.hasSuffix("*") ? $0 != "*" && name.hasPrefix($0.dropLast()) : name == $0 }
+  }
+}
