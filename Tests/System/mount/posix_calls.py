@@ -96,8 +96,12 @@ def kind(name):
 
 
 def next_tick(directory="."):
-    """Waits until the clock of the file system has moved. The kernel's has the time of the last timer interrupt."""
-    first, kernel = None, time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
+    """Waits until the clock of the file system has moved.
+
+    The kernel's has the time of the last timer interrupt. Since Linux 6.13 it is never behind a precise time that any file has
+    got, so one interrupt may not be enough: the clock has to pass the precise time of this call.
+    """
+    first, kernel = None, time.time_ns()
     while True:
         os.mkdir(f"{directory}/tick")
         now = os.stat(f"{directory}/tick").st_ctime_ns
