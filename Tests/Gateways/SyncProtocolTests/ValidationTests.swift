@@ -134,6 +134,7 @@ import Testing
       #expect(refusal(wrong, "p")?.code == .badRequest)
     }
     #expect(refusal(mailbox, "") == RPCError(.badRequest, "missing payload"))
+    #expect(refusal(mailbox, "a\0b") == RPCError(.badRequest, "invalid payload"))
     #expect(refusal(mailbox, longest + "x")?.code == .payloadTooLarge)
   }
 

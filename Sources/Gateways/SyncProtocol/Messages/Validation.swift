@@ -96,6 +96,8 @@ private func checkInvitation(to mailbox: String, _ payload: String) throws(RPCEr
   guard payload.utf8.count <= SyncLimits.invitationBytesMaximum else {
     throw RPCError(.payloadTooLarge, "payload too large")
   }
+  // It is stored as text, in which PostgreSQL allows no zero byte.
+  if payload.utf8.contains(0) { throw RPCError(.badRequest, "invalid payload") }
 }
 
 extension RewrapKeysCall {
