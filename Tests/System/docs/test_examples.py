@@ -1,0 +1,201 @@
+"""The YAML blocks of README.md and docs/ are loaded, and their shell blocks are run as a reader would paste them.
+
+The blocks of a page run in order in one shell. It has network, process and mount namespaces of its own, so the addresses in the
+blocks are free, and nothing that they start outlives the test.
+"""
+
+import re
+import shutil
+import textwrap
+
+import pytest
+
+from ..files import wormfs_directory
+from ..harness import PATIENCE, PROGRAMS, ROOT, VARVE, Process, run
+from ..harness.mysql import CLIENT_PROGRAMS, MySQL
+
+PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))]
+
+PRELUDE = f"""
+ip link set lo up
+ip address add 10.0.0.1/32 dev lo
+ip address add 10.0.0.7/32 dev lo
+echo '127.0.0.1 localhost db1 files.example' > hosts
+mount --bind hosts /etc/hosts
+PATH={PROGRAMS}:{ROOT}/.venv/bin:{ROOT}/.peers/bin:{CLIENT_PROGRAMS}:$PATH
+# The program has been built, and the tests are running already.
+swift() {{ echo {PROGRAMS}; }}
+make() {{ command make --dry-run --directory {ROOT} "$@"; }}
+export PYTEST_ADDOPTS=--collect-only
+await() {{ until "$@" >/dev/null 2>&1; do sleep 0.1; done; }}
+ready() {{ await curl -f http://127.0.0.1:7070/readyz; }}
+stop() {{ kill $node; wait $node; }}
+master() {{ weed master -ip=$1 -mdir=. -peers=none -telemetry=false 2>master.log & await curl -f $1:9333/dir/status; }}
+set -ex
+"""
+FILE_SYSTEM = """varve serve --set 'files.disks={a: {path: a}, b: {path: b}, c: {path: c}}' --set files.data_chunks=2 \\
+  --set files.parity_chunks=1 & node=$!; ready"""
+MYSQL = "socat TCP-LISTEN:3306,fork,reuseaddr UNIX:mysql/port &\nexport MYSQL_UNIX_PORT=$PWD/mysql/socket"
+IN_BACKGROUND = "{} & node=$!; ready"
+
+# The steps that a page describes in prose. Each text is replaced once, and `{}` in the replacement stands for it.
+STEPS = {
+    "README.md": {"scripts/setup": ""},
+    "docs/canal.md": {
+        "varve serve -c varve.yaml --data data": f"{MYSQL}\ncp block-0.yaml varve.yaml\n{IN_BACKGROUND}",
+        "curl -s http://127.0.0.1:7700": """stop; meilisearch --no-analytics 2>meilisearch.log &
+            varve serve -c block-1.yaml --data search & node=$!; ready
+            await curl -f http://127.0.0.1:7700/indexes/subjects/documents/1; {}""",
+    },
+    "docs/catalogue.md": {
+        "mysqldump": f"{MYSQL}\n{{}}",
+        "--set bangumi.http.listen=127.0.0.1:3000": IN_BACKGROUND,
+        "MYSQL_DSN": "stop; {}",
+        "varve server": "{} & node=$!; await curl -fA test/1 http://127.0.0.1:3000/v0/subjects/1; stop",
+    },
+    "docs/fault-testing.md": {"scripts/crash-test": "test -x scripts/crash-test # {}"},
+    "docs/file-system.md": {"cp -r docs": "scripts/run varve data & node=$!; ready; await mountpoint data/mnt\n{}"},
+    "docs/files-api.md": {"(umask 077": f"{FILE_SYSTEM}\n{{}}"},
+    "docs/files-wormfs.md": {
+        "export VARVE_CONFIG": "mkdir config; cp docs/examples/storage_node.yaml config; touch data/metadata.db\n{}",
+        "varve serve": IN_BACKGROUND,
+        # WormFS itself is not among the peers.
+        "wormfs store": "# {}",
+    },
+    "docs/log.md": {
+        "export VARVE_TOKEN": "varve serve -c block-0.yaml --data db1 & node=$!; ready\n{}",
+        "--follow --node db1:7411 --tls-ca ca.pem": "{} >followed & await test -s followed; kill $!",
+        "varve log topic create jobs\n": "stop; unset VARVE_TOKEN; rm -r data\n{}",
+        "kill -9 $writer; wait $writer;": "set +e; {} set -e;",
+    },
+    "docs/mount.md": {
+        "apt-get install": f"""{FILE_SYSTEM}; mkdir srv/files local
+            (umask 077; (openssl rand -hex 32; echo role=admin) | tee alice.psk >data/identities/alice.psk)
+            await varve files list --node 127.0.0.1:4002 --user alice --key-file alice.psk
+            {{}} --simulate""",
+        "umount": "await mountpoint srv/files; mkdir srv/files/test; {}",
+        "python3 Tests/System/mount/posix.py /tmp/local": """wait $!
+            varve mount files.example:4002 srv/files --user alice --key-file alice.psk & await mountpoint srv/files
+            python3 Tests/System/mount/posix.py $PWD/local""",
+        # The page lists this difference.
+        "diff expected": "diff --ignore-matching-lines=effects_of_rmdir expected",
+    },
+    "docs/projections.md": {
+        # No projection has stopped, so the command is refused, but not for its arguments.
+        "'written by a test' --data tour": "{} 2>refused || test $? != 64",
+        "kill %1 %2": "kill $(jobs -p)",
+    },
+    "docs/sync-server.md": {"varve sync try": IN_BACKGROUND + "; stop"},
+    "docs/tls.md": {
+        "install -m 600": """cp node.key new.key; cp node.pem new.pem; mkdir etc/varve/tls; cp node.key node.pem etc/varve/tls
+            varve serve --set admin.tls.certificate_file=etc/varve/tls/node.pem --set admin.tls.key_file=etc/varve/tls/node.key &
+            await curl -f --cacert ca.pem https://127.0.0.1:7070/readyz; {}"""
+    },
+    "docs/volume-server.md": {
+        "varve volume": "master 10.0.0.1; mkdir srv/a srv/b; {}",
+        "10.0.0.2:9333": """{} -minFreeSpace=0 &
+            await curl -f 10.0.0.7:8080/healthz
+            grpcurl -plaintext -d '{"volume_id": 3, "version": 3}' 10.0.0.7:18080 volume_server_pb.VolumeServer/AllocateVolume
+            await curl -f -T <(echo '{"name": "a", "score": 11}') 10.0.0.7:8080/3,01637037d6""",
+    },
+    "docs/volumes.md": {
+        "varve volume ": "master 127.0.0.1; mkdir srv/volumes; {}",
+        "curl -s": "await sh -c 'curl 127.0.0.1:9333/dir/status | grep 8080'; {}",
+    },
+}
+LONG = ["docs/canal.md", "docs/catalogue.md", "docs/file-system.md", "docs/mount.md"]
+
+
+def blocks(page, *languages):
+    found = re.findall(r"(?ms)^ *```(\w*)\n(.*?)^ *```", (ROOT / page).read_text())
+    return [(language, textwrap.dedent(text)) for language, text in found if language in languages]
+
+
+def configurations(page):
+    # test_proxies.py gives these to Traefik.
+    return [text for _, text in blocks(page, "yaml") if not text.startswith("# /etc/traefik/")]
+
+
+def shell_blocks(page):
+    """A block that shows output has its commands after `$ `."""
+    texts = (
+        text if language == "sh" else "".join(re.findall(r"(?m)^\$ ((?:.*\\\n)*.*\n)", text))
+        for language, text in blocks(page, "sh", "console", "")
+    )
+    return list(filter(None, texts))
+
+
+def relocated(text, folder):
+    return re.sub(r"/(etc/varve|etc/ssl|srv)/", lambda match: f"{folder}/{match[1]}/", text)
+
+
+@pytest.fixture
+def desk(folder):
+    """A folder with the project's files, and with the certificates and secrets that the examples name."""
+    for name in ("README.md", "Tests", "pyproject.toml", "scripts", ".venv", ".peers"):
+        (folder / name).symlink_to(ROOT / name)
+    shutil.copytree(ROOT / "docs", folder / "docs")
+    (folder / "srv").mkdir()
+    (folder / "etc/varve").mkdir(parents=True)
+    request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=db1"]
+    names = ["-addext", "subjectAltName=DNS:db1,IP:127.0.0.1"]
+    run(["openssl", *request, *names, "-keyout", "node.key", "-out", "node.pem"], cwd=folder)
+    shutil.copy(folder / "node.pem", folder / "ca.pem")
+    return folder
+
+
+def write_configurations(page, folder):
+    """Writes the page's configurations to block-0.yaml and so on, with the files that they name."""
+    for number, text in enumerate(configurations(page)):
+        text = relocated(text, folder)
+        (folder / f"block-{number}.yaml").write_text(text)
+        for name in re.findall(r"_file: ([^\s,}]+)", text):
+            path = folder / name
+            if not path.exists():
+                path.parent.mkdir(parents=True, exist_ok=True)
+                if path.suffix in (".pem", ".key"):
+                    shutil.copy(folder / f"node{path.suffix}", path)
+                else:
+                    path.write_text("postgres://varve@db.example/varve" if "postgres" in name else f"the-secret-in-{path.name}")
+                    shutil.copy(path, folder / path.name)
+                path.chmod(0o600)
+
+
+@pytest.mark.parametrize("page", [page for page in PAGES if configurations(page)])
+def test_configurations_are_valid(page, desk):
+    write_configurations(page, desk)
+    for path in desk.glob("block-*.yaml"):
+        run([VARVE, "config", "show", "-c", path], cwd=desk)
+
+
+def start_peers(page, folder):
+    if page in ("docs/canal.md", "docs/catalogue.md"):
+        mysql = MySQL(folder / "mysql").start()
+        # A Unix socket can be reached from another network namespace.
+        Process(["socat", f"UNIX-LISTEN:{folder}/mysql/port,fork", f"TCP:127.0.0.1:{mysql.port}"], folder / "socat.log")
+        mysql.sql("CREATE DATABASE bangumi", "CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)")
+        mysql.load(b"SET sql_mode = '';" + (ROOT / "docs/examples/catalogue.sql").read_bytes(), "bangumi")
+        mysql.sql(*filter(str.strip, blocks("docs/canal.md", "sql")[0][1].split(";\n")))
+        mysql.sql("CREATE USER user@'%' IDENTIFIED BY 'password'", "GRANT ALL ON bangumi.* TO user@'%', varve@'%'")
+    if page == "docs/files-wormfs.md":
+        wormfs_directory.create(folder / "data/chunks")
+        wormfs_directory.store(folder / "data/chunks", "/videos/new.mp4", b"a video")
+
+
+@pytest.mark.needs("root", "fuse")
+@pytest.mark.parametrize(
+    "page", [pytest.param(page, marks=[pytest.mark.long] * (page in LONG)) for page in filter(shell_blocks, PAGES)]
+)
+def test_commands_succeed(page, desk):
+    # `set -e` lets a list with && fail, which the last line of a block may be.
+    script = "".join(f"{block}test $? = 0\n" for block in shell_blocks(page))
+    for text, replacement in STEPS.get(page, {}).items():
+        assert text in script, f"{page} has changed: STEPS names {text!r}"
+        script = script.replace(text, replacement.replace("{}", text), 1)
+    (desk / "page.sh").write_text(PRELUDE + relocated(script, desk))
+    write_configurations(page, desk)
+    start_peers(page, desk)
+    namespaces = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
+    output = Process([*namespaces, "bash", "page.sh"], desk / "page.log", cwd=desk).finish(seconds=4 * PATIENCE)
+    # The exit code of a pipeline is that of its last command.
+    assert not re.findall(r"(?m)^varve: error.*", output)
