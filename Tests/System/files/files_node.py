@@ -37,8 +37,8 @@ class FilesNode(Node):
         disks = {f"d{number}": {"path": f"d{number}", "min_free": 0} for number in range(count)}
         return cls(folder, {"files.disks": disks} | (settings or {}))
 
-    def start(self):
-        super().start()
+    def start(self, prefix=(), env=None):
+        super().start(prefix, env)
         self.wait_until("the file system to open", lambda: self.lines("file system open"))
         return self
 

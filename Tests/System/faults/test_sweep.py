@@ -1,0 +1,131 @@
+"""The boundary sweep against one node with every gateway, and against a volume server.
+
+What a node has accepted must not end it later either. So after the requests its timers run, it is killed and started, and its log
+and tables are verified.
+"""
+
+import itertools
+
+import pytest
+
+from ..files.files_node import FilesNode
+from ..harness import ROOT, VARVE, Process, free_port, get, wait
+from ..harness.clock import Clock
+from ..harness.seaweedfs import Master, VolumeServer
+from ..sync.accounts import IdentityProvider
+from .sweep import new_name, sweep
+from .sweep_grpc import Files, Log, Volumes
+from .sweep_http import Needles, WebDAV
+from .sweep_kafka import Kafka
+from .sweep_sync import Sync
+
+pytestmark = pytest.mark.xdist_group("sweep")
+
+UID = 1000
+DAY = 86_400
+PAIRS = 100
+
+
+def has_ended(process, port):
+    """Waits until the process responds or has ended."""
+    wait("a response or the end", lambda: process.poll() is not None or get(port, "/healthz") is not None, ignoring=OSError)
+    return process.poll() is not None
+
+
+class SweptNode(FilesNode):
+    def __init__(self, folder, issuer):
+        self.ports = {name: free_port() for name in ("kafka", "grpc", "files.http", "sync.http", "bangumi.http")}
+        settings = {f"{name}.listen": f"127.0.0.1:{port}" for name, port in self.ports.items()}
+        settings |= {
+            "access.anonymous": "manage",
+            "event_log.maintenance_interval": "1s",
+            "files.disks": {name: {"path": name, "min_free": 0} for name in ("d0", "d1", "d2")},
+            "files.data_chunks": 2,
+            "files.parity_chunks": 1,
+            "sync.issuers": [issuer],
+        }
+        super().__init__(folder, settings)
+        self.issuer, self.clock, self.swept = issuer, Clock(folder), []
+        self.clock.control()
+
+    def start(self):
+        # libfaketime does not move the deadlines of waiting threads, so the monotonic clock is left alone.
+        return super().start(env=self.clock.environment | {"FAKETIME_DONT_FAKE_MONOTONIC": 1})
+
+    def has_ended(self):
+        return has_ended(self.process, self.admin_port)
+
+
+@pytest.fixture(scope="module")
+def node(module_folder):
+    provider = IdentityProvider()
+    provider.open()
+    node = SweptNode(module_folder, provider.url)
+    node.run("catalogue", "import", ROOT / "docs/examples/catalogue.sql")
+    node.start()
+    node.add_user("alice", "ab" * 32, f"uid={UID}")
+    node.stop()
+    yield node.start()
+    provider.close()
+
+
+GATEWAYS = {
+    "kafka": lambda node, long: Kafka(node.ports["kafka"], all_versions=long),
+    "log": lambda node, _: Log(node.ports["grpc"]),
+    "files": lambda node, _: Files(node, "alice", UID),
+    "files-admin": lambda node, _: Files(node, "local", 0),
+    "webdav": lambda node, _: WebDAV(node.ports["files.http"], "local", node.key("local")),
+    "sync": lambda node, _: Sync(node.ports["sync.http"], node.issuer),
+}
+
+
+@pytest.mark.parametrize("gateway", GATEWAYS)
+def test_requests_at_the_ends_of_their_ranges(node, gateway, long, seed):
+    node.swept.append(gateway)
+    sweep(node, lambda: GATEWAYS[gateway](node, long), PAIRS * long, seed)
+
+
+def run_timers(node):
+    """Moves the clock a year ahead, and waits until retention has noticed."""
+    log, topic = Log(node.ports["grpc"]), new_name()
+    log.call("CreateTopic", name=topic, settings={"retention_ms": DAY * 1000, "segment_age_ms": DAY * 1000})
+    log.call("Append", topic=topic, records=[{"value": b"v"}])
+    log.close()
+    node.clock.advance(366 * DAY)
+    node.wait_until("retention", lambda: node.metrics().get(f'varve_log_deleted_bytes_total{{topic="{topic}"}}'))
+
+
+def test_accepted_requests_do_not_end_the_node_later(node):
+    assert node.swept, "this test follows the sweep of a gateway"
+    run_timers(node)
+    node.kill()
+    node.start().wait_until("the node to be ready", node.is_ready)
+    run_timers(node)
+    node.stop()
+    node.command("replay", "--verify")
+    node.command("log", "verify")
+
+
+class SweptVolumeServer:
+    def __init__(self, folder):
+        flags = ["-max=1000", "-volume.allowUntrustedRemoteEndpoints"]
+        self.server = VolumeServer(folder / "server", [VARVE, "volume"], Master(folder / "master"), *flags)
+        self.process, self.port, self.address = self.server.process, self.server.port, self.server.address
+        self.volume_ids = itertools.count(1000)
+
+    def has_ended(self):
+        return has_ended(self.process, self.port)
+
+    def start(self):
+        self.process = Process(self.process.command, self.process.log, cwd=self.server.folder)
+        self.process.wait_until("the volume server", lambda: get(self.port, "/healthz") is not None, ignoring=OSError)
+
+
+def test_volume_server(folder, long, seed):
+    server = SweptVolumeServer(folder)
+    Volumes(server).call("AllocateVolume", volume_id=1, replication="000", version=3)
+    sweep(server, lambda: Needles(server.port, 1), PAIRS * long, seed)
+    sweep(server, lambda: Volumes(server, with_shards=long), PAIRS * long, seed)
+    server.process.kill()
+    server.start()
+    server.process.stop()
