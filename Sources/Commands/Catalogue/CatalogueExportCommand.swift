@@ -12,7 +12,8 @@ struct CatalogueExportCommand: DataCommand {
     "export", "Export the tables as SQL for a MySQL server.",
     purpose: """
       Writes statements that replace the rows of the API's tables. The server must have the tables, and nobody should use them \
-      meanwhile: some of Bangumi's tables have no transactions. Works beside a running node, on one state of all tables.
+      meanwhile: some of Bangumi's tables have no transactions. Works beside a running node, on one state of all tables. \
+      The server stops with an error at a value that does not fit its column: widen the column, and export again.
       """,
     examples: [
       CommandExample("varve catalogue export --data data | mysql bangumi", "Move back to a MySQL server.")

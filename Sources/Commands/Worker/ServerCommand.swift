@@ -5,9 +5,9 @@ import Node
 /// Runs Bangumi's API server, under the name that the original has.
 struct ServerCommand: Command {
   static let about = CommandDescription(
-    "server", "Serve the read operations of Bangumi's API.",
+    "server", "Serve Bangumi's API on its MySQL database.",
     purpose: """
-      Reads Bangumi's MySQL database, and takes the settings of the server that it replaces: environment variables \
+      Reads and changes the database, and takes the settings of the server that it replaces: environment variables \
       such as MYSQL_HOST, MEILISEARCH_URL and HTTP_PORT, or a TOML file. docs/catalogue.md lists them.
       """,
     examples: [

@@ -452,7 +452,10 @@ final class CaptureSession {
     event.replaces = known?.table ?? 0
     try append(event)
     // The rows that existed before may have got other values, without events.
-    if !isNew { requestSnapshot(of: name) }
+    // Another length alone changes none, and older logs have descriptions without lengths.
+    let hasSameRows =
+      known?.mirror == mirror && known?.columns.map(\.withoutLength) == columns.map(\.withoutLength)
+    if !isNew && !hasSameRows { requestSnapshot(of: name) }
     return event.table
   }
 
@@ -474,5 +477,12 @@ extension Varve_Canal_V1_Column {
     characterSet = column.characterSet
     labels = column.labels
     keyPosition = UInt32(clamping: column.keyPosition)
+    length = UInt32(clamping: column.length)
+  }
+
+  fileprivate var withoutLength: Self {
+    var column = self
+    column.length = 0
+    return column
   }
 }

@@ -47,10 +47,11 @@ package struct BangumiServices: Sendable {
   }
 
   /// Connections for the API.
-  func catalogue(on group: EventLoopGroup, connectionsMaximum: Int = 4) -> MySQLPool {
-    MySQLPool(
-      mysql, session: session + [CatalogueStore.mysqlSession], on: group,
-      connectionsMaximum: connectionsMaximum)
+  func catalogue(on group: EventLoopGroup, connectionsMaximum: Int = 4) -> MySQLDatabase {
+    MySQLDatabase(
+      MySQLPool(
+        mysql, session: session + [CatalogueStore.mysqlSession], on: group,
+        connectionsMaximum: connectionsMaximum))
   }
 
   /// Opens the clients of the worker `canal`. Blocks, because it reads certificate files.

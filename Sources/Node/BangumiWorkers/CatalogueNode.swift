@@ -34,7 +34,7 @@ package struct CatalogueNode: Sendable {
     try CrashReport.install(logs: logs)
     let (time, metrics, group) = (SystemTime(), MetricRegistry(), try EventLoopGroup(.server))
     _ = ProcessMetrics(registry: metrics)
-    let pool = bangumi.catalogue(
+    let database = bangumi.catalogue(
       on: group,
       connectionsMaximum: source.text("MYSQL_MAX_CONNECTION", key: "mysql.max-conn").flatMap { Int($0) } ?? 4)
     let timeline = try Self.timeline(source, logger: logs.logger("kafka"))
@@ -42,7 +42,7 @@ package struct CatalogueNode: Sendable {
       searchURL: bangumi.searchURL, searchKey: bangumi.searchKey, redis: bangumi.redis,
       limits: try Self.limits(source), disabledWords: source.text(key: "disable-words"))
     let (api, search) = try parts.api(
-      on: .mysql(pool), timeline: timeline, group: group, metrics: metrics, logger: logs.logger("search"),
+      on: .mysql(database), timeline: timeline, group: group, metrics: metrics, logger: logs.logger("search"),
       time: time)
     services = [
       EventLoopService(group, metrics: metrics, logger: logs.logger("node")),

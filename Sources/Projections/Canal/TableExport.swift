@@ -5,6 +5,8 @@ import Projections
 /// Writes captured tables as SQL for a MySQL server.
 public struct TableExport {
   private static let statementBytes = 512 << 10
+  /// The server refuses a value that it would have to change. It accepts those that a lenient server may have stored.
+  private static let sqlMode = "STRICT_ALL_TABLES,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO"
 
   private let reader: TableReader
   private let selected: Set<String>
@@ -26,7 +28,7 @@ public struct TableExport {
     ) {
       row throws(DatabaseError) in try row.take(String.self)
     }
-    try write("SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = '', unique_checks = 0;\n")
+    try write("SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = '\(Self.sqlMode)';\n")
     for name in names where selected.isEmpty || selected.contains(name) {
       guard let table = described.values.first(where: { $0.name == name }) else { continue }
       try await export(table)
@@ -42,6 +44,10 @@ public struct TableExport {
     try await reader.stream(dynamic: "SELECT \(source) FROM \(Self.quoted(table.name, by: "\""))") {
       row throws(DatabaseError) in
       let values = zip(table.columns, row).map { Self.literal($1, isUnsigned: $0.isUnsigned) }
+      // A lenient server stores an empty string for an invalid value of an enum, and a strict one only with IGNORE.
+      if zip(table.columns, row).contains(where: { $0.type == "enum" && $1 == .text("") }) {
+        return try write("INSERT IGNORE INTO \(name) (\(columns)) VALUES (\(values.joined(separator: ",")));\n")
+      }
       statement += statement.isEmpty ? "INSERT INTO \(name) (\(columns)) VALUES\n" : ",\n"
       statement += "(\(values.joined(separator: ",")))"
       if statement.utf8.count >= Self.statementBytes {

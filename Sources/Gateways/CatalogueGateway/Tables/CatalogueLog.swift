@@ -1,6 +1,5 @@
 public import Canal
 import HTTP
-public import MySQL
 public import Observability
 public import Projections
 public import Runtime
@@ -11,7 +10,7 @@ public final class CatalogueLog: Sendable {
   public enum Writes: Sendable {
     case log
     /// The server whose changes are captured.
-    case mysql(MySQLPool)
+    case mysql(MySQLDatabase)
     /// The source cannot be changed from here.
     case refused
   }

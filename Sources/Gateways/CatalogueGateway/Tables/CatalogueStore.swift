@@ -6,10 +6,18 @@ public import MySQL
 import Projections
 import Runtime
 
+/// Bangumi's database on a MySQL server.
+public struct MySQLDatabase: Sendable {
+  let pool: MySQLPool
+  let limits = KnownLimits([:])
+
+  public init(_ pool: MySQLPool) { self.pool = pool }
+}
+
 /// The place of the API's tables.
 public enum CatalogueStore: Sendable {
   /// Bangumi's own database, which other servers may use too.
-  case mysql(MySQLPool)
+  case mysql(MySQLDatabase)
   /// Tables that are computed from the topic `canal`.
   case log(CatalogueLog)
 
@@ -27,10 +35,10 @@ public enum CatalogueStore: Sendable {
     _ body: @escaping @Sendable (CatalogueTables) async throws(HTTPError) -> Output
   ) async throws(HTTPError) -> Output {
     switch self {
-    case .mysql(let pool): return try await body(CatalogueTables(source: .mysql(pool, loop)))
+    case .mysql(let database): return try await body(CatalogueTables(source: .mysql(database, loop)))
     case .log(let log):
-      if case .mysql(let pool) = log.writes, log.recentWriters.contains(user) {
-        return try await body(CatalogueTables(source: .mysql(pool, loop)))
+      if case .mysql(let database) = log.writes, log.recentWriters.contains(user) {
+        return try await body(CatalogueTables(source: .mysql(database, loop)))
       }
       let outcome: Result<Output, HTTPError>
       do throws(QueryError) {
@@ -62,18 +70,18 @@ public enum CatalogueStore: Sendable {
     by user: Int64, on loop: EventLoop, timeline: (any MessageSender)?,
     _ body: @escaping @Sendable (CatalogueTables, inout RowWrites) async throws(HTTPError) -> Output
   ) async throws(HTTPError) -> (output: Output, ids: [Int64]) {
-    let pool: MySQLPool
+    let database: MySQLDatabase
     switch self {
-    case .mysql(let server): pool = server
+    case .mysql(let server): database = server
     case .log(let log):
       switch log.writes {
       case .log: return try await Self.transact(log, by: user, body)
-      case .mysql(let server): pool = server
+      case .mysql(let server): database = server
       case .refused: throw .unavailable("this server only reads, because another one has the database")
       }
       log.recentWriters.add(user)
     }
-    let (output, ids, messages) = try await Self.transact(pool, on: loop, body)
+    let (output, ids, messages) = try await Self.transact(database, on: loop, body)
     if let timeline, !messages.isEmpty {
       do { try await timeline.send(messages) } catch { throw .internalFailure(error) }
     }
@@ -105,7 +113,8 @@ public enum CatalogueStore: Sendable {
       }
       log.remove(changes)
       return (output, ids)
-    } catch .refused {
+    } catch .refused(let refusal) {
+      if let violation = refusal.violation { throw .invalidValue(violation) }
       guard case .failure(let error)? = outcome.withLock({ $0 }) else {
         preconditionFailure("a refused command has a reason")
       }
@@ -119,20 +128,20 @@ public enum CatalogueStore: Sendable {
 
   /// Runs a transaction, which is undone after a failure, and repeated after a deadlock.
   private static func transact<Output>(
-    _ pool: MySQLPool, on loop: EventLoop,
+    _ database: MySQLDatabase, on loop: EventLoop,
     _ body: (CatalogueTables, inout RowWrites) async throws(HTTPError) -> Output
   ) async throws(HTTPError) -> (Output, [Int64], [RowWrites.QueuedMessage]) {
     var attempt = 1
     while true {
       let outcome: Result<(Output, [Int64], [RowWrites.QueuedMessage]), HTTPError>
       do throws(MySQLError) {
-        outcome = try await pool.withConnection(on: loop) { connection throws(MySQLError) in
+        outcome = try await database.pool.withConnection(on: loop) { connection throws(MySQLError) in
           try await connection.execute("BEGIN")
           let transaction = MySQLTransaction(connection)
           let outcome = await Result { () async throws(HTTPError) in
             var writes = RowWrites()
             let output = try await body(CatalogueTables(source: .mysqlTransaction(transaction)), &writes)
-            let ids = try await transaction.store(writes)
+            let ids = try await transaction.store(writes, within: database.limits)
             return (output, ids, writes.messages(ids))
           }
           connection = transaction.finish()
@@ -141,8 +150,10 @@ public enum CatalogueStore: Sendable {
           return outcome
         }
       } catch {
-        if error.isInvalidData || error.serverCode == MySQLTransaction.otherCharacters {
-          throw .badRequest("invalid string: it has characters that cannot be stored")
+        if error.isInvalidData {
+          // A column may have been narrowed since its limits were read.
+          database.limits.withLock { $0.removeAll() }
+          throw HTTPError(400, code: "bad_request", "invalid value: it does not fit its column", cause: error)
         }
         // The server has undone it. A lost connection may have committed, which a repetition must not do twice.
         guard [1205, 1213].contains(error.serverCode), attempt < attemptsMaximum else {

@@ -7,7 +7,7 @@ import Runtime
 struct CatalogueTables {
   enum Source {
     /// The MySQL server, with a connection for each query.
-    case mysql(MySQLPool, EventLoop)
+    case mysql(MySQLDatabase, EventLoop)
     case mysqlTransaction(MySQLTransaction)
     /// A state of the read model.
     case readModel(ReadModelState)
@@ -17,14 +17,12 @@ struct CatalogueTables {
 
   func rows(_ query: TableQuery) async throws(HTTPError) -> [Row] {
     switch source {
-    case .mysql(let pool, let loop):
+    case .mysql(let database, let loop):
       do throws(MySQLError) {
-        return try await pool.withConnection(on: loop) { connection throws(MySQLError) in
+        return try await database.pool.withConnection(on: loop) { connection throws(MySQLError) in
           try await connection.rows(query)
         }
       } catch {
-        // A value has characters that the column cannot have, so that no row has them.
-        if error.serverCode == MySQLTransaction.otherCharacters { return [] }
         throw .internalFailure(error)
       }
     case .mysqlTransaction(let transaction): return try await transaction.rows(query)
@@ -64,11 +62,16 @@ extension MySQLConnection {
   mutating func rows(_ query: TableQuery) async throws(MySQLError) -> [Row] {
     var rows: [Row] = []
     var columns: ColumnNames?
-    try await self.query(sql(query)) { (row: MySQLRow) throws(MySQLError) in
-      let names = columns ?? ColumnNames(row.names)
-      columns = names
-      rows.append(Row(names, try row.texts().map { $0.map { .text($0) } ?? .null }))
-      return true
+    do throws(MySQLError) {
+      try await self.query(sql(query)) { (row: MySQLRow) throws(MySQLError) in
+        let names = columns ?? ColumnNames(row.names)
+        columns = names
+        rows.append(Row(names, try row.texts().map { $0.map { .text($0) } ?? .null }))
+        return true
+      }
+    } catch {
+      // These errors say that a value has characters which the column's character set lacks, so that no row matches.
+      guard error.serverCode == 1267 || error.serverCode == 3988 else { throw error }
     }
     return rows
   }

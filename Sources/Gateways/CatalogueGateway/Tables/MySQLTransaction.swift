@@ -1,12 +1,13 @@
 import Canal
 import HTTP
 import MySQL
+import Runtime
+
+/// The limits of the columns of each table, as they were last read from the server.
+typealias KnownLimits = LockedValue<[String: [ColumnLimits]]>
 
 /// A transaction in the MySQL server. Keeps the error of a failed statement, which decides whether the transaction is repeated.
 final class MySQLTransaction {
-  /// The server's error for a comparison of a column with characters that it cannot have.
-  static let otherCharacters = 1267
-
   private var connection: MySQLConnection?
   private(set) var failure: MySQLError?
 
@@ -40,8 +41,17 @@ final class MySQLTransaction {
     try await run { connection throws(MySQLError) in try await connection.rows(query) }
   }
 
-  /// Stores the changes, and returns the ids of the inserted rows.
-  func store(_ writes: RowWrites) async throws(HTTPError) -> [Int64] {
+  /// Stores the changes, and returns the ids of the inserted rows. Nothing is stored if a value does not fit its column.
+  func store(_ writes: RowWrites, within limits: KnownLimits) async throws(HTTPError) -> [Int64] {
+    for change in writes.changes {
+      if let known = limits.withLock({ $0[change.table] }), change.violation(of: known) == nil { continue }
+      // A refusal rests on the columns as they are now, because an operator may have widened one.
+      let current = try await run { connection throws(MySQLError) in
+        try await connection.limits(of: change.table)
+      }
+      limits.withLock { $0[change.table] = current }
+      if let violation = change.violation(of: current) { throw .invalidValue(violation) }
+    }
     var ids: [Int64] = []
     for change in writes.changes {
       let id = try await run { [ids] connection throws(MySQLError) in
@@ -53,7 +63,23 @@ final class MySQLTransaction {
   }
 }
 
+extension HTTPError {
+  static func invalidValue(_ violation: ColumnViolation) -> HTTPError {
+    .badRequest("invalid value: \(violation)")
+  }
+}
+
 extension MySQLConnection {
+  fileprivate mutating func limits(of table: String) async throws(MySQLError) -> [ColumnLimits] {
+    let database = try await query("SELECT DATABASE()").first?.first.flatMap { $0 }
+    let columns = try await tables(where: { _, _ in true }, in: database, named: table).first?.columns ?? []
+    return columns.map { column in
+      ColumnLimits(
+        name: column.name, type: column.type, isUnsigned: column.isUnsigned, length: column.length,
+        characterSet: column.characterSet)
+    }
+  }
+
   fileprivate func sql(_ change: RowWrites.Change, _ ids: [Int64]) -> String {
     func literal(_ value: RowWrites.Value) -> String {
       switch value {

@@ -138,6 +138,8 @@ private struct OptionalMetadata {
     default: break
     }
     if type.isCharacter && characterSet != "binary" { column.characterSet = characterSet }
+    // The size of a compressed column includes a header of one byte.
+    column.setLength(bytes: type.kind == .varCharCompressed ? type.size - 1 : type.size)
     column.keyPosition = (key.firstIndex(of: index) ?? -1) + 1
     return column
   }

@@ -158,8 +158,9 @@ public struct DumpReader {
       if token == .symbol(")") { depth -= 1 }
       part.append(token)
     }
-    try skipStatement()
-    let table = parser.finish()
+    var options: [DumpToken] = []
+    while let token = try token(), token != .symbol(";") { options.append(token) }
+    let table = parser.finish(options: options)
     tables["\(database).\(name)"] = table
     return table
   }

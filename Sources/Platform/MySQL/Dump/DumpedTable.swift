@@ -57,11 +57,13 @@ struct TableDefinitionParser {
       column = try MySQLColumn(catalogue: [
         name, type, definition, attributes.isNullable ? "YES" : "NO", isNumber ? numbers.first : nil,
         isNumber && numbers.count > 1 ? numbers[1] : nil, numbers.first, numbers.first,
-        Self.isText(type) ? attributes.characterSet ?? "utf8mb4" : nil,
+        Self.isText(type) ? attributes.characterSet : nil,
       ])
     } catch {
       throw DumpError.Reason("\(error)")
     }
+    // Unlike the catalogue, a definition counts characters.
+    if column.hasLength { column.length = numbers.first.flatMap { Int($0) } ?? 1 }
     column.labels = arguments.compactMap { if case .text(let text) = $0 { text } else { nil } }
     if attributes.isCounter { table.counter = table.columns.count }
     table.columns.append(column)
@@ -69,7 +71,7 @@ struct TableDefinitionParser {
   }
 
   private static func isText(_ type: String) -> Bool {
-    type.hasSuffix("char") || type.hasSuffix("text") || type == "enum" || type == "set"
+    type.hasSuffix("char") || type.hasSuffix("text")
   }
 
   /// The value that a server without strict mode stores for a missing one.
@@ -104,8 +106,15 @@ struct TableDefinitionParser {
   }
 
   /// The table with its key.
-  func finish() -> DumpedTable {
+  ///
+  /// - Parameter options: the tokens after the columns, which name the table's character set.
+  func finish(options: [DumpToken]) -> DumpedTable {
     var table = table
+    let characterSet = Attributes(options.filter { $0 != .symbol("=") }[...], now: now).characterSet
+    for (index, column) in table.columns.enumerated()
+    where Self.isText(column.type) && column.characterSet.isEmpty {
+      table.columns[index].characterSet = characterSet ?? "utf8mb4"
+    }
     let usable = keys.filter { key in
       key.columns.allSatisfy { name in table.columns.contains { $0.name == name && !$0.isNullable } }
     }
@@ -118,7 +127,7 @@ struct TableDefinitionParser {
     return table
   }
 
-  /// The attributes after a column's type.
+  /// The attributes after a column's type, or after the columns of a table.
   private struct Attributes {
     var isUnsigned = false
     var isNullable = true
@@ -134,12 +143,15 @@ struct TableDefinitionParser {
         case "UNSIGNED": isUnsigned = true
         case "NOT": isNullable = rest.first != .word("NULL")
         case "AUTO_INCREMENT": isCounter = true
-        case "SET": if case .word(let name)? = rest.first { characterSet = name.lowercased() }
+        // The name of a collation begins with that of its character set.
+        case "SET", "CHARSET", "COLLATE":
+          if characterSet == nil, case .word(let name)? = rest.first {
+            characterSet = name.prefix { $0 != "_" }.lowercased()
+          }
         // Its text may have any words.
         case "COMMENT": rest = rest.dropFirst()
         case "DEFAULT":
-          let value = rest.popFirst()
-          switch value {
+          switch rest.first {
           case .text(let text)?: defaultValue = Array(text.utf8)
           case .word(let word)? where word.uppercased().hasPrefix("CURRENT_TIMESTAMP"): defaultValue = now
           case .word(let word)? where word.uppercased() != "NULL": defaultValue = Array(word.utf8)

@@ -10,6 +10,8 @@ public struct MySQLColumn: Hashable, Sendable {
   public var size = 0
   /// The digits of a decimal after the point.
   public var decimals = 0
+  /// The maximum number of characters of a `char` or `varchar`; 0 for other types.
+  public var length = 0
   /// The character set of a text column; empty for others.
   public var characterSet = ""
   /// The values of an enumeration or a set.
@@ -46,9 +48,25 @@ extension MySQLColumn {
     case "enum", "set": labels = Self.labels(in: definition)
     default: characterSet = row[8] ?? ""
     }
+    setLength(bytes: number(row[6]))
     // MariaDB's types for addresses and UUIDs have a character set there, which their values do not need.
     if ["uuid", "inet4", "inet6", "json", "vector"].contains(type) { characterSet = "" }
     isUnsigned = type != "year" && definition.contains(" unsigned") && labels.isEmpty
+  }
+
+  var hasLength: Bool { type == "char" || type == "varchar" }
+
+  /// Sets `length` from the size in bytes, which is all that the binlog has.
+  mutating func setLength(bytes: Int) {
+    guard hasLength else { return }
+    let characterBytes =
+      switch characterSet {
+      case "utf8mb4", "utf16", "utf16le", "utf32", "gb18030": 4
+      case "utf8", "utf8mb3", "ujis", "eucjpms": 3
+      case "ucs2", "big5", "cp932", "euckr", "gb2312", "gbk", "sjis": 2
+      default: 1
+      }
+    length = bytes / characterBytes
   }
 
   /// The fields for `init(catalogue:)`. MySQL 8 names them in capitals.

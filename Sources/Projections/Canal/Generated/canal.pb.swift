@@ -97,6 +97,9 @@ public struct Varve_Canal_V1_Column: Protobuf.Message {
   /// Position in the primary key, from 1; 0: not part of it.
   public var keyPosition: UInt32 = 0
 
+  /// Characters of a `char` or `varchar`; 0: another type, or unknown.
+  public var length: UInt32 = 0
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.Column", [
@@ -109,6 +112,7 @@ public struct Varve_Canal_V1_Column: Protobuf.Message {
     .plain(7, .string, MemoryLayout<Self>.offset(of: \.characterSet)),
     .repeated(8, .string, MemoryLayout<Self>.offset(of: \.labels)),
     .plain(9, .uint32, MemoryLayout<Self>.offset(of: \.keyPosition)),
+    .plain(10, .uint32, MemoryLayout<Self>.offset(of: \.length)),
   ])
 }
 

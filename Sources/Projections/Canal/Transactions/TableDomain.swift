@@ -72,6 +72,10 @@ public struct TableDomain: Domain {
     switch try await command.decide(tables) {
     case .failure(let refusal): return .refused(refusal)
     case .success(let writes):
+      for change in writes.changes {
+        let columns = projection.current(change.table)?.table.columns.map { ColumnLimits($0) } ?? []
+        if let violation = change.violation(of: columns) { return .refused(TransactionRefused(violation)) }
+      }
       var events = RowEvents(projection, tables, at: context.now)
       var reply = Reply()
       reply.ids = try await events.append(writes)
@@ -80,9 +84,12 @@ public struct TableDomain: Domain {
   }
 }
 
-/// The transaction's own code has refused it, and knows the reason.
+/// The refusal of a transaction.
 public struct TransactionRefused: Error, Equatable, Sendable {
-  public init() {}
+  /// Nil if the transaction's own code has refused it, and knows the reason.
+  public let violation: ColumnViolation?
+
+  public init(_ violation: ColumnViolation? = nil) { self.violation = violation }
 }
 
 /// The events of a transaction.
@@ -92,8 +99,8 @@ private struct RowEvents {
   private let time: Int64
   private var events: [CanalEvent] = []
   private var ids: [Int64] = []
-  /// The next number of each table in which rows were inserted.
-  private var nextIDs: [String: Int64] = [:]
+  /// The last number of each table in which rows were inserted.
+  private var lastIDs: [String: Int64] = [:]
 
   init(_ projection: CanalProjection, _ tables: TableReader, at time: Int64) {
     self.projection = projection
@@ -190,20 +197,25 @@ private struct RowEvents {
     }
     var id: Int64 = 0
     if !idColumn.isEmpty {
-      id = try await nextID(of: mirror, idColumn)
-      nextIDs[name] = id + 1
-      row[try index(of: idColumn, in: mirror)] = .integer(id)
+      let column = try index(of: idColumn, in: mirror)
+      let last = try await lastID(of: mirror, idColumn)
+      guard last < ColumnLimits(mirror.columns[column]).range?.upperBound ?? .max else {
+        throw .statement(sql: "", reason: "the column \(idColumn) of \(name) has reached its largest value")
+      }
+      id = last + 1
+      lastIDs[name] = id
+      row[column] = .integer(id)
     }
     ids.append(id)
     append(table, before: nil, after: row)
   }
 
-  private func nextID(of table: MirroredTable, _ column: String) async throws(DatabaseError) -> Int64 {
-    if let next = nextIDs[table.name] { return next }
+  private func lastID(of table: MirroredTable, _ column: String) async throws(DatabaseError) -> Int64 {
+    if let last = lastIDs[table.name] { return last }
     let found = try await tables.rows(
       dynamic: "SELECT max(\(MirroredTable.quoted(column))) AS last FROM \(table.quotedName)", [])
-    guard case .integer(let last)? = found.rows.first?.first else { return 1 }
-    return last + 1
+    guard case .integer(let last)? = found.rows.first?.first else { return 0 }
+    return last
   }
 
   private func rows(
