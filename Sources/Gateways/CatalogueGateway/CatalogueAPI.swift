@@ -1,7 +1,6 @@
 import Core
 public import HTTP
 public import HTTPServer
-import JSON
 public import Observability
 public import Runtime
 
@@ -39,10 +38,12 @@ public struct CatalogueAPI: HTTPHandler {
       HTTPResponse(302, fields: ["Location": "https://github.com/bangumi/"])
     }
     routes.on(.get, "/docs", .hidden) { _, _ in DocumentationPage.response }
-    // The paths of the original's document; JSON is valid YAML.
-    for (path, target) in [
-      ("/openapi", "/openapi/"), ("/openapi/", "/docs"), ("/openapi/v0.yaml", "/openapi.json"),
-    ] {
+    // The paths of the original's document. JSON is valid YAML, and the router makes it from the finished routes.
+    let document = LockedValue(ByteBuffer())
+    routes.on(.get, "/openapi/v0.yaml", .hidden) { _, _ in
+      HTTPResponse(contentType: "application/yaml", body: document.withLock { $0 })
+    }
+    for (path, target) in [("/openapi", "/openapi/"), ("/openapi/", "/docs")] {
       routes.on(.get, RoutePattern(path), .hidden) { _, _ in HTTPResponse(302, fields: ["Location": target]) }
     }
     routes.on(.get, "/metrics", .hidden) { exchange, _ in
@@ -53,6 +54,7 @@ public struct CatalogueAPI: HTTPHandler {
         title: "Bangumi API", version: version, summary: "Subjects, people, episodes and collections",
         text: OperationDescriptions.information, tags: OperationDescriptions.tags))
     router = Router(routes, server: "catalogue", metrics: metrics, respondsToOptions: false)
+    document.withLock { [router] in $0 = router.openAPIDocument ?? ByteBuffer() }
   }
 
   public func respond(to exchange: inout Exchange) async throws(HTTPError) {
@@ -62,8 +64,6 @@ public struct CatalogueAPI: HTTPHandler {
 
 /// The routes with their endpoints.
 private struct Endpoints: Sendable {
-  private static let bodyBytesMaximum = 1 << 20
-
   let store: CatalogueStore
   let engine: any SearchEngine
   let timeline: (any MessageSender)?
@@ -198,7 +198,7 @@ private struct Endpoints: Sendable {
         }
         let request = try request(exchange, context)
         try request.require(scope: scope)
-        let bytes = try await exchange.decodedBody(limit: Self.bodyBytesMaximum)
+        let bytes = try await exchange.decodedBody(limit: RequestBody.bytesMaximum)
         return try await body(request, try RequestBody(parsing: bytes, members: members))
       }
     }
@@ -275,16 +275,13 @@ private struct Endpoints: Sendable {
     func search(
       _ path: RoutePattern, _ id: String,
       _ body:
-        @escaping @Sendable (CatalogueRequest, JSONValue, Page, any SearchEngine) async throws -> HTTPResponse
+        @escaping @Sendable (CatalogueRequest, RequestBody, Page, any SearchEngine) async throws -> HTTPResponse
     ) {
       routes.post(path, OperationDescriptions.operation(id)) { exchange, context in
         let request = try request(exchange, context)
         let page = try request.searchPage()
-        let bytes = try await exchange.decodedBody(limit: Self.bodyBytesMaximum)
-        guard let json = try? JSONValue(parsing: bytes.readable), case .object = json else {
-          throw HTTPError.malformedJSON("the body")
-        }
-        return try await body(request, json, page, engine)
+        let bytes = try await exchange.decodedBody(limit: RequestBody.bytesMaximum)
+        return try await body(request, try RequestBody(parsing: bytes), page, engine)
       }
     }
     search("/search/subjects", "searchSubjects") { try await $0.searchSubjects($1, $2, $3) }

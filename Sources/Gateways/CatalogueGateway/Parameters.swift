@@ -70,6 +70,8 @@ extension UInt32 {
 
 /// The part of a list that a caller asks for.
 struct Page: Sendable {
+  private static let offsetMaximum = Int(Int32.max)
+
   let limit: Int
   let offset: Int
 
@@ -90,6 +92,9 @@ struct Page: Sendable {
     self.limit = min(limit, maximum)
     offset = try number("offset") ?? 0
     if offset < 0 { throw .badRequest("offset should be greater than or equal to 0") }
+    if offset > Self.offsetMaximum {
+      throw .badRequest("offset should be less than or equal to \(Self.offsetMaximum)")
+    }
   }
 
   func check(total: Int64) throws(HTTPError) {

@@ -16,12 +16,16 @@ struct Viewer: Sendable {
   /// Nil for tokens from before there were scopes, which allow everything.
   var scopes: Set<String>? = []
 
-  func allowsNSFW(at now: Int64) -> Bool { id != 0 && now - registeredAt >= Self.adultSeconds }
+  func allowsNSFW(at now: Int64) -> Bool { id != 0 && registeredAt <= now - Self.adultSeconds }
 
-  /// The scopes of a token, as the database has them.
+  /// The scopes of a token, as the database has them. A malformed value allows nothing.
   static func scopes(_ stored: String) -> Set<String>? {
     if stored.isEmpty { return nil }
-    guard case .object(let object)? = try? JSONValue(parsing: ByteBuffer(stored).readable) else { return [] }
+    guard let json = try? JSONValue(parsing: stored) else { return [] }
+    if json == .null { return nil }
+    guard let object = json.object, object.members.allSatisfy({ [.bool, .null].contains($0.value.kind) }) else {
+      return []
+    }
     return Set(object.members.filter { $0.value.bool == true }.map(\.key))
   }
 }
@@ -32,6 +36,7 @@ enum ViewerKey: RouteContextKey { typealias Value = Viewer }
 struct AccessTokenMiddleware: Middleware {
   private static let cacheSeconds: Int64 = 600
   private static let cachedMaximum = 10_000
+  private static let headerBytesMaximum = 1024
 
   private struct Cached {
     var viewer: Viewer
@@ -50,7 +55,7 @@ struct AccessTokenMiddleware: Middleware {
   func respond(
     to exchange: inout Exchange, in context: inout RouteContext, next: Next
   ) async throws(HTTPError) -> HTTPResponse? {
-    if let header = exchange.request.fields["authorization"] {
+    if let header = exchange.request.fields["authorization"], !header.isEmpty {
       context[ViewerKey.self] = try await viewer(header, on: exchange.loop)
     }
     return try await next.respond(to: &exchange, in: &context)
@@ -58,6 +63,7 @@ struct AccessTokenMiddleware: Middleware {
 
   private func viewer(_ header: String, on loop: EventLoop) async throws(HTTPError) -> Viewer {
     func refused(_ reason: String) -> HTTPError { HTTPError(401, code: "token", reason) }
+    guard header.utf8.count <= Self.headerBytesMaximum else { throw refused("access token is too long") }
     let parts = header.split(separator: " ", maxSplits: 1, omittingEmptySubsequences: false)
     guard parts.count == 2 else {
       throw refused("invalid http Authorization header, missing scope or missing token")

@@ -22,8 +22,7 @@ struct CatalogueParts: Sendable {
     on store: CatalogueStore, timeline: (any MessageSender)?, group: EventLoopGroup, metrics: MetricRegistry,
     logger: Logger, time: some TimeSource
   ) throws -> (api: CatalogueAPI, search: EmbeddedSearch?) {
-    let search =
-      searchURL == nil ? EmbeddedSearch(store, blocking: group.pool, logger: logger, time: time) : nil
+    let search = searchURL == nil ? try EmbeddedSearch(store, logger: logger, time: time) : nil
     let engine: any SearchEngine =
       try search
       ?? Meilisearch(

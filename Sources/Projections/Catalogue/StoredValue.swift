@@ -38,6 +38,8 @@ public enum StoredValueError: Error, Equatable, Sendable {
 }
 
 /// The escapes of HTML, in which the database has names and texts.
+///
+/// Both directions work on Unicode scalars. A `Character` may join `<` or `"` with a mark next to it, which a browser does not.
 public enum HTMLText {
   private static let names: [Substring: String] = [
     "amp": "&", "lt": "<", "gt": ">", "quot": "\"", "apos": "'", "nbsp": "\u{a0}", "hellip": "…",
@@ -50,13 +52,13 @@ public enum HTMLText {
   public static func unescape(_ text: String) -> String {
     guard text.utf8.contains(UInt8(ascii: "&")) else { return text }
     var output = ""
-    var rest = text[...]
+    var rest = text.unicodeScalars[...]
     while let start = rest.firstIndex(of: "&") {
-      output += rest[..<start]
+      output.unicodeScalars += rest[..<start]
       rest = rest[start...]
       // The longest reference has ten characters: &#x10ffff;
       guard let end = rest.prefix(12).firstIndex(of: ";"),
-        let character = character(rest[rest.index(after: start)..<end])
+        let character = character(Substring(rest[rest.index(after: start)..<end]))
       else {
         output.append("&")
         rest = rest.dropFirst()
@@ -65,7 +67,7 @@ public enum HTMLText {
       output += character
       rest = rest[rest.index(after: end)...]
     }
-    return output + rest
+    return output + String(rest)
   }
 
   private static func character(_ reference: Substring) -> String? {
@@ -81,14 +83,14 @@ public enum HTMLText {
   public static func escape(_ text: String, apostrophe: String = "&#39;", quote: String = "&quot;") -> String
   {
     var output = ""
-    for character in text {
-      switch character {
+    for scalar in text.unicodeScalars {
+      switch scalar {
       case "&": output += "&amp;"
       case "<": output += "&lt;"
       case ">": output += "&gt;"
       case "\"": output += quote
       case "'": output += apostrophe
-      default: output.append(character)
+      default: output.unicodeScalars.append(scalar)
       }
     }
     return output

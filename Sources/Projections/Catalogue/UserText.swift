@@ -1,7 +1,8 @@
 import CUtf8proc
 import Glibc
 
-/// Checks and normalization of texts that users write.
+/// Checks and normalization of texts that users write. Normalization takes quadratic time for a run of combining marks, so
+/// callers limit the length first.
 public enum UserText {
   /// NFKC: characters that only look different become the same, such as full-width letters.
   public static func compatible(_ text: String) -> String {
@@ -25,12 +26,20 @@ public enum UserText {
     }
   }
 
-  /// True if all characters can be seen, except for line breaks, tabs and the joiners of emoji.
+  /// The text without white space at both ends.
+  public static func trimmed(_ text: String) -> String {
+    var scalars = text.unicodeScalars.drop(while: \.properties.isWhitespace)
+    while scalars.last?.properties.isWhitespace == true { scalars.removeLast() }
+    return String(scalars)
+  }
+
+  /// True if all characters can be seen, except for ASCII spaces, line breaks, tabs and the joiners of emoji.
   public static func isPrintable(_ text: String) -> Bool {
     text.unicodeScalars.allSatisfy { scalar in
-      if ["\n", "\r", "\t", "\u{200d}"].contains(scalar) { return true }
+      if [" ", "\n", "\r", "\t", "\u{200d}"].contains(scalar) { return true }
       switch scalar.properties.generalCategory {
-      case .control, .format, .surrogate, .privateUse, .unassigned, .lineSeparator, .paragraphSeparator:
+      case .control, .format, .surrogate, .privateUse, .unassigned, .spaceSeparator, .lineSeparator,
+        .paragraphSeparator:
         return false
       default: return true
       }

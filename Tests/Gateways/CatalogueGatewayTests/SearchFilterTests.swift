@@ -1,12 +1,11 @@
 import Core
 import HTTP
-import JSON
 import Testing
 
 @testable import CatalogueGateway
 
 @Suite("Filters of searches") struct SearchFilterTests {
-  private func json(_ text: String) throws -> JSONValue { try JSONValue(parsing: ByteBuffer(text).readable) }
+  private func json(_ text: String) throws -> RequestBody { try RequestBody(parsing: ByteBuffer(text)) }
 
   @Test func listsConditions() throws {
     let filter = try SearchFilter.subjects(
@@ -27,26 +26,32 @@ import Testing
   }
 
   @Test func hidesAdultEntries() throws {
-    #expect(try SearchFilter.subjects(nil, allowsNSFW: false).expressions == [["nsfw = false"]])
+    #expect(try SearchFilter.subjects(json("null"), allowsNSFW: false).expressions == [["nsfw = false"]])
     #expect(
       try SearchFilter.characters(json(#"{"nsfw":true}"#), allowsNSFW: false).expressions == [
         ["nsfw = false"]
       ])
     #expect(
       try SearchFilter.characters(json(#"{"nsfw":true}"#), allowsNSFW: true).expressions == [["nsfw = true"]])
-    #expect(try SearchFilter.characters(nil, allowsNSFW: true).expressions.isEmpty)
+    #expect(try SearchFilter.characters(json("null"), allowsNSFW: true).expressions.isEmpty)
   }
 
   @Test(arguments: [
-    #"{"rank":["5"]}"#, #"{"rank":["=>5"]}"#, #"{"rank":["=5.5"]}"#, #"{"rating":["<8.55"]}"#,
+    #"{"rank":["5"]}"#, #"{"rank":["=>5"]}"#, #"{"rank":["=5.5"]}"#, #"{"rating":["<8."]}"#,
     #"{"rank":["= 5 OR 1=1"]}"#,
     #"{"air_date":["2008-1-20"]}"#, #"{"air_date":["> 2008-01-20"]}"#, #"{"air_date":["=2008-01-20"]}"#,
     #"{"tag":"a"}"#,
     #"{"type":[256]}"#, #"{"type":["1"]}"#, #"{"nsfw":1}"#, "[]",
+    #"{"rank":[\#(Array(repeating: #"">0""#, count: 21).joined(separator: ","))]}"#,
+    #"{"tag":["\#(String(repeating: "a", count: 256))"]}"#,
   ])
-  func refusesOtherConditions(_ text: String) throws {
-    let filter = try json(text)
-    #expect(throws: HTTPError.self) { try SearchFilter.subjects(filter, allowsNSFW: true) }
+  func refusesOtherConditions(_ text: String) {
+    #expect(throws: HTTPError.self) { try SearchFilter.subjects(json(text), allowsNSFW: true) }
+  }
+
+  @Test func escapesQuotesWithCombiningMarks() throws {
+    let filter = try SearchFilter.persons(json(#"{"career":["\"\u0301"]}"#))
+    #expect(filter.expressions == [["career = \"\\\"\u{301}\""]])
   }
 
   @Test func quotesValues() {

@@ -109,6 +109,24 @@ import Testing
     #expect(throws: error) { try rows(Self.table + statement) }
   }
 
+  @Test(
+    "A text column has its length, and its own character set or that of the table",
+    arguments: [
+      ("varchar(30)", "", "30 utf8mb4"), ("char", "ENGINE=MyISAM DEFAULT CHARSET=utf8", "1 utf8"),
+      ("text", "DEFAULT CHARACTER SET = latin1 COMMENT='CHARSET x'", "0 latin1"),
+      ("varchar(5) CHARACTER SET utf8mb4 DEFAULT NULL", "DEFAULT CHARSET=utf8", "5 utf8mb4"),
+      ("varchar(5) COLLATE utf8mb3_bin", "DEFAULT CHARSET=latin1", "5 utf8mb3"),
+      ("int(10)", "DEFAULT CHARSET=utf8", "0 "),
+    ])
+  func limits(_ definition: String, _ options: String, _ expected: String) throws {
+    var reader = DumpReader(database: "shop", now: "")
+    var text: ByteBuffer? = ByteBuffer("CREATE TABLE t (`a` \(definition)) \(options);")
+    reader.begin { text.take() }
+    var columns: [MySQLColumn] = []
+    if case .table(let table)? = try reader.next() { columns = table.columns }
+    #expect(columns.map { "\($0.length) \($0.characterSet)" } == [expected])
+  }
+
   @Test("The key is the primary key, or a unique key without NULL")
   func keys() throws {
     func key(_ keys: String) throws -> [String] {

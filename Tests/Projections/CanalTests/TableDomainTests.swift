@@ -109,6 +109,11 @@ import Testing
       await #expect(throws: CommandError<TransactionRefused>.refused(TransactionRefused())) {
         try await domain.submit(TableDomain.Command(key: Self.user) { _ in .failure(TransactionRefused()) })
       }
+      let violation = await #expect(throws: CommandError<TransactionRefused>.self) {
+        try await submit(domain) { $0.insert("items", id: "id", ["kind": .number(1 << 31)]) }
+      }
+      let limits = ColumnLimits(name: "kind", type: "int", isUnsigned: false, length: 0, characterSet: "")
+      #expect(violation == .refused(TransactionRefused(limits.violation(by: .number(1 << 31)))))
       // Rows without a key value would replace each other; tables and columns have to exist.
       for body: @Sendable (inout RowWrites) -> Void in [
         { $0.insert("items", ["kind": 1]) }, { $0.insert("others", id: "id", [:]) },

@@ -28,6 +28,23 @@ import Testing
     #expect(result.total == ids.count)
   }
 
+  @Test(arguments: [(Int.max, 10, 0), (1, Int.max, 3), (Int.max, Int.max, 0), (1000, 20, 0)])
+  func pagesAtTheEndsOfTheirRanges(_ offset: Int, _ limit: Int, _ count: Int) throws {
+    var query = DocumentIndex.Query("")
+    (query.offset, query.limit) = (offset, limit)
+    let result = try Self.index().search(query)
+    #expect(result.ids.count == count && result.total == 4)
+  }
+
+  @Test(
+    arguments: [
+      ("lalouch", [2]), ("lelouh", [2]), ("xlelouch", [2]), ("xlelouchx", [2]), ("lellouuch", [2]),
+      ("lalauch", []), ("xlalouchx", []),
+    ] as [(String, [Int64])])
+  func allowsOneTypingErrorAndTwoInLongWords(_ keyword: String, _ ids: [Int64]) throws {
+    #expect(try Self.index().search(DocumentIndex.Query(keyword)).ids == ids)
+  }
+
   @Test func filtersAndSorts() throws {
     let index = try Self.index()
     var query = DocumentIndex.Query("")

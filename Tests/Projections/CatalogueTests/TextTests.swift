@@ -14,8 +14,14 @@ import Testing
   @Test(arguments: ["0123456789abcdEfg\t、\n 汉字", "a\r\nb", "😀👨‍👩‍👧", ""])
   func acceptsPrintableText(_ text: String) { #expect(UserText.isPrintable(text)) }
 
-  @Test(arguments: ["\u{202c}", "a\u{202d}b", "\u{0}", "\u{1}", "\u{feff}", "\u{e000}"])
+  @Test(arguments: ["\u{202c}", "a\u{202d}b", "\u{0}", "\u{1}", "\u{feff}", "\u{e000}", "\u{3000}", "\u{a0}"])
   func refusesInvisibleText(_ text: String) { #expect(!UserText.isPrintable(text)) }
+
+  @Test(arguments: [("\u{d4e}<b>", "\u{d4e}&lt;b&gt;"), ("\"\u{301}", "&quot;\u{301}")])
+  func escapesHTMLNextToCombiningCharacters(_ text: String, _ escaped: String) {
+    #expect(HTMLText.escape(text) == escaped)
+    #expect(HTMLText.unescape(escaped) == text)
+  }
 
   @Test func normalizes() {
     #expect(UserText.compatible("ｱﾆﾒ①　x") == "アニメ1 x")

@@ -35,6 +35,27 @@ import Testing
     #"{"op":"subject","message":{"uid":1,"subject":{"id":\#(id),"type":\#(type)},"collect":{"id":4,"type":\#(collection),"rate":8,"comment":"\#(comment)"},"createdAt":NOW,"source":5}}"#
   }
 
+  @Test(arguments: ["-9223372036854775808", "-1", "4294967296", "1e99", "1.5", #""1""#])
+  func refusesNumbersOutOfRange(_ number: String) {
+    for (member, rest) in [("createdAt", #""mid":5"#), ("mid", #""createdAt":1"#)] {
+      let json = #"{"op":"daily","message":{"uid":1,"type":2,"\#(member)":\#(number),\#(rest)}}"#
+      #expect(throws: TimelineMessageError.outOfRange(member: member)) { try rules(json) }
+    }
+  }
+
+  @Test func beginsAnotherEntryAfterAFullOne() throws {
+    let comment = String(repeating: "a", count: 8000)
+    var entry = try #require(try self.entry((0, Self.subject(0, 2))))
+    var items = 1
+    while items < 100,
+      case .update(let memo, _, _) = try rules(Self.subject(items, 2, comment: comment)).change(after: entry)
+    {
+      (entry.memo, entry.isBatch) = (memo, true)
+      items += 1
+    }
+    #expect(items == 34)
+  }
+
   @Test func addsSubject() throws {
     let entry = try #require(try entry((0, Self.subject(8, 2, comment: "<it's> & \\\"fine\\\""))))
     #expect((entry.category, entry.type, entry.related, entry.createdAt) == (3, 6, "8", Self.start))

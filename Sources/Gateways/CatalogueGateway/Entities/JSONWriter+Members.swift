@@ -47,9 +47,8 @@ extension JSONWriter {
   /// Writes a whole number without a point, and others in the shortest form.
   mutating func member(_ name: StaticString, float value: Float) {
     key(name)
-    // The database has finite numbers only.
-    do throws(JSONError) { try value == value.rounded() ? integer(Int64(value)) : float(value) } catch {
-      null()
-    }
+    if let whole = Int64(exactly: value) { return integer(whole) }
+    // The difference of two large numbers may be infinite.
+    do throws(JSONError) { try float(value) } catch { null() }
   }
 }

@@ -45,7 +45,7 @@ struct Subject {
     "subject_on_hold", "subject_dropped", "subject_wish", "subject_collect", "subject_doing",
   ]
 
-  var collectionTotal: Int64 { Self.counters.reduce(0) { $0 + row.number($1) } }
+  var collectionTotal: Int64 { Self.counters.reduce(0) { $0 + row.count($1) } }
 
   var tags: [Tag] {
     guard case .array(let members)? = try? PHPValue(stored: row.text("field_tags")) else { return [] }
@@ -58,7 +58,7 @@ struct Subject {
     }
   }
 
-  var ratings: [Int64] { (1...10).map { row.number("field_rate_\($0)") } }
+  var ratings: [Int64] { (1...10).map { row.count("field_rate_\($0)") } }
 
   func writeTags(_ tags: some Collection<Tag>, to writer: inout JSONWriter) {
     writer.key("tags")

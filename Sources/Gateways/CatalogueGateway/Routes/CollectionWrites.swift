@@ -6,6 +6,7 @@ import JSON
 
 /// Changes of a user's collections.
 extension CatalogueRequest {
+  private static let episodesMaximum = 10_000
   private static let notAllowed = "you are not allowed to do this"
   fileprivate static let notCollected = "you need to add subject to your collection first"
 
@@ -46,7 +47,7 @@ extension CatalogueRequest {
 
   func changeEpisodes(_ body: RequestBody) async throws(HTTPError) -> HTTPResponse {
     let id = try id("subject_id")
-    let ids = try body.list("episode_id") { $0.number?.int64 } ?? []
+    let ids = try body.numbers("episode_id", countMaximum: Self.episodesMaximum)
     let type = try body.number("type", in: 0...3) ?? 0
     if ids.isEmpty { throw .badRequest("episode_id is required") }
     _ = try await transact { call, writes throws(HTTPError) in
@@ -67,7 +68,7 @@ extension CatalogueRequest {
   }
 
   func changeEpisode(_ body: RequestBody) async throws(HTTPError) -> HTTPResponse {
-    guard let type = try body.number("type", in: 0...3) else { throw .malformedJSON("type") }
+    let type = try body.number("type", in: 0...3) ?? 0
     _ = try await transact { call, writes throws(HTTPError) in
       let (episode, subject) = try await call.existingEpisode()
       try await call.store([episode.id], type, of: subject, in: &writes)
@@ -105,7 +106,7 @@ extension CatalogueRequest {
         if !isStored { throw .missing("\(kind) not collected") }
         writes.delete("chii_person_collects", where: condition)
       }
-      let count = max(0, mono.number(counter) + (isCollected ? 1 : -1))
+      let count = max(0, mono.count(counter) + (isCollected ? 1 : -1))
       writes.update(
         "chii_\(kind)s", where: ["\(kind.prefix)_id": .number(id)], [counter: .number(count)])
     }

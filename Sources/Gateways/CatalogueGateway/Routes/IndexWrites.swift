@@ -7,9 +7,7 @@ import JSON
 /// Changes of indices by their creators, and their collections.
 extension CatalogueRequest {
   func createIndex(_ body: RequestBody) async throws(HTTPError) -> HTTPResponse {
-    let (title, description) = (
-      try body.printableText("title") ?? "", try body.printableText("description") ?? ""
-    )
+    let (title, description) = (try body.indexText("title"), try body.indexText("description"))
     let (_, ids) = try await transact { call, writes throws(HTTPError) in
       writes.insert(
         "chii_index", id: "idx_id",
@@ -23,9 +21,7 @@ extension CatalogueRequest {
   }
 
   func editIndex(_ body: RequestBody) async throws(HTTPError) -> HTTPResponse {
-    let (title, description) = (
-      try body.printableText("title") ?? "", try body.printableText("description") ?? ""
-    )
+    let (title, description) = (try body.indexText("title"), try body.indexText("description"))
     if title.isEmpty && description.isEmpty { throw .badRequest("request data is empty") }
     _ = try await transact { call, writes throws(HTTPError) in
       let id = try await call.ownIndex()
@@ -39,7 +35,7 @@ extension CatalogueRequest {
 
   /// Adds a subject to an index, or changes its order and comment.
   func putIndexSubject(_ body: RequestBody, subject id: Int64) async throws(HTTPError) -> HTTPResponse {
-    let (comment, order) = (try body.printableText("comment") ?? "", try body.number("sort") ?? 0)
+    let (comment, order) = (try body.indexText("comment"), try body.number("sort") ?? 0)
     return try await transact { call, writes throws(HTTPError) in
       let index = try await call.ownIndex()
       guard let subject = try await call.subjects([id])[id] else { throw .missing("subject not found") }

@@ -2,39 +2,31 @@ import Catalogue
 import Core
 import HTTP
 import HTTPServer
-import JSON
 
 /// Searches. The engine finds ids, and the rows come from the tables.
 extension CatalogueRequest {
   private static let limitMaximum = 20
+  /// The length of the longest name of a subject.
+  private static let keywordCharactersMaximum = 512
   private static let sorts = [
     "score": (attribute: "score", isDescending: true), "heat": ("heat", true), "rank": ("rank", false),
   ]
 
-  private func keyword(_ body: JSONValue) throws(HTTPError) -> String {
-    switch body["keyword"] {
-    case nil, .null?: return ""
-    case .string(let text)?: return text
-    default: throw .malformedJSON("keyword")
-    }
+  private func keyword(_ body: RequestBody) throws(HTTPError) -> String {
+    try body.text("keyword", charactersMaximum: Self.keywordCharactersMaximum) ?? ""
   }
 
   func searchPage() throws(HTTPError) -> Page {
     try Page(query, limit: 10, maximum: Self.limitMaximum, isClamped: true)
   }
 
-  func searchSubjects(_ body: JSONValue, _ page: Page, _ engine: any SearchEngine) async throws(HTTPError)
+  func searchSubjects(_ body: RequestBody, _ page: Page, _ engine: any SearchEngine) async throws(HTTPError)
     -> HTTPResponse
   {
-    let filter = try SearchFilter.subjects(body["filter"], allowsNSFW: allowsNSFW)
-    var sort: (attribute: String, isDescending: Bool)?
-    switch body["sort"] {
-    case nil, .null?, .string("")?, .string("match")?: break
-    case .string(let name)?:
-      guard let known = Self.sorts[name] else { throw .badRequest("sort not supported") }
-      sort = known
-    default: throw .malformedJSON("sort")
-    }
+    let filter = try SearchFilter.subjects(body.object("filter"), allowsNSFW: allowsNSFW)
+    let name = try body.text("sort", charactersMaximum: Self.keywordCharactersMaximum) ?? ""
+    let sort = Self.sorts[name]
+    if sort == nil && !["", "match"].contains(name) { throw .badRequest("sort not supported") }
     let (ids, total) = try await engine.search(
       CatalogueSearch(index: .subjects, keyword: try keyword(body), filter: filter, sort: sort, page: page))
     return try await read { call throws(HTTPError) in
@@ -46,12 +38,12 @@ extension CatalogueRequest {
   }
 
   func searchMonos(
-    _ kind: MonoKind, _ body: JSONValue, _ page: Page, _ engine: any SearchEngine
+    _ kind: MonoKind, _ body: RequestBody, _ page: Page, _ engine: any SearchEngine
   ) async throws(HTTPError) -> HTTPResponse {
     let filter =
       kind == .character
-      ? try SearchFilter.characters(body["filter"], allowsNSFW: allowsNSFW)
-      : try SearchFilter.persons(body["filter"])
+      ? try SearchFilter.characters(body.object("filter"), allowsNSFW: allowsNSFW)
+      : try SearchFilter.persons(body.object("filter"))
     let index: SearchIndex = kind == .character ? .characters : .persons
     let (ids, total) = try await engine.search(
       CatalogueSearch(index: index, keyword: try keyword(body), filter: filter, sort: nil, page: page))

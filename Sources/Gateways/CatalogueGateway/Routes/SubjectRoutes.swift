@@ -129,6 +129,9 @@ extension Call {
 
 /// Lists of subjects.
 extension CatalogueRequest {
+  /// The platform is part of the key under which a list is kept in memory.
+  private static let platformBytesMaximum = 255
+
   func getSubjects() async throws(HTTPError) -> HTTPResponse {
     let page = try Page(query)
     let type = try Parameter.subjectType(query["type"]) ?? 0
@@ -151,6 +154,7 @@ extension CatalogueRequest {
       condition = condition + " AND subject_series = \(isSeries ? 1 : 0)"
     }
     if type == 4, let platform = query["platform"], !platform.isEmpty {
+      guard platform.utf8.count <= Self.platformBytesMaximum else { throw .badRequest("platform is too long") }
       condition = condition + " AND instr(lower(field_infobox), lower(\("[\(platform)]"))) > 0"
     }
     if let year = try number("year", in: 1900...3000) { condition = condition + " AND field_year = \(year)" }

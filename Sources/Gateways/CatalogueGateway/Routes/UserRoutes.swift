@@ -188,10 +188,10 @@ extension Call {
     let total = try await tables.count(condition)
     let states = try await episodeStates(of: subject.id)
     let first = try await firstEpisode(of: subject.id)
-    return try await self.page(page, total: total) { () throws(HTTPError) in
-      try await tables.rows(
-        "SELECT \(Episode.columns) \(condition) ORDER BY ep_disc, ep_type, ep_sort\(page.sql)")
-    } _: { row, writer in
+    let rows = try await tables.rows(
+      "SELECT \(Episode.columns) \(condition) ORDER BY ep_disc, ep_type, ep_sort\(page.sql)")
+    // Unlike other lists, this one has empty pages after its end, and clients read until they get one.
+    return self.page(page, total: total, rows) { row, writer in
       let episode = Episode(row: row)
       write(episode, states[episode.id], first: first, to: &writer)
     }

@@ -9,17 +9,20 @@ public final class EmbeddedSearch: SearchEngine {
   private static let refreshInterval = Duration.seconds(600)
   private static let retryDelay = Duration.seconds(10)
   private static let rowsMaximum = 1000
+  /// A build takes one of the threads.
+  private static let threads = min(max(EventLoopGroup.coreCount, 2), 8)
+  private static let waitingSearchesMaximum = 128
 
   private let store: CatalogueStore
+  /// Runs searches and builds. Anybody may search, so the log and other services must never wait for these threads.
   private let blocking: BlockingPool
   private let logger: Logger
   private let time: any TimeSource
   private let indexes = LockedValue<[SearchIndex: DocumentIndex]>([:])
 
-  /// - Parameter blocking: runs searches and builds indexes, which would keep an event loop busy.
-  public init(_ store: CatalogueStore, blocking: BlockingPool, logger: Logger, time: any TimeSource) {
+  public init(_ store: CatalogueStore, logger: Logger, time: any TimeSource) throws(ThreadError) {
     self.store = store
-    self.blocking = blocking
+    blocking = try BlockingPool(name: "search", threads: Self.threads, queueLimit: Self.waitingSearchesMaximum)
     self.logger = logger
     self.time = time
   }

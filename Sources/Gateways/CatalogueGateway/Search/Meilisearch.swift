@@ -5,9 +5,7 @@ public import HTTPClient
 import JSON
 
 struct SearchEngineError: Error, CustomStringConvertible {
-  let status: HTTPStatus
-
-  var description: String { "the search engine responded \(status.code)" }
+  let description: String
 }
 
 /// The search engine Meilisearch, which has the ids of subjects, characters and persons.
@@ -53,11 +51,14 @@ public struct Meilisearch: SearchEngine {
       let response = try await client.execute(request)
       let bytes = try await response.collect(limit: Self.responseBytesMaximum)
       guard response.status == 200 else {
-        throw HTTPError.internalFailure(SearchEngineError(status: response.status))
+        throw SearchEngineError(description: "the search engine responded \(response.status.code)")
       }
       let json = try JSONValue(parsing: bytes.readable)
-      let ids = (json["hits"]?.array ?? []).compactMap { $0["id"]?.number?.int64 }
-      return (ids, json["estimatedTotalHits"]?.number?.int64 ?? 0)
+      guard let hits = json["hits"]?.array else {
+        throw SearchEngineError(description: "the search engine's response has no hits")
+      }
+      let ids = hits.prefix(search.page.limit).compactMap { $0["id"]?.number?.int64 }
+      return (ids, max(0, json["estimatedTotalHits"]?.number?.int64 ?? 0))
     } catch {
       throw .response(to: error)
     }

@@ -1,10 +1,12 @@
 import Catalogue
 import HTTP
-import JSON
 
 /// The filter of a search: all lists must match, by one of their conditions each.
 struct SearchFilter {
   typealias Query = DocumentIndex.Query
+
+  /// The limit for each member of a filter. Every value costs a pass over all documents.
+  fileprivate static let valuesMaximum = 20
 
   struct Condition {
     /// In the language of Meilisearch.
@@ -29,14 +31,13 @@ struct SearchFilter {
   }
 
   /// - Parameter allowsNSFW: true if the user may see NSFW entries.
-  static func subjects(_ json: JSONValue?, allowsNSFW: Bool) throws(HTTPError) -> SearchFilter {
-    let members = try Members(json)
+  static func subjects(_ members: RequestBody, allowsNSFW: Bool) throws(HTTPError) -> SearchFilter {
     var filter = SearchFilter()
-    for text in try members.texts("air_date") {
+    for text in try members.conditions("air_date") {
       let (comparison, date) = try date(text)
       filter.add("date \(comparison.rawValue) \(date)", .number(attribute: "date", comparison, Double(date)))
     }
-    let types = try members.numbers("type", maximum: 255)
+    let types = try members.numbers("type", countMaximum: valuesMaximum, in: 0...255)
     if !types.isEmpty {
       filter.conditions.append(
         types.map { type in
@@ -45,10 +46,10 @@ struct SearchFilter {
     }
     let isNSFW = try members.flag("nsfw")
     if !allowsNSFW || isNSFW == false { filter.add(flag: "nsfw", false) }
-    for tag in try members.texts("meta_tags") { filter.add("meta_tag", text: tag) }
-    for tag in try members.texts("tag") { filter.add("tag", text: tag) }
+    for tag in try members.conditions("meta_tags") { filter.add("meta_tag", text: tag) }
+    for tag in try members.conditions("tag") { filter.add("tag", text: tag) }
     for (member, name) in [("rank", "rank"), ("rating", "score"), ("rating_count", "rating_count")] {
-      for text in try members.texts(member) {
+      for text in try members.conditions(member) {
         guard let (comparison, number) = comparison(text, hasFraction: member == "rating") else {
           let digits = member == "rating" ? #"\d+(\.\d)?$"# : #"\d+$"#
           throw .badRequest(
@@ -61,21 +62,23 @@ struct SearchFilter {
     return filter
   }
 
-  static func characters(_ json: JSONValue?, allowsNSFW: Bool) throws(HTTPError) -> SearchFilter {
-    let isNSFW = try Members(json).flag("nsfw")
+  static func characters(_ members: RequestBody, allowsNSFW: Bool) throws(HTTPError) -> SearchFilter {
+    let isNSFW = try members.flag("nsfw")
     var filter = SearchFilter()
     if !allowsNSFW { filter.add(flag: "nsfw", false) } else if let isNSFW { filter.add(flag: "nsfw", isNSFW) }
     return filter
   }
 
-  static func persons(_ json: JSONValue?) throws(HTTPError) -> SearchFilter {
+  static func persons(_ members: RequestBody) throws(HTTPError) -> SearchFilter {
     var filter = SearchFilter()
-    for career in try Members(json).texts("career") { filter.add("career", text: career) }
+    for career in try members.conditions("career") { filter.add("career", text: career) }
     return filter
   }
 
   private static func quoted(_ text: String) -> String {
-    "\"" + text.flatMap { "\"\\".contains($0) ? ["\\", $0] : [$0] } + "\""
+    // As a `Character`, a quote with a combining mark would not be found.
+    let escaped = text.unicodeScalars.map { $0 == "\"" || $0 == "\\" ? "\\\($0)" : "\($0)" }
+    return "\"\(escaped.joined())\""
   }
 
   /// An operator and a number.
@@ -84,8 +87,7 @@ struct SearchFilter {
     guard let comparison = Query.Comparison(rawValue: String(symbols)) else { return nil }
     let number = text[symbols.endIndex...].drop { $0 == " " }
     let parts = number.split(separator: ".", omittingEmptySubsequences: false)
-    guard parts.count <= (hasFraction ? 2 : 1), parts.allSatisfy({ !$0.isEmpty && Self.isDigits($0) }),
-      parts.count < 2 || parts[1].count == 1
+    guard parts.count <= (hasFraction ? 2 : 1), parts.allSatisfy({ !$0.isEmpty && Self.isDigits($0) })
     else { return nil }
     return Double(number).map { (comparison, $0) }
   }
@@ -107,61 +109,11 @@ struct SearchFilter {
     }
     return (Query.Comparison(rawValue: symbols) ?? .equal, date)
   }
-
-  /// The members of a filter, which may be null.
-  private struct Members {
-    private let object: JSONObject
-
-    init(_ json: JSONValue?) throws(HTTPError) {
-      switch json {
-      case nil, .null?: object = JSONObject()
-      case .object(let object)?: self.object = object
-      default: throw .malformedJSON("filter")
-      }
-    }
-
-    private func list(_ name: String) throws(HTTPError) -> [JSONValue] {
-      switch object[name] {
-      case nil, .null?: []
-      case .array(let values)?: values
-      default: throw .malformedJSON(name)
-      }
-    }
-
-    func texts(_ name: String) throws(HTTPError) -> [String] {
-      var texts: [String] = []
-      for value in try list(name) {
-        guard let text = value.string else { throw .malformedJSON(name) }
-        texts.append(text)
-      }
-      return texts
-    }
-
-    func numbers(_ name: String, maximum: Int64) throws(HTTPError) -> [Int64] {
-      var numbers: [Int64] = []
-      for value in try list(name) {
-        guard let number = value.number?.int64, (0...maximum).contains(number) else {
-          throw .malformedJSON(name)
-        }
-        numbers.append(number)
-      }
-      return numbers
-    }
-
-    func flag(_ name: String) throws(HTTPError) -> Bool? {
-      switch object[name] {
-      case nil, .null?: nil
-      case .bool(let value)?: value
-      default: throw .malformedJSON(name)
-      }
-    }
-  }
 }
 
-extension HTTPError {
-  /// A body that is no JSON, or in which a member has another type.
-  static func malformedJSON(_ member: String) -> HTTPError {
-    HTTPError(
-      400, code: "json", "can't decode request body as json or value doesn't match expected type: \(member)")
+extension RequestBody {
+  /// The values of one member of a filter.
+  fileprivate func conditions(_ name: String) throws(HTTPError) -> [String] {
+    try texts(name, countMaximum: SearchFilter.valuesMaximum, charactersMaximum: 255) ?? []
   }
 }

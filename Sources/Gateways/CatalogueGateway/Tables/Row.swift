@@ -37,6 +37,9 @@ struct Row: Sendable {
     }
   }
 
+  /// A counter, limited to the range of Bangumi's own columns so that sums cannot overflow.
+  func count(_ name: String) -> Int64 { Int64(UInt32(clamping: number(name))) }
+
   func flag(_ name: String) -> Bool { number(name) != 0 }
 
   func float(_ name: String) -> Float {

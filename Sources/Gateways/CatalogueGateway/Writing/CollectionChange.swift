@@ -1,10 +1,11 @@
 import Catalogue
 import HTTP
-import JSON
 
 /// A change of a user's collection of a subject. Members that are nil stay as they are.
 struct CollectionChange: Equatable {
   private static let tagsMaximum = 10
+  /// This only bounds the work. The column of a tag's name has the real limit.
+  private static let tagCharactersMaximum = 255
   private static let commentCharactersMaximum = 380
   static let members: Set<String> = ["type", "rate", "comment", "tags", "private", "vol_status", "ep_status"]
 
@@ -22,38 +23,28 @@ struct CollectionChange: Equatable {
     isPrivate = try body.flag("private")
     volumes = try body.number("vol_status")
     episodes = try body.number("ep_status")
-    let tags = try body.list("tags") { $0.string }
-    let comment = try body.text("comment")
     if let rate, rate > 10 { throw .badRequest("rate overflow") }
-    if let tags { self.tags = try Self.checked(tags) }
-    if let comment { self.comment = try Self.checked(comment) }
-  }
-
-  private static func checked(_ tags: [String]) throws(HTTPError) -> [String] {
-    if tags.count > tagsMaximum { throw .badRequest("最多允许 \(tagsMaximum) 个标签") }
-    var checked: [String] = []
-    for tag in tags {
-      // A zero would end the text for the library that normalizes it.
-      guard UserText.isPrintable(tag) else { throw .badRequest("invalid tag: \(Parameter.quoted(tag))") }
-      let normalized = UserText.compatible(tag)
-      if normalized.unicodeScalars.count < 2 { throw .badRequest("tag 最短为两个字") }
-      guard UserText.isTag(normalized) else { throw .badRequest("invalid tag: \(Parameter.quoted(tag))") }
-      if !checked.contains(normalized) { checked.append(normalized) }
+    tags = try Self.tags(body)
+    comment = try body.text("comment", charactersMaximum: Self.commentCharactersMaximum) {
+      UserText.trimmed(UserText.canonical($0))
     }
-    return checked
-  }
-
-  private static func checked(_ comment: String) throws(HTTPError) -> String {
-    guard UserText.isPrintable(comment) else {
+    if let comment, !UserText.isPrintable(comment) {
       throw .badRequest("invisible character are included in comment")
     }
-    let normalized = UserText.canonical(comment)
-    let text = String(
-      normalized.drop(while: \.isWhitespace).reversed().drop(while: \.isWhitespace).reversed())
-    if text.unicodeScalars.count > commentCharactersMaximum {
-      throw .badRequest(
-        "comment too long, only allow less equal than \(commentCharactersMaximum) characters")
+  }
+
+  private static func tags(_ body: RequestBody) throws(HTTPError) -> [String]? {
+    if body.count(of: "tags") > tagsMaximum { throw .badRequest("最多允许 \(tagsMaximum) 个标签") }
+    let tags = try body.texts(
+      "tags", countMaximum: tagsMaximum, charactersMaximum: tagCharactersMaximum,
+      normalize: UserText.compatible)
+    guard let tags else { return nil }
+    var distinct: [String] = []
+    for tag in tags {
+      if tag.unicodeScalars.count < 2 { throw .badRequest("tag 最短为两个字") }
+      guard UserText.isTag(tag) else { throw .badRequest("invalid tag: \(Parameter.quoted(tag))") }
+      if !distinct.contains(tag) { distinct.append(tag) }
     }
-    return text
+    return distinct
   }
 }

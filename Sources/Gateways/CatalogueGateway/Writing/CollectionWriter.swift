@@ -59,7 +59,8 @@ struct CollectionWriter {
     if let volumes = change.volumes { values["interest_vol_status"] = .number(volumes) }
     if let episodes = change.episodes { values["interest_ep_status"] = .number(episodes) }
     let oldRate = old?.number("interest_rate") ?? 0
-    let rate = type == Self.isWish ? 0 : change.rate ?? oldRate
+    // A wish cannot be rated, but a collection that becomes a wish keeps its rating.
+    let rate = change.rate.map { type == Self.isWish ? 0 : $0 } ?? oldRate
     values["interest_rate"] = .number(rate)
     values["interest_private"] = .number(privacy)
     for column in Self.columns where column.type == type && isNewType {
@@ -237,7 +238,7 @@ private struct TagWriter {
       known[id].map { row in
         // The row is as it was before the transaction.
         let difference: Int64 = (changes.after.contains(id) ? 1 : 0) - (changes.before.contains(id) ? 1 : 0)
-        return Tag(name: row.text("tag_name"), results: row.number("tag_results") + difference, total: total)
+        return Tag(name: row.text("tag_name"), results: row.count("tag_results") + difference, total: total)
       }
     }
     var writer = JSONWriter()

@@ -61,7 +61,8 @@ public final class DocumentIndex: Sendable {
     let values = query.sort.flatMap { numbers[$0.attribute] }
     let sign: Double = query.sort?.isDescending == true ? -1 : 1
     let pattern = Array(keyword.utf8)
-    var results = Results(limit: min(query.offset + query.limit, Self.resultsMaximum))
+    let offset = min(query.offset, Self.resultsMaximum)
+    var results = Results(limit: offset + min(query.limit, Self.resultsMaximum - offset))
     names.withUnsafeBufferPointer { names in
       func add(_ document: Int, typos: Int) {
         if let accepted, !accepted[document] { return }
@@ -82,7 +83,7 @@ public final class DocumentIndex: Sendable {
         }
       }
     }
-    return (results.first.dropFirst(query.offset).map(\.id), min(results.total, Self.resultsMaximum))
+    return (results.first.dropFirst(offset).map(\.id), min(results.total, Self.resultsMaximum))
   }
 
   private struct Result: Comparable {
@@ -153,7 +154,7 @@ public final class DocumentIndex: Sendable {
     if scalars.count == 1 {
       found = (0..<UInt32(ids.count)).filter(hasWord)
     } else {
-      let lists = zip(scalars, scalars.dropFirst()).map { pairs[DocumentIndexBuilder.pair($0, $1)] ?? [] }
+      let lists = Set(zip(scalars, scalars.dropFirst()).map(DocumentIndexBuilder.pair)).map { pairs[$0] ?? [] }
       found = scalars.count == 2 ? lists[0] : Self.intersection(lists).filter(hasWord)
     }
     if !found.isEmpty || scalars.count < 5 { return (found, 0) }
@@ -245,22 +246,22 @@ extension UnsafeBufferPointer<UInt8> {
 
 enum EditDistance {
   /// True if one word becomes the other by at most `limit` inserted, removed or replaced letters.
+  ///
+  /// A search calls this for every known word, so it does not allocate. The time grows with three to the power of `limit`.
   static func isAtMost(_ limit: Int, _ left: [UInt8], _ right: String) -> Bool {
-    let right = Array(right.utf8)
+    var right = right
+    return left.withUnsafeBufferPointer { left in right.withUTF8 { isAtMost(limit, left[...], $0[...]) } }
+  }
+
+  private typealias Letters = Slice<UnsafeBufferPointer<UInt8>>
+
+  private static func isAtMost(_ limit: Int, _ left: Letters, _ right: Letters) -> Bool {
     if abs(left.count - right.count) > limit { return false }
-    var previous = Array(0...right.count)
-    for (row, letter) in left.enumerated() {
-      var current = [row + 1]
-      var smallest = row + 1
-      for (column, other) in right.enumerated() {
-        let distance = min(
-          previous[column] + (letter == other ? 0 : 1), previous[column + 1] + 1, current[column] + 1)
-        current.append(distance)
-        smallest = min(smallest, distance)
-      }
-      if smallest > limit { return false }
-      previous = current
-    }
-    return previous[right.count] <= limit
+    var (left, right) = (left, right)
+    while !left.isEmpty && left.first == right.first { (left, right) = (left.dropFirst(), right.dropFirst()) }
+    if left.isEmpty || right.isEmpty { return true }
+    return limit > 0
+      && (isAtMost(limit - 1, left.dropFirst(), right.dropFirst())
+        || isAtMost(limit - 1, left.dropFirst(), right) || isAtMost(limit - 1, left, right.dropFirst()))
   }
 }

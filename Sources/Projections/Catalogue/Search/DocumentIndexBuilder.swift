@@ -6,6 +6,8 @@ public struct DocumentIndexBuilder: Sendable {
   /// Follows each name. No name has this character.
   static let end: UInt8 = 1
   private static let wordBytes = 5...40
+  /// Aliases and tags come from columns of any length. Only this much of each is indexed.
+  private static let charactersMaximum = 512
 
   private let attributes: Set<String>
   private(set) var ids: [Int64] = []
@@ -24,7 +26,12 @@ public struct DocumentIndexBuilder: Sendable {
 
   /// The text for comparisons: without case, and without differences that only concern the looks.
   static func normalized(_ text: String) -> String {
-    UserText.compatible(text).lowercased().split { $0.isWhitespace || $0 == "\u{1}" }.joined(separator: " ")
+    UserText.compatible(shortened(text)).lowercased().split { $0.isWhitespace || $0 == "\u{1}" }
+      .joined(separator: " ")
+  }
+
+  private static func shortened(_ text: String) -> String {
+    text.utf8.count <= charactersMaximum ? text : String(text.unicodeScalars.prefix(charactersMaximum))
   }
 
   static func pair(_ first: Unicode.Scalar, _ second: Unicode.Scalar) -> UInt64 {
@@ -59,7 +66,8 @@ public struct DocumentIndexBuilder: Sendable {
         }
       numbers[attribute]?.append(value)
       for text in json[attribute]?.array ?? [] {
-        if let text = text.string { texts[attribute, default: [:]][text, default: []].append(number) }
+        guard let text = text.string else { continue }
+        texts[attribute, default: [:]][Self.shortened(text), default: []].append(number)
       }
     }
   }

@@ -70,7 +70,7 @@ public enum SearchDocument {
   /// - Returns: a JSON object; nil for a subject that was merged, removed or locked.
   public static func subject(_ row: NamedRow) -> ByteBuffer? {
     if number(row["field_redirect"]) != 0 || number(row["subject_ban"]) != 0 { return nil }
-    let ratings = (1...10).map { number(row["field_rate_\($0)"]) }
+    let ratings = (1...10).map { count(row["field_rate_\($0)"]) }
     let total = ratings.reduce(0, +)
     let nameCN = HTMLText.unescape(row["subject_name_cn"] ?? "")
     let wiki = WikiText(stored: row["field_infobox"] ?? "")
@@ -100,7 +100,7 @@ public enum SearchDocument {
     writer.integer(total)
     writer.key("heat")
     let counts = ["subject_wish", "subject_collect", "subject_doing", "subject_on_hold", "subject_dropped"]
-    writer.integer(counts.reduce(0) { $0 + number(row[$1]) })
+    writer.integer(counts.reduce(0) { $0 + count(row[$1]) })
     writer.key("rank")
     writer.integer(total == 0 ? 0 : number(row["field_rank"]))
     let platform = number(row["subject_platform"])
@@ -172,6 +172,9 @@ public enum SearchDocument {
 
   private static func number(_ text: String?) -> Int64 { text.flatMap { Int64($0) } ?? 0 }
 
+  /// A counter, limited to the range of Bangumi's own columns so that sums cannot overflow.
+  private static func count(_ text: String?) -> Int64 { Int64(UInt32(clamping: number(text))) }
+
   /// The names of the tags that users gave to a subject.
   static func tags(_ stored: String) -> [String] {
     guard case .array(let members)? = try? PHPValue(stored: stored) else { return [] }
@@ -192,7 +195,7 @@ public enum SearchDocument {
 public struct SubjectScore: Hashable, Sendable {
   private let tenths: Int64
 
-  /// - Parameter ratings: how often each rating was given.
+  /// - Parameter ratings: how often each rating was given, from 0 to 2^32.
   public init(_ ratings: [Int64]) {
     let total = ratings.reduce(0, +)
     let sum = ratings.enumerated().reduce(0) { $0 + Int64($1.offset + 1) * $1.element }

@@ -41,6 +41,7 @@ public struct TimelineAction: Hashable, Sendable {
 public enum TimelineMessageError: Error, Equatable, Sendable {
   case malformed(String)
   case missing(member: String)
+  case outOfRange(member: String)
   /// An operation of a newer program, which is skipped.
   case unknownOperation(String)
 }
@@ -50,16 +51,20 @@ extension TimelineMessageError: CustomStringConvertible {
     switch self {
     case .malformed(let reason): "malformed message: \(reason)"
     case .missing(let member): "malformed message: no number \(member)"
+    case .outOfRange(let member): "malformed message: \(member) is not a number from 0 to \(UInt32.max)"
     case .unknownOperation(let name): "unknown operation \(name)"
     }
   }
 }
 
 extension TimelineAction {
-  /// Reads a message: `{"op":…,"message":{…}}`.
+  /// The longest strings of a message are comments and posts of 380 characters.
+  private static let limits = JSONLimits(documentBytesMaximum: 32 << 10, stringBytesMaximum: 8 << 10)
+
+  /// Reads a message: `{"op":…,"message":{…}}`. All its numbers are from 0 to 2^32 - 1, as in Bangumi's columns.
   public init(parsing bytes: ByteBuffer) throws(TimelineMessageError) {
     let json: JSONValue
-    do throws(JSONError) { json = try JSONValue(parsing: bytes.readable) } catch {
+    do throws(JSONError) { json = try JSONValue(parsing: bytes.readable, limits: Self.limits) } catch {
       throw .malformed("\(error)")
     }
     guard let operation = json["op"]?.string, let message = json["message"] else {
@@ -68,7 +73,7 @@ extension TimelineAction {
     let reader = MessageReader(json: message)
     user = try reader.number("uid")
     createdAt = try reader.number("createdAt")
-    source = reader.optional("source") ?? 0
+    source = try reader.optional("source") ?? 0
     kind = try Self.kind(operation, reader)
   }
 
@@ -80,7 +85,7 @@ extension TimelineAction {
       return .subject(
         id: try message.number("subject", "id"), type: try message.number("subject", "type"),
         collection: try message.number("collect", "type"), collectionID: try message.number("collect", "id"),
-        rate: message.optional("collect", "rate") ?? 0, comment: message.text("collect", "comment"))
+        rate: try message.optional("collect", "rate") ?? 0, comment: message.text("collect", "comment"))
     case "progressEpisode":
       return .episode(
         subject: try message.number("subject", "id"), subjectType: try message.number("subject", "type"),
@@ -88,11 +93,11 @@ extension TimelineAction {
     case "progressSubject":
       return .progress(
         subject: try message.number("subject", "id"), subjectType: try message.number("subject", "type"),
-        episodes: message.optional("subject", "eps") ?? 0,
-        volumes: message.optional("subject", "volumes") ?? 0,
-        episodesUpdate: message.optional("collect", "epsUpdate"),
-        volumesUpdate: message.optional("collect", "volsUpdate"))
-    case "daily": return .daily(type: try message.number("type"), id: message.optional("mid") ?? 0)
+        episodes: try message.optional("subject", "eps") ?? 0,
+        volumes: try message.optional("subject", "volumes") ?? 0,
+        episodesUpdate: try message.optional("collect", "epsUpdate"),
+        volumesUpdate: try message.optional("collect", "volsUpdate"))
+    case "daily": return .daily(type: try message.number("type"), id: try message.optional("mid") ?? 0)
     case "wiki":
       return .wiki(
         subject: try message.number("subject", "id"), subjectType: try message.number("subject", "type"))
@@ -117,10 +122,18 @@ private struct MessageReader {
     return value
   }
 
-  func optional(_ path: String...) -> Int64? { value(path)?.number?.int64 }
+  private func number(at path: [String]) throws(TimelineMessageError) -> Int64? {
+    guard let value = value(path), value.kind != .null else { return nil }
+    guard let number = value.number?.int64, UInt32(exactly: number) != nil else {
+      throw .outOfRange(member: path.joined(separator: "."))
+    }
+    return number
+  }
+
+  func optional(_ path: String...) throws(TimelineMessageError) -> Int64? { try number(at: path) }
 
   func number(_ path: String...) throws(TimelineMessageError) -> Int64 {
-    guard let number = value(path)?.number?.int64 else { throw .missing(member: path.joined(separator: ".")) }
+    guard let number = try number(at: path) else { throw .missing(member: path.joined(separator: ".")) }
     return number
   }
 

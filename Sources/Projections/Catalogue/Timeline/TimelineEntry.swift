@@ -29,6 +29,9 @@ public struct TimelineEntry: Hashable, Sendable {
     self.source = source
     self.createdAt = createdAt
   }
+
+  /// True if the entry takes no more items. Each item rewrites the whole memo, so its size must be bounded.
+  var isFull: Bool { memo.utf8.count >= 256 << 10 }
 }
 
 /// The rules by which actions become entries of the timeline: several actions within ten minutes share an entry.
@@ -177,7 +180,7 @@ public struct TimelineRules: Sendable {
       return .update(memo: json, source: source, isBatch: recent.isBatch)
     case .item(let id, let json):
       // An entry that cannot be read is left as it is.
-      guard let recent, let items = Self.merged(recent, id, json) else { return insert(json) }
+      guard let recent, !recent.isFull, let items = Self.merged(recent, id, json) else { return insert(json) }
       return .update(memo: items, source: source, isBatch: true)
     }
   }

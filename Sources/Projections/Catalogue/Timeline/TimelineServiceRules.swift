@@ -77,7 +77,9 @@ public struct TimelineServiceRules: Sendable {
   }
 
   private func merged(with latest: TimelineEntry) -> TimelineRules.Change {
-    guard let old = try? PHPValue(stored: latest.memo), case .array(var items) = old else { return insertion }
+    guard !latest.isFull, let old = try? PHPValue(stored: latest.memo), case .array(var items) = old else {
+      return insertion
+    }
     if !latest.isBatch {
       if old["subject_id"]?.number == subject {
         let changed = PHPValue.array(
