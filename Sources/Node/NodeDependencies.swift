@@ -128,7 +128,7 @@ package struct NodeDependencies: Sendable {
       logger: logs.logger("canal"), time: time)
     workers = try configuration.bangumi.workers(
       mysql: configuration.canal.mysql, log: log, projections: projections, on: group, metrics: metrics,
-      logger: logs.logger("bangumi"), time: time)
+      health: health, logger: logs.logger("bangumi"), time: time)
     catalogue = CatalogueNodeService(
       try configuration.bangumi.catalogue,
       try configuration.bangumi.http.server(name: "catalogue", tls: catalogueTLS), projections: projections,

@@ -1,3 +1,4 @@
+import Catalogue
 import Core
 import Log
 public import MySQL
@@ -18,7 +19,7 @@ public final class CanalWorker: BangumiWorker {
     /// Topics of a Debezium installation.
     case debezium(KafkaInput)
 
-    fileprivate var input: any WorkerInput<Result<RowChange, MalformedChange>> {
+    fileprivate var input: any WorkerInput<RowChange> {
       switch self {
       case .captured(let input): input
       case .debezium(let messages): DebeziumInput(messages: messages)
@@ -52,23 +53,24 @@ public final class CanalWorker: BangumiWorker {
   private let services: Services
   private let search: SearchUpdater?
   private let members: MemberUpdater
-  private let reader: InputReader<Result<RowChange, MalformedChange>>
+  private let reader: InputReader<RowChange>
   private let retrying: Retrying
   private let logger: Logger
   private let processed: Counter
   private let rejected: Counter
 
   public init(
-    _ services: Services, reading source: Source, metrics: MetricRegistry, logger: Logger,
-    time: any TimeSource
+    _ services: Services, reading source: Source, metrics: MetricRegistry, health: HealthComponent,
+    logger: Logger, time: any TimeSource
   ) {
     self.services = services
     self.logger = logger
     search = services.search.map { SearchUpdater(database: services.database, engine: $0, logger: logger) }
     members = MemberUpdater(
       database: services.database, redis: services.redis, images: services.images, time: time)
-    reader = InputReader(source.input, logger: logger, time: time)
-    retrying = Retrying(logger: logger, time: time)
+    let status = WorkerStatus(health, logger: logger)
+    reader = InputReader(source.input, status: status, time: time)
+    retrying = Retrying(status: status, time: time)
     processed = metrics.counter(
       "varve_canal_worker_changes_total", help: "Changes that the worker canal has processed.")
     rejected = metrics.counter(
@@ -77,13 +79,12 @@ public final class CanalWorker: BangumiWorker {
 
   public func run() async {
     if let search {
-      do throws(WorkerError) {
-        let isForced = services.rebuildsSearch
-        try await retrying.run("building the search index") { () throws(WorkerError) in
-          try await search.build(isForced: isForced)
+      for index in SearchIndex.allCases {
+        do throws(WorkerError) { try await build(index, search) } catch {
+          if Task.isCancelled { return }
+          logger.error(
+            "building the search index failed", ["index": .string(index.rawValue), "cause": .error(error)])
         }
-      } catch {
-        logger.error("building the search index failed", ["cause": .error(error)])
       }
     }
     await reader.run { batch in try await self.process(batch) }
@@ -91,17 +92,21 @@ public final class CanalWorker: BangumiWorker {
 
   public func stop() { reader.stop() }
 
-  private func process(_ batch: InputBatch<Result<RowChange, MalformedChange>>) async throws {
-    var (changes, malformed): ([RowChange], [DeadLetter]) = ([], [])
-    for element in batch.elements {
-      switch element {
-      case .success(let change): changes.append(change)
-      case .failure(let error): malformed.append(DeadLetter(record: error.record, cause: error.cause))
-      }
+  /// Fills an index that is missing or empty, or any if the settings demand it.
+  private func build(_ index: SearchIndex, _ search: SearchUpdater) async throws(WorkerError) {
+    // Decided only once: after a failed attempt, the index has some of its documents.
+    var isNeeded = services.rebuildsSearch
+    try await retrying.run("building the search index") { () throws(WorkerError) in
+      if !isNeeded { isNeeded = try await search.engine.documentCount(index) ?? 0 == 0 }
+      if isNeeded { try await search.build(index) }
     }
-    try await reject(malformed)
+  }
+
+  private func process(_ batch: InputBatch<RowChange>) async throws {
+    let changes = batch.elements
+    try await reject(batch.malformed)
     let reject = { (change: RowChange, cause: String) async throws -> Void in
-      try await self.reject([DeadLetter(record: change.record, cause: cause)])
+      try await self.reject([DeadLetter(change.record, cause: cause)])
     }
     if let search {
       try await retrying.run("updating the search index", changes[...], search.apply, reject: reject)
@@ -113,7 +118,7 @@ public final class CanalWorker: BangumiWorker {
         reject: reject)
     }
     try await batch.commit()
-    processed.increment(by: UInt64(batch.elements.count))
+    processed.increment(by: UInt64(changes.count + batch.malformed.count))
   }
 
   private func reject(_ letters: [DeadLetter]) async throws {

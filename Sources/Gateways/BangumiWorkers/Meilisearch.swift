@@ -48,7 +48,8 @@ public struct Meilisearch: Sendable {
     guard (200..<300).contains(status) else {
       let message =
         "the search engine responded \(status): \(bytes.withReadableBytes { String(decoding: $0.prefix(500), as: UTF8.self) })"
-      throw status >= 500 || status == 429 || status == 408 ? .unavailable(message) : .rejected(message)
+      // Only these concern the documents. A wrong key or address must not turn every change into a dead letter.
+      throw [400, 413, 422].contains(status) ? .rejected(message) : .unavailable(message)
     }
     do throws(JSONError) { return try JSONValue(parsing: bytes.readable) } catch {
       throw .unavailable("the search engine: \(error)")
@@ -58,7 +59,7 @@ public struct Meilisearch: Sendable {
   /// Sends a change, and waits until the engine has made it.
   private func change(_ method: HTTPMethod, _ path: String, _ body: ByteBuffer) async throws(WorkerError) {
     guard let task = try await send(method, path, body)?["taskUid"]?.number?.int64 else {
-      throw .unavailable("the search engine has no index for \(path)")
+      throw .unavailable("the search engine has not started a task for \(path)")
     }
     let deadline = time.monotonic.advanced(by: Self.taskTimeout)
     var delay = Duration.milliseconds(10)
@@ -66,9 +67,14 @@ public struct Meilisearch: Sendable {
       let state = try await send(.get, "/tasks/\(task)")
       switch state?["status"]?.string {
       case "succeeded": return
+      case "enqueued", "processing": break
       case "failed", "canceled":
-        throw .rejected("the search engine: \(state?["error"]?["message"]?.string ?? "the task failed")")
-      default: break
+        let reason = state?["error"]?["message"]?.string ?? "task \(task) was canceled"
+        let message = "the search engine: \(String(reason.unicodeScalars.prefix(500)))"
+        // Other errors, such as a full disk, are the engine's own.
+        throw state?["error"]?["type"]?.string == "invalid_request"
+          ? .rejected(message) : .unavailable(message)
+      default: throw .unavailable("the search engine does not report the status of task \(task)")
       }
       do throws(CancellationError) { try await time.sleep(for: delay) } catch {
         throw .unavailable("cancelled")
@@ -82,7 +88,11 @@ public struct Meilisearch: Sendable {
 
   /// The number of documents; nil if the index does not exist.
   func documentCount(_ index: SearchIndex) async throws(WorkerError) -> Int64? {
-    try await send(.get, "/indexes/\(index.rawValue)/stats")?["numberOfDocuments"]?.number?.int64
+    guard let statistics = try await send(.get, "/indexes/\(index.rawValue)/stats") else { return nil }
+    guard let count = statistics["numberOfDocuments"]?.number?.int64, count >= 0 else {
+      throw .unavailable("the search engine does not report the number of documents in \(index.rawValue)")
+    }
+    return count
   }
 
   /// Creates an index if it is missing, and sets its attributes and rules.

@@ -21,22 +21,31 @@ struct MemberUpdater: Sendable {
       try await revokeSessions(of: change.id)
     }
     if change.before["new_notify"] != change.after["new_notify"] {
-      let count = change.after["new_notify"] ?? "0"
+      guard let count = Int64(change.after["new_notify"] ?? "0") else {
+        throw .rejected("new_notify is not a number")
+      }
       try await run([
         "PUBLISH", "event-user-notify-\(change.id)", #"{"user_id":\#(change.id),"new_notify":\#(count)}"#,
       ])
     }
-    if let avatar = change.after["avatar"], change.before["avatar"] != avatar {
-      try await removeImages(Self.imagePrefix(of: avatar))
+    if let avatar = change.after["avatar"], change.before["avatar"] != avatar,
+      let prefix = Self.imagePrefix(of: avatar)
+    {
+      try await removeImages(prefix)
     }
   }
 
+  /// Runs a command whose reply is a number.
   private func run(_ command: [String]) async throws(WorkerError) {
     let reply: RedisValue?
     do throws(RedisError) { reply = try await redis.execute([command]).first } catch {
       throw .unavailable("Redis: \(error)")
     }
-    if case .error(let message)? = reply { throw .unavailable("Redis: \(message)") }
+    switch reply {
+    case .integer?: return
+    case .error(let message)?: throw .unavailable("Redis: \(String(message.unicodeScalars.prefix(500)))")
+    default: throw .unavailable("Redis: the reply to \(command[0]) is not a number")
+    }
   }
 
   private func revokeSessions(of user: Int64) async throws(WorkerError) {
@@ -57,9 +66,11 @@ struct MemberUpdater: Sendable {
     if !keys.isEmpty { try await run(["DEL"] + keys.map { "chii:web:session:\($0)" }) }
   }
 
-  /// The beginning of the names of an avatar's resized images.
-  static func imagePrefix(of avatar: String) -> String {
+  /// The beginning of the names of an avatar's resized images. Nil for a removed avatar, whose prefix would match the
+  /// images of all users.
+  static func imagePrefix(of avatar: String) -> String? {
     let parts = avatar.split(separator: "?", maxSplits: 1, omittingEmptySubsequences: false)
+    if parts[0].isEmpty { return nil }
     let path = "/pic/user/l/\(parts[0])"
     return parts.count > 1 && parts[1].contains("hd=1") ? "/hd\(path)" : path
   }

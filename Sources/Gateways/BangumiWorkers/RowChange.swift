@@ -28,12 +28,6 @@ struct RowChange: Sendable {
   let record: Record
 }
 
-/// A message that is no change, but was sent for one.
-struct MalformedChange: Error, Sendable {
-  let cause: String
-  let record: Record
-}
-
 extension RowChange {
   /// Tables whose columns are compared.
   private static let comparedTables: Set<String> = ["chii_members"]
@@ -41,7 +35,7 @@ extension RowChange {
   // MARK: Debezium
 
   /// Reads a message of Debezium, with or without schemas. Nil for a tombstone, and for messages that concern no table.
-  init?(_ record: KafkaRecord) throws(MalformedChange) {
+  init?(_ record: KafkaRecord) throws(DeadLetter) {
     let message = record.stored.record
     guard let value = message.value, !value.isEmpty else { return nil }
     // Upstream ignores values that are no JSON.
@@ -53,7 +47,7 @@ extension RowChange {
     let key = message.key.flatMap { try? JSONValue(parsing: $0.readable) }
     guard case .object(let members)? = key?["payload"] ?? key,
       let id = members.members.lazy.compactMap({ $0.value.number?.int64 }).first
-    else { throw MalformedChange(cause: "the key is not a JSON object with a number", record: message) }
+    else { throw DeadLetter(message, cause: "the key is not a JSON object with a number") }
     (self.table, self.operation, self.id, self.record) = (table, operation, id, message)
     if Self.comparedTables.contains(table) {
       before = Self.row(payload["before"])
@@ -76,15 +70,14 @@ extension RowChange {
     guard let row = after ?? before,
       let key = change.table.columns.indices.filter({ change.table.columns[$0].keyPosition > 0 })
         .min(by: { change.table.columns[$0].keyPosition < change.table.columns[$1].keyPosition }),
-      case .integer(let id) = row[key]
+      row.indices.contains(key), case .integer(let id) = row[key]
     else { return nil }
     table = change.table.name
     self.id = id
     operation =
       before == nil ? change.isRead ? .read : .create : after == nil ? .delete : .update
     record = Record(
-      key: ByteBuffer("\(change.table.database).\(table):\(id)"), value: try change.event.serializedBytes(),
-      timestamp: change.position.time)
+      key: ByteBuffer("\(change.table.database).\(table):\(id)"), value: try change.event.serializedBytes())
     if Self.comparedTables.contains(table) {
       self.before = Self.row(before, change.table)
       self.after = Self.row(after, change.table)
@@ -121,9 +114,7 @@ public struct CapturedChangeInput: WorkerInput {
     self.consumer = consumer
   }
 
-  func run(
-    _ send: @escaping @Sendable (InputBatch<Result<RowChange, MalformedChange>>) async -> Bool
-  ) async throws {
+  func run(_ send: @escaping @Sendable (InputBatch<RowChange>) async -> Bool) async throws {
     let source = PartitionID(projection.topic, 0)
     let (log, consumer) = (log, consumer)
     // Earlier changes must not have effects again, so a new worker begins at the end. It builds the search index first.
@@ -131,12 +122,17 @@ public struct CapturedChangeInput: WorkerInput {
     try await log.commit(consumer, source, position: start)
     var feed = try CapturedChangeFeed(readModel, of: projection, from: start)
     while !Task.isCancelled {
-      var changes: [Result<RowChange, MalformedChange>] = []
+      var (changes, malformed): ([RowChange], [DeadLetter]) = ([], [])
       for captured in try await feed.next() {
-        if let change = try RowChange(captured) { changes.append(.success(change)) }
+        do {
+          if let change = try RowChange(captured) { changes.append(change) }
+        } catch {
+          let cause = "the row at offset \(captured.position.offset) is malformed: \(error)"
+          malformed.append(DeadLetter(Record(value: try captured.event.serializedBytes()), cause: cause))
+        }
       }
       let position = feed.position
-      let output = InputBatch(elements: changes) {
+      let output = InputBatch(elements: changes, malformed: malformed) {
         try await log.commit(consumer, source, position: position, durability: .written)
       }
       if await !send(output) { return }
@@ -148,16 +144,17 @@ public struct CapturedChangeInput: WorkerInput {
 struct DebeziumInput: WorkerInput {
   let messages: KafkaInput
 
-  func run(
-    _ send: @escaping @Sendable (InputBatch<Result<RowChange, MalformedChange>>) async -> Bool
-  ) async throws {
+  func run(_ send: @escaping @Sendable (InputBatch<RowChange>) async -> Bool) async throws {
     try await messages.run { batch in
-      let changes = batch.elements.compactMap { record -> Result<RowChange, MalformedChange>? in
-        do throws(MalformedChange) { return try RowChange(record).map { .success($0) } } catch {
-          return .failure(error)
+      var (changes, malformed): ([RowChange], [DeadLetter]) = ([], batch.malformed)
+      for record in batch.elements {
+        do throws(DeadLetter) {
+          if let change = try RowChange(record) { changes.append(change) }
+        } catch {
+          malformed.append(error)
         }
       }
-      return await send(InputBatch(elements: changes, commit: batch.commit))
+      return await send(InputBatch(elements: changes, malformed: malformed, commit: batch.commit))
     }
   }
 }

@@ -55,28 +55,25 @@ struct SearchUpdater: Sendable {
 
   // MARK: Full build
 
-  /// Fills the indexes that are missing or empty, or all if `isForced`.
-  func build(isForced: Bool) async throws(WorkerError) {
-    for index in SearchIndex.allCases {
-      if !isForced, let count = try await engine.documentCount(index), count > 0 { continue }
-      try await engine.prepare(index)
-      var last: Int64 = 0
-      var count = 0
-      while true {
-        let key = index.keyColumn
-        let documents = try await documents(
-          index, where: "\(key) > \(last) ORDER BY \(key) LIMIT \(Self.documentsMaximum)")
-        guard let next = documents.last?.id else { break }
-        last = next
-        try await engine.put(documents.compactMap(\.content), in: index)
-        let before = count
-        count += documents.count
-        if count / 10_000 > before / 10_000 {
-          logger.info("building search index", ["index": .string(index.rawValue), "rows": .int(count)])
-        }
+  /// Puts the documents of all rows.
+  func build(_ index: SearchIndex) async throws(WorkerError) {
+    try await engine.prepare(index)
+    var last: Int64 = 0
+    var count = 0
+    while true {
+      let key = index.keyColumn
+      let documents = try await documents(
+        index, where: "\(key) > \(last) ORDER BY \(key) LIMIT \(Self.documentsMaximum)")
+      guard let next = documents.last?.id else { break }
+      last = next
+      try await engine.put(documents.compactMap(\.content), in: index)
+      let before = count
+      count += documents.count
+      if count / 10_000 > before / 10_000 {
+        logger.info("building search index", ["index": .string(index.rawValue), "rows": .int(count)])
       }
-      logger.info("search index built", ["index": .string(index.rawValue), "rows": .int(count)])
     }
+    logger.info("search index built", ["index": .string(index.rawValue), "rows": .int(count)])
   }
 
   // MARK: Rows

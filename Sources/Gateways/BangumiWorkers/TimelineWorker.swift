@@ -39,15 +39,15 @@ public final class TimelineWorker: BangumiWorker {
 
   public init(
     database: MySQLClient, deadLetters: DeadLetters, reading source: Source, metrics: MetricRegistry,
-    logger: Logger,
-    time: any TimeSource
+    health: HealthComponent, logger: Logger, time: any TimeSource
   ) {
     store = TimelineStore(database: database)
     consumer = source.consumer
     self.deadLetters = deadLetters
     self.logger = logger
-    reader = InputReader(source.input, logger: logger, time: time)
-    retrying = Retrying(logger: logger, time: time)
+    let status = WorkerStatus(health, logger: logger)
+    reader = InputReader(source.input, status: status, time: time)
+    retrying = Retrying(status: status, time: time)
     processed = metrics.counter(
       "varve_timeline_worker_actions_total", help: "Messages that the worker timeline has processed.")
     rejected = metrics.counter(
@@ -56,26 +56,25 @@ public final class TimelineWorker: BangumiWorker {
   }
 
   public func run() async {
-    do throws(WorkerError) {
-      try await retrying.run("preparing the database", store.prepare)
-    } catch {
-      logger.error("preparing the database failed", ["cause": .error(error)])
-      return
+    var isPrepared = false
+    await reader.run { batch in
+      if !isPrepared { try await store.prepare() }
+      isPrepared = true
+      try await process(batch)
     }
-    await reader.run { batch in try await self.process(batch) }
   }
 
   public func stop() { reader.stop() }
 
   private func process(_ batch: InputBatch<KafkaRecord>) async throws {
-    var (messages, malformed): ([TimelineMessage], [DeadLetter]) = ([], [])
+    var (messages, malformed): ([TimelineMessage], [DeadLetter]) = ([], batch.malformed)
     for record in batch.elements {
       do {
         messages.append(TimelineMessage(rules: try Self.rules(record), record: record))
       } catch TimelineMessageError.unknownOperation(let name) {
         logger.warning("skipping a message with an unknown operation", ["operation": .string(name)])
       } catch {
-        malformed.append(DeadLetter(record: record.stored.record, cause: "\(error)"))
+        malformed.append(DeadLetter(record.stored.record, cause: "\(error)"))
       }
     }
     try await reject(malformed)
@@ -83,7 +82,7 @@ public final class TimelineWorker: BangumiWorker {
       "updating the timeline", messages[...],
       { (messages) throws(WorkerError) in try await store.apply(messages, consumer: consumer) },
       reject: { message, cause in
-        try await self.reject([DeadLetter(record: message.record.stored.record, cause: cause)])
+        try await self.reject([DeadLetter(message.record.stored.record, cause: cause)])
       })
     try await batch.commit()
     processed.increment(by: UInt64(batch.elements.count))

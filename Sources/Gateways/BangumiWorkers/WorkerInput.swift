@@ -1,6 +1,5 @@
-import Core
 public import KafkaClient
-public import Log
+import Log
 import Observability
 import Runtime
 
@@ -22,7 +21,12 @@ extension WorkerError: CustomStringConvertible {
 
 /// Messages that belong together, and the function that stores their position once they are processed.
 struct InputBatch<Element: Sendable>: Sendable {
+  /// An empty batch, which shows that the input works.
+  static var idle: InputBatch { InputBatch(elements: [], malformed: []) {} }
+
   let elements: [Element]
+  /// The messages that could not be decoded.
+  let malformed: [DeadLetter]
   let commit: @Sendable () async throws -> Void
 }
 
@@ -68,10 +72,11 @@ public struct KafkaInput: WorkerInput {
           case .failed(_, _, let error): throw error
           }
         }
-        if records.isEmpty { continue }
         let positions = Self.positions(after: records)
-        let batch = InputBatch(elements: records) { try await consumer.commit(positions, waits: true) }
-        if await !send(batch) { break }
+        let batch = InputBatch(elements: records, malformed: []) {
+          try await consumer.commit(positions, waits: true)
+        }
+        if await !send(records.isEmpty ? .idle : batch) { break }
       }
     } catch {
       await consumer.close()
@@ -90,38 +95,43 @@ public struct KafkaInput: WorkerInput {
   }
 }
 
-/// A topic of this node's event log.
-public struct LogInput: WorkerInput {
-  let log: EventLog
-  let topic: TopicName
-  let consumer: ConsumerName
+/// Reports in the log and in the health of the process whether a worker makes progress.
+final class WorkerStatus: Sendable {
+  private let health: HealthComponent
+  private let logger: Logger
+  /// The action that fails now.
+  private let failing = LockedValue<String?>(nil)
 
-  public init(_ log: EventLog, topic: TopicName, consumer: ConsumerName) {
-    self.log = log
-    self.topic = topic
-    self.consumer = consumer
+  init(_ health: HealthComponent, logger: Logger) {
+    self.health = health
+    self.logger = logger
   }
 
-  func run(_ send: @escaping @Sendable (InputBatch<KafkaRecord>) async -> Bool) async throws {
-    let partition = try log.topic(topic).partitions[0]
-    let start = log.position(of: consumer, in: partition.id)?.position ?? partition.extent().first
-    var subscription = try await partition.subscribe(from: .offset(start))
-    let (log, consumer, topic) = (log, consumer, topic)
-    while !Task.isCancelled {
-      let batch = try await subscription.next()
-      let next = LogOffset(batch.header.nextOffset)
-      let records = try batch.records().filter { $0.offset >= start.value }
-      let output = InputBatch(
-        elements: records.map { KafkaRecord(topic: topic.text, partition: 0, stored: $0) }
-      ) { try await log.commit(consumer, partition.id, position: next) }
-      if await !send(output) { return }
+  /// Logs only the first of several failures in a row.
+  func recordFailure(of action: String, cause: String) {
+    health.state = .notReady(reason: "\(action) failed: \(cause)")
+    let isNew = failing.withLock { failing in
+      defer { failing = action }
+      return failing != action
     }
+    if isNew { logger.warning("\(action) failed, retrying", ["cause": .string(cause)]) }
+  }
+
+  func recordSuccess(of action: String) {
+    let wasFailing = failing.withLock { failing in
+      defer { if failing == action { failing = nil } }
+      return failing == action
+    }
+    guard wasFailing else { return }
+    health.state = .ready
+    logger.info("\(action) works again")
   }
 }
 
 /// Passes a worker's messages to it in order, until it is stopped.
 final class InputReader<Element: Sendable>: Sendable {
   private static var retryDelay: Duration { .seconds(2) }
+  private static var action: String { "processing messages" }
 
   private struct State {
     var isStopped = false
@@ -130,13 +140,13 @@ final class InputReader<Element: Sendable>: Sendable {
   }
 
   private let input: any WorkerInput<Element>
-  private let logger: Logger
+  private let status: WorkerStatus
   private let time: any TimeSource
   private let state = LockedValue(State())
 
-  init(_ input: any WorkerInput<Element>, logger: Logger, time: any TimeSource) {
+  init(_ input: any WorkerInput<Element>, status: WorkerStatus, time: any TimeSource) {
     self.input = input
-    self.logger = logger
+    self.status = status
     self.time = time
   }
 
@@ -153,7 +163,7 @@ final class InputReader<Element: Sendable>: Sendable {
         try await read(into: channel, process)
       } catch {
         if state.withLock({ $0.isStopped }) || Task.isCancelled { return }
-        logger.warning("processing messages failed, retrying", ["cause": .error(error)])
+        status.recordFailure(of: Self.action, cause: "\(error)")
         do throws(CancellationError) { try await time.sleep(for: Self.retryDelay) } catch { return }
       }
     }
@@ -169,7 +179,10 @@ final class InputReader<Element: Sendable>: Sendable {
         defer { channel.end() }
         try await input.run { await channel.send($0) }
       }
-      while let batch = await channel.receive() { try await process(batch) }
+      while let batch = await channel.receive() {
+        try await process(batch)
+        status.recordSuccess(of: Self.action)
+      }
       group.cancelAll()
       try await group.waitForAll()
     }
@@ -185,64 +198,12 @@ final class InputReader<Element: Sendable>: Sendable {
   }
 }
 
-/// A message that can never be processed, and the reason.
-struct DeadLetter: Sendable {
-  let record: Record
-  let cause: String
-}
-
-/// The topic for messages that can never be processed. It is created with the first one.
-public enum DeadLetters: Sendable {
-  case log(EventLog, TopicName)
-  case kafka(KafkaClientSettings, topic: String)
-
-  private static let fenceTimeout = Duration.seconds(30)
-  private static let messageBytesMaximum = 64 << 20
-
-  func add(_ letters: [DeadLetter]) async throws {
-    if letters.isEmpty { return }
-    let records = letters.map { letter in
-      var record = letter.record
-      record.headers.append(RecordHeader(key: "varve_error", value: ByteBuffer(letter.cause)))
-      return record
-    }
-    switch self {
-    case .log(let log, let name):
-      let existing = log.topics.first { $0.name == name }
-      let topic: Topic
-      if let existing { topic = existing } else { topic = try await log.createTopic(name, TopicSettings()) }
-      for record in records { try await topic.partitions[0].append(record) }
-    case .kafka(let settings, let topic): try await Self.send(records, to: topic, settings)
-    }
-  }
-
-  private static func send(_ records: [Record], to topic: String, _ settings: KafkaClientSettings)
-    async throws
-  {
-    let administrator = try KafkaAdministrator(settings)
-    let created = await Result { () async throws(KafkaClientError) in
-      if try await administrator.topics()[topic] != nil { return }
-      try await administrator.createTopic(topic, partitions: 1, settings: [])
-    }
-    await administrator.close()
-    try created.get()
-    let producer = try KafkaProducer(
-      settings, transactionalID: topic, messageBytesMaximum: messageBytesMaximum)
-    let sent = await Result { () async throws(KafkaClientError) in
-      try await producer.fence(within: fenceTimeout)
-      _ = try await producer.transact(records.map { KafkaMessage(topic: topic, partition: 0, record: $0) })
-    }
-    await producer.close()
-    try sent.get()
-  }
-}
-
 /// Repeats work until it succeeds, with growing delays.
 struct Retrying: Sendable {
   private static let firstDelay = Duration.milliseconds(200)
   private static let lastDelay = Duration.seconds(10)
 
-  let logger: Logger
+  let status: WorkerStatus
   let time: any TimeSource
 
   /// Runs `work` until it succeeds.
@@ -252,12 +213,14 @@ struct Retrying: Sendable {
     _ name: String, _ work: () async throws(WorkerError) -> Output
   ) async throws(WorkerError) -> Output {
     var delay = Self.firstDelay
+    // A rejection is a response too: the worker goes on after it.
+    defer { if !Task.isCancelled { status.recordSuccess(of: name) } }
     while true {
       do throws(WorkerError) {
         return try await work()
       } catch .unavailable(let cause) {
         if Task.isCancelled { throw .unavailable(cause) }
-        if delay == Self.firstDelay { logger.warning("\(name) failed, retrying", ["cause": .string(cause)]) }
+        status.recordFailure(of: name, cause: cause)
         do throws(CancellationError) { try await time.sleep(for: delay) } catch { throw .unavailable(cause) }
         delay = min(delay * 2, Self.lastDelay)
       }

@@ -275,7 +275,8 @@ private struct Endpoints: Sendable {
     func search(
       _ path: RoutePattern, _ id: String,
       _ body:
-        @escaping @Sendable (CatalogueRequest, RequestBody, Page, any SearchEngine) async throws -> HTTPResponse
+        @escaping @Sendable (CatalogueRequest, RequestBody, Page, any SearchEngine) async throws ->
+        HTTPResponse
     ) {
       routes.post(path, OperationDescriptions.operation(id)) { exchange, context in
         let request = try request(exchange, context)

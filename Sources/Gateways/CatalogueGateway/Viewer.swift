@@ -23,7 +23,8 @@ struct Viewer: Sendable {
     if stored.isEmpty { return nil }
     guard let json = try? JSONValue(parsing: stored) else { return [] }
     if json == .null { return nil }
-    guard let object = json.object, object.members.allSatisfy({ [.bool, .null].contains($0.value.kind) }) else {
+    guard let object = json.object, object.members.allSatisfy({ [.bool, .null].contains($0.value.kind) })
+    else {
       return []
     }
     return Set(object.members.filter { $0.value.bool == true }.map(\.key))

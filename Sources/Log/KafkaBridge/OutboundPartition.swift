@@ -175,21 +175,13 @@ struct OutboundPartition: Sendable {
       }
       bytes += batch.bytes.count
       reading.end = batch.header.nextOffset
-      if batch.header.attributes.isControl || isAborted(batch.header) { continue }
+      if batch.header.attributes.isControl || partition.isAborted(batch.header) { continue }
       // A batch is read whole, so its first records may have been copied before.
       reading.records += try await local { () throws(LogError) in
         try batch.records(of: partition.id).filter { $0.offset >= start }
       }
     }
     return reading
-  }
-
-  private func isAborted(_ header: RecordBatchHeader) -> Bool {
-    guard header.attributes.isTransactional else { return false }
-    let range = LogOffset(header.baseOffset)..<LogOffset(header.nextOffset)
-    return partition.abortedTransactions(in: range).contains {
-      $0.producerID == header.producerID && $0.firstOffset <= header.baseOffset
-    }
   }
 
   /// Copies records in one transaction, or in several if the target refuses one of them as too large.

@@ -111,7 +111,7 @@ package struct BangumiConfiguration: ConfigurationSection {
   ///   - projections: must be open when the workers start.
   func workers(
     mysql: MySQLConfiguration, log: EventLogService, projections: ProjectionService, on group: EventLoopGroup,
-    metrics: MetricRegistry, logger: Logger, time: some TimeSource
+    metrics: MetricRegistry, health: Health, logger: Logger, time: some TimeSource
   ) throws -> [BangumiWorkerService] {
     guard hasCanalWorker || hasTimelineWorker, let services = try services(mysql) else { return [] }
     @Sendable func openLog() -> EventLog {
@@ -121,7 +121,7 @@ package struct BangumiConfiguration: ConfigurationSection {
     var workers: [BangumiWorkerService] = []
     if hasCanalWorker {
       workers.append(
-        BangumiWorkerService("bangumi-canal", on: group.next(), time: time) { loop in
+        BangumiWorkerService("bangumi-canal", on: group.next(), health: health, time: time) { loop, health in
           let log = openLog()
           guard let (projection, readModel) = projections.canal else {
             preconditionFailure("the projections must start first")
@@ -133,23 +133,23 @@ package struct BangumiConfiguration: ConfigurationSection {
               deadLetters: .log(log, try TopicName(Self.canalDeadLetterTopic)), on: loop, group,
               metrics: metrics,
               time: time),
-            reading: .captured(input), metrics: metrics, logger: logger, time: time)
+            reading: .captured(input), metrics: metrics, health: health, logger: logger, time: time)
         })
     }
     if hasTimelineWorker {
       workers.append(
-        BangumiWorkerService("bangumi-timeline", on: group.next(), time: time) { loop in
+        BangumiWorkerService("bangumi-timeline", on: group.next(), health: health, time: time) {
+          loop, health in
           let log = openLog()
           let topic = try TopicName(Self.timelineTopic)
           if !log.topics.contains(where: { $0.name == topic }) {
             try await log.createTopic(topic, TopicSettings())
           }
-          let input = LogInput(log, topic: topic, consumer: try ConsumerName("bangumi:timeline"))
+          let input = LogInput(log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: time)
           return TimelineWorker(
             database: services.databaseClient(on: loop),
             deadLetters: .log(log, try TopicName(Self.timelineDeadLetterTopic)), reading: .log(input),
-            metrics: metrics,
-            logger: logger, time: time)
+            metrics: metrics, health: health, logger: logger, time: time)
         })
     }
     return workers

@@ -1,5 +1,5 @@
 package import BangumiWorkers
-import Observability
+package import Observability
 package import Runtime
 
 /// A worker of Bangumi as a service of a node. At shutdown it finishes the messages in hand.
@@ -10,23 +10,25 @@ package final class BangumiWorkerService: Service {
   package let name: String
   private let loop: EventLoop
   private let time: any TimeSource
-  private let create: @Sendable (EventLoop) async throws -> any BangumiWorker
+  private let health: HealthComponent
+  private let create: @Sendable (EventLoop, HealthComponent) async throws -> any BangumiWorker
   private let worker = LockedValue<(any BangumiWorker)?>(nil)
   private let task = LockedValue<Task<Void, Never>?>(nil)
 
   /// - Parameter create: creates the worker with its clients on the loop, after the services before this one have started.
   package init(
-    _ name: String, on loop: EventLoop, time: any TimeSource,
-    create: @escaping @Sendable (EventLoop) async throws -> any BangumiWorker
+    _ name: String, on loop: EventLoop, health: Health, time: any TimeSource,
+    create: @escaping @Sendable (EventLoop, HealthComponent) async throws -> any BangumiWorker
   ) {
     self.name = name
     self.loop = loop
     self.time = time
+    self.health = health.component(name)
     self.create = create
   }
 
   package func start() async throws {
-    let created = try await create(loop)
+    let created = try await create(loop, health)
     worker.withLock { $0 = created }
   }
 
@@ -35,7 +37,6 @@ package final class BangumiWorkerService: Service {
     let task = loop.spawn { await worker.run() }
     self.task.withLock { $0 = task }
     await task.value
-    // An end without `stop` is a failure, which ends the node.
   }
 
   package func stop(deadline: MonotonicInstant) async {

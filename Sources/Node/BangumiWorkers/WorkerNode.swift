@@ -33,18 +33,18 @@ package struct WorkerNode: Sendable {
     let input = KafkaInput(client, group: settings.group, topics: settings.topics)
     let deadLetters = DeadLetters.kafka(client, topic: "\(settings.group).dead-letters")
     let loop = group.next()
-    let worker = BangumiWorkerService(settings.worker.rawValue, on: loop, time: time) { loop in
+    let worker = BangumiWorkerService(settings.worker.rawValue, on: loop, health: health, time: time) {
+      loop, health in
       switch settings.worker {
       case .canal:
         CanalWorker(
           try settings.services.canalServices(
             deadLetters: deadLetters, on: loop, group, metrics: metrics, time: time),
-          reading: .debezium(input), metrics: metrics, logger: logger, time: time)
+          reading: .debezium(input), metrics: metrics, health: health, logger: logger, time: time)
       case .timeline:
         TimelineWorker(
           database: settings.services.databaseClient(on: loop), deadLetters: deadLetters,
-          reading: .kafka(input),
-          metrics: metrics, logger: logger, time: time)
+          reading: .kafka(input), metrics: metrics, health: health, logger: logger, time: time)
       }
     }
     var adminPort = HTTPServer.Configuration(

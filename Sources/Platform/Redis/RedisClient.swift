@@ -133,6 +133,8 @@ public final class RedisClient: @unchecked Sendable {
         throw .network(error)
       }
     }
+    // The next command would take these bytes for its reply.
+    guard transport.input.isEmpty else { throw .malformed("more replies than commands") }
     return replies
   }
 

@@ -22,7 +22,8 @@ public enum RedisValue: Hashable, Sendable {
 /// A parser of replies, as they arrive.
 package struct RedisReplyParser {
   static let lineBytesMaximum = 64 << 10
-  static let bulkBytesMaximum = 64 << 20
+  /// It also bounds a whole reply, which is parsed again from its beginning whenever more of it arrives.
+  static let bulkBytesMaximum = 256 << 10
   static let depthMaximum = 8
 
   /// Removes the next reply from the received bytes; nil if it is not complete.

@@ -46,7 +46,8 @@ public struct TableExport {
       let values = zip(table.columns, row).map { Self.literal($1, isUnsigned: $0.isUnsigned) }
       // A lenient server stores an empty string for an invalid value of an enum, and a strict one only with IGNORE.
       if zip(table.columns, row).contains(where: { $0.type == "enum" && $1 == .text("") }) {
-        return try write("INSERT IGNORE INTO \(name) (\(columns)) VALUES (\(values.joined(separator: ",")));\n")
+        return try write(
+          "INSERT IGNORE INTO \(name) (\(columns)) VALUES (\(values.joined(separator: ",")));\n")
       }
       statement += statement.isEmpty ? "INSERT INTO \(name) (\(columns)) VALUES\n" : ",\n"
       statement += "(\(values.joined(separator: ",")))"

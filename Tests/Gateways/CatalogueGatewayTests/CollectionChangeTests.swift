@@ -15,7 +15,8 @@ import Testing
   @Test(
     "Members are read as Go's decoder reads them",
     arguments: [
-      (#"{"Type":2}"#, 2), (#"{"type":1,"TYPE":2}"#, 2), (#"{"type":2,"type":null}"#, 2), (#"{"type":2} x"#, 2),
+      (#"{"Type":2}"#, 2), (#"{"type":1,"TYPE":2}"#, 2), (#"{"type":2,"type":null}"#, 2),
+      (#"{"type":2} x"#, 2),
       ("null", nil),
     ] as [(String, Int64?)])
   func members(_ json: String, _ type: Int64?) throws { #expect(try Self.change(json).type == type) }

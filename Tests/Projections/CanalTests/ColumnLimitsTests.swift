@@ -14,12 +14,14 @@ import Testing
     arguments: [
       ("tinyint", false, -128...127), ("tinyint", true, 0...255), ("smallint", true, 0...65_535),
       ("mediumint", false, -8_388_608...8_388_607), ("mediumint", true, 0...16_777_215),
-      ("int", true, 0...4_294_967_295), ("bigint", true, 0...Int64.max), ("bigint", false, Int64.min...Int64.max),
+      ("int", true, 0...4_294_967_295), ("bigint", true, 0...Int64.max),
+      ("bigint", false, Int64.min...Int64.max),
     ] as [(String, Bool, ClosedRange<Int64>)])
   func integers(_ type: String, _ isUnsigned: Bool, _ range: ClosedRange<Int64>) {
     for number in [range.lowerBound, range.upperBound, range.lowerBound &- 1, range.upperBound &+ 1] {
       #expect(
-        limit(type, isUnsigned: isUnsigned, .number(number)) == (range.contains(number) ? nil : .range(range)))
+        limit(type, isUnsigned: isUnsigned, .number(number)) == (range.contains(number) ? nil : .range(range))
+      )
     }
   }
 

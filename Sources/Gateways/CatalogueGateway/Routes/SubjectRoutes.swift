@@ -154,7 +154,9 @@ extension CatalogueRequest {
       condition = condition + " AND subject_series = \(isSeries ? 1 : 0)"
     }
     if type == 4, let platform = query["platform"], !platform.isEmpty {
-      guard platform.utf8.count <= Self.platformBytesMaximum else { throw .badRequest("platform is too long") }
+      guard platform.utf8.count <= Self.platformBytesMaximum else {
+        throw .badRequest("platform is too long")
+      }
       condition = condition + " AND instr(lower(field_infobox), lower(\("[\(platform)]"))) > 0"
     }
     if let year = try number("year", in: 1900...3000) { condition = condition + " AND field_year = \(year)" }

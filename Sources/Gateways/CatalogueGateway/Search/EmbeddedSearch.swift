@@ -22,7 +22,8 @@ public final class EmbeddedSearch: SearchEngine {
 
   public init(_ store: CatalogueStore, logger: Logger, time: any TimeSource) throws(ThreadError) {
     self.store = store
-    blocking = try BlockingPool(name: "search", threads: Self.threads, queueLimit: Self.waitingSearchesMaximum)
+    blocking = try BlockingPool(
+      name: "search", threads: Self.threads, queueLimit: Self.waitingSearchesMaximum)
     self.logger = logger
     self.time = time
   }

@@ -59,7 +59,7 @@ struct CollectionWriter {
     if let volumes = change.volumes { values["interest_vol_status"] = .number(volumes) }
     if let episodes = change.episodes { values["interest_ep_status"] = .number(episodes) }
     let oldRate = old?.number("interest_rate") ?? 0
-    // A wish cannot be rated, but a collection that becomes a wish keeps its rating.
+    // A planned subject (type 1) cannot be rated, but a change to that type keeps an earlier rating.
     let rate = change.rate.map { type == Self.isWish ? 0 : $0 } ?? oldRate
     values["interest_rate"] = .number(rate)
     values["interest_private"] = .number(privacy)

@@ -379,6 +379,9 @@ extension Partition {
     table.abortedTransactions.overlapping(range.lowerBound.value..<range.upperBound.value)
   }
 
+  /// True for a batch of an aborted transaction, which readers of committed records skip.
+  public func isAborted(_ header: RecordBatchHeader) -> Bool { table.abortedTransactions.contains(header) }
+
   /// The idempotent producers that the partition remembers.
   public var producers: [ProducerSnapshot.Entry] { queue.withLock { $0.producers.snapshot } }
 

@@ -30,7 +30,8 @@ public struct ColumnLimits: Sendable {
   private static let integerBits = ["tinyint": 8, "smallint": 16, "mediumint": 24, "int": 32, "bigint": 64]
   private static let textBytes = ["tinytext": 255, "text": 65_535, "mediumtext": 16_777_215]
   /// MySQL's latin1 has these characters in the place of most control characters from 0x80 to 0x9f.
-  private static let latin1Additions = Set("€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ".unicodeScalars)
+  private static let latin1Additions = Set(
+    "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ".unicodeScalars)
 
   let name: String
   private let type: String

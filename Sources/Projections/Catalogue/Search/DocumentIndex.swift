@@ -154,7 +154,9 @@ public final class DocumentIndex: Sendable {
     if scalars.count == 1 {
       found = (0..<UInt32(ids.count)).filter(hasWord)
     } else {
-      let lists = Set(zip(scalars, scalars.dropFirst()).map(DocumentIndexBuilder.pair)).map { pairs[$0] ?? [] }
+      let lists = Set(zip(scalars, scalars.dropFirst()).map(DocumentIndexBuilder.pair)).map {
+        pairs[$0] ?? []
+      }
       found = scalars.count == 2 ? lists[0] : Self.intersection(lists).filter(hasWord)
     }
     if !found.isEmpty || scalars.count < 5 { return (found, 0) }
