@@ -111,7 +111,9 @@ def check_writes(client, sql):
         ("1", '[{"tag_name":"vv","result":"1","tag_results":"1"}]')
     ], "the rating"
     client.status(204, "PATCH", path, {"type": 1}, token="token")
-    assert sql("SELECT interest_rate FROM chii_subject_interests") == [("0",)], "a wish"
+    assert sql("SELECT interest_rate FROM chii_subject_interests") == [("8",)], "a change to type 1 without a rating"
+    client.status(204, "PATCH", path, {"rate": 9}, token="token")
+    assert sql("SELECT interest_rate FROM chii_subject_interests") == [("0",)], "a rating for type 1"
 
     episodes = f"{path}/episodes"
     client.status(204, "PATCH", episodes, {"episode_id": [1, 2, 3], "type": 2}, token="token")

@@ -295,6 +295,8 @@ def add_users(add):
         ("without-member", 99, None),
         ("legacy", 8, ""),
         ("collection", 8, '{"write:collection":true,"write:indices":false}'),
+        ("null", 8, "null"),
+        ("number", 8, '{"write:collection":true,"other":1}'),
         ("list", 8, '["write:collection"]'),
         ("none", 8, "{}"),
         ("malformed", 8, "{"),

@@ -2,7 +2,7 @@
 
 import json
 
-from .steps import IMAGES, MISSING, MONO_LISTS, SUBJECT_LISTS, Any, delete, error, exact, get, page, patch, post, put, request
+from .steps import IMAGES, MISSING, MONO_LISTS, SUBJECT_LISTS, Any, delete, error, exact, get, page, patch, post, put, request, stored
 
 # Parameters: what each route refuses, with its reason.
 
@@ -579,6 +579,65 @@ def members(path, names):
 ERRORS["Members"] = [
     ("The members of responses, in the original's order", *(members(path, names) for path, names in MEMBERS.items()))
 ]
+
+
+# Requests that the original's description does not define, and that its handlers or Go's libraries decide.
+
+COLLECTION = "users/-/collections/8"
+UNUSUAL = {
+    "Unusual requests": [
+        (
+            "A change to type 1 keeps the rating, unless the request has one",
+            post(COLLECTION, {"type": 2, "rate": 7}, 202, token="writer"),
+            patch(COLLECTION, {"type": 1}, token="writer"),
+            get("users/writer/collections/8", 200, {"type": 1, "rate": 7}),
+            patch(COLLECTION, {"rate": 9}, token="writer"),
+            get("users/writer/collections/8", 200, {"type": 1, "rate": 0}),
+        ),
+        (
+            "A user's episodes have empty pages after the last one",
+            get("users/-/collections/253/episodes?offset=32", 200, {"data": [], "total": 31, "offset": 32}, token="u"),
+        ),
+        (
+            "Names of members match in any case",
+            post("search/subjects", {"Keyword": "a&b", "FILTER": {"Type": [2]}}, 200, {"total": 1}),
+            patch(COLLECTION, {"Type": 3}, token="writer"),
+            get("users/writer/collections/8", 200, {"type": 3}),
+        ),
+        (
+            "A body may be null, repeat a member, or be followed by other data",
+            post("search/subjects", "null"),
+            patch(COLLECTION, "null", token="writer"),
+            patch(COLLECTION, '{"type":2,"type":4} x', token="writer"),
+            get("users/writer/collections/8", 200, {"type": 4}),
+        ),
+        ("A rating in a filter has any number of decimals", post("search/subjects", {"filter": {"rating": [">= 8.15"]}})),
+        ("An empty Authorization is anonymous", get("subjects/7", Authorization="")),
+        ("The type of an episode is 0 without it", put("users/-/collections/-/episodes/1", {}, 204, token="writer")),
+        (
+            "The scope null allows everything, and one with a member that is not a boolean nothing",
+            post("persons/1/collect", None, 204, token="null"),
+            post("persons/1/collect", None, 403, token="number"),
+        ),
+        (
+            "Spaces other than U+0020 may only surround a comment",
+            *(patch(COLLECTION, {"comment": f"a{space}b"}, 400, token="writer") for space in "\u3000\u00a0"),
+            patch(COLLECTION, {"comment": "\u3000a b\u00a0"}, token="writer"),
+            get("users/writer/collections/8", 200, {"comment": "a b"}),
+        ),
+        (
+            "HTML is escaped next to a character that combines with it",
+            patch(COLLECTION, {"comment": '\u0d4e<b>"\u0301'}, token="writer"),
+            stored("SELECT interest_comment FROM chii_subject_interests WHERE interest_uid = 8", "\u0d4e&lt;b&gt;&#34;\u0301"),
+        ),
+        ("The document is at the original's path", get("/openapi/v0.yaml", 200, Any(lambda text: "paths" in json.loads(text)))),
+        ("Unlike in the original, a query must be valid UTF-8", get("subjects/7?unused=%ff", 400)),
+    ]
+}
+
+
+def test_unusual_requests_are_treated_as_by_the_original(world):
+    world.check(UNUSUAL)
 
 
 def test_malformed_parameters_are_refused(world):

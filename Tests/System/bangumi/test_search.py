@@ -98,7 +98,7 @@ SEARCHES = {
             "Malformed filters: 400 with the format",
             invalid({"rank": ["5"]}, f'invalid rank filter: "5", {NUMBER}'),
             invalid({"rank": [">x"]}, f'invalid rank filter: ">x", {NUMBER}'),
-            invalid({"rating": [">8.25"]}, f'invalid score filter: ">8.25", {FRACTION}'),
+            invalid({"rating": [">8."]}, f'invalid score filter: ">8.", {FRACTION}'),
             invalid({"rating_count": ["=>1"]}, f'invalid rating_count filter: "=>1", {NUMBER}'),
             invalid({"air_date": [">=2008"]}, 'invalid date filter: ">=2008", date should be in the format of ">= YYYY-MM-DD"'),
             invalid(
