@@ -24,6 +24,8 @@ public enum MessageCodingError: Error, Equatable, Sendable {
   case tooManyElements(maximum: Int)
   /// A tagged field has another size than it says.
   case malformedTag(UInt32)
+  /// A number or a length in a request is outside its limits.
+  case outOfRange(subject: String, found: Int64, allowed: ClosedRange<Int64>)
 }
 
 extension MessageCodingError: CustomStringConvertible {
@@ -35,6 +37,8 @@ extension MessageCodingError: CustomStringConvertible {
     case .malformedVarint: "a varint has more than 5 bytes"
     case .tooManyElements(let maximum): "the message has more than \(maximum) array elements"
     case .malformedTag(let tag): "the size of tagged field \(tag) is wrong"
+    case .outOfRange(let subject, let found, let allowed):
+      "\(subject) is \(found), which is not within \(allowed.lowerBound) to \(allowed.upperBound)"
     }
   }
 }
@@ -45,6 +49,8 @@ public struct MessageCoder: ~Copyable {
   /// Strings and arrays have the compact form, and structures end in tagged fields.
   public let isFlexible: Bool
   public let isWriting: Bool
+  /// Set while a server reads a request.
+  var limits: RequestLimits?
 
   private var input = ByteBuffer()
   private var position = 0
@@ -54,8 +60,8 @@ public struct MessageCoder: ~Copyable {
   private var parts: [ByteBuffer] = []
   private var output = ByteBuffer()
 
-  /// Limit of all arrays of a message together, because an element takes more memory than bytes on the wire.
-  public static let elementsMaximum = 250_000
+  /// Limit of all arrays and tagged fields of a message together, because an element takes more memory than bytes on the wire.
+  public static let elementsMaximum = 100_000
   /// Shorter byte fields are copied.
   private static let partBytesMinimum = 4096
 
@@ -175,6 +181,7 @@ public struct MessageCoder: ~Copyable {
       return
     }
     guard input.count - position >= count else { throw .truncated }
+    try limits?.countString(bytes: count)
     // Clients may send any bytes as their name.
     value = input.withReadableBytes {
       String(decoding: UnsafeRawBufferPointer(rebasing: $0[position..<position + count]), as: UTF8.self)
@@ -361,6 +368,10 @@ public struct MessageCoder: ~Copyable {
     }
     var count: UInt32 = 0
     try varint(&count)
+    // Each field takes at least two bytes.
+    guard Int(count) <= input.count - position else { throw .truncated }
+    guard Int(count) <= elementsLeft else { throw .tooManyElements(maximum: Self.elementsMaximum) }
+    elementsLeft -= Int(count)
     for _ in 0..<count {
       var (tag, size): (UInt32, UInt32) = (0, 0)
       try varint(&tag)

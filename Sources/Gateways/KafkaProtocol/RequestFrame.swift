@@ -55,11 +55,14 @@ public struct RequestFrame: Sendable {
   }
 
   /// The request's message, whose call and version were checked before.
+  ///
+  /// - Parameter limited: false returns the message as it was sent, with repeated elements and values out of range.
   public func message<Request: KafkaRequest>(
-    _ type: Request.Type = Request.self
+    _ type: Request.Type = Request.self, limited: Bool = true
   ) throws(MessageCodingError) -> Request {
     var coder = MessageCoder(
       reading: body, version: version, isFlexible: Request.call.isFlexible(version))
+    if limited { coder.limits = RequestLimits() }
     try coder.tags()
     var message = Request()
     try message.code(&coder)

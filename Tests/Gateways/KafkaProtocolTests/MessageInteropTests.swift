@@ -197,7 +197,7 @@ private struct RequestCodec<Request: KafkaRequest>: MessageCodec {
 
   func frame(_ frame: ByteBuffer, version: Int16) throws(MessageCodingError) -> ByteBuffer {
     let parsed = try RequestFrame(parsing: frame.slice(from: 4, count: frame.count - 4))
-    let request: Request = try parsed.message()
+    let request: Request = try parsed.message(limited: false)
     return request.frame(
       version: parsed.version, correlationID: parsed.correlationID, clientID: parsed.clientID)
   }

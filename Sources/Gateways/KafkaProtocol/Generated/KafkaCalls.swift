@@ -17,6 +17,7 @@ public struct ProduceRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.nullableString(&transactionalID)
+    try coder.limits?.checkName(transactionalID, "the length of transactional_id")
     try coder.int16(&acks)
     try coder.int32(&timeoutMs)
     try coder.array(&topics)
@@ -33,6 +34,7 @@ public struct ProduceRequest: KafkaRequest {
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       if coder.version >= 13 { try coder.uuid(&topicID) }
       if coder.version <= 12 { try coder.string(&name) }
+      try coder.limits?.checkName(name, "the length of name")
       try coder.array(&partitions)
       try coder.tags()
     }
@@ -190,11 +192,15 @@ public struct FetchRequest: KafkaRequest {
     try coder.int32(&minBytes)
     try coder.int32(&maxBytes)
     try coder.int8(&isolationLevel)
+    try coder.limits?.check(isolationLevel, "isolation_level", 0 ... 1)
     if coder.version >= 7 { try coder.int32(&sessionID) }
     if coder.version >= 7 { try coder.int32(&sessionEpoch) }
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { KeyPair($0.topicID, $0.topicID == .zero ? $0.name : "") }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0.partition }) } }
     if coder.version >= 7 { try coder.array(&forgottenTopics) }
+    if coder.limits != nil { forgottenTopics.dropRepeats(by: { KeyPair($0.topicID, $0.topicID == .zero ? $0.name : "") }) { $0.partitions += $1.partitions }; for index in 0..<forgottenTopics.count { forgottenTopics[index].partitions.dropRepeats(by: { $0 }) } }
     if coder.version >= 11 { try coder.string(&rackID) }
+    try coder.limits?.checkName(rackID, "the length of rack_id")
     try coder.tags([(0, clusterID != nil && coder.version >= 12), (1, replicaState != nil && coder.version >= 15)]) { tag, coder throws(MessageCodingError) in
       switch tag {
       case 0:
@@ -219,6 +225,7 @@ public struct FetchRequest: KafkaRequest {
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       if coder.version >= 13 { try coder.uuid(&topicID) }
       if coder.version <= 12 { try coder.string(&name) }
+      try coder.limits?.checkName(name, "the length of name")
       try coder.array(&partitions)
       try coder.tags()
     }
@@ -270,6 +277,7 @@ public struct FetchRequest: KafkaRequest {
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       if coder.version >= 13 { try coder.uuid(&topicID) }
       if coder.version <= 12 { try coder.string(&name) }
+      try coder.limits?.checkName(name, "the length of name")
       try coder.int32s(&partitions)
       try coder.tags()
     }
@@ -458,7 +466,9 @@ public struct ListOffsetsRequest: KafkaRequest {
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.int32(&replicaID)
     if coder.version >= 2 { try coder.int8(&isolationLevel) }
+    try coder.limits?.check(isolationLevel, "isolation_level", 0 ... 1)
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0.partition }) } }
     if coder.version >= 10 { try coder.int32(&timeoutMs) }
     try coder.tags()
   }
@@ -471,6 +481,7 @@ public struct ListOffsetsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.array(&partitions)
       try coder.tags()
     }
@@ -549,6 +560,7 @@ public struct MetadataRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.nullableArray(&topics, from: 1)
+    if coder.limits != nil { topics?.dropRepeats(by: { KeyPair($0.topicID, $0.topicID == .zero ? $0.name : "") }) }
     if coder.version >= 4 { try coder.bool(&allowAutoTopicCreation) }
     if coder.version >= 8 && coder.version <= 10 { try coder.bool(&includeClusterAuthorizedOperations) }
     if coder.version >= 8 { try coder.bool(&includeTopicAuthorizedOperations) }
@@ -564,6 +576,7 @@ public struct MetadataRequest: KafkaRequest {
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       if coder.version >= 10 { try coder.uuid(&topicID) }
       try coder.nullableString(&name, from: 10)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.tags()
     }
   }
@@ -667,11 +680,16 @@ public struct OffsetCommitRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     try coder.int32(&generationID)
+    try coder.limits?.check(generationID, "generation_id", -1 ... Int64.max)
     try coder.string(&memberID)
+    try coder.limits?.checkName(memberID, "the length of member_id")
     if coder.version >= 7 { try coder.nullableString(&groupInstanceID) }
+    try coder.limits?.checkName(groupInstanceID, "the length of group_instance_id")
     if coder.version <= 4 { try coder.int64(&retentionTimeMs) }
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { KeyPair($0.topicID, $0.topicID == .zero ? $0.name : "") }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0.partition }) } }
     try coder.tags()
   }
 
@@ -685,6 +703,7 @@ public struct OffsetCommitRequest: KafkaRequest {
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       if coder.version >= 10 { try coder.uuid(&topicID) }
       if coder.version <= 9 { try coder.string(&name) }
+      try coder.limits?.checkName(name, "the length of name")
       try coder.array(&partitions)
       try coder.tags()
     }
@@ -701,7 +720,9 @@ public struct OffsetCommitRequest: KafkaRequest {
         try coder.int32(&partition)
         try coder.int64(&committedOffset)
         if coder.version >= 6 { try coder.int32(&committedLeaderEpoch) }
+        try coder.limits?.check(committedLeaderEpoch, "committed_leader_epoch", -1 ... Int64.max)
         try coder.nullableString(&committedMetadata)
+        try coder.limits?.check(committedMetadata?.utf8.count ?? 0, "the length of committed_metadata", 0 ... 32767)
         try coder.tags()
       }
     }
@@ -761,8 +782,11 @@ public struct OffsetFetchRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     if coder.version >= 8 { try coder.array(&groups) }
+    if coder.limits != nil { groups.dropRepeats(by: { $0.groupID }) }
     if coder.version <= 7 { try coder.string(&groupID) }
+    try coder.limits?.checkName(groupID, "the length of group_id")
     if coder.version <= 7 { try coder.nullableArray(&topics, from: 2) }
+    if coder.limits != nil { topics?.dropRepeats(by: { $0.name }) { $0.partitionIndexes += $1.partitionIndexes }; for index in 0..<(topics?.count ?? 0) { topics?[index].partitionIndexes.dropRepeats(by: { $0 }) } }
     if coder.version >= 7 { try coder.bool(&requireStable) }
     try coder.tags()
   }
@@ -777,9 +801,12 @@ public struct OffsetFetchRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&groupID)
+      try coder.limits?.checkName(groupID, "the length of group_id")
       if coder.version >= 9 { try coder.nullableString(&memberID) }
+      try coder.limits?.checkName(memberID, "the length of member_id")
       if coder.version >= 9 { try coder.int32(&memberEpoch) }
       try coder.nullableArray(&topics)
+      if coder.limits != nil { topics?.dropRepeats(by: { KeyPair($0.topicID, $0.topicID == .zero ? $0.name : "") }) { $0.partitionIndexes += $1.partitionIndexes }; for index in 0..<(topics?.count ?? 0) { topics?[index].partitionIndexes.dropRepeats(by: { $0 }) } }
       try coder.tags()
     }
 
@@ -793,6 +820,7 @@ public struct OffsetFetchRequest: KafkaRequest {
       public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
         if coder.version >= 10 { try coder.uuid(&topicID) }
         if coder.version <= 9 { try coder.string(&name) }
+        try coder.limits?.checkName(name, "the length of name")
         try coder.int32s(&partitionIndexes)
         try coder.tags()
       }
@@ -807,6 +835,7 @@ public struct OffsetFetchRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.int32s(&partitionIndexes)
       try coder.tags()
     }
@@ -922,8 +951,11 @@ public struct FindCoordinatorRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     if coder.version <= 3 { try coder.string(&key) }
+    try coder.limits?.checkName(key, "the length of key")
     if coder.version >= 1 { try coder.int8(&keyType) }
     if coder.version >= 4 { try coder.strings(&coordinatorKeys) }
+    for name in coordinatorKeys { try coder.limits?.checkName(name, "the length of a name in coordinator_keys") }
+    if coder.limits != nil { coordinatorKeys.dropRepeats(by: { $0 }) }
     try coder.tags()
   }
 }
@@ -988,13 +1020,20 @@ public struct JoinGroupRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     try coder.int32(&sessionTimeoutMs)
     if coder.version >= 1 { try coder.int32(&rebalanceTimeoutMs) }
     try coder.string(&memberID)
+    try coder.limits?.checkName(memberID, "the length of member_id")
     if coder.version >= 5 { try coder.nullableString(&groupInstanceID) }
+    try coder.limits?.checkName(groupInstanceID, "the length of group_instance_id")
     try coder.string(&protocolType)
+    try coder.limits?.checkName(protocolType, "the length of protocol_type")
     try coder.array(&supportedProtocols)
+    try coder.limits?.check(supportedProtocols.count, "the length of supported_protocols", 0 ... 32)
+    if coder.limits != nil { supportedProtocols.dropRepeats(by: { $0.name }) }
     if coder.version >= 8 { try coder.nullableString(&reason) }
+    try coder.limits?.check(reason?.utf8.count ?? 0, "the length of reason", 0 ... 32767)
     try coder.tags()
   }
 
@@ -1006,7 +1045,10 @@ public struct JoinGroupRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.bytes(&metadata)
+      try coder.limits?.check(metadata.count, "the length of metadata", 0 ... 1048576)
+      try coder.limits?.detach(&metadata)
       try coder.tags()
     }
   }
@@ -1066,9 +1108,13 @@ public struct HeartbeatRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     try coder.int32(&generationID)
+    try coder.limits?.check(generationID, "generation_id", -1 ... Int64.max)
     try coder.string(&memberID)
+    try coder.limits?.checkName(memberID, "the length of member_id")
     if coder.version >= 3 { try coder.nullableString(&groupInstanceID) }
+    try coder.limits?.checkName(groupInstanceID, "the length of group_instance_id")
     try coder.tags()
   }
 }
@@ -1097,8 +1143,12 @@ public struct LeaveGroupRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     if coder.version >= 3 { try coder.array(&members) }
+    try coder.limits?.check(members.count, "the length of members", 0 ... 1000)
+    if coder.limits != nil { members.dropRepeats(by: { KeyPair($0.memberID, $0.groupInstanceID) }) }
     if coder.version <= 2 { try coder.string(&memberID) }
+    try coder.limits?.checkName(memberID, "the length of member_id")
     try coder.tags()
   }
 
@@ -1111,8 +1161,11 @@ public struct LeaveGroupRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&memberID)
+      try coder.limits?.checkName(memberID, "the length of member_id")
       try coder.nullableString(&groupInstanceID)
+      try coder.limits?.checkName(groupInstanceID, "the length of group_instance_id")
       if coder.version >= 5 { try coder.nullableString(&reason) }
+      try coder.limits?.check(reason?.utf8.count ?? 0, "the length of reason", 0 ... 32767)
       try coder.tags()
     }
   }
@@ -1163,12 +1216,19 @@ public struct SyncGroupRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     try coder.int32(&generationID)
+    try coder.limits?.check(generationID, "generation_id", -1 ... Int64.max)
     try coder.string(&memberID)
+    try coder.limits?.checkName(memberID, "the length of member_id")
     if coder.version >= 3 { try coder.nullableString(&groupInstanceID) }
+    try coder.limits?.checkName(groupInstanceID, "the length of group_instance_id")
     if coder.version >= 5 { try coder.nullableString(&protocolType) }
+    try coder.limits?.checkName(protocolType, "the length of protocol_type")
     if coder.version >= 5 { try coder.nullableString(&protocolName) }
+    try coder.limits?.checkName(protocolName, "the length of protocol_name")
     try coder.array(&assignments)
+    if coder.limits != nil { assignments.dropRepeats(by: { $0.memberID }) }
     try coder.tags()
   }
 
@@ -1180,7 +1240,9 @@ public struct SyncGroupRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&memberID)
+      try coder.limits?.checkName(memberID, "the length of member_id")
       try coder.bytes(&assignment)
+      try coder.limits?.detach(&assignment)
       try coder.tags()
     }
   }
@@ -1215,6 +1277,8 @@ public struct DescribeGroupsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.strings(&groups)
+    for name in groups { try coder.limits?.checkName(name, "the length of a name in groups") }
+    if coder.limits != nil { groups.dropRepeats(by: { $0 }) }
     if coder.version >= 3 { try coder.bool(&includeAuthorizedOperations) }
     try coder.tags()
   }
@@ -1289,7 +1353,11 @@ public struct ListGroupsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     if coder.version >= 4 { try coder.strings(&statesFilter) }
+    for name in statesFilter { try coder.limits?.checkName(name, "the length of a name in states_filter") }
+    if coder.limits != nil { statesFilter.dropRepeats(by: { $0 }) }
     if coder.version >= 5 { try coder.strings(&typesFilter) }
+    for name in typesFilter { try coder.limits?.checkName(name, "the length of a name in types_filter") }
+    if coder.limits != nil { typesFilter.dropRepeats(by: { $0 }) }
     try coder.tags()
   }
 }
@@ -1335,6 +1403,7 @@ public struct SaslHandshakeRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&mechanism)
+    try coder.limits?.checkName(mechanism, "the length of mechanism")
     try coder.tags()
   }
 }
@@ -1362,7 +1431,9 @@ public struct ApiVersionsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     if coder.version >= 3 { try coder.string(&clientSoftwareName) }
+    try coder.limits?.checkName(clientSoftwareName, "the length of client_software_name")
     if coder.version >= 3 { try coder.string(&clientSoftwareVersion) }
+    try coder.limits?.checkName(clientSoftwareVersion, "the length of client_software_version")
     try coder.tags()
   }
 }
@@ -1463,6 +1534,7 @@ public struct CreateTopicsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.array(&topics)
+    try coder.limits?.check(topics.count, "the length of topics", 0 ... 10000)
     try coder.int32(&timeoutMs)
     try coder.bool(&validateOnly)
     try coder.tags()
@@ -1479,10 +1551,12 @@ public struct CreateTopicsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.int32(&numPartitions)
       try coder.int16(&replicationFactor)
       try coder.array(&assignments)
       try coder.array(&configs)
+      try coder.limits?.check(configs.count, "the length of configs", 0 ... 256)
       try coder.tags()
     }
 
@@ -1507,7 +1581,9 @@ public struct CreateTopicsRequest: KafkaRequest {
 
       public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
         try coder.string(&name)
+        try coder.limits?.checkName(name, "the length of name")
         try coder.nullableString(&value)
+        try coder.limits?.check(value?.utf8.count ?? 0, "the length of value", 0 ... 32767)
         try coder.tags()
       }
     }
@@ -1590,7 +1666,10 @@ public struct DeleteTopicsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     if coder.version >= 6 { try coder.array(&topics) }
+    if coder.limits != nil { topics.dropRepeats(by: { KeyPair($0.topicID, $0.topicID == .zero ? $0.name : "") }) }
     if coder.version <= 5 { try coder.strings(&topicNames) }
+    for name in topicNames { try coder.limits?.checkName(name, "the length of a name in topic_names") }
+    if coder.limits != nil { topicNames.dropRepeats(by: { $0 }) }
     try coder.int32(&timeoutMs)
     try coder.tags()
   }
@@ -1603,6 +1682,7 @@ public struct DeleteTopicsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.nullableString(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.uuid(&topicID)
       try coder.tags()
     }
@@ -1649,6 +1729,7 @@ public struct DeleteRecordsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0.partition }) } }
     try coder.int32(&timeoutMs)
     try coder.tags()
   }
@@ -1661,6 +1742,7 @@ public struct DeleteRecordsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.array(&partitions)
       try coder.tags()
     }
@@ -1733,9 +1815,12 @@ public struct InitProducerIdRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.nullableString(&transactionalID)
+    try coder.limits?.checkName(transactionalID, "the length of transactional_id")
     try coder.int32(&transactionTimeoutMs)
     if coder.version >= 3 { try coder.int64(&producerID) }
+    try coder.limits?.check(producerID, "producer_id", -1 ... Int64.max)
     if coder.version >= 3 { try coder.int16(&producerEpoch) }
+    try coder.limits?.check(producerEpoch, "producer_epoch", -1 ... Int64.max)
     try coder.tags()
   }
 }
@@ -1768,6 +1853,7 @@ public struct OffsetForLeaderEpochRequest: KafkaRequest {
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     if coder.version >= 3 { try coder.int32(&replicaID) }
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0.partition }) } }
     try coder.tags()
   }
 
@@ -1779,6 +1865,7 @@ public struct OffsetForLeaderEpochRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.array(&partitions)
       try coder.tags()
     }
@@ -1856,10 +1943,15 @@ public struct AddPartitionsToTxnRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     if coder.version >= 4 { try coder.array(&transactions) }
+    if coder.limits != nil { transactions.dropRepeats(by: { $0.transactionalID }) }
     if coder.version <= 3 { try coder.string(&transactionalID) }
+    try coder.limits?.checkName(transactionalID, "the length of transactional_id")
     if coder.version <= 3 { try coder.int64(&producerID) }
+    try coder.limits?.check(producerID, "producer_id", -1 ... Int64.max)
     if coder.version <= 3 { try coder.int16(&producerEpoch) }
+    try coder.limits?.check(producerEpoch, "producer_epoch", -1 ... Int64.max)
     if coder.version <= 3 { try coder.array(&topics) }
+    if coder.limits != nil { topics.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0 }) } }
     try coder.tags()
   }
 
@@ -1874,10 +1966,14 @@ public struct AddPartitionsToTxnRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&transactionalID)
+      try coder.limits?.checkName(transactionalID, "the length of transactional_id")
       try coder.int64(&producerID)
+      try coder.limits?.check(producerID, "producer_id", -1 ... Int64.max)
       try coder.int16(&producerEpoch)
+      try coder.limits?.check(producerEpoch, "producer_epoch", -1 ... Int64.max)
       try coder.bool(&verifyOnly)
       try coder.array(&topics)
+      if coder.limits != nil { topics.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0 }) } }
       try coder.tags()
     }
 
@@ -1889,6 +1985,7 @@ public struct AddPartitionsToTxnRequest: KafkaRequest {
 
       public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
         try coder.string(&name)
+        try coder.limits?.checkName(name, "the length of name")
         try coder.int32s(&partitions)
         try coder.tags()
       }
@@ -1903,6 +2000,7 @@ public struct AddPartitionsToTxnRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.int32s(&partitions)
       try coder.tags()
     }
@@ -2003,9 +2101,13 @@ public struct AddOffsetsToTxnRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&transactionalID)
+    try coder.limits?.checkName(transactionalID, "the length of transactional_id")
     try coder.int64(&producerID)
+    try coder.limits?.check(producerID, "producer_id", -1 ... Int64.max)
     try coder.int16(&producerEpoch)
+    try coder.limits?.check(producerEpoch, "producer_epoch", -1 ... Int64.max)
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     try coder.tags()
   }
 }
@@ -2035,8 +2137,11 @@ public struct EndTxnRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&transactionalID)
+    try coder.limits?.checkName(transactionalID, "the length of transactional_id")
     try coder.int64(&producerID)
+    try coder.limits?.check(producerID, "producer_id", -1 ... Int64.max)
     try coder.int16(&producerEpoch)
+    try coder.limits?.check(producerEpoch, "producer_epoch", -1 ... Int64.max)
     try coder.bool(&committed)
     try coder.tags()
   }
@@ -2075,13 +2180,21 @@ public struct TxnOffsetCommitRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&transactionalID)
+    try coder.limits?.checkName(transactionalID, "the length of transactional_id")
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     try coder.int64(&producerID)
+    try coder.limits?.check(producerID, "producer_id", -1 ... Int64.max)
     try coder.int16(&producerEpoch)
+    try coder.limits?.check(producerEpoch, "producer_epoch", -1 ... Int64.max)
     if coder.version >= 3 { try coder.int32(&generationID) }
+    try coder.limits?.check(generationID, "generation_id", -1 ... Int64.max)
     if coder.version >= 3 { try coder.string(&memberID) }
+    try coder.limits?.checkName(memberID, "the length of member_id")
     if coder.version >= 3 { try coder.nullableString(&groupInstanceID) }
+    try coder.limits?.checkName(groupInstanceID, "the length of group_instance_id")
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0.partition }) } }
     try coder.tags()
   }
 
@@ -2093,6 +2206,7 @@ public struct TxnOffsetCommitRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.array(&partitions)
       try coder.tags()
     }
@@ -2109,7 +2223,9 @@ public struct TxnOffsetCommitRequest: KafkaRequest {
         try coder.int32(&partition)
         try coder.int64(&committedOffset)
         if coder.version >= 2 { try coder.int32(&committedLeaderEpoch) }
+        try coder.limits?.check(committedLeaderEpoch, "committed_leader_epoch", -1 ... Int64.max)
         try coder.nullableString(&committedMetadata)
+        try coder.limits?.check(committedMetadata?.utf8.count ?? 0, "the length of committed_metadata", 0 ... 32767)
         try coder.tags()
       }
     }
@@ -2171,9 +2287,12 @@ public struct DescribeAclsRequest: KafkaRequest {
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.int8(&resourceTypeFilter)
     try coder.nullableString(&resourceNameFilter)
+    try coder.limits?.checkName(resourceNameFilter, "the length of resource_name_filter")
     try coder.int8(&patternTypeFilter)
     try coder.nullableString(&principalFilter)
+    try coder.limits?.checkName(principalFilter, "the length of principal_filter")
     try coder.nullableString(&hostFilter)
+    try coder.limits?.checkName(hostFilter, "the length of host_filter")
     try coder.int8(&operation)
     try coder.int8(&permissionType)
     try coder.tags()
@@ -2242,6 +2361,8 @@ public struct DescribeConfigsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.array(&resources)
+    try coder.limits?.check(resources.count, "the length of resources", 0 ... 16384)
+    if coder.limits != nil { resources.dropRepeats(by: { KeyPair($0.resourceType, $0.resourceName) }) }
     try coder.bool(&includeSynonyms)
     if coder.version >= 3 { try coder.bool(&includeDocumentation) }
     try coder.tags()
@@ -2257,7 +2378,10 @@ public struct DescribeConfigsRequest: KafkaRequest {
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.int8(&resourceType)
       try coder.string(&resourceName)
+      try coder.limits?.checkName(resourceName, "the length of resource_name")
       try coder.nullableStrings(&configurationKeys)
+      for name in configurationKeys ?? [] { try coder.limits?.checkName(name, "the length of a name in configuration_keys") }
+      if coder.limits != nil { configurationKeys?.dropRepeats(by: { $0 }) }
       try coder.tags()
     }
   }
@@ -2345,6 +2469,7 @@ public struct AlterConfigsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.array(&resources)
+    try coder.limits?.check(resources.count, "the length of resources", 0 ... 16384)
     try coder.bool(&validateOnly)
     try coder.tags()
   }
@@ -2359,7 +2484,9 @@ public struct AlterConfigsRequest: KafkaRequest {
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.int8(&resourceType)
       try coder.string(&resourceName)
+      try coder.limits?.checkName(resourceName, "the length of resource_name")
       try coder.array(&configs)
+      try coder.limits?.check(configs.count, "the length of configs", 0 ... 256)
       try coder.tags()
     }
 
@@ -2371,7 +2498,9 @@ public struct AlterConfigsRequest: KafkaRequest {
 
       public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
         try coder.string(&name)
+        try coder.limits?.checkName(name, "the length of name")
         try coder.nullableString(&value)
+        try coder.limits?.check(value?.utf8.count ?? 0, "the length of value", 0 ... 32767)
         try coder.tags()
       }
     }
@@ -2417,6 +2546,7 @@ public struct DescribeLogDirsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.nullableArray(&topics)
+    if coder.limits != nil { topics?.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<(topics?.count ?? 0) { topics?[index].partitions.dropRepeats(by: { $0 }) } }
     try coder.tags()
   }
 
@@ -2428,6 +2558,7 @@ public struct DescribeLogDirsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.int32s(&partitions)
       try coder.tags()
     }
@@ -2509,6 +2640,8 @@ public struct SaslAuthenticateRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.bytes(&authBytes)
+    try coder.limits?.check(authBytes.count, "the length of auth_bytes", 0 ... 65536)
+    try coder.limits?.detach(&authBytes)
     try coder.tags()
   }
 }
@@ -2555,6 +2688,7 @@ public struct CreatePartitionsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.int32(&count)
       try coder.nullableArray(&assignments)
       try coder.tags()
@@ -2610,6 +2744,8 @@ public struct DeleteGroupsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.strings(&groupIDs)
+    for name in groupIDs { try coder.limits?.checkName(name, "the length of a name in group_ids") }
+    if coder.limits != nil { groupIDs.dropRepeats(by: { $0 }) }
     try coder.tags()
   }
 }
@@ -2650,6 +2786,7 @@ public struct IncrementalAlterConfigsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.array(&resources)
+    try coder.limits?.check(resources.count, "the length of resources", 0 ... 16384)
     try coder.bool(&validateOnly)
     try coder.tags()
   }
@@ -2664,7 +2801,9 @@ public struct IncrementalAlterConfigsRequest: KafkaRequest {
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.int8(&resourceType)
       try coder.string(&resourceName)
+      try coder.limits?.checkName(resourceName, "the length of resource_name")
       try coder.array(&configs)
+      try coder.limits?.check(configs.count, "the length of configs", 0 ... 256)
       try coder.tags()
     }
 
@@ -2677,8 +2816,10 @@ public struct IncrementalAlterConfigsRequest: KafkaRequest {
 
       public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
         try coder.string(&name)
+        try coder.limits?.checkName(name, "the length of name")
         try coder.int8(&configOperation)
         try coder.nullableString(&value)
+        try coder.limits?.check(value?.utf8.count ?? 0, "the length of value", 0 ... 32767)
         try coder.tags()
       }
     }
@@ -2726,6 +2867,7 @@ public struct ListPartitionReassignmentsRequest: KafkaRequest {
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.int32(&timeoutMs)
     try coder.nullableArray(&topics)
+    if coder.limits != nil { topics?.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<(topics?.count ?? 0) { topics?[index].partitions.dropRepeats(by: { $0 }) } }
     try coder.tags()
   }
 
@@ -2737,6 +2879,7 @@ public struct ListPartitionReassignmentsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.int32s(&partitions)
       try coder.tags()
     }
@@ -2800,7 +2943,9 @@ public struct OffsetDeleteRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0.partition }) } }
     try coder.tags()
   }
 
@@ -2812,6 +2957,7 @@ public struct OffsetDeleteRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.array(&partitions)
       try coder.tags()
     }
@@ -2940,6 +3086,7 @@ public struct DescribeProducersRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { $0.name }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0 }) } }
     try coder.tags()
   }
 
@@ -2951,6 +3098,7 @@ public struct DescribeProducersRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.int32s(&partitions)
       try coder.tags()
     }
@@ -3030,6 +3178,8 @@ public struct DescribeTransactionsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.strings(&transactionalIDs)
+    for name in transactionalIDs { try coder.limits?.checkName(name, "the length of a name in transactional_ids") }
+    if coder.limits != nil { transactionalIDs.dropRepeats(by: { $0 }) }
     try coder.tags()
   }
 }
@@ -3097,9 +3247,13 @@ public struct ListTransactionsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.strings(&stateFilters)
+    for name in stateFilters { try coder.limits?.checkName(name, "the length of a name in state_filters") }
+    if coder.limits != nil { stateFilters.dropRepeats(by: { $0 }) }
     try coder.int64s(&producerIDFilters)
+    if coder.limits != nil { producerIDFilters.dropRepeats(by: { $0 }) }
     if coder.version >= 1 { try coder.int64(&durationFilter) }
     if coder.version >= 2 { try coder.nullableString(&transactionalIDPattern) }
+    try coder.limits?.checkName(transactionalIDPattern, "the length of transactional_id_pattern")
     try coder.tags()
   }
 }
@@ -3154,15 +3308,24 @@ public struct ConsumerGroupHeartbeatRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.string(&groupID)
+    try coder.limits?.checkName(groupID, "the length of group_id")
     try coder.string(&memberID)
+    try coder.limits?.checkName(memberID, "the length of member_id")
     try coder.int32(&memberEpoch)
     try coder.nullableString(&instanceID)
+    try coder.limits?.checkName(instanceID, "the length of instance_id")
     try coder.nullableString(&rackID)
+    try coder.limits?.checkName(rackID, "the length of rack_id")
     try coder.int32(&rebalanceTimeoutMs)
     try coder.nullableStrings(&subscribedTopicNames)
+    for name in subscribedTopicNames ?? [] { try coder.limits?.checkName(name, "the length of a name in subscribed_topic_names") }
+    if coder.limits != nil { subscribedTopicNames?.dropRepeats(by: { $0 }) }
     if coder.version >= 1 { try coder.nullableString(&subscribedTopicRegex) }
+    try coder.limits?.check(subscribedTopicRegex?.utf8.count ?? 0, "the length of subscribed_topic_regex", 0 ... 8192)
     try coder.nullableString(&serverAssignor)
+    try coder.limits?.checkName(serverAssignor, "the length of server_assignor")
     try coder.nullableArray(&topicPartitions)
+    if coder.limits != nil { topicPartitions?.dropRepeats(by: { $0.topicID }) { $0.partitions += $1.partitions }; for index in 0..<(topicPartitions?.count ?? 0) { topicPartitions?[index].partitions.dropRepeats(by: { $0 }) } }
     try coder.tags()
   }
 
@@ -3237,6 +3400,8 @@ public struct ConsumerGroupDescribeRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.strings(&groupIDs)
+    for name in groupIDs { try coder.limits?.checkName(name, "the length of a name in group_ids") }
+    if coder.limits != nil { groupIDs.dropRepeats(by: { $0 }) }
     try coder.bool(&includeAuthorizedOperations)
     try coder.tags()
   }
@@ -3374,6 +3539,7 @@ public struct ListConfigResourcesRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     if coder.version >= 1 { try coder.int8s(&resourceTypes) }
+    if coder.limits != nil { resourceTypes.dropRepeats(by: { $0 }) }
     try coder.tags()
   }
 }
@@ -3417,6 +3583,7 @@ public struct DescribeTopicPartitionsRequest: KafkaRequest {
 
   public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
     try coder.array(&topics)
+    if coder.limits != nil { topics.dropRepeats(by: { $0.name }) }
     try coder.int32(&responsePartitionLimit)
     try coder.nullableStructure(&cursor)
     try coder.tags()
@@ -3429,6 +3596,7 @@ public struct DescribeTopicPartitionsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&name)
+      try coder.limits?.checkName(name, "the length of name")
       try coder.tags()
     }
   }
@@ -3441,6 +3609,7 @@ public struct DescribeTopicPartitionsRequest: KafkaRequest {
 
     public mutating func code(_ coder: inout MessageCoder) throws(MessageCodingError) {
       try coder.string(&topicName)
+      try coder.limits?.checkName(topicName, "the length of topic_name")
       try coder.int32(&partition)
       try coder.tags()
     }

@@ -270,7 +270,7 @@ import Testing
         return try await client.receiveToEnd()
       }
       #expect(rest.isEmpty)
-      #expect(node.lines.last?.contains("the message has more than 250000 array elements") ?? false)
+      #expect(node.lines.last?.contains("the message has more than 100000 array elements") ?? false)
     }
   }
 
