@@ -20,7 +20,7 @@ public final class KafkaServer: Sendable {
     /// Time for a client to receive a response.
     public var responseTimeout = Duration.seconds(300)
     public var requestBytesMaximum = 100 << 20
-    /// Limit of the bytes of all requests in memory. Connections wait before they read more.
+    /// Limit of the bytes of all requests in memory, and of all responses: see `MemoryBudget`.
     public var requestMemoryMaximum = 512 << 20
     /// Appends of one connection that may wait for the disk.
     public var pendingProducesMaximum = 64
@@ -70,8 +70,7 @@ struct ConnectionDependencies: Sendable {
   let broker: KafkaBroker
   let metrics: KafkaMetrics
   let logger: Logger
-  /// Permits for the bytes of large requests.
-  let requestMemory: AsyncSemaphore
+  let memory: MemoryBudget
 
   init(
     _ configuration: KafkaServer.Configuration, _ broker: KafkaBroker, metrics: MetricRegistry, logger: Logger
@@ -80,7 +79,7 @@ struct ConnectionDependencies: Sendable {
     self.broker = broker
     self.metrics = KafkaMetrics(metrics)
     self.logger = logger
-    requestMemory = AsyncSemaphore(permits: configuration.requestMemoryMaximum)
+    memory = MemoryBudget(bytesMaximum: configuration.requestMemoryMaximum)
   }
 }
 

@@ -191,12 +191,14 @@ final class ChangeWriter {
   ) -> Append {
     let outcome = LockedValue(Result<AppendReceipt, LogError>.failure(.cancelled))
     let task = loop.spawn {
-      let compressed = await compressed(batch, in: loop.pool)
+      let compressed = await Result { () async throws(LogError) in
+        await Self.compressed(try await partition.admit(batch), in: loop.pool)
+      }
       let appended: Result<AppendReceipt, LogError>
       if case .failure(let error)? = await previous?.value {
         appended = .failure(error)
       } else {
-        appended = await Result { () async throws(LogError) in try await partition.append(compressed) }
+        appended = await Result { () async throws(LogError) in try await partition.append(compressed.get()) }
       }
       outcome.withLock { $0 = appended }
     }
@@ -204,8 +206,8 @@ final class ChangeWriter {
   }
 
   /// Rows resemble each other, so that disks have to write a third of the bytes.
-  private static func compressed(_ batch: RecordBatch, in pool: BlockingPool) async -> RecordBatch {
-    if batch.bytes.count < compressedBytesMinimum { return batch }
+  private static func compressed(_ batch: AdmittedBatch, in pool: BlockingPool) async -> AdmittedBatch {
+    if batch.payloadBytes < compressedBytesMinimum { return batch }
     do throws(PoolError) {
       return try await pool.run { (try? batch.compressed(.lz4)) ?? batch }
     } catch {

@@ -35,8 +35,10 @@ struct OutboundConversion: Sendable {
     add("ce_specversion", "1.0")
     add("ce_id", "\(partition.topic)/\(partition.index)/\(offset)")
     add("ce_source", "varve:\(localID)")
-    if let timestamp = record.timestamp, timestamp >= 0 {
-      add("ce_time", Timestamp(nanoseconds: timestamp * 1_000_000).description)
+    if let timestamp = record.timestamp, timestamp >= 0,
+      let time = Timestamp(seconds: timestamp / 1000, nanoseconds: timestamp % 1000 * 1_000_000)
+    {
+      add("ce_time", time.description)
     }
     if let key = record.key.flatMap({ String(validating: $0) }),
       key.unicodeScalars.allSatisfy({ $0.value >= 0x20 && $0.value != 0x7f })

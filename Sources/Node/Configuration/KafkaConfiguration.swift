@@ -55,7 +55,7 @@ package struct KafkaConfiguration: ConfigurationSection {
       "request_bytes_maximum", \.requestBytesMaximum, .bytes(1 << 20...1 << 30), "Maximum size of a request.")
     section.key(
       "request_memory_maximum", \.requestMemoryMaximum, .bytes(1 << 20...1 << 40),
-      "Maximum size of all requests in memory. Connections wait before they read more.")
+      "Maximum size of all requests in memory, and of all responses.")
     section.section("tls", \.tls, "TLS. Enabled when a certificate or a file of pre-shared keys is set.")
     section.section("connections", \.connections, "Limits on concurrent connections.")
   }

@@ -9,23 +9,32 @@ extension KafkaBroker {
     let session = context.session
     let wait = min(.milliseconds(Int64(max(0, request.maxWaitMs))), Self.fetchWaitMaximum)
     let deadline = session.loop.deadline(in: wait)
+    var work = 0
     while true {
       var read = FetchedData(request)
       for topic in request.topics {
         read.response.topics.append(await fetch(topic, &read, context))
       }
-      let isEnough = read.bytes >= Int(request.minBytes) || read.hasFailure
+      // Every wakeup reads all partitions again.
+      work += read.work
+      let isEnough = read.bytes >= Int(request.minBytes) || read.hasFailure || work >= Self.fetchWorkMaximum
       if isEnough || session.loop.now >= deadline || session.requests.isFinished { return read.response }
       if await !session.waitForRecords(after: read.ends, until: deadline) { return read.response }
     }
   }
 
   private static let fetchWaitMaximum = Duration.seconds(60)
+  private static let fetchBytesMaximum = 32 << 20
+  /// A fetch responds with what it has after this much work, which is counted in bytes that were read.
+  private static let fetchWorkMaximum = 128 << 20
+  /// The work of looking at a partition, and of opening a reader of it.
+  private static let (lookupWork, readerWork) = (256, 16 << 10)
 
   /// The response as it is filled.
   private struct FetchedData {
     var response = FetchResponse()
     var bytes = 0
+    var work = 0
     var hasFailure = false
     /// The positions from which readers wait for more.
     var ends: [(Partition, LogOffset)] = []
@@ -35,7 +44,7 @@ extension KafkaBroker {
 
     /// A client with a lower limit gets one batch for each request.
     init(_ request: FetchRequest) {
-      bytesMaximum = max(0, min(Int(request.maxBytes), 64 << 20))
+      bytesMaximum = max(0, min(Int(request.maxBytes), KafkaBroker.fetchBytesMaximum))
       isCommitted = request.isolationLevel == IsolationLevel.readCommitted
     }
   }
@@ -76,6 +85,7 @@ extension KafkaBroker {
     _ requested: FetchRequest.Topic.Partition, from partition: Partition, _ read: inout FetchedData,
     _ result: inout FetchResponse.Topic.Partition, _ context: CallContext
   ) async throws(CallFailure) {
+    read.work += Self.lookupWork
     let extent = partition.extent()
     result.highWatermark = extent.end.value
     let stable = partition.lastStableOffset
@@ -93,13 +103,18 @@ extension KafkaBroker {
       return
     }
     // The first partition with data returns at least one batch, however large it is.
-    let remaining = read.bytes == 0 ? max(1, read.bytesMaximum) : read.bytesMaximum - read.bytes
-    if remaining <= 0 { return }
+    let memory = context.session.responseMemory
+    let remaining = min(max(1, read.bytesMaximum), memory.fetchBytesMaximum) - read.bytes
+    if remaining <= 0 || read.work >= Self.fetchWorkMaximum { return }
     let limit = min(remaining, Int(max(1, requested.partitionMaxBytes)))
     do throws(LogError) {
-      let (records, next) = try await context.session.read(
-        partition, from: offset, before: end, bytesMaximum: limit, isFirst: read.bytes == 0)
+      guard let (records, next) = try await partition.batches(from: offset, before: end, bytesMaximum: limit)
+      else { return }
+      read.work += Self.readerWork + records.count
+      // The client has to request these batches again.
+      if read.bytes > 0 && records.count > limit { return }
       read.bytes += records.count
+      memory.resize(to: read.bytes)
       result.records = records
       if read.isCommitted {
         result.abortedTransactions = partition.abortedTransactions(in: offset..<next).map { aborted in
@@ -206,36 +221,6 @@ private enum IsolationLevel {
 }
 
 extension ClientSession {
-  /// A reader with this many records left reads small blocks.
-  private static let recordsAtEnd: Int64 = 100
-
-  /// Reads stored batches.
-  ///
-  /// - Parameter isFirst: returns at least one batch, even if it is larger than the limit.
-  /// - Returns: the batches and the offset after them.
-  fileprivate func read(
-    _ partition: Partition, from offset: LogOffset, before end: LogOffset, bytesMaximum: Int, isFirst: Bool
-  ) async throws(LogError) -> (ByteBuffer, LogOffset) {
-    var reader = readers.removeValue(forKey: partition.id)
-    if reader?.nextOffset != offset {
-      var options = BatchReader.Options()
-      options.controlBatches = true
-      // Behind the last records there may be preallocated space, which is not worth reading.
-      let isAtEnd = end.value - offset.value <= Self.recordsAtEnd
-      options.blockBytes = min(max(bytesMaximum, 4096), isAtEnd ? 64 << 10 : 1 << 20)
-      reader = try partition.subscription(from: offset, options: options)
-    }
-    guard var reader, let batches = try await reader.nextBatches(bytesMaximum: bytesMaximum, before: end)
-    else { return (ByteBuffer(), offset) }
-    // The client has to read these batches again.
-    if !isFirst && batches.count > bytesMaximum { return (ByteBuffer(), offset) }
-    // A client that is far behind continues here. Others would only keep a file open.
-    if reader.nextOffset < partition.extent().end && readers.count < Self.readersMaximum {
-      readers[partition.id] = reader
-    }
-    return (batches, reader.nextOffset)
-  }
-
   /// Waits for records in one of the partitions.
   ///
   /// - Returns: false if the connection ends.

@@ -36,26 +36,29 @@ extension KafkaBroker {
   ) async {
     let settings = partition.settings
     let appendTime = settings.timestampType == .appendTime ? time.wall.milliseconds : nil
-    let batch: RecordBatch
-    switch ProducedBatch.validate(records, needsKeys: settings.cleanup.compacts) {
-    case .success(let valid): batch = appendTime.map { valid.stamped(at: $0) } ?? valid
-    case .failure(let refusal): return produce.refuse(position, refusal)
+    let admitted: AdmittedBatch
+    do throws(CallFailure) {
+      let checked = try await produce.admit(records, to: partition, settings)
+      admitted = appendTime.map { checked.stamped(at: $0) } ?? checked
+    } catch {
+      return produce.refuse(position, error)
     }
+    let header = admitted.batch.header
     let loop = session.loop
     while true {
       let append = {
-        partition.append(batch) { result in
+        partition.append(admitted) { result in
           loop.post { _ in
             produce.complete(position, result, logStart: partition.extent().first, appendTime: appendTime)
           }
         }
       }
       var attempt = Partition.BatchAttempt.noCapacity
-      if batch.header.attributes.isTransactional {
+      if header.attributes.isTransactional {
         let target = TopicPartition(topic: partition.id.topic.text, partition: Int32(partition.id.index))
         let result = transactions.append(
-          to: target, of: transactionalID ?? "", producerID: batch.header.producerID,
-          epoch: batch.header.producerEpoch, append)
+          to: target, of: transactionalID ?? "", producerID: header.producerID,
+          epoch: header.producerEpoch, append)
         switch result {
         case .success(let made): attempt = made
         case .failure(let failure): return produce.refuse(position, failure)
@@ -65,7 +68,7 @@ extension KafkaBroker {
       }
       switch attempt {
       case .queued: return
-      case .refused(let error): return produce.refuse(position, CallFailure(error))
+      case .refused(let error): return produce.refuse(position, CallFailure(error), records: admitted.keyless)
       case .noCapacity:
         do throws(LogError) { try await partition.awaitCapacity() } catch {
           return produce.refuse(position, CallFailure(error))
@@ -76,22 +79,39 @@ extension KafkaBroker {
 }
 
 extension PendingProduce {
-  fileprivate func refuse(_ position: Position, _ failure: CallFailure) {
-    complete(position) {
-      $0.errorCode = failure.error
-      $0.errorMessage = failure.message
+  /// Checks the batch that a client has sent for a partition.
+  fileprivate func admit(_ records: ByteBuffer?, to partition: Partition, _ settings: TopicSettings)
+    async throws(CallFailure) -> AdmittedBatch
+  {
+    if let bytes = records?.count, bytes > settings.batchBytesMaximum {
+      throw CallFailure(LogError.batchTooLarge(bytes: bytes, bytesMaximum: settings.batchBytesMaximum))
+    }
+    let batch = try RecordBatch(produced: records)
+    let isCompressed = batch.header.attributes.compressionCode != 0
+    if isCompressed && decompressedBytes >= Self.decompressedBytesMaximum {
+      // Clients send such batches again, and no longer together with those that were accepted.
+      throw CallFailure(
+        .requestTimedOut, "the request has too many compressed records; send this batch again")
+    }
+    do throws(LogError) {
+      let admitted = try await partition.admit(batch)
+      if isCompressed { await countDecompressed(admitted.payloadBytes) }
+      return admitted
+    } catch {
+      // The defect may have been at the end.
+      if isCompressed { await countDecompressed(settings.payloadBytesMaximum) }
+      guard case .record(_, _, let defect) = error else { throw CallFailure(error) }
+      throw CallFailure(defect)
     }
   }
 
-  fileprivate func refuse(_ position: Position, _ refusal: ProducedBatch.Refusal) {
+  /// - Parameter records: the indexes of invalid records.
+  fileprivate func refuse(_ position: Position, _ failure: CallFailure, records: [Int] = []) {
     complete(position) {
-      $0.errorCode = refusal.error
-      $0.errorMessage = refusal.message
-      $0.recordErrors = refusal.records.map { index in
-        ProduceResponse.Topic.Partition.RecordError {
-          $0.batchIndex = Int32(index)
-          $0.batchIndexErrorMessage = refusal.message
-        }
+      $0.errorCode = failure.error
+      $0.errorMessage = failure.message
+      $0.recordErrors = records.map { index in
+        ProduceResponse.Topic.Partition.RecordError { $0.batchIndex = Int32(index) }
       }
     }
   }
@@ -111,64 +131,32 @@ extension PendingProduce {
   }
 }
 
-/// Checks of batches that clients have encoded, before they are stored as they are.
-enum ProducedBatch {
-  struct Refusal: Error {
-    let error: KafkaError
-    let message: String
-    /// The indexes of invalid records.
-    var records: [Int] = []
-  }
-
-  /// - Parameter needsKeys: the topic is compacted, so every record needs a key.
-  static func validate(_ records: ByteBuffer?, needsKeys: Bool) -> Result<RecordBatch, Refusal> {
+extension RecordBatch {
+  /// Parses the records of a Produce request, and refuses what only the coordinators may write.
+  fileprivate init(produced records: ByteBuffer?) throws(CallFailure) {
     guard let records, !records.isEmpty else {
-      return .failure(Refusal(error: .invalidRecord, message: "the request has no records for the partition"))
+      throw CallFailure(.invalidRecord, "the request has no records for the partition")
     }
-    do throws(RecordError) {
-      let batch = try RecordBatch(validating: records)
-      if let reason = invalidReason(batch.header) {
-        return .failure(Refusal(error: .invalidRecord, message: reason))
-      }
-      // Compressed records are only read where their content matters.
-      if batch.header.attributes.compressionCode == 0 || needsKeys {
-        let keyless = try check(batch)
-        if needsKeys && !keyless.isEmpty {
-          let message = "the topic is compacted, so every record needs a key"
-          return .failure(Refusal(error: .invalidRecord, message: message, records: keyless))
-        }
-      }
-      return .success(batch)
-    } catch {
-      if case .checksumMismatch = error {
-        return .failure(Refusal(error: .corruptMessage, message: error.description))
-      }
-      return .failure(Refusal(error: .invalidRecord, message: error.description))
+    do throws(RecordError) { try self.init(validating: records) } catch { throw CallFailure(error) }
+    if header.attributes.isControl {
+      throw CallFailure(.invalidRecord, "clients must not send control batches")
+    }
+    // Without a sequence, the batch would pass the checks for duplicates and for fenced producers.
+    if header.producerID >= 0 && header.baseSequence < 0 {
+      throw CallFailure(.invalidRecord, "a batch with a producer id needs a sequence")
     }
   }
+}
 
-  private static func invalidReason(_ header: RecordBatchHeader) -> String? {
-    if header.attributes.isControl { return "clients must not send control batches" }
-    if header.attributes.compression == nil { return "the batch has an unknown compression" }
-    if header.recordCount == 0 || header.recordCount != header.lastOffsetDelta + 1 {
-      return
-        "the batch has \(header.recordCount) records and a last offset delta of \(header.lastOffsetDelta)"
+extension CallFailure {
+  fileprivate init(_ defect: RecordError) {
+    switch defect {
+    case .checksumMismatch: self.init(.corruptMessage, defect.description)
+    case .decompressedTooLarge:
+      self.init(
+        .messageTooLarge,
+        "\(defect); send smaller batches, or raise max.message.bytes of the topic above their size")
+    default: self.init(.invalidRecord, defect.description)
     }
-    return nil
-  }
-
-  /// Reads all records.
-  ///
-  /// - Returns: the indexes of those without a key.
-  private static func check(_ batch: RecordBatch) throws(RecordError) -> [Int] {
-    let payload = try batch.payload()
-    var records = RecordIterator(batch.header, payload: payload.readable)
-    var keyless: [Int] = []
-    var index = 0
-    while let record = try records.next() {
-      if record.key == nil { keyless.append(index) }
-      index += 1
-    }
-    return keyless
   }
 }

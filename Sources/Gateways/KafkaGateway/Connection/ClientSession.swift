@@ -18,18 +18,15 @@ final class ClientSession: @unchecked Sendable {
   var software: String?
   var authentication: AuthenticationState
   var hasLoggedDenial = false
-  /// Open readers of partitions that the client is far behind in, by the partition.
-  var readers: [PartitionID: LogSubscription] = [:]
-
-  /// More partitions are opened for each request.
-  static let readersMaximum = 64
+  let responseMemory: MemoryBudget.ResponseReservation
 
   init(
-    loop: EventLoop, requests: RequestQueue, host: String, advertised: HostPort,
+    loop: EventLoop, requests: RequestQueue, memory: MemoryBudget, host: String, advertised: HostPort,
     authentication: AuthenticationState
   ) {
     self.loop = loop
     self.requests = requests
+    responseMemory = MemoryBudget.ResponseReservation(memory)
     self.host = host
     self.advertised = advertised
     self.authentication = authentication

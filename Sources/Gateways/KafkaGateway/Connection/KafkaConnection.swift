@@ -22,7 +22,7 @@ struct KafkaConnection {
     let loop = transport.loop
     let requests = RequestQueue(loop)
     let session = ClientSession(
-      loop: loop, requests: requests, host: peer.ip.map { "/\($0)" } ?? "/",
+      loop: loop, requests: requests, memory: shared.memory, host: peer.ip.map { "/\($0)" } ?? "/",
       advertised: shared.configuration.advertised ?? HostPort(advertising: local),
       authentication: shared.broker.authenticator.begin(
         isPrivate: transport.security != nil || peer.ip?.isLoopback ?? true,
@@ -67,16 +67,10 @@ struct KafkaConnection {
         "malformed", "Kafka request refused", ["found": .string(Self.protocolName(of: reader.input, length))])
       return nil
     }
-    let reserved = length > Self.unreservedBytes ? length : 0
-    if reserved > 0 {
-      do throws(CancellationError) {
-        try await shared.requestMemory.acquire(min(reserved, shared.configuration.requestMemoryMaximum))
-      } catch {
-        throw .cancelled
-      }
+    let memory: MemoryBudget.RequestReservation?
+    do throws(CancellationError) { memory = try await shared.memory.reserveRequest(bytes: length) } catch {
+      throw .cancelled
     }
-    var isComplete = false
-    defer { if !isComplete { release(reserved) } }
     reader.inputBytesMaximum = max(1 << 20, length + 4)
     while reader.input.count < length + 4 {
       guard try await receive(&reader, isBetweenRequests: false) else { return nil }
@@ -84,9 +78,7 @@ struct KafkaConnection {
     reader.input.consume(4)
     let bytes = reader.input.split(length)
     do throws(MessageCodingError) {
-      let frame = try RequestFrame(parsing: bytes)
-      isComplete = true
-      return RequestQueue.Entry(frame: frame, reservedBytes: reserved)
+      return RequestQueue.Entry(frame: try RequestFrame(parsing: bytes), memory: memory)
     } catch {
       close("malformed", "Kafka request refused", ["cause": .error(error)])
       return nil
@@ -95,12 +87,6 @@ struct KafkaConnection {
 
   /// Key, version, correlation id and the length of the client id.
   private static let headerBytes = 10
-  /// Requests up to this size take no permits.
-  private static let unreservedBytes = 64 << 10
-
-  private func release(_ reserved: Int) {
-    if reserved > 0 { shared.requestMemory.release(min(reserved, shared.configuration.requestMemoryMaximum)) }
-  }
 
   /// Receives more bytes; false at the end of the connection.
   private func receive(
@@ -141,20 +127,16 @@ struct KafkaConnection {
     }
     // Ends the reading task, too.
     writer.abort()
-    while let entry = session.requests.first {
-      release(entry.reservedBytes)
-      session.requests.removeFirst()
-    }
+    session.responseMemory.resize(to: 0)
+    while session.requests.first != nil { session.requests.removeFirst() }
   }
 
   private func handleRequests(_ writer: inout TransportWriter) async throws(NetworkError) {
     let requests = session.requests
     var produces: ContiguousArray<PendingProduce> = []
-    defer { for produce in produces { release(produce.reservedBytes) } }
     while true {
       while let produce = produces.first, produce.isComplete {
         produces.removeFirst()
-        release(produce.reservedBytes)
         guard let response = produce.response() else {
           if produce.mustClose {
             return close("refused", "Kafka append without acknowledgement refused", [:])
@@ -162,7 +144,7 @@ struct KafkaConnection {
           continue
         }
         shared.metrics.handled(ProduceRequest.call, in: session.loop.now.since(produce.start))
-        for part in response { writer.write(part) }
+        guard try await send(response, &writer) else { return }
       }
       if let entry = requests.first {
         if session.authentication.isComplete { activity.markBusy() }
@@ -182,9 +164,8 @@ struct KafkaConnection {
           requests.isHandling = true
           let response = await handle(entry.frame)
           requests.isHandling = false
-          release(entry.reservedBytes)
-          guard let response else { return }
-          for part in response { writer.write(part) }
+          withExtendedLifetime(entry) {}
+          guard let response, try await send(response, &writer) else { return }
           if session.authentication.hasFailed { return }
           if session.authentication.isComplete { activity.markBusy() }
           continue
@@ -204,6 +185,27 @@ struct KafkaConnection {
       case .cancelled: throw .cancelled
       }
     }
+  }
+
+  /// Writes a response. Small ones are collected, and large ones count in the budget until they are sent.
+  ///
+  /// - Returns: false if the connection must be closed.
+  private func send(_ response: [ByteBuffer], _ writer: inout TransportWriter) async throws(NetworkError)
+    -> Bool
+  {
+    let bytes = response.reduce(0) { $0 + $1.count }
+    guard session.responseMemory.admit(bytes: bytes) else {
+      close(
+        "memory", "Kafka response dropped, unsent ones exceed kafka.request_memory_maximum",
+        ["bytes": .int(bytes)])
+      return false
+    }
+    for part in response { writer.write(part) }
+    if writer.outputCount > MemoryBudget.uncountedBytes {
+      try await writer.flush(until: session.loop.deadline(in: shared.configuration.responseTimeout))
+    }
+    session.responseMemory.resize(to: 0)
+    return true
   }
 
   /// Queues the records of a request; nil if the connection must be closed.

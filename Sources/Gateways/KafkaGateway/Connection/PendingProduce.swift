@@ -7,22 +7,25 @@ import Runtime
 ///
 /// `@unchecked Sendable`: used on the connection's event loop only.
 final class PendingProduce: @unchecked Sendable {
-  let reservedBytes: Int
   let start: MonotonicInstant
   /// The time at which the client is told that its records may not be durable.
   let deadline: MonotonicInstant
-  private let frame: RequestFrame
+  private let entry: RequestQueue.Entry
   private let session: ClientSession
   private let isAcknowledged: Bool
   private var message: ProduceResponse
   private var remaining: Int
+  /// The size of the compressed records that were checked so far, after decompression.
+  private(set) var decompressedBytes = 0
+
+  /// Further compressed batches of a request are not checked. A few hundred bytes can expand to megabytes.
+  static let decompressedBytesMaximum = 64 << 20
 
   /// Clients wait for at most as long as they say, and some say that they wait for ever.
   private static let timeoutMaximum = Duration.seconds(300)
 
   init(_ request: ProduceRequest, _ entry: RequestQueue.Entry, _ session: ClientSession) {
-    frame = entry.frame
-    reservedBytes = entry.reservedBytes
+    self.entry = entry
     self.session = session
     isAcknowledged = request.acks != 0
     start = session.loop.now
@@ -46,6 +49,14 @@ final class PendingProduce: @unchecked Sendable {
   }
 
   var isComplete: Bool { remaining == 0 }
+
+  /// Counts checked records, and lets the loop's other connections run after each MiB.
+  func countDecompressed(_ bytes: Int) async {
+    let before = decompressedBytes
+    // Setting up a decompressor costs about as much as 4 KiB of output.
+    decompressedBytes += max(bytes, 4096)
+    if decompressedBytes >> 20 > before >> 20 { await session.loop.yield() }
+  }
 
   /// The position of a partition in the request.
   struct Position: Sendable {
@@ -72,6 +83,6 @@ final class PendingProduce: @unchecked Sendable {
 
   /// Nil for requests without acknowledgement.
   func response() -> [ByteBuffer]? {
-    isAcknowledged ? frame.response(to: ProduceRequest.self, message) : nil
+    isAcknowledged ? entry.frame.response(to: ProduceRequest.self, message) : nil
   }
 }

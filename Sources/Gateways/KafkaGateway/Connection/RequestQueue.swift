@@ -7,17 +7,16 @@ import Runtime
 ///
 /// `@unchecked Sendable`: used on the connection's event loop only.
 final class RequestQueue: @unchecked Sendable {
-  /// A request and the bytes of memory that it holds.
+  /// A request and the memory that it holds.
   struct Entry {
     let frame: RequestFrame
-    let reservedBytes: Int
+    let memory: MemoryBudget.RequestReservation?
   }
 
   /// Requests that are read ahead of the one being handled.
   static let entriesMaximum = 64
 
   private var entries: ContiguousArray<Entry> = []
-  private var firstIndex = 0
   /// True once the client has closed the connection, or the server drains it.
   private(set) var isFinished = false
   /// Woken by new requests, completed appends, new records, and the end of the connection.
@@ -31,24 +30,20 @@ final class RequestQueue: @unchecked Sendable {
     capacity = AsyncCondition(loop)
   }
 
-  var isBusy: Bool { isHandling || firstIndex < entries.count }
-  var first: Entry? { firstIndex < entries.count ? entries[firstIndex] : nil }
+  var isBusy: Bool { isHandling || !entries.isEmpty }
+  var first: Entry? { entries.first }
 
   /// Adds a request, after waiting until there are few enough.
   func append(_ entry: Entry) async {
     entries.append(entry)
     activity.wake()
-    while entries.count - firstIndex >= Self.entriesMaximum && !isFinished {
+    while entries.count >= Self.entriesMaximum && !isFinished {
       if await capacity.wait(until: .never) == .cancelled { return }
     }
   }
 
   func removeFirst() {
-    firstIndex += 1
-    if firstIndex == entries.count {
-      entries.removeAll(keepingCapacity: entries.count <= 4)
-      firstIndex = 0
-    }
+    entries.removeFirst()
     capacity.wake()
   }
 

@@ -169,11 +169,15 @@ final class TransactionCoordinator: Sendable {
     _ batch: RecordBatch, to partition: Partition, of id: String, producerID: Int64, epoch: Int16
   ) async -> Result<AppendReceipt, CallFailure> {
     let target = TopicPartition(topic: partition.id.topic.text, partition: Int32(partition.id.index))
+    let admitted: AdmittedBatch
+    do throws(LogError) { admitted = try await partition.admit(batch) } catch {
+      return .failure(CallFailure(error))
+    }
     do throws(CallFailure) {
       while true {
         let result: Result<AppendReceipt, CallFailure>? = await suspend { waiter in
           let attempt = append(to: target, of: id, producerID: producerID, epoch: epoch) {
-            partition.append(batch) { waiter.resume(returning: $0.mapError { CallFailure($0) }) }
+            partition.append(admitted) { waiter.resume(returning: $0.mapError { CallFailure($0) }) }
           }
           switch attempt {
           case .success(.queued): break
@@ -254,8 +258,9 @@ final class TransactionCoordinator: Sendable {
       }
       return true
     } catch {
-      // A deleted topic needs no marker.
+      // A deleted topic needs no marker. It may have been created again, with fewer partitions.
       if case .unknownTopic = error { return true }
+      if case .unknownPartition = error { return true }
       logger.error(
         "writing the end of a transaction failed",
         ["partition": .string("\(partition.topic)-\(partition.partition)"), "cause": .error(error)])

@@ -166,10 +166,11 @@ struct AppendQueue: ~Copyable {
   ///
   /// - Parameter completion: called when the batch is durable.
   mutating func append(
-    _ batch: RecordBatch, completion: AppendCompletion, now: MonotonicInstant
+    _ admitted: AdmittedBatch, completion: AppendCompletion, now: MonotonicInstant
   ) -> AppendResult {
     if case .refusing(let error) = status { return .refused(error) }
-    let header = batch.header
+    if !admitted.keyless.isEmpty { return .refused(.keyRequired(partition)) }
+    let header = admitted.batch.header
     let count = Int(header.lastOffsetDelta) + 1
     if let producer = header.producerSequence {
       switch producers.evaluate(producer, count: count, acceptsUnknown: true) {
@@ -187,7 +188,7 @@ struct AppendQueue: ~Copyable {
       return .noCapacity
     }
     let first = nextOffset
-    arena.add(batch, at: first, leaderEpoch: leaderEpoch)
+    arena.add(admitted.batch, at: first, leaderEpoch: leaderEpoch)
     nextOffset += Int64(count)
     if let draft = arena.drafts.last { producers.note(draft.header) }
     return accept(AppendReceipt(first: LogOffset(first), count: count), completion, now)

@@ -177,7 +177,9 @@ final class PartitionWriter {
     guard let segment else { preconditionFailure("nothing is written to a partition that has stopped") }
     var bytes = segment.bytes
     var end = from
-    while end < batches.count, bytes + batches[end].totalBytes <= settings.segmentBytes {
+    while end < batches.count, bytes + batches[end].totalBytes <= settings.segmentBytes,
+      batches[end].lastOffset - segment.base <= IndexBuilder.relativeOffsetMaximum
+    {
       bytes += batches[end].totalBytes
       end += 1
     }
@@ -323,8 +325,10 @@ final class PartitionWriter {
   private func rollIfOld() throws(FileError) {
     guard let segment, segment.bytes > 0 else { return }
     let since = segmentSince ?? segment.index.latestTimestamp ?? 0
-    let age = Duration.milliseconds(max(0, shared.time.wall.milliseconds - since))
-    if age >= settings.segmentAge { try roll(to: writtenEnd) }
+    // Producers choose the timestamps, so they are only compared: a difference could overflow.
+    if since <= shared.time.wall.milliseconds - settings.segmentAge.boundedMilliseconds {
+      try roll(to: writtenEnd)
+    }
   }
 
   // MARK: Failure, reopening and closing

@@ -112,12 +112,16 @@ public final class Partition: Sendable {
     let error = LogError.unknownTopic(id.topic)
     queue.withLock { $0.refuse(with: error) }.fail(with: error)
     table.retire()
+    shared.readers.removeAll(of: table)
     await suspend { (waiter: Waiter<Void>) in updateWriterRequests { $0.retire = waiter } }
   }
 
   /// Closes the files. The writer thread must have stopped.
   func close() throws(LogError) {
-    defer { table.close() }
+    defer {
+      table.close()
+      shared.readers.removeAll(of: table)
+    }
     try writer.value.close()
     if let preallocated = preallocator.take() {
       do throws(FileError) { try shared.files.remove(preallocated.path) } catch { throw .file(error) }
@@ -243,7 +247,7 @@ extension Partition {
   ///
   /// - Parameter completion: called on any thread.
   public func append(
-    _ batch: RecordBatch, completion: @escaping @Sendable (Result<AppendReceipt, LogError>) -> Void
+    _ batch: AdmittedBatch, completion: @escaping @Sendable (Result<AppendReceipt, LogError>) -> Void
   ) -> BatchAttempt {
     let now = shared.time.monotonic
     let function = AppendCompletion.function { outcome in
@@ -262,9 +266,15 @@ extension Partition {
     }
   }
 
-  /// Appends an encoded batch and waits until it is durable.
+  /// Checks and appends an encoded batch, and waits until it is durable.
   @discardableResult
   public func append(_ batch: RecordBatch) async throws(LogError) -> AppendReceipt {
+    try await append(admit(batch))
+  }
+
+  /// Appends an encoded batch and waits until it is durable.
+  @discardableResult
+  public func append(_ batch: AdmittedBatch) async throws(LogError) -> AppendReceipt {
     while true {
       let result: Result<AppendReceipt, LogError>? = await suspend { waiter in
         switch append(batch, completion: { waiter.resume(returning: $0) }) {

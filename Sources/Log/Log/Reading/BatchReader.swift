@@ -420,8 +420,11 @@ extension BatchReader {
     while let batch = try reader.next() {
       if let latest, batch.header.maxTimestamp <= latest.timestamp { continue }
       do throws(RecordError) {
-        for record in try batch.records()
-        where record.offset >= first.value && record.timestamp > latest?.timestamp ?? .min {
+        let payload = try batch.payload()
+        var records = RecordIterator(batch.header, payload: payload.readable)
+        while let record = try records.next() {
+          if record.offset < first.value { continue }
+          if let latest, record.timestamp <= latest.timestamp { continue }
           latest = TimedOffset(offset: LogOffset(record.offset), timestamp: record.timestamp)
         }
       } catch {

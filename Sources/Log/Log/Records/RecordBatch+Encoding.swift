@@ -77,7 +77,7 @@ extension RecordBatch {
   ) throws(LogError) -> RecordBatch {
     var header = header
     func timestampDelta(_ record: Record) -> Int64 {
-      (record.timestamp ?? header.baseTimestamp) - header.baseTimestamp
+      (record.timestamp ?? header.baseTimestamp) &- header.baseTimestamp
     }
     let count = records.reduce(0) {
       $0

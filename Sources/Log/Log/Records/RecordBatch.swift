@@ -45,12 +45,17 @@ public struct RecordBatch: Sendable {
     var header = header
     header.attributes.isLogAppendTime = true
     header.maxTimestamp = time
-    var stamped = bytes
-    stamped.withMutableReadableBytes { memory in
+    return replacingHeader(with: header)
+  }
+
+  /// A copy with another header and a new checksum.
+  func replacingHeader(with header: RecordBatchHeader) -> RecordBatch {
+    var (header, changed) = (header, bytes)
+    changed.withMutableReadableBytes { memory in
       guard let start = memory.baseAddress else { preconditionFailure("a batch has a header") }
       BatchFinalizer.seal(&header, recordBytes: memory.count - RecordBatchHeader.byteCount, at: start)
     }
-    return RecordBatch(trusted: header, bytes: stamped)
+    return RecordBatch(trusted: header, bytes: changed)
   }
 
   /// The uncompressed records: a slice of `bytes` if they are not compressed.
@@ -78,6 +83,32 @@ public struct RecordBatch: Sendable {
     var iterator = RecordIterator(header, payload: payload.readable)
     while let view = try iterator.next() { records.append(view.owned(slicing: payload)) }
     return records
+  }
+}
+
+/// A position in the records of a batch. It decodes them one at a time, because all of them together may take many times the
+/// memory of the batch.
+public struct RecordCursor: Sendable {
+  private let header: RecordBatchHeader
+  private let payload: ByteBuffer
+  private var position = (bytes: 0, index: 0, previousDelta: -1)
+
+  public init(_ batch: RecordBatch) throws(RecordError) {
+    header = batch.header
+    payload = try batch.payload()
+  }
+
+  /// The next record; nil after the last.
+  public mutating func next() throws(RecordError) -> StoredRecord? {
+    let payload = payload
+    var records = RecordIterator(header, payload: payload.readable)
+    records.cursor += position.bytes
+    records.index = position.index
+    records.previousDelta = position.previousDelta
+    guard let view = try records.next() else { return nil }
+    let record = view.owned(slicing: payload)
+    position = (records.byteCount, records.index, records.previousDelta)
+    return record
   }
 }
 

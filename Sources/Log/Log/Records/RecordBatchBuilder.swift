@@ -59,7 +59,7 @@ public struct RecordBatchBuilder: ~Copyable {
   mutating func begin(valueBytes: Int, headerBytes: Int, timestamp: Int64) {
     if recordCount == 0 { (baseTimestamp, maxTimestamp) = (timestamp, timestamp) }
     maxTimestamp = max(maxTimestamp, timestamp)
-    let delta = timestamp - baseTimestamp
+    let delta = timestamp &- baseTimestamp
     let body =
       1 + Varint.byteCount(delta) + Varint.byteCount(Int64(recordCount)) + 1
       + Varint.byteCount(Int64(valueBytes)) + valueBytes + headerBytes

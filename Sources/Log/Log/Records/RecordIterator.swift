@@ -54,8 +54,8 @@ public struct RecordIterator: ~Escapable {
     guard offsetDelta > previousDelta, offsetDelta <= lastOffsetDelta else {
       throw malformed("offset delta \(offsetDelta) after \(previousDelta), of at most \(lastOffsetDelta)")
     }
-    let (producerTime, overflow) = baseTimestamp.addingReportingOverflow(timestampDelta)
-    if overflow { throw malformed("its timestamp does not fit in 64 bits") }
+    // Deltas wrap around, as in Kafka, so that any two timestamps can share a batch.
+    let producerTime = baseTimestamp &+ timestampDelta
     guard let key = Self.readField(&at, before: recordEnd) else {
       throw malformed("its key is longer than the record")
     }

@@ -255,7 +255,7 @@ struct PartitionRecovery {
 
   /// At most one group commit, and `flushBytes` of records without acknowledgement, can be unsynced.
   private func rewriteTail(_ file: File, end: Int) throws(FileError) {
-    var position = max(0, end - settings.flushBytes - settings.queueBytesMaximum) & ~4095
+    var position = max(0, end - min(end, settings.flushBytes) - settings.queueBytesMaximum) & ~4095
     var block = ByteBuffer(capacity: 1 << 20)
     while position < end {
       block.clear()

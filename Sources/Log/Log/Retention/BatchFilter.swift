@@ -181,10 +181,7 @@ struct BatchFilter {
       let end = records.byteCount
       if selection.contains(start) {
         let encoded = payload.slice(from: start, count: end - start)
-        let (delta, overflow) = record.timestamp.subtractingReportingOverflow(changed.baseTimestamp)
-        if overflow {
-          throw .malformedRecord(index: 0, reason: "its timestamp \(record.timestamp) is out of range")
-        }
+        let delta = record.timestamp &- changed.baseTimestamp
         try encoded.withReadableBytes { encoded throws(RecordError) in
           try RecordEncoding.append(encoded, timestampDelta: delta, to: &bytes)
         }

@@ -48,7 +48,7 @@ struct CompactionPlan: Hashable {
     for (index, segment) in segments.enumerated() where segment.base < end {
       let next = index + 1 < segments.count ? segments[index + 1].base : self.end
       if let last = groups.last, last.bytes + segment.bytes <= segmentBytesMaximum,
-        next - last.range.lowerBound <= Int64(Int32.max)
+        next - last.range.lowerBound <= IndexBuilder.relativeOffsetMaximum
       {
         groups[groups.count - 1].append(segment, next: next)
       } else {

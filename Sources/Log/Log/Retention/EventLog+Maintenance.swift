@@ -7,6 +7,7 @@ extension EventLog {
   /// and runs retention and compaction where they are due.
   func runMaintenance() {
     shared.readerFiles.closeIdle()
+    shared.readers.removeAll()
     for partition in partitions {
       switch partition.status {
       case .open: partition.updateWriterRequests { $0.roll = true }

@@ -149,7 +149,7 @@ struct RetentionPlan: Hashable {
 }
 
 extension Duration {
-  /// Clamped to a range that can be subtracted from any timestamp.
+  /// Clamped to a range that can be added to the current time, or subtracted from it.
   var boundedMilliseconds: Int64 {
     let (seconds, attoseconds) = components
     if seconds < 0 { return 0 }

@@ -13,6 +13,9 @@ public struct IndexBuilder: Sendable {
 
   /// Bytes of batches between two entries.
   static let intervalBytes = 4096
+  /// The largest distance from the base that the index files can store. Segments are rolled before it is exceeded.
+  /// Earlier versions did not do that, so later batches are tolerated and found from the last entry.
+  static let relativeOffsetMaximum = Int64(Int32.max)
 
   public init(base: Int64) { self.base = base }
 
@@ -42,8 +45,10 @@ public struct IndexBuilder: Sendable {
   /// Adds a batch that begins at `position`.
   public mutating func note(_ header: RecordBatchHeader, at position: Int) {
     let offset = header.lastOffset
-    if header.maxTimestamp > latest?.timestamp ?? .min { latest = (header.maxTimestamp, offset) }
-    if bytesSinceEntry > Self.intervalBytes {
+    if latest.map({ header.maxTimestamp > $0.timestamp }) ?? true {
+      latest = (header.maxTimestamp, base + min(offset - base, Self.relativeOffsetMaximum))
+    }
+    if bytesSinceEntry > Self.intervalBytes && offset - base <= Self.relativeOffsetMaximum {
       offsets.append(
         OffsetIndexEntry(
           relativeOffset: UInt32(truncatingIfNeeded: offset - base),
@@ -63,7 +68,7 @@ public struct IndexBuilder: Sendable {
   }
 
   private mutating func recordTime() {
-    guard let latest, latest.timestamp > times.last?.timestamp ?? .min else { return }
+    guard let latest, times.last.map({ latest.timestamp > $0.timestamp }) ?? true else { return }
     times.append(
       TimeIndexEntry(
         timestamp: latest.timestamp, relativeOffset: UInt32(truncatingIfNeeded: latest.offset - base)))

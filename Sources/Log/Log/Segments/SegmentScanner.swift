@@ -68,7 +68,9 @@ struct SegmentScanner {
             .malformedHeader("base offset \(header.baseOffset) where \(end.nextOffset) should be"))
           return end
         }
-        if header.lastOffset - offset > Int64(Int32.max) {
+        if header.baseOffset != end.nextOffset
+          && header.lastOffset - offset > IndexBuilder.relativeOffsetMaximum
+        {
           end.remainder = .broken(
             .malformedHeader("last offset \(header.lastOffset), too far from \(offset) to be in the segment"))
           return end

@@ -71,4 +71,5 @@ struct EventLogDependencies: Sendable {
   let scheduler: MaintenanceScheduler
   let metrics: EventLogMetrics
   let readerFiles: ReaderFiles
+  let readers = ReaderCache()
 }
