@@ -38,7 +38,9 @@ extension LogRPCService {
     case .UNRECOGNIZED(let number):
       throw GRPCStatus(.invalidArgument, "unknown durability \(number)")
     }
-    if request.hasExpectedNext { options.expectedNext = LogOffset(request.expectedNext) }
+    if request.hasExpectedNext {
+      options.expectedNext = try LogOffset(request.expectedNext, field: "expected_next")
+    }
     if request.hasProducer {
       let producer = request.producer
       guard producer.id >= 0, let epoch = Int16(exactly: producer.epoch), epoch >= 0, producer.sequence >= 0
@@ -155,21 +157,18 @@ extension LogRPCService {
     private let givesBatches: Bool
     private var subscription: LogSubscription
     private var recordsLeft: UInt64
-    /// Records of the last batch that did not fit into a response, the last one first.
-    private var pending: [StoredRecord] = []
+    /// The records of the last batch that did not fit into a response.
+    private var pending: RecordCursor?
     private var position: Int64
 
     init(_ request: Varve_Log_V1_ReadRequest, _ partition: Partition) async throws(GRPCStatus) {
       let start: ReadStart =
         switch request.from {
-        case .offset(let offset): .offset(LogOffset(max(0, offset)))
+        case .offset(let offset): .offset(try LogOffset(offset, field: "offset"))
         case .beginning, nil: .beginning
         case .end: .end
         case .timeMs(let time): .time(time)
         }
-      if case .offset(let offset) = request.from, offset < 0 {
-        throw GRPCStatus(.invalidArgument, "an offset must not be negative")
-      }
       switch request.form {
       case .batches: givesBatches = true
       case .records: givesBatches = false
@@ -179,7 +178,7 @@ extension LogRPCService {
       subscription = try await mapError { () throws(LogError) in try await partition.subscribe(from: start) }
       position = subscription.nextOffset.value
       recordsLeft = request.recordsMaximum == 0 ? .max : request.recordsMaximum
-      end = request.until == 0 ? .max : request.until
+      end = request.until == 0 ? .max : try LogOffset(request.until, field: "until").value
     }
 
     var isDone: Bool { recordsLeft == 0 || position >= end }
@@ -229,26 +228,27 @@ extension LogRPCService {
     private mutating func nextRecords() async throws(LogError) -> Varve_Log_V1_ReadResponse? {
       var (records, bytes) = ([Varve_Log_V1_Record](), 0)
       while !isDone && bytes < LogRPCService.responseBytes {
-        if pending.isEmpty {
+        let stored: StoredRecord?
+        do throws(RecordError) { stored = try pending?.next() } catch {
+          throw .record(partition.id, LogOffset(position), error)
+        }
+        guard let stored else {
+          pending = nil
           guard let batch = try await subscription.nextIfAny() else { break }
-          do throws(RecordError) {
-            pending = try batch.records().reversed()
-          } catch {
+          do throws(RecordError) { pending = try RecordCursor(batch) } catch {
             throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
           }
+          continue
         }
-        while let stored = pending.last, !isDone, bytes < LogRPCService.responseBytes {
-          pending.removeLast()
-          // Batches are returned whole, so the first records may be before the requested offset.
-          if stored.offset < position { continue }
-          position = stored.offset
-          if isDone { break }
-          position += 1
-          recordsLeft -= 1
-          let record = Varve_Log_V1_Record(stored)
-          bytes += record.serializedSize
-          records.append(record)
-        }
+        // Batches are returned whole, so the first records may be before the requested offset.
+        if stored.offset < position { continue }
+        position = stored.offset
+        if isDone { break }
+        position += 1
+        recordsLeft -= 1
+        let record = Varve_Log_V1_Record(stored)
+        bytes += record.serializedSize
+        records.append(record)
       }
       if records.isEmpty { return nil }
       var response = emptyResponse
@@ -256,6 +256,14 @@ extension LogRPCService {
       hasResponded = true
       return response
     }
+  }
+}
+
+extension LogOffset {
+  /// An offset in a request.
+  init(_ value: Int64, field: String) throws(GRPCStatus) {
+    if value < 0 { throw GRPCStatus(.invalidArgument, "\(field) must not be negative, but is \(value)") }
+    self.init(value)
   }
 }
 

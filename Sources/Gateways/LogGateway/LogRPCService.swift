@@ -169,11 +169,11 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     case .UNRECOGNIZED(let number):
       throw GRPCStatus(.invalidArgument, "unknown kind of consumer \(number)")
     }
-    guard request.position >= 0 else { throw GRPCStatus(.invalidArgument, "a position must not be negative") }
+    let position = try LogOffset(request.position, field: "position")
     try await mapError { () throws(LogError) in
       try await log.commit(
         try ConsumerName(request.consumer), try Self.partition(request.topic, request.partition),
-        position: LogOffset(request.position), kind: kind)
+        position: position, kind: kind)
     }
     await rights.claim(resource)
     return Varve_Log_V1_CommitPositionResponse()
