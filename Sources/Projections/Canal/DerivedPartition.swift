@@ -18,15 +18,16 @@ struct DerivedPartition {
   private var records: [Record] = []
   private var bytes = 0
 
-  /// - Parameter start: where to begin the search for the last event. Nil: nobody else appends to the partition, so that its last
-  ///   record names it.
-  init(_ partition: Partition, searchingFrom start: LogOffset?) async throws(LogError) {
+  /// Opens a partition to which clients append too. Its headers may be forged, so `last` is not read from them.
+  init(shared partition: Partition) { self.partition = partition }
+
+  /// Opens a partition to which only the node appends, so that its last record names the last event.
+  init(_ partition: Partition) async throws(LogError) {
     self.partition = partition
     try await partition.sync()
     let extent = partition.extent()
     if extent.end <= extent.first { return }
-    let first = start.map { max($0, extent.first) } ?? extent.end.advanced(by: -1)
-    var subscription = try await partition.subscribe(from: .offset(min(first, extent.end)))
+    var subscription = try await partition.subscribe(from: .offset(extent.end.advanced(by: -1)))
     while let batch = try await subscription.nextIfAny() {
       do throws(RecordError) {
         for stored in try batch.records() {

@@ -125,7 +125,7 @@ import Testing
     }
   }
 
-  @Test("Queued messages arrive once, also after a restart")
+  @Test("Queued messages arrive once, also after a restart, whatever other producers claim in their headers")
   func messages() async throws {
     let fixture = try DomainFixture(try Self.domain())
     try await Self.describe(fixture)
@@ -154,6 +154,9 @@ import Testing
         }
         task.cancel()
         await task.value
+        let header = RecordHeader(
+          key: "varve_canal_offset", value: ByteBuffer(round == 0 ? "999999999" : "0"))
+        try await partition.append(Record(key: Self.user, value: nil, headers: [header]))
         #expect(values == (0...round).flatMap { round in (0..<5).map { "\(round) \($0)" } })
       }
     }

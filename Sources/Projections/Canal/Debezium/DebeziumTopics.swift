@@ -77,6 +77,6 @@ public struct DebeziumTopics: Sendable {
       settings.queueBytesMaximum = 100 << 20
       topic = try await log.createTopic(topicName, settings)
     }
-    return try await DerivedPartition(topic.partitions[0], searchingFrom: nil)
+    return try await DerivedPartition(topic.partitions[0])
   }
 }

@@ -36,7 +36,7 @@ public struct QueuedMessages: Sendable {
     guard let source = domain.positions.first?.partition else { return }
     var next = log.position(of: consumer, in: source)?.position ?? .zero
     var events = try domain.events(from: ConsistencyToken(source, next: next))
-    var targets: [PartitionID: DerivedPartition] = [:]
+    var targets: [PartitionID: MessageTarget] = [:]
     var (stored, storedAt) = (next, time.monotonic)
     while !Task.isCancelled {
       for event in try await events.next() {
@@ -45,20 +45,75 @@ public struct QueuedMessages: Sendable {
         let partition = try await log.partition(of: message.topic, for: message.key)
         if targets[partition.id] == nil {
           let start = log.position(of: consumer, in: partition.id)?.position
-          targets[partition.id] = try await DerivedPartition(partition, searchingFrom: start ?? .zero)
+          targets[partition.id] = try await MessageTarget(partition, resumingAt: start ?? .zero)
         }
-        guard event.eventPosition.offset > targets[partition.id]?.last ?? -1 else { continue }
         let record = Record(key: message.key, value: message.value, timestamp: event.eventPosition.time)
-        try await targets[partition.id]?.add([record], of: event.eventPosition.offset)
+        try await targets[partition.id]?.add(record, of: event.eventPosition.offset)
       }
-      for id in targets.keys { try await targets[id]?.append() }
+      for id in targets.keys { try await targets[id]?.output.append() }
       if next != stored && time.monotonic.since(storedAt) >= Self.storingInterval {
-        // First the targets: a search that begins too early finds the same.
+        // The targets come last: after a crash in between, a search that begins too early finds the same.
         try await log.commit(consumer, source, position: next, durability: .written)
         for target in targets.values {
-          try await log.commit(consumer, target.id, position: target.end, durability: .written)
+          try await log.commit(
+            consumer, target.output.id, position: target.resumeOffset, durability: .written)
         }
         (stored, storedAt) = (next, time.monotonic)
+      }
+    }
+  }
+}
+
+/// A partition that gets queued messages, and records of other producers.
+///
+/// After a restart, the events since the stored position are read again, and the partition may have some of their messages. It is
+/// searched for the messages themselves, in their order. A client that forges one can only save the node from appending that very
+/// message, whereas a forged position would make the node skip all messages up to it.
+private struct MessageTarget {
+  var output: DerivedPartition
+  /// The records that may be the messages of events that are read again; nil once a message was missing.
+  private var search: LogSubscription?
+  /// The rest of the search's current batch.
+  private var candidates: ArraySlice<StoredRecord> = []
+  /// The offset of the first record that has not been searched.
+  private var searchOffset: LogOffset
+  private let keepsTimestamps: Bool
+
+  init(_ partition: Partition, resumingAt offset: LogOffset) async throws(LogError) {
+    output = DerivedPartition(shared: partition)
+    keepsTimestamps = partition.settings.timestampType == .createTime
+    try await partition.sync()
+    let extent = partition.extent()
+    searchOffset = min(max(offset, extent.first), extent.end)
+    search = try await partition.subscribe(from: .offset(searchOffset))
+  }
+
+  /// The offset before which the partition has no message of a later event.
+  var resumeOffset: LogOffset { search == nil ? output.end : searchOffset }
+
+  /// Adds the message of an event, unless the partition has it.
+  mutating func add(_ message: Record, of event: Int64) async throws(LogError) {
+    if try await !find(message) { try await output.add([message], of: event) }
+  }
+
+  private mutating func find(_ message: Record) async throws(LogError) -> Bool {
+    while true {
+      while let stored = candidates.popFirst() {
+        if stored.offset < searchOffset.value { continue }
+        searchOffset = LogOffset(stored.offset + 1)
+        let isSameTime = !keepsTimestamps || stored.timestamp == message.timestamp
+        if isSameTime && stored.record.key == message.key && stored.record.value == message.value {
+          return true
+        }
+      }
+      guard let batch = try await search?.nextIfAny() else {
+        search = nil
+        return false
+      }
+      // The node appends without transactions, and the records of one may have been aborted.
+      if batch.header.attributes.isTransactional { continue }
+      do throws(RecordError) { candidates = try batch.records()[...] } catch {
+        throw .record(output.id, LogOffset(batch.header.baseOffset), error)
       }
     }
   }
@@ -67,14 +122,7 @@ public struct QueuedMessages: Sendable {
 extension EventLog {
   /// The partition of a topic that gets the messages with a key. A missing topic is created.
   public func partition(of topic: String, for key: ByteBuffer) async throws(LogError) -> Partition {
-    let name = try TopicName(topic)
-    let existing = topics.first { $0.name == name }
-    let partitions: [Partition]
-    if let existing {
-      partitions = existing.partitions
-    } else {
-      partitions = try await createTopic(name, TopicSettings()).partitions
-    }
+    let partitions = try await self.topic(TopicName(topic), creating: TopicSettings()).partitions
     return partitions[KeyPartitioning.index(of: key, partitions: partitions.count)]
   }
 }
