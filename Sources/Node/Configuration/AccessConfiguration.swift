@@ -49,6 +49,7 @@ package struct AccessConfiguration: ConfigurationSection {
   }
 
   package var anonymous = LogAccess.Permission.none
+  package var anonymousTopics: [String] = []
   package var tokens: [EntryName: Grant] = [:]
 
   package init() {}
@@ -56,6 +57,10 @@ package struct AccessConfiguration: ConfigurationSection {
   package static func declare(_ section: inout SectionDeclaration<Self>) {
     section.key(
       "anonymous", \.anonymous, .choice, "Permission of clients without a token, for trusted networks.")
+    section.list(
+      "anonymous_topics", \.anonymousTopics, of: .string(bytes: 1...250), count: 0...1000,
+      "Topics to which the permission of clients without a token is limited, on both ports. It has the form of tokens.<name>.topics, and can name reserved topics."
+    )
     section.sections(
       "tokens", \.tokens, by: .entryName, placeholder: "<name>", count: 0...tokensMaximum,
       "Tokens by name; the name appears in error messages.")
@@ -65,6 +70,7 @@ package struct AccessConfiguration: ConfigurationSection {
   package func access() throws(CommandFailure) -> LogAccess {
     var access = LogAccess()
     access.anonymous = anonymous
+    if !anonymousTopics.isEmpty { access.anonymousTopics = anonymousTopics }
     for (name, grant) in tokens {
       guard grant.token != nil || grant.certificate != nil || grant.subject != nil else {
         throw CommandFailure(

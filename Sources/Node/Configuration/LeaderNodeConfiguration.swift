@@ -22,7 +22,7 @@ package struct LeaderNodeConfiguration: ConfigurationSection {
     )
     section.key(
       "token", \.token, .secret(bytes: 1...4096),
-      "Access token for that node, with the right read; for a sync server, with the right node.")
+      "Access token for that node, with the right node.")
     section.key("tls", \.isEncrypted, .bool, "Connect with TLS.")
     section.key(
       "ca_file", \.authoritiesFile, .path,

@@ -8,6 +8,7 @@ import Testing
 @Suite("A node from outside", .serialized) struct RemoteNodeTests {
   private static let tokens = [
     "me": ("a-token-for-everything", "manage"), "reader": ("a-token-to-read-only", "read"),
+    "follower": ("a-token-for-a-follower", "node"),
   ]
 
   /// A node that serves gRPC, on a directory that stays when it is gone.
@@ -70,7 +71,9 @@ import Testing
     #expect(try log("consumers", "remove", "billing").code != 0)
     #expect(try log("topic", "delete", "jobs", "--yes").code == 0)
     #expect(try log("cat", "jobs").code == 65)
-    #expect(try log("cat", "cluster", "--from", "100000").code == 65)
+    #expect(try log("topic", "delete", "cluster", "--yes").code == 77)
+    let beyondEnd = ["log", "cat", "cluster", "--from", "100000"] + node
+    #expect(try varve(bench, beyondEnd, token: "a-token-for-a-follower").code == 65)
     #expect(try log("append", "__varve", "x").code != 0)
   }
 
@@ -81,7 +84,7 @@ import Testing
     #expect(try varve(bench, ["log", "topic", "list"] + node, token: "a-token-to-read-only").code == 0)
     let denied = try varve(bench, ["log", "topic", "create", "jobs"] + node, token: "a-token-to-read-only")
     #expect(denied.code == 77)
-    #expect(denied.errors.contains("reader lacks the permission manage for CreateTopic"))
+    #expect(denied.errors.contains("reader lacks the permission manage on topic jobs"))
     #expect(try varve(bench, ["log", "topic", "list"] + node, token: "another").code == 77)
     #expect(try varve(bench, ["log", "topic", "list"] + node, token: nil).code == 77)
     // Both ends have to be told what they speak.
@@ -162,7 +165,7 @@ import Testing
     try cluster("node", "join", "alpha", "--address", "/ip4/10.0.0.1/tcp/4001")
     var leader = try Serving(bench.folder)
     let port = leader.port
-    let follow = ["follow.node=127.0.0.1:\(port)", "follow.token=a-token-to-read-only"]
+    let follow = ["follow.node=127.0.0.1:\(port)", "follow.token=a-token-for-a-follower"]
     var follower = try NodeTests.Running(follow, folder: followerFolder)
     func awaitPosition(_ wanted: Int) throws { while try position(follower) != wanted {} }
     try awaitPosition(2)

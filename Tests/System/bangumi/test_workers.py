@@ -57,6 +57,7 @@ class Site:
         self.kafka_port, self.grpc_port = free_port(), free_port()
         settings = {
             "canal.debezium_prefix": PREFIX,
+            "access.anonymous_topics": ["*", f"{PREFIX}.*"],
             "kafka.listen": f"127.0.0.1:{self.kafka_port}",
             "bangumi.redis": self.redis.url,
             "bangumi.search_url": self.search.url,

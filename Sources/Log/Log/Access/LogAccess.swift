@@ -57,6 +57,8 @@ public struct LogAccess: Sendable {
 
   /// The permission of clients without a token.
   public var anonymous = Permission.none
+  /// Like `Grant.topics`, for clients without a token.
+  public var anonymousTopics: [String]?
   public var reserved = ReservedNames()
   /// False on a port that following nodes do not use. There, not even the permission `node` changes a reserved topic.
   public var servesNodes = true

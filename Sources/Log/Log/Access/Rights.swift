@@ -62,22 +62,22 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
   public let reason: Reason
 
   public var description: String {
-    let entry = user.map { "access.tokens.\($0)" } ?? "an entry of access.tokens"
-    let user = user ?? "a client without a token"
     let list =
       switch resource {
       case .cluster, .topic: "topics"
       case .group, .position: "groups"
       case .transactionalID: "transactional_ids"
       }
+    let setting = user.map { "access.tokens.\($0).\(list)" } ?? "access.anonymous_topics"
     return switch reason {
-    case .lacks(let permission): "\(user) lacks the permission \(permission.rawValue) on \(resource)"
-    case .notListed: "\(resource) is not among the \(list) of \(entry)"
-    case .closedTopic: "\(resource) is reserved for the node; to read it, name it in the topics of \(entry)"
+    case .lacks(let permission):
+      "\(user ?? "a client without a token") lacks the permission \(permission.rawValue) on \(resource)"
+    case .notListed: "\(resource) is not listed in \(setting)"
+    case .closedTopic: "\(resource) is reserved for the node; to read it, name it in \(setting)"
     case .reserved: "\(resource) is reserved for the node, and clients cannot create, change or delete it"
     case .otherOwner:
       "\(resource) belongs to another user; to share it, list it under \(list) in each user's entry of access.tokens"
-    case .otherTopics: "\(resource) involves topics that are not among the topics of \(entry)"
+    case .otherTopics: "\(resource) involves topics that the user may not read"
     }
   }
 }
@@ -92,7 +92,9 @@ extension LogAccess {
     init(_ grant: Grant?, in access: LogAccess) {
       self.access = access
       self.grant = grant
-      anonymous = Grant(access.anonymous, name: "")
+      var anonymous = Grant(access.anonymous, name: "")
+      anonymous.topics = access.anonymousTopics
+      self.anonymous = anonymous
     }
 
     /// The name of the grant; nil for clients without one.

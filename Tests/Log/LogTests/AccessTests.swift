@@ -1,0 +1,184 @@
+import Log
+import Runtime
+import TestKit
+import Testing
+
+@Suite struct AccessTests {
+  private typealias Reason = AccessDenial.Reason
+
+  private static func access(anonymous: LogAccess.Permission = .none) -> LogAccess {
+    var access = LogAccess()
+    access.anonymous = anonymous
+    access.reserved.topics = ["files"]
+    access.reserved.topicPrefixes = ["dbz."]
+    access.reserved.consumerPrefixes = ["canal:"]
+    func add(
+      _ name: String, _ permission: LogAccess.Permission, topics: [String]? = nil, names: [String]? = nil
+    ) {
+      var grant = LogAccess.Grant(permission, name: name, token: name)
+      (grant.topics, grant.groups, grant.transactionalIDs) = (topics, names, names)
+      access.add(grant)
+    }
+    add("reader", .read)
+    add("writer", .append)
+    add("operator", .manage)
+    add("follower", .node)
+    add("narrow", .append, topics: ["public.*"])
+    add("patterns", .manage, topics: ["*", "files*"])
+    add("auditor", .manage, topics: ["files", "dbz.shop.*"])
+    add("shop", .read, topics: ["public.*"], names: ["shop-*"])
+    add("monitor", .read, names: ["*"])
+    return access
+  }
+
+  private func rights(_ user: String, _ access: LogAccess) throws -> LogAccess.Rights {
+    user.isEmpty ? access.anonymousRights : try #require(access.rights(ofToken: user))
+  }
+
+  private func check(
+    _ access: LogAccess, _ rows: [(String, LogOperation, LogResource, Reason?)], topics: Set<String> = []
+  ) throws {
+    for (user, operation, resource, expected) in rows {
+      let denial = try rights(user, access).denial(of: operation, on: resource) { topics }
+      #expect(denial?.reason == expected, "\(user): \(operation) \(resource)")
+    }
+  }
+
+  @Test func aGrantIsLimitedByItsPermissionAndItsTopics() throws {
+    try check(
+      Self.access(),
+      [
+        ("", .describe, .cluster, .lacks(.read)),
+        ("reader", .read, .topic("orders"), nil),
+        ("reader", .append, .topic("orders"), .lacks(.append)),
+        ("reader", .append, .transactionalID("t"), .lacks(.append)),
+        ("writer", .manage, .topic("orders"), .lacks(.manage)),
+        ("narrow", .append, .topic("public.a"), nil),
+        ("narrow", .describe, .topic("public"), .notListed),
+        ("narrow", .append, .position(consumer: "c", topic: "public.a"), nil),
+        ("narrow", .describe, .position(consumer: "c", topic: "orders"), .otherTopics),
+      ])
+  }
+
+  @Test func reservedTopicsAreClosedUnlessAGrantNamesThem() throws {
+    try check(
+      Self.access(anonymous: .manage),
+      [
+        ("", .read, .topic("files"), .closedTopic),
+        ("", .read, .topic("dbz.shop.members"), .closedTopic),
+        ("reader", .read, .topic("files"), .closedTopic),
+        ("narrow", .read, .topic("files"), .closedTopic),
+        ("operator", .describe, .topic("files"), nil),
+        ("operator", .read, .topic("files"), .closedTopic),
+        ("patterns", .read, .topic("files"), .closedTopic),
+        ("patterns", .read, .topic("dbz.shop.members"), .closedTopic),
+        ("auditor", .read, .topic("files"), nil),
+        ("auditor", .read, .topic("dbz.shop.members"), nil),
+        ("auditor", .read, .topic("dbz.bank.members"), .closedTopic),
+        ("follower", .read, .topic("files"), nil),
+      ])
+  }
+
+  @Test func anonymousClientsReadTheReservedTopicsThatAreNamedForThem() throws {
+    var access = Self.access(anonymous: .manage)
+    access.anonymousTopics = ["dbz.*"]
+    try check(
+      access,
+      [
+        ("", .read, .topic("dbz.shop.members"), nil),
+        ("", .append, .topic("dbz.shop.members"), .reserved),
+        ("", .read, .topic("orders"), .notListed),
+        ("narrow", .read, .topic("dbz.shop.members"), nil),
+        // The permission of anonymous clients does not extend to the topics of a grant.
+        ("narrow", .manage, .topic("public.a"), .lacks(.manage)),
+      ])
+  }
+
+  @Test func onlyNodesChangeReservedTopicsAndPositions() throws {
+    var access = Self.access()
+    let position = LogResource.position(consumer: "canal:messages", topic: "timeline")
+    try check(
+      access,
+      [
+        ("operator", .manage, .topic("files"), .reserved),
+        ("auditor", .append, .topic("dbz.shop.members"), .reserved),
+        ("operator", .append, position, .reserved),
+        ("reader", .describe, position, nil),
+        ("follower", .append, .topic("files"), nil),
+        ("follower", .append, position, nil),
+        ("follower", .append, .topic("__varve"), .reserved),
+      ])
+    access.servesNodes = false
+    try check(access, [("follower", .append, .topic("files"), .reserved)])
+  }
+
+  @Test func aNameBelongsToItsFirstUser() async throws {
+    let access = Self.access()
+    let resources: [LogResource] = [
+      .group("billing"), .transactionalID("billing"), .position(consumer: "billing", topic: "public.a"),
+    ]
+    for resource in resources {
+      for user in ["writer", "operator"] { try await rights(user, access).claim(resource) }
+      let use: LogOperation = resource == resources[0] ? .read : .append
+      try check(
+        access,
+        [
+          ("writer", use, resource, nil), ("operator", use, resource, nil), ("narrow", use, resource, .otherOwner),
+          ("narrow", .describe, resource, .otherOwner), ("reader", .describe, resource, nil),
+        ])
+    }
+    try check(
+      access,
+      [
+        ("reader", .read, .group("billing"), .otherOwner),
+        ("reader", .manage, .group("billing"), .lacks(.manage)),
+        ("reader", .manage, .group("unowned"), .lacks(.manage)),
+        ("writer", .manage, .group("billing"), nil),
+        ("monitor", .read, .group("billing"), nil),
+        ("narrow", .read, .group("new"), nil),
+      ])
+  }
+
+  @Test func listedNamesBelongToTheGrantsThatListThem() throws {
+    try check(
+      Self.access(),
+      [
+        ("shop", .read, .group("shop-1"), nil),
+        ("shop", .manage, .group("shop-1"), nil),
+        ("shop", .read, .group("billing"), .notListed),
+        ("writer", .read, .group("shop-1"), .otherOwner),
+        ("writer", .append, .transactionalID("shop-1"), .otherOwner),
+        ("operator", .manage, .group("shop-1"), nil),
+      ])
+  }
+
+  @Test func aGroupWithoutAnOwnerIsProtectedByItsTopics() throws {
+    try check(Self.access(), [("narrow", .read, .group("old"), nil)], topics: ["public.a"])
+    try check(Self.access(), [("narrow", .read, .group("old"), .otherTopics)], topics: ["public.a", "invoices"])
+  }
+
+  @Test func ownersOutlastARestartUntilTheyStopUsingAName() async throws {
+    let (fixture, time, group) = (try LogFixture(), ManualTime(), LogResource.group("billing"))
+    func start(_ access: LogAccess = Self.access(), _ body: (LogAccess) async throws -> Void) async throws {
+      var access = access
+      access.owners = ResourceOwners(time: time)
+      try await fixture.withLog { log in
+        try await access.owners.open(in: log)
+        try await body(access)
+      }
+    }
+    try await start { try await rights("writer", $0).claim(group) }
+    time.advance(by: .seconds(7 * 86_400))
+    try await start { access in
+      try check(access, [("narrow", .read, group, .otherOwner)])
+      try await rights("writer", access).claim(group)
+    }
+    time.advance(by: .seconds(7 * 86_400))
+    try await start { try check($0, [("narrow", .read, group, .otherOwner)]) }
+    var renamed = LogAccess()
+    renamed.grant(.append, to: "successor", token: "successor")
+    try await start(renamed) { try check($0, [("successor", .read, group, nil)]) }
+    time.advance(by: .seconds(2 * 86_400))
+    try await start { try check($0, [("narrow", .read, group, nil)]) }
+  }
+}
