@@ -91,7 +91,7 @@ package struct NodeDependencies: Sendable {
       "files.http", configuration.files.http, logger: logs.logger("tls"), metrics: metrics, time: time)
     tls = [adminTLS, grpcTLS, syncTLS, catalogueTLS, kafkaTLS, filesTLS].compactMap { $0 }
     sync = SyncNodeService(
-      configuration.sync, try configuration.sync.http.server(name: "sync", tls: syncTLS),
+      configuration.sync, try configuration.sync.http.server(name: "sync", tls: syncTLS, health: health),
       data: FilePath(configuration.data), isGateway: configuration.follow.node != nil,
       projections: projections,
       on: group, metrics: metrics, logger: logs.logger("sync"), time: time)
@@ -131,7 +131,8 @@ package struct NodeDependencies: Sendable {
       health: health, logger: logs.logger("bangumi"), time: time)
     catalogue = CatalogueNodeService(
       try configuration.bangumi.catalogue,
-      try configuration.bangumi.http.server(name: "catalogue", tls: catalogueTLS), projections: projections,
+      try configuration.bangumi.http.server(name: "catalogue", tls: catalogueTLS, health: health),
+      projections: projections,
       log: configuration.follow.node == nil ? log : nil,
       source: try configuration.bangumi.source(configuration.canal),
       cacheBytesMaximum: configuration.bangumi.cacheBytesMaximum,
@@ -142,16 +143,14 @@ package struct NodeDependencies: Sendable {
       metrics: metrics, health: health, logger: logs.logger("files"),
       time: time)
     filesHTTP = FilesHTTPService(
-      configuration.files, try configuration.files.http.server(name: "files.http", tls: filesTLS),
+      configuration.files,
+      try configuration.files.http.server(name: "files.http", tls: filesTLS, health: health),
       data: FilePath(configuration.data), files: files, on: group, metrics: metrics,
       logger: logs.logger("files"), time: time)
-    let responder = AdminResponder(
-      health: health, metrics: metrics,
-      version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: time,
+    admin = HTTPService.admin(
+      try configuration.admin.server(name: "admin", tls: adminTLS), on: group, health: health,
+      metrics: metrics, logger: logs.logger("admin"), time: time,
       certificates: { [tls] in tls.flatMap(\.report) })
-    admin = HTTPService(
-      try configuration.admin.server(name: "admin", tls: adminTLS), on: group, handler: responder,
-      metrics: metrics, logger: logs.logger("admin"), time: time)
   }
 
   /// Creates the node. Its services start in the order of their dependencies, listeners last, and stop in reverse.
@@ -230,5 +229,22 @@ package struct NodeDependencies: Sendable {
       throw CommandFailure(
         .cannotCreate, "opening the log file failed: \(error)", hint: "see the key log.file")
     }
+  }
+}
+
+extension HTTPService {
+  /// The admin port of a process.
+  static func admin(
+    _ listener: HTTPServer.Configuration, on group: EventLoopGroup, health: Health, metrics: MetricRegistry,
+    logger: Logger, time: some TimeSource,
+    certificates: @escaping @Sendable () -> [CertificateReport] = { [] }
+  ) -> HTTPService {
+    var listener = listener
+    listener.connections.isAdmin = true
+    let responder = AdminResponder(
+      for: listener, health: health, metrics: metrics,
+      version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: time,
+      certificates: certificates)
+    return HTTPService(listener, on: group, handler: responder, metrics: metrics, logger: logger, time: time)
   }
 }

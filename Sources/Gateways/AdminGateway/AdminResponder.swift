@@ -40,18 +40,39 @@ public struct CertificateReport: Sendable {
 /// They are read-only, and need no authentication.
 public struct AdminResponder: HTTPHandler {
   private let router: Router
+  /// True if only programs on this machine are meant to reach the port.
+  private let isLocal: Bool
 
   public init(
-    health: Health, metrics: MetricRegistry, version: BuildVersion, time: some TimeSource,
+    for listener: HTTPServer.Configuration, health: Health, metrics: MetricRegistry, version: BuildVersion,
+    time: some TimeSource,
     certificates: @escaping @Sendable () -> [CertificateReport] = { [] }
   ) {
     let pages = AdminPages(
       health: health, metrics: metrics, version: version, time: time, certificates: certificates)
     router = Router(pages.routes, server: "admin", metrics: metrics, respondsToOptions: false)
+    isLocal =
+      listener.tls == nil && listener.proxies == nil
+      && listener.addresses.allSatisfy { $0.ip?.isLoopback ?? true }
   }
 
   public func respond(to exchange: inout Exchange) async throws(HTTPError) {
+    // A website could have its own name resolve to 127.0.0.1, and its scripts would then read the responses (DNS rebinding).
+    if isLocal, exchange.peer?.ip != nil, let authority = exchange.request.authority,
+      Self.hasForeignName(authority)
+    {
+      throw HTTPError(
+        403, code: "foreign_host",
+        "an admin port on the loopback interface must be called localhost or by its address")
+    }
     try await router.respond(to: &exchange)
+  }
+
+  /// True unless the host is `localhost` or an IP address.
+  private static func hasForeignName(_ authority: String) -> Bool {
+    let host =
+      authority.hasPrefix("[") ? authority.dropFirst().prefix { $0 != "]" } : authority.prefix { $0 != ":" }
+    return host.lowercased() != "localhost" && IPAddress(host) == nil
   }
 }
 

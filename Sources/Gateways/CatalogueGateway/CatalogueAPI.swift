@@ -46,9 +46,6 @@ public struct CatalogueAPI: HTTPHandler {
     for (path, target) in [("/openapi", "/openapi/"), ("/openapi/", "/docs")] {
       routes.on(.get, RoutePattern(path), .hidden) { _, _ in HTTPResponse(302, fields: ["Location": target]) }
     }
-    routes.on(.get, "/metrics", .hidden) { exchange, _ in
-      HTTPResponse.metrics(metrics, accept: exchange.request.fields.list(of: "accept") ?? "")
-    }
     routes.describe(
       .init(
         title: "Bangumi API", version: version, summary: "Subjects, people, episodes and collections",
@@ -77,7 +74,7 @@ private struct Endpoints: Sendable {
       store: store, viewer: context[ViewerKey.self] ?? Viewer(),
       query: try exchange.request.queryParameters(),
       context: context, loop: exchange.loop, now: time.wall.milliseconds / 1000, rules: rules,
-      timeline: timeline, address: String(RateLimitMiddleware.client(exchange).prefix(15)))
+      timeline: timeline, address: String((exchange.clientAddress?.description ?? "0.0.0.0").prefix(15)))
   }
 
   /// The only accepted content type, with or without its encoding.

@@ -106,9 +106,11 @@ struct RequestCounts {
 struct RateLimitMiddleware: Middleware {
   let limiter: RateLimiter
 
-  /// The client's address, behind Cloudflare or another proxy.
-  static func client(_ exchange: borrowing Exchange) -> String {
-    exchange.request.fields["cf-connecting-ip"] ?? exchange.clientAddress.map { "\($0)" } ?? "0.0.0.0"
+  /// The address that is counted. An IPv6 client can choose among all addresses of its network, so these count together.
+  private static func client(_ exchange: borrowing Exchange) -> String {
+    guard let address = exchange.clientAddress?.canonical else { return "0.0.0.0" }
+    guard case .v6(let network, _, _) = address else { return address.description }
+    return IPAddress.v6(network, 0, scope: 0).description
   }
 
   func respond(

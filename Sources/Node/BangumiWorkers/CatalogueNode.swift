@@ -3,6 +3,7 @@ import CatalogueGateway
 import CommandLine
 import Core
 package import Files
+import HTTP
 import HTTPClient
 import HTTPServer
 import KafkaClient
@@ -44,15 +45,49 @@ package struct CatalogueNode: Sendable {
     let (api, search) = try parts.api(
       on: .mysql(database), timeline: timeline, group: group, metrics: metrics, logger: logs.logger("search"),
       time: time)
-    services = [
+    var listener = HTTPServer.Configuration(
+      name: "catalogue", address: try SocketAddress(resolving: .tcp(address), key: "HTTP_HOST"))
+    listener.health = health
+    listener.proxies = try Self.proxies(source).trust
+    // All connections may come from one proxy.
+    if listener.proxies != nil {
+      listener.connections.connectionsPerAddressMaximum = listener.connections.connectionsMaximum
+    }
+    var services: [any Service] = [
       EventLoopService(group, metrics: metrics, logger: logs.logger("node")),
       TimelineProducerService(producer: timeline),
       EmbeddedSearchService(search: search, loop: group.next()),
       HTTPService(
-        HTTPServer.Configuration(
-          name: "catalogue", address: try SocketAddress(resolving: .tcp(address), key: "HTTP_HOST")),
-        on: group, handler: api, metrics: metrics, logger: logs.logger("catalogue"), time: time),
+        listener, on: group, handler: api, metrics: metrics, logger: logs.logger("catalogue"), time: time),
     ]
+    if let address = try source.address("ADMIN_ADDR") {
+      let admin = HTTPServer.Configuration(
+        name: "admin", address: try SocketAddress(resolving: .tcp(address), key: "ADMIN_ADDR"))
+      services.append(
+        HTTPService.admin(
+          admin, on: group, health: health, metrics: metrics, logger: logs.logger("admin"), time: time))
+    }
+    self.services = services
+  }
+
+  private static func proxies(_ source: SettingSource) throws(CommandFailure) -> ProxyConfiguration {
+    var proxies = ProxyConfiguration()
+    let list = source.text("RUST_TRUSTED_PROXIES") ?? ""
+    for text in list.split(whereSeparator: { $0 == "," || $0 == " " }) {
+      guard let network = NetworkPrefix(around: text) else {
+        throw CommandFailure(
+          .configuration, "\(text) in RUST_TRUSTED_PROXIES is not an address or a network",
+          hint: "for example RUST_TRUSTED_PROXIES=127.0.0.1,10.0.0.0/8")
+      }
+      proxies.trusted.append(network)
+    }
+    let name = source.text("TRUSTED_PROXIES_FIELD") ?? ProxyConfiguration.Field.xForwarded.rawValue
+    guard let field = ProxyConfiguration.Field(rawValue: name) else {
+      let names = ProxyConfiguration.Field.allCases.map(\.rawValue).joined(separator: ", ")
+      throw CommandFailure(.configuration, "TRUSTED_PROXIES_FIELD=\(name) is not one of \(names)")
+    }
+    proxies.field = field
+    return proxies
   }
 
   private static func timeline(_ source: SettingSource, logger: Logger) throws -> TimelineProducer? {

@@ -29,17 +29,20 @@ struct SettingSource {
     return port
   }
 
+  func address(_ variable: String) throws(CommandFailure) -> HostPort? {
+    guard let text = text(variable) else { return nil }
+    do throws(ValueFormatError) { return try HostPort(parsing: text) } catch {
+      throw CommandFailure(.configuration, "\(variable) \(error.phrase)")
+    }
+  }
+
   /// The address of the program's own HTTP port.
   var httpAddress: HostPort {
     get throws(CommandFailure) {
-      guard let address = text("RUST_HTTP_ADDR") else {
-        return HostPort(
-          host: text("HTTP_HOST", key: "http.host") ?? "127.0.0.1",
-          port: try port("HTTP_PORT", key: "http.port") ?? 3000)
-      }
-      do throws(ValueFormatError) { return try HostPort(parsing: address) } catch {
-        throw CommandFailure(.configuration, "RUST_HTTP_ADDR \(error.phrase)")
-      }
+      if let address = try address("RUST_HTTP_ADDR") { return address }
+      return HostPort(
+        host: text("HTTP_HOST", key: "http.host") ?? "127.0.0.1",
+        port: try port("HTTP_PORT", key: "http.port") ?? 3000)
     }
   }
 

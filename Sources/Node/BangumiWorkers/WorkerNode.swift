@@ -1,4 +1,3 @@
-import AdminGateway
 import BangumiWorkers
 import CommandLine
 import GRPC
@@ -47,15 +46,10 @@ package struct WorkerNode: Sendable {
           reading: .kafka(input), metrics: metrics, health: health, logger: logger, time: time)
       }
     }
-    var adminPort = HTTPServer.Configuration(
-      name: "admin", address: try SocketAddress(resolving: .tcp(settings.http), key: "HTTP_HOST"))
-    adminPort.connections.isAdmin = true
-    let admin = HTTPService(
-      adminPort, on: group,
-      handler: AdminResponder(
-        health: health, metrics: metrics,
-        version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: time),
-      metrics: metrics, logger: logger, time: time)
+    let admin = HTTPService.admin(
+      HTTPServer.Configuration(
+        name: "admin", address: try SocketAddress(resolving: .tcp(settings.http), key: "HTTP_HOST")),
+      on: group, health: health, metrics: metrics, logger: logger, time: time)
     var services: [any Service] = [EventLoopService(group, metrics: metrics, logger: logger), worker, admin]
     if settings.worker == .timeline {
       let timeline = TimelineService(

@@ -83,7 +83,7 @@ extension KafkaConfiguration {
     _ rules: LogAccess, _ access: AccessConfiguration, verifyToken: KafkaAuthenticator.TokenVerifier?
   ) throws(CommandFailure) -> KafkaAuthenticator {
     var rules = rules
-    rules.anonymous = anonymous ?? (isOnLoopback ? .manage : access.anonymous)
+    rules.anonymous = anonymousPermission(access)
     if rules.isClosed {
       throw CommandFailure(
         .configuration, "kafka.listen is set, but no client has access",
@@ -94,13 +94,8 @@ extension KafkaConfiguration {
     return KafkaAuthenticator(rules, tokens: tokens, verifyToken: verifyToken)
   }
 
-  private var isOnLoopback: Bool {
-    addresses.allSatisfy { address in
-      switch address {
-      case .unix: true
-      case .tcp(let endpoint):
-        endpoint.host == "localhost" || IPAddress(endpoint.host[...])?.isLoopback ?? false
-      }
-    }
+  /// The permission of clients without authentication.
+  func anonymousPermission(_ access: AccessConfiguration) -> LogAccess.Permission {
+    anonymous ?? (addresses.contains(where: \.isOnNetwork) ? access.anonymous : .manage)
   }
 }

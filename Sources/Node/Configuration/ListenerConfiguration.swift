@@ -2,7 +2,7 @@ package import CommandLine
 package import Configuration
 package import HTTP
 package import HTTPServer
-import Observability
+package import Observability
 package import Runtime
 
 /// An HTTP listener. Each listener of the node is a section of this type with its own defaults.
@@ -62,7 +62,6 @@ extension ListenerConfiguration {
   package static var admin: ListenerConfiguration {
     var listener = ListenerConfiguration()
     listener.addresses = [.tcp(HostPort(host: "127.0.0.1", port: 7070))]
-    listener.connections.isAdmin = true
     listener.connections.connectionsMaximum = 256
     listener.connections.connectionsPerAddressMaximum = 256
     // No page of the admin port takes a request body.
@@ -82,7 +81,10 @@ extension ListenerConfiguration {
   ///
   /// - Parameters:
   ///   - name: the server's name in metrics and logs.
-  package func server(name: String, tls: ListenerTLS?) throws(CommandFailure) -> HTTPServer.Configuration {
+  ///   - health: for the health routes of a public port.
+  package func server(name: String, tls: ListenerTLS?, health: Health? = nil) throws(CommandFailure)
+    -> HTTPServer.Configuration
+  {
     var resolved: [SocketAddress] = []
     for address in addresses { resolved.append(try SocketAddress(resolving: address, key: "\(name).listen")) }
     var server = HTTPServer.Configuration(name: name, addresses: resolved)
@@ -95,7 +97,21 @@ extension ListenerConfiguration {
     server.unreadBodyBytesMaximum = unreadBodyBytesMaximum
     server.accessLogLevel = accessLog.level
     server.proxies = proxies.trust
+    server.health = health
     return server
+  }
+}
+
+extension ListenAddress {
+  /// False for Unix sockets, behind which a public server may be.
+  var isLoopback: Bool {
+    guard case .tcp(let address) = self else { return false }
+    return address.host == "localhost" || IPAddress(address.host[...])?.isLoopback ?? false
+  }
+
+  /// True if other machines can connect to the address.
+  var isOnNetwork: Bool {
+    if case .unix = self { false } else { !isLoopback }
   }
 }
 
@@ -126,6 +142,7 @@ package struct ProxyConfiguration: ConfigurationSection {
   package enum Field: String, CaseIterable, Sendable {
     case forwarded = "forwarded"
     case xForwarded = "x-forwarded"
+    case cloudflare = "cf-connecting-ip"
   }
 
   package var trusted: [NetworkPrefix] = []
@@ -139,14 +156,19 @@ package struct ProxyConfiguration: ConfigurationSection {
       "Networks of trusted proxies. Forwarding headers from other addresses are ignored.")
     section.key(
       "field", \.field, .choice,
-      "Header set by the proxies: Forwarded, or X-Forwarded-For and X-Forwarded-Proto. The proxies must replace or extend it; the other one is ignored."
+      "Header set by the proxies: Forwarded, X-Forwarded-For or CF-Connecting-IP, the last two with X-Forwarded-Proto. The proxies must replace or extend it; the others are ignored."
     )
   }
 
   /// nil when no proxy is trusted.
   package var trust: TrustedProxies? {
-    trusted.isEmpty
-      ? nil : TrustedProxies(networks: trusted, field: field == .forwarded ? .forwarded : .xForwarded)
+    let field: TrustedProxies.Field =
+      switch field {
+      case .forwarded: .forwarded
+      case .xForwarded: .xForwarded
+      case .cloudflare: .cloudflare
+      }
+    return trusted.isEmpty ? nil : TrustedProxies(networks: trusted, field: field)
   }
 }
 

@@ -173,14 +173,6 @@ package struct SyncFilesConfiguration: ConfigurationSection {
   }
 }
 
-extension ListenAddress {
-  /// False for Unix sockets, behind which a public server may be.
-  fileprivate var isLoopback: Bool {
-    guard case .tcp(let address) = self else { return false }
-    return LoopbackURL.isLoopback(host: address.host)
-  }
-}
-
 extension ListenerConfiguration {
   /// The defaults of the sync server's port, for many mostly idle connections.
   package static var sync: ListenerConfiguration {

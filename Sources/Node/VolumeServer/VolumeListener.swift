@@ -86,9 +86,10 @@ package final class VolumeListener: Service {
   ) -> VolumeListener {
     var configuration = HTTPServer.Configuration(name: "volume-metrics", address: address)
     configuration.connections.isAdmin = true
-    return VolumeListener(configuration, core, on: group, metrics: metrics, logger: logger) { _ in
+    return VolumeListener(configuration, core, on: group, metrics: metrics, logger: logger) {
+      [configuration] _ in
       AdminResponder(
-        health: health, metrics: metrics,
+        for: configuration, health: health, metrics: metrics,
         version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: SystemTime())
     }
   }

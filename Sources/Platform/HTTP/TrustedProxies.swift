@@ -13,11 +13,13 @@ public struct ForwardedClient: Hashable, Sendable {
 /// Anyone can send such a field, so it is evaluated from the last hop back, only as far as trusted proxies
 /// wrote it.
 public struct TrustedProxies: Sendable {
-  /// The field that the proxies write. The other one can be forged by clients and is ignored.
+  /// The field that the proxies write. The others can be forged by clients and are ignored.
   public enum Field: Sendable {
     case forwarded
     /// `X-Forwarded-For` and `X-Forwarded-Proto`.
     case xForwarded
+    /// `CF-Connecting-IP` and `X-Forwarded-Proto`, as Cloudflare sets them.
+    case cloudflare
   }
 
   /// Maximum number of hops to evaluate.
@@ -43,7 +45,8 @@ public struct TrustedProxies: Sendable {
     let hops =
       switch field {
       case .forwarded: Self.forwarded(fields)
-      case .xForwarded: Self.xForwarded(fields)
+      case .xForwarded: Self.hops(in: "x-forwarded-for", fields)
+      case .cloudflare: Self.hops(in: "cf-connecting-ip", fields)
       }
     // The last hop is what the nearest proxy saw. The first hop that is not a trusted proxy is the client. A
     // hop with a hidden or unknown address ends the chain.
@@ -83,8 +86,9 @@ public struct TrustedProxies: Sendable {
     return hops
   }
 
-  private static func xForwarded(_ fields: HTTPFields) -> [Hop] {
-    var hops = members(fields, "x-forwarded-for").map { Hop(address: node($0)) }
+  /// The hops of a field that lists addresses.
+  private static func hops(in name: StaticString, _ fields: HTTPFields) -> [Hop] {
+    var hops = members(fields, name).map { Hop(address: node($0)) }
     let schemes = members(fields, "x-forwarded-proto")
     // Each proxy appends to both fields, or only the nearest one sets the scheme.
     for index in hops.indices {

@@ -27,6 +27,8 @@ public final class HTTPServer: Sendable {
     public var accessLogLevel: LogLevel? = .debug
     /// The proxies whose forwarding fields are trusted. Connection limits apply to the peer nevertheless.
     public var proxies: TrustedProxies?
+    /// Makes the server respond to `/healthz` and `/readyz` itself, for the load balancers in front of a public port.
+    public var health: Health?
     /// Called for each new HTTP/2 connection, on its event loop.
     public var onHTTP2Connection: (@Sendable (HTTPServerConnection) -> Void)?
 
@@ -46,6 +48,8 @@ public final class HTTPServer: Sendable {
   ) throws(NetworkError) {
     precondition(configuration.timeouts.bytesPerSecondMinimum > 0, "the minimum data rate must be positive")
     precondition(configuration.requestsPerConnectionMaximum > 0, "a connection must allow a request")
+    var handler: any HTTPHandler = handler
+    if let health = configuration.health { handler = HealthResponder(health: health, next: handler) }
     let context = HTTPServerContext(
       configuration, loops: group.loops.count, time: time, handler: handler, metrics: metrics, logger: logger)
     server = try SocketServer(

@@ -123,7 +123,8 @@ import Testing
       try check(
         access,
         [
-          ("writer", use, resource, nil), ("operator", use, resource, nil), ("narrow", use, resource, .otherOwner),
+          ("writer", use, resource, nil), ("operator", use, resource, nil),
+          ("narrow", use, resource, .otherOwner),
           ("narrow", .describe, resource, .otherOwner), ("reader", .describe, resource, nil),
         ])
     }
@@ -154,7 +155,8 @@ import Testing
 
   @Test func aGroupWithoutAnOwnerIsProtectedByItsTopics() throws {
     try check(Self.access(), [("narrow", .read, .group("old"), nil)], topics: ["public.a"])
-    try check(Self.access(), [("narrow", .read, .group("old"), .otherTopics)], topics: ["public.a", "invoices"])
+    try check(
+      Self.access(), [("narrow", .read, .group("old"), .otherTopics)], topics: ["public.a", "invoices"])
   }
 
   @Test func ownersOutlastARestartUntilTheyStopUsingAName() async throws {

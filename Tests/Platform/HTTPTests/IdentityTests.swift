@@ -86,6 +86,15 @@ import Testing
     #expect(Self.client(nil, .forwarded, [("Forwarded", field)]) == "- -")
   }
 
+  @Test func believesOnlyTheConfiguredField() {
+    let fields: [(StaticString, String)] = [
+      ("CF-Connecting-IP", "1.1.1.1"), ("X-Forwarded-For", "2.2.2.2"), ("X-Forwarded-Proto", "https"),
+    ]
+    #expect(Self.client("10.0.0.1", .cloudflare, fields) == "1.1.1.1 https")
+    #expect(Self.client("10.0.0.1", .xForwarded, fields) == "2.2.2.2 https")
+    #expect(Self.client("9.9.9.9", .cloudflare, fields) == "9.9.9.9 -")
+  }
+
   @Test func limitsHops() {
     let hops = "1.1.1.1, " + Array(repeating: "10.0.0.2", count: 40).joined(separator: ", ")
     #expect(Self.client("10.0.0.1", .xForwarded, [("X-Forwarded-For", hops)]) == "10.0.0.2 -")

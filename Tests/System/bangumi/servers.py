@@ -44,6 +44,8 @@ class BangumiNode(Node):
         self.port = free_port()
         self.client = Client(self.port)
         own = {"bangumi.http.listen": f"127.0.0.1:{self.port}", "bangumi.requests.maximum": MANY_REQUESTS}
+        # Tests play a proxy when they need requests from several addresses.
+        own["bangumi.http.proxies"] = {"trusted": ["127.0.0.1"], "field": "x-forwarded"}
         super().__init__(folder, own | (settings or {}))
 
     def import_dumps(self, *dumps):
@@ -64,7 +66,8 @@ class APIServer:
     def __init__(self, log, database, **env):
         self.log, self.port, self.process = log, free_port(), None
         self.client = Client(self.port)
-        self.env = {"MYSQL_DSN": database.url, "HTTP_PORT": self.port, "RATE_LIMIT_COUNT": MANY_REQUESTS} | env
+        self.env = {"MYSQL_DSN": database.url, "HTTP_PORT": self.port, "RATE_LIMIT_COUNT": MANY_REQUESTS}
+        self.env |= {"RUST_TRUSTED_PROXIES": "127.0.0.1"} | env
 
     def start(self):
         self.process = Process([VARVE, "server"], self.log, env=self.env, cwd=self.log.parent)
@@ -81,5 +84,5 @@ class APIServer:
 def wait_for_search(server):
     """Waits for the search indexes, of which that of persons is built last. The requests count for an address of their own."""
     server.process.wait_until(
-        "the search indexes", lambda: server.client("POST", "/v0/search/persons", {}, Cf_Connecting_Ip="192.0.2.254")[0] == 200
+        "the search indexes", lambda: server.client("POST", "/v0/search/persons", {}, X_Forwarded_For="192.0.2.254")[0] == 200
     )

@@ -6,7 +6,7 @@ import time
 import confluent_kafka
 import pytest
 
-from ..harness import PATIENCE, Node, free_port
+from ..harness import PATIENCE, Node, free_port, get
 from ..harness.nginx import start_load_balancer
 from ..harness.redis import Redis
 from .checks import check_reads, check_writes
@@ -127,8 +127,16 @@ def test_two_servers_share_the_limit_on_requests(folder, database):
     env = {"REDIS_URI": Redis(folder / "redis").start().url, "RATE_LIMIT_COUNT": 5}
     clients = [APIServer(folder / f"{name}.log", database, **env).start().client for name in ("first", "second")]
     assert [clients[number % 2]("GET", "/v0/subjects/7")[0] for number in range(7)] == [200] * 5 + [429] * 2
-    clients[0].status(200, "GET", "/v0/subjects/7", Cf_Connecting_Ip="192.0.2.1")
+    clients[0].status(200, "GET", "/v0/subjects/7", X_Forwarded_For="192.0.2.1")
     clients[0].status(200, "GET", "/v0/subjects/7", token="token")
+
+
+def test_health_is_on_the_port_of_the_api_and_metrics_are_on_another(folder, database):
+    admin = free_port()
+    server = APIServer(folder / "server.log", database.fill(), ADMIN_ADDR=f"127.0.0.1:{admin}").start()
+    server.process.wait_until("the server to be ready", lambda: server.client("GET", "/readyz", agent=None)[0] == 200)
+    server.client.status(404, "GET", "/metrics")
+    assert b'server="catalogue"' in get(admin, "/metrics")
 
 
 def test_no_request_fails_while_two_servers_behind_nginx_are_killed_in_turn(folder, database):

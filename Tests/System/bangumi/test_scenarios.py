@@ -228,7 +228,7 @@ REQUESTS = {
             "PATCH /v0/users/-/collections/8 with comment `1 test_content 2` (a disabled word), type 2, private true, rate 8, "
             "tags qq, vv: 204; stored are "
             "privacy 1, the comment unchanged, the tags, rate 8 and the client's address 0.0.0.0",
-            patch("users/-/collections/8", CHANGE, token="u", Cf_Connecting_Ip="0.0.0.0"),
+            patch("users/-/collections/8", CHANGE, token="u", X_Forwarded_For="0.0.0.0"),
             stored(INTEREST.format(7, 8), "2 8 1 qq vv 1 test_content 2 0.0.0.0"),
         ),
         (
@@ -251,7 +251,7 @@ REQUESTS = {
         ),
         (
             "POST of the same body: 202, the same stored values",
-            post("users/-/collections/8", CHANGE, 202, token="writer", Cf_Connecting_Ip="0.0.0.0"),
+            post("users/-/collections/8", CHANGE, 202, token="writer", X_Forwarded_For="0.0.0.0"),
             stored(INTEREST.format(8, 8), "2 8 1 qq vv 1 test_content 2 0.0.0.0"),
         ),
         (

@@ -183,7 +183,7 @@ def engine_request(body, expected, kind="subjects", query="", **options):
 def engine_failure(world):
     world.engine.status = 500
     expected = error("Unexpected Internal Server Error", "Internal Server Error") | {"details": {"error": Any()}}
-    texts = post("search/subjects", {}, 500, expected, Cf_Connecting_Ip="192.0.2.9")(world)
+    texts = post("search/subjects", {}, 500, expected, X_Forwarded_For="192.0.2.9")(world)
     world.engine.status = 200
     return texts
 
@@ -245,11 +245,11 @@ ENGINE = {
         (
             "More requests than the limit: 429, without details, for one address or user",
             *(
-                get("subjects/7", status, body, Cf_Connecting_Ip="192.0.2.1")
+                get("subjects/7", status, body, X_Forwarded_For="192.0.2.1")
                 for status, body in [(200, None)] * 5
                 + [(429, exact({"title": "Too Many Request", "description": "too many request, you have be rate limited"}))] * 2
             ),
-            get("subjects/7", Cf_Connecting_Ip="192.0.2.2"),
+            get("subjects/7", X_Forwarded_For="192.0.2.2"),
             get("subjects/7", token="u"),
         ),
     ],
