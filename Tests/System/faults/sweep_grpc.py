@@ -42,6 +42,7 @@ class Service(Gateway):
     FAULTS = ("INTERNAL", "UNKNOWN", "DATA_LOSS")
     # Calls that are not sent, since no later one would be served.
     OMITTED = ()
+    metadata = ()
 
     def __init__(self, channel, name):
         self.channel = channel
@@ -72,7 +73,7 @@ class Service(Gateway):
     def responses(self, name, request, seconds, count):
         response = message_factory.GetMessageClass(self.service.methods_by_name[name].output_type)
         method = self.channel.stream_stream(f"/{self.service.full_name}/{name}", response_deserializer=response.FromString)
-        stream = method(iter([self.check([name], request)]), timeout=seconds)
+        stream = method(iter([self.check([name], request)]), timeout=seconds, metadata=self.metadata)
         try:
             return list(itertools.islice(stream, count))
         finally:
