@@ -45,7 +45,7 @@ class BangumiNode(Node):
         self.client = Client(self.port)
         own = {"bangumi.http.listen": f"127.0.0.1:{self.port}", "bangumi.requests.maximum": MANY_REQUESTS}
         # Tests play a proxy when they need requests from several addresses.
-        own["bangumi.http.proxies"] = {"trusted": ["127.0.0.1"], "field": "x-forwarded"}
+        own |= {"bangumi.http.proxies.trusted": ["127.0.0.1"], "bangumi.http.proxies.field": "x-forwarded"}
         super().__init__(folder, own | (settings or {}))
 
     def import_dumps(self, *dumps):

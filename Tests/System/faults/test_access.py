@@ -250,8 +250,8 @@ def test_public_ports_have_health_routes_and_no_metrics(public_node, name):
 
 
 def test_a_public_port_reports_that_the_node_is_not_ready_without_the_reason(folder):
-    api, source = free_port(), {"address": f"127.0.0.1:{free_port()}", "user": "varve"}
-    Node(folder, {"bangumi.http.listen": f"127.0.0.1:{api}", "canal.mysql": source, "canal.tables": ["bangumi.*"]}).start()
+    api, source = free_port(), {"canal.mysql.address": f"127.0.0.1:{free_port()}", "canal.mysql.user": "varve"}
+    Node(folder, {"bangumi.http.listen": f"127.0.0.1:{api}", "canal.tables": ["bangumi.*"]} | source).start()
     assert [request(api, path) for path in ("/healthz", "/readyz")] == [(200, b"ok\n"), (503, b"unavailable\n")]
 
 
