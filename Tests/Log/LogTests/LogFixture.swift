@@ -20,8 +20,10 @@ struct LogFixture {
   }
 
   func open(registry: MetricRegistry = MetricRegistry()) async throws -> EventLog {
-    try await EventLog.open(
-      EventLog.Configuration(path: path), files: files, pool: pool, registry: registry)
+    var configuration = EventLog.Configuration(path: path)
+    // Otherwise a slow test would have its segments rolled in the middle. Tests of maintenance have a manual clock.
+    configuration.maintenanceInterval = .seconds(86_400)
+    return try await EventLog.open(configuration, files: files, pool: pool, registry: registry)
   }
 
   /// Opens the log, runs `body`, and closes it.
