@@ -57,7 +57,7 @@ package struct NodeDependencies: Sendable {
     loops = EventLoopService(group, metrics: metrics, logger: logger)
 
     log = EventLogService(
-      Self.eventLog(configuration, group.descriptors), topics: configuration.topics, pool: group.pool,
+      try Self.eventLog(configuration, group.descriptors), topics: configuration.topics, reserved: configuration.reservedNames, pool: group.pool,
       logger: logs.logger("log"), metrics: metrics, health: health.component("log"), time: time)
     projections = ProjectionService(
       try ReadModelStorage(configuration),
@@ -209,11 +209,12 @@ package struct NodeDependencies: Sendable {
 
   private static func eventLog(
     _ configuration: NodeConfiguration, _ descriptors: DescriptorBudget
-  ) -> EventLog.Configuration {
+  ) throws -> EventLog.Configuration {
     var log = EventLog.Configuration(path: FilePath(configuration.data) / DataDirectory.logDirectoryName)
     log.writerThreads = configuration.eventLog.writerThreads
     log.maintenanceInterval = configuration.eventLog.maintenanceInterval
     log.openFilesMaximum = descriptors.log
+    log.topicDefaults = try configuration.defaultTopicSettings()
     return log
   }
 

@@ -106,6 +106,16 @@ struct LogTargetOptions: ArgumentGroup {
     return try await body(location.directories(console).openForReading())
   }
 
+  /// The settings that a new topic starts from. A log that belongs to no node has the built-in ones.
+  func defaults(for topic: TopicName, _ console: Console) async throws -> TopicSettings {
+    if location.log != nil { return TopicSettings() }
+    // The warnings about the configuration are printed when the log is opened.
+    let configuration = try location.configuration.load(console.environment).value
+    let remote = try await node.with(console) { try await $0.topicDefaults() }
+    return configuration.reservedNames.settings(
+      ofNew: topic, defaults: try remote ?? configuration.defaultTopicSettings())
+  }
+
   /// Runs `body` with the log opened for writing. A log in a directory is locked.
   ///
   /// - Parameter mayCreate: creates a missing log; otherwise that is an error.

@@ -8,8 +8,9 @@ struct TopicCreateCommand: DataCommand {
   static let about = CommandDescription(
     "create", "Create a topic.",
     purpose: """
-      Creates the log if it is missing. Needs the log's lock, or --node for a running node. A node creates \
-      the topics of its configuration (section `topics`) at start.
+      Settings that are not given come from topic_defaults. Creates the log if it is missing. Needs the \
+      log's lock, or --node for a running node. A node creates the topics of its configuration (section \
+      `topics`) at start.
       """,
     examples: [
       CommandExample(
@@ -39,7 +40,7 @@ struct TopicCreateCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     let name = try TopicName(topic)
-    var settings = TopicSettings()
+    var settings = try await target.defaults(for: name, console)
     change.apply(to: &settings)
     let newSettings = settings
     let isNew = try await target.write(console, mayCreate: true) { log in

@@ -9,8 +9,8 @@ public final class KafkaBroker: Sendable {
   public struct Configuration: Sendable {
     /// Topics that clients name and that do not exist are created.
     public var createsTopics = true
-    /// Partitions of topics that are created without a number.
-    public var defaultPartitions = 1
+    /// Partitions of topics that are created without a number; nil for the log's default.
+    public var defaultPartitions: Int?
 
     public init() {}
   }

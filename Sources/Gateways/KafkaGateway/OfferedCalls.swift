@@ -37,7 +37,8 @@ struct OfferedCalls: Sendable {
     offer(0...13, .init(topic: .read)) { (broker, request: MetadataRequest, context) in
       await broker.metadata(request, context)
     }
-    offer(2...9, .init(topic: .read, group: .read)) { (broker, request: OffsetCommitRequest, context) in
+    // Sarama sends version 1 of OffsetCommit and version 0 of DescribeConfigs without asking.
+    offer(1...9, .init(topic: .read, group: .read)) { (broker, request: OffsetCommitRequest, context) in
       await broker.commitOffsets(request, context)
     }
     offer(1...9, .init(topic: .read, group: .describe)) { (broker, request: OffsetFetchRequest, context) in
@@ -115,7 +116,7 @@ struct OfferedCalls: Sendable {
     offer(1...3, .init(cluster: .describe)) { (broker, request: DescribeAclsRequest, context) in
       broker.describeACLs(request, context)
     }
-    offer(1...4, .init(topic: .read)) { (broker, request: DescribeConfigsRequest, context) in
+    offer(0...4, .init(topic: .read)) { (broker, request: DescribeConfigsRequest, context) in
       broker.describeConfigs(request, context)
     }
     offer(0...2, .init(topic: .manage)) { (broker, request: AlterConfigsRequest, context) in
@@ -186,6 +187,13 @@ struct OfferedCalls: Sendable {
   func context(of frame: RequestFrame, _ session: ClientSession) -> CallContext? {
     guard let offer = offers[frame.key], offer.versions.contains(frame.version) else { return nil }
     return CallContext(version: frame.version, operations: offer.operations, session: session)
+  }
+
+  /// The explanation for a request whose call or version is not offered.
+  func unsupportedReason(_ frame: RequestFrame) -> String {
+    guard let offer = offers[frame.key] else { return "the call with the key \(frame.key) is not supported" }
+    return "version \(frame.version) of \(offer.call.name) is not supported, only "
+      + "\(offer.versions.lowerBound) to \(offer.versions.upperBound)"
   }
 
   /// The response to a request; nil if its call or version is not offered.

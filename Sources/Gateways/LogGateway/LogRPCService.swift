@@ -47,6 +47,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   ) async throws(GRPCStatus) -> Varve_Log_V1_TopicsResponse {
     let (log, rights) = try authorize(call, .describe, on: .cluster)
     var response = Varve_Log_V1_TopicsResponse()
+    response.defaults = log.topicDefaults.event
     if request.topic.isEmpty {
       response.topics = log.topics.filter { rights.allows(.describe, on: .topic($0.name.text)) }
         .map { Self.listing($0) }
@@ -64,7 +65,8 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     var response = Varve_Log_V1_CreateTopicResponse()
     response.topic = try await mapError { () throws(LogError) in
       let name = try TopicName(request.name)
-      try await log.createTopic(name, try Self.settings(request.settings, name))
+      let defaults = configuration.access.reserved.settings(ofNew: name, defaults: log.topicDefaults)
+      try await log.createTopic(name, request.hasSettings ? try Self.settings(request.settings, name) : defaults)
       return Self.listing(try log.topic(name))
     }
     return response

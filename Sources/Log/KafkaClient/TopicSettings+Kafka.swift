@@ -19,6 +19,7 @@ extension TopicSettings {
       ("retention.bytes", retentionBytes.map { String($0) } ?? "-1"),
       ("delete.retention.ms", Self.milliseconds(tombstoneRetention)),
       ("min.compaction.lag.ms", Self.milliseconds(compactionLag)),
+      ("max.compaction.lag.ms", compactionLagMaximum.map { Self.milliseconds($0) } ?? String(Int64.max)),
       ("max.message.bytes", String(batchBytesMaximum + addedBytes)),
       ("message.timestamp.type", "CreateTime"),
     ]
@@ -58,6 +59,9 @@ extension TopicSettings {
     if let value = Self.number("min.compaction.lag.ms", kafka), value >= 0 {
       compactionLag = Self.duration(value)
     }
+    if let value = Self.number("max.compaction.lag.ms", kafka), value > 0 {
+      compactionLagMaximum = value == .max ? nil : Self.duration(value)
+    }
     if let value = Self.number("max.message.bytes", kafka), value > 0 {
       let bytes = min(Int(value) + addedBytes, RecordLimits.payloadBytesMaximum)
       batchBytesMaximum = max(batchBytesMaximum, bytes)
@@ -74,9 +78,8 @@ extension TopicSettings {
     settings[name].flatMap { Int64($0) }
   }
 
-  /// At most three centuries.
   private static func duration(_ milliseconds: Int64) -> Duration {
-    .milliseconds(min(milliseconds, 10_000_000_000_000))
+    min(.milliseconds(milliseconds), durationMaximum)
   }
 
   private static func milliseconds(_ duration: Duration?) -> String {

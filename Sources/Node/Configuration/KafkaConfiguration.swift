@@ -15,7 +15,7 @@ package struct KafkaConfiguration: ConfigurationSection {
   package var issuers: [TrustedIssuer] = []
   package var audiences: [String] = []
   package var createsTopics = true
-  package var defaultPartitions = 1
+  package var defaultPartitions: Int?
   package var requestBytesMaximum = 100 << 20
   package var requestMemoryMaximum = 512 << 20
   package var tls = ListenerTLSConfiguration()
@@ -50,7 +50,7 @@ package struct KafkaConfiguration: ConfigurationSection {
       "create_topics", \.createsTopics, .bool, "Create topics that clients name and that do not exist.")
     section.key(
       "default_partitions", \.defaultPartitions, .integer(1...PartitionID.partitionsMaximum),
-      "Partitions of topics that clients create without a number.")
+      "Partitions of topics that clients create without a number. Not set: topic_defaults.partitions.")
     section.key(
       "request_bytes_maximum", \.requestBytesMaximum, .bytes(1 << 20...1 << 30), "Maximum size of a request.")
     section.key(

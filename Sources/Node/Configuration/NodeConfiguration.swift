@@ -14,6 +14,7 @@ package struct NodeConfiguration: ConfigurationSection {
   package var data = "data"
   package var log = LoggingConfiguration()
   package var topics: [TopicName: TopicChange] = [:]
+  package var topicDefaults = TopicChange()
   package var eventLog = EventLogConfiguration()
   package var projections = ProjectionsConfiguration()
   package var runtime = RuntimeConfiguration()
@@ -39,6 +40,10 @@ package struct NodeConfiguration: ConfigurationSection {
     section.sections(
       "topics", \.topics, by: .topicName, placeholder: "<topic>", count: 0...topicsMaximum,
       "Topics by name. At start, missing topics are created and existing ones get these settings. Other topics are neither changed nor deleted."
+    )
+    section.section(
+      "topic_defaults", \.topicDefaults,
+      "Default settings of new topics, whichever client or command creates them. Existing topics and the node's own topics are not affected."
     )
     section.section("event_log", \.eventLog, "The event log.")
     section.section("projections", \.projections, "Storage of the read models.")
@@ -72,6 +77,18 @@ package struct NodeConfiguration: ConfigurationSection {
     section.section(
       "files", \.files, "The file system: erasure-coded files over several disks.")
     section.section("shutdown", \.shutdown, "Shutdown.")
+  }
+}
+
+extension NodeConfiguration {
+  /// The settings of `topic_defaults`. Throws if they contradict each other.
+  package func defaultTopicSettings() throws(CommandFailure) -> TopicSettings {
+    var settings = TopicSettings()
+    topicDefaults.apply(to: &settings)
+    do throws(LogError) { try settings.validate(topic: "topic_defaults") } catch {
+      throw CommandFailure(.configuration, error.description, hint: "see the section topic_defaults")
+    }
+    return settings
   }
 }
 

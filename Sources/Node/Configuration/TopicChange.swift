@@ -12,8 +12,8 @@ package enum Limit<Amount: Hashable & Sendable>: Hashable, Sendable {
   }
 }
 
-/// A change of topic settings; nil leaves a setting as it is. Declared once for both the section `topics` of the
-/// configuration and the options of `varve log topic create` and `alter`.
+/// A change of topic settings; nil leaves a setting as it is. Declared once for the sections `topics` and
+/// `topic_defaults` of the configuration and the options of `varve log topic create` and `alter`.
 package struct TopicChange: Hashable, Sendable {
   package var partitions: Int?
   package var segmentBytes: ByteSize?
@@ -23,6 +23,7 @@ package struct TopicChange: Hashable, Sendable {
   package var cleanup: TopicSettings.Cleanup?
   package var tombstoneRetention: Duration?
   package var compactionLag: Duration?
+  package var compactionLagMaximum: Limit<Duration>?
   package var compression: CompressionChoice?
   package var timestampType: TopicSettings.TimestampType?
   package var flushInterval: Duration?
@@ -69,6 +70,7 @@ package struct TopicChange: Hashable, Sendable {
     cleanup = settings.cleanup
     tombstoneRetention = settings.tombstoneRetention
     compactionLag = settings.compactionLag
+    compactionLagMaximum = settings.compactionLagMaximum.map { .amount($0) } ?? .unlimited
     compression = CompressionChoice(settings.compression)
     timestampType = settings.timestampType
     flushInterval = settings.flushInterval
@@ -90,6 +92,7 @@ package struct TopicChange: Hashable, Sendable {
     if let cleanup { settings.cleanup = cleanup }
     if let tombstoneRetention { settings.tombstoneRetention = tombstoneRetention }
     if let compactionLag { settings.compactionLag = compactionLag }
+    if let compactionLagMaximum { settings.compactionLagMaximum = compactionLagMaximum.amount }
     if let compression { settings.compression = compression.compression }
     if let timestampType { settings.timestampType = timestampType }
     if let flushInterval { settings.flushInterval = flushInterval }
@@ -113,10 +116,8 @@ private protocol TopicSettingVisitor {
 }
 
 extension TopicChange {
-  /// A hundred years.
-  private static let durationMaximum = Duration.seconds(36_525 * 86_400)
-
   private static func visit(_ visitor: inout some TopicSettingVisitor) {
+    let durationMaximum = TopicSettings.durationMaximum
     let segment = ByteSize(bytes: TopicSettings.segmentBytesMinimum)
     let anySize = ByteSize(bytes: 1)...ByteSize(bytes: 1 << 30)
     visitor.visit(
@@ -131,7 +132,9 @@ extension TopicChange {
       "Retention time of records.")
     visitor.visit(
       "retention_bytes", \.retentionBytes,
-      ValueFormat<ByteSize>.byteSize(ByteSize(bytes: 0)...ByteSize(bytes: 1 << 60)).orUnlimited("all"),
+      ValueFormat<ByteSize>.byteSize(
+        ByteSize(bytes: 0)...ByteSize(bytes: TopicSettings.retentionBytesMaximum)
+      ).orUnlimited("all"),
       "Maximum size of a partition before old segments are deleted.")
     visitor.visit(
       "compression", \.compression, .choice, "Compression of batches.")
@@ -146,7 +149,7 @@ extension TopicChange {
       "segment_age", \.segmentAge, .duration(.seconds(1)...durationMaximum),
       "Maximum age of the active segment.")
     visitor.visit(
-      "flush_interval", \.flushInterval, .duration(.milliseconds(1) ... .seconds(3600)),
+      "flush_interval", \.flushInterval, .duration(.milliseconds(1)...TopicSettings.flushIntervalMaximum),
       "Maximum time before appends that do not wait for durability are synced.")
     visitor.visit(
       "flush_bytes", \.flushBytes, .byteSize(.kibibytes(4) ... .gibibytes(64)),
@@ -168,6 +171,10 @@ extension TopicChange {
     visitor.visit(
       "compaction_lag", \.compactionLag, .duration(.zero...durationMaximum),
       "Minimum age of a record before compaction.")
+    visitor.visit(
+      "compaction_lag_maximum", \.compactionLagMaximum,
+      ValueFormat<Duration>.duration(.milliseconds(1)...durationMaximum).orUnlimited("none"),
+      "Maximum time until compaction removes a record that was replaced or deleted.")
     visitor.visit(
       "keys_maximum", \.keysMaximum, .integer(1...100_000_000),
       "Has no effect; accepted so that existing configurations stay valid.")

@@ -11,6 +11,7 @@ package final class EventLogService: Service {
   package let name = "log"
   private let configuration: EventLog.Configuration
   private let topics: [TopicName: TopicChange]
+  private let reserved: ReservedNames
   private let pool: BlockingPool
   private let logger: Logger
   private let metrics: MetricRegistry
@@ -19,11 +20,12 @@ package final class EventLogService: Service {
   private let opened = LockedValue<EventLog?>(nil)
 
   package init(
-    _ configuration: EventLog.Configuration, topics: [TopicName: TopicChange], pool: BlockingPool,
+    _ configuration: EventLog.Configuration, topics: [TopicName: TopicChange], reserved: ReservedNames, pool: BlockingPool,
     logger: Logger, metrics: MetricRegistry, health: HealthComponent, time: any TimeSource
   ) {
     self.configuration = configuration
     self.topics = topics
+    self.reserved = reserved
     self.pool = pool
     self.logger = logger
     self.metrics = metrics
@@ -79,7 +81,7 @@ package final class EventLogService: Service {
       try await log.alterTopic(name) { change.apply(to: &$0) }
       return
     }
-    var settings = TopicSettings()
+    var settings = reserved.settings(ofNew: name, defaults: log.topicDefaults)
     change.apply(to: &settings)
     try await log.createTopic(name, settings)
     logger.info(

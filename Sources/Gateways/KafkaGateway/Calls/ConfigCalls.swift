@@ -22,7 +22,9 @@ extension KafkaBroker {
           switch requested.resourceType {
           case ResourceType.topic:
             let topic = try topic(requested.resourceName, context).get()
-            configs = TopicConfig.all.map { $0.described(topic.settings, request) }
+            configs = TopicConfig.all.map {
+              $0.described(topic.settings, defaults: log.topicDefaults, request)
+            }
           case ResourceType.broker: configs = brokerConfigs(context.session.advertised)
           default: throw CallFailure(.invalidRequest, "only topics and brokers have settings")
           }
@@ -61,18 +63,39 @@ extension KafkaBroker {
     }
   }
 
+  /// The settings of a topic that a client creates without any.
+  var newTopicSettings: TopicSettings {
+    var settings = log.topicDefaults
+    if let partitions = configuration.defaultPartitions { settings.partitions = partitions }
+    return settings
+  }
+
+  /// The names under which a broker has the defaults of topic settings.
+  private static let brokerNames = [
+    "cleanup.policy": "log.cleanup.policy", "compression.type": "compression.type",
+    "delete.retention.ms": "log.cleaner.delete.retention.ms",
+    "max.compaction.lag.ms": "log.cleaner.max.compaction.lag.ms", "max.message.bytes": "message.max.bytes",
+    "message.timestamp.type": "log.message.timestamp.type",
+    "min.compaction.lag.ms": "log.cleaner.min.compaction.lag.ms", "retention.bytes": "log.retention.bytes",
+    "retention.ms": "log.retention.ms", "segment.bytes": "log.segment.bytes", "segment.ms": "log.roll.ms",
+  ]
+
   /// Settings of the broker that programs ask for.
   private func brokerConfigs(_ advertised: HostPort) -> [DescribeConfigsResponse.Resource.Config] {
-    let values = [
+    var values = [
       ("advertised.listeners", "PLAINTEXT://\(advertised)", .string),
       ("auto.create.topics.enable", String(configuration.createsTopics), TopicConfig.Kind.boolean),
       ("broker.id", String(Self.nodeID), .integer),
       ("default.replication.factor", "1", .integer),
       ("delete.topic.enable", "true", .boolean),
       ("log.dirs", log.path.string, .string),
-      ("num.partitions", String(configuration.defaultPartitions), .integer),
+      ("num.partitions", String(newTopicSettings.partitions), .integer),
       ("offsets.topic.replication.factor", "1", .integer),
     ]
+    for config in TopicConfig.all {
+      guard let name = Self.brokerNames[config.name] else { continue }
+      values.append((name, config.value(in: log.topicDefaults), config.kind))
+    }
     return values.map { name, value, kind in
       DescribeConfigsResponse.Resource.Config {
         $0.name = name
@@ -98,7 +121,7 @@ extension KafkaBroker {
     for requested in request.resources {
       // Settings that are not listed get their defaults.
       let listed = Dictionary(requested.configs.map { ($0.name, $0.value) }) { _, last in last }
-      var changes = TopicConfig.all.filter { $0.write != nil && listed[$0.name] == nil }
+      var changes = TopicConfig.all.filter { listed[$0.name] == nil }
         .map { ($0.name, Change.set(nil)) }
       changes += requested.configs.map { ($0.name, Change.set($0.value)) }
       let failure = await alter(
@@ -152,12 +175,15 @@ extension KafkaBroker {
   ) async -> CallFailure? {
     do throws(CallFailure) {
       guard type == ResourceType.topic else {
-        throw CallFailure(.invalidRequest, "only topics can be changed; the node has a configuration file")
+        throw CallFailure(
+          .invalidRequest,
+          "only topics can be changed; their defaults are under topic_defaults in the node's configuration")
       }
       let topic = try topic(name, context).get()
       var settings = topic.settings
       for (name, change) in changes {
-        try TopicConfig.apply([(name, Self.value(of: name, change, settings))], to: &settings)
+        try TopicConfig.apply(
+          [(name, Self.value(of: name, change, settings))], to: &settings, defaults: log.topicDefaults)
       }
       do throws(LogError) {
         try settings.validate(topic: name)
@@ -184,7 +210,7 @@ extension KafkaBroker {
     guard let config = TopicConfig.byName[name], config.kind == .list else {
       throw CallFailure(.invalidConfig, "\(name) is no list")
     }
-    var elements = config.read(settings).split(separator: ",").map(String.init)
+    var elements = config.value(in: settings).split(separator: ",").map(String.init)
     let changed = element.split(separator: ",").map(String.init)
     elements.removeAll { changed.contains($0) }
     if case .append = change { elements += changed }
@@ -200,26 +226,23 @@ enum ConfigSource: Int8 {
 }
 
 extension TopicConfig {
-  func source(_ settings: TopicSettings) -> ConfigSource {
-    read(settings) == read(TopicSettings()) ? .default : .topic
-  }
-
   fileprivate func described(
-    _ settings: TopicSettings, _ request: DescribeConfigsRequest
+    _ settings: TopicSettings, defaults: TopicSettings, _ request: DescribeConfigsRequest
   ) -> DescribeConfigsResponse.Resource.Config {
-    DescribeConfigsResponse.Resource.Config {
+    let (value, source) = (value(in: settings), source(in: settings, defaults: defaults))
+    return DescribeConfigsResponse.Resource.Config {
       $0.name = name
-      $0.value = read(settings)
-      $0.readOnly = write == nil
-      $0.configSource = source(settings).rawValue
+      $0.value = value
+      $0.configSource = source.rawValue
+      $0.isDefault = source == .default
       $0.configType = kind.rawValue
       if request.includeDocumentation { $0.documentation = documentation }
       if request.includeSynonyms {
         $0.synonyms = [
           DescribeConfigsResponse.Resource.Config.Synonym {
             $0.name = name
-            $0.value = read(settings)
-            $0.source = source(settings).rawValue
+            $0.value = value
+            $0.source = source.rawValue
           }
         ]
       }

@@ -58,10 +58,8 @@ extension KafkaBroker {
   }
 
   private func createTopic(_ name: String) async -> Result<Topic, CallFailure> {
-    var settings = TopicSettings()
-    settings.partitions = configuration.defaultPartitions
     do throws(LogError) {
-      return .success(try await log.createTopic(TopicName(name), settings))
+      return .success(try await log.createTopic(TopicName(name), newTopicSettings))
     } catch .topicExists(let name) {
       // Another client was faster.
       do throws(LogError) { return .success(try log.topic(name)) } catch {

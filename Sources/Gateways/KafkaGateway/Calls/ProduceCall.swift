@@ -43,6 +43,9 @@ extension KafkaBroker {
     } catch {
       return produce.refuse(position, error)
     }
+    if let failure = TimestampLimits(settings, now: time.wall.milliseconds)?.check(admitted.timestamps) {
+      return produce.refuse(position, failure)
+    }
     let header = admitted.batch.header
     let loop = session.loop
     while true {

@@ -23,9 +23,8 @@ extension KafkaBroker {
         result.configs = TopicConfig.all.map { config in
           CreateTopicsResponse.Topic.Config {
             $0.name = config.name
-            $0.value = config.read(settings)
-            $0.readOnly = config.write == nil
-            $0.configSource = config.source(settings).rawValue
+            $0.value = config.value(in: settings)
+            $0.configSource = config.source(in: settings, defaults: log.topicDefaults).rawValue
           }
         }
       } catch {
@@ -48,8 +47,7 @@ extension KafkaBroker {
     } catch {
       throw CallFailure(error)
     }
-    var settings = TopicSettings()
-    settings.partitions = configuration.defaultPartitions
+    var settings = newTopicSettings
     if !requested.assignments.isEmpty {
       settings.partitions = requested.assignments.count
     } else if requested.numPartitions != -1 {
@@ -62,7 +60,8 @@ extension KafkaBroker {
     guard requested.replicationFactor >= 1 || requested.replicationFactor == -1 else {
       throw CallFailure(.invalidReplicationFactor, "the replication factor must be positive")
     }
-    try TopicConfig.apply(requested.configs.map { ($0.name, $0.value) }, to: &settings)
+    try TopicConfig.apply(
+      requested.configs.map { ($0.name, $0.value) }, to: &settings, defaults: log.topicDefaults)
     try Self.validate(settings, of: requested.name)
     return settings
   }

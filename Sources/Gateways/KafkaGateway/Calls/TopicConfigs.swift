@@ -16,14 +16,15 @@ struct TopicConfig: Sendable {
   let name: String
   let kind: Kind
   let documentation: String
-  let read: @Sendable (TopicSettings) -> String
-  /// Applies a new value; false if it is invalid. Nil for settings that a node does not have: they have one value.
-  let write: (@Sendable (String, inout TopicSettings) -> Bool)?
+  /// The value that is in force, or the default of a setting that the log does not have.
+  private let read: @Sendable (TopicSettings) -> String
+  /// Applies a new value; false if it is invalid.
+  private let write: @Sendable (String, inout TopicSettings) -> Bool
 
   private init(
     _ name: String, _ kind: Kind, _ documentation: String,
     read: @escaping @Sendable (TopicSettings) -> String,
-    write: (@Sendable (String, inout TopicSettings) -> Bool)? = nil
+    write: @escaping @Sendable (String, inout TopicSettings) -> Bool
   ) {
     self.name = name
     self.kind = kind
@@ -32,39 +33,36 @@ struct TopicConfig: Sendable {
     self.write = write
   }
 
-  private static func fixed(_ name: String, _ kind: Kind, _ value: String) -> TopicConfig {
-    TopicConfig(name, kind, "Always \(value.isEmpty ? "empty" : value).", read: { _ in value })
-  }
-
-  /// A setting of Kafka's storage that changes nothing here. Many programs set such ones on their topics.
-  private static func ignored(_ name: String, _ kind: Kind, _ value: String) -> TopicConfig {
-    TopicConfig(name, kind, "Has no effect.", read: { _ in value }, write: { _, _ in true })
-  }
-
-  private static func bytes(
-    _ name: String, _ documentation: String, _ path: any WritableKeyPath<TopicSettings, Int> & Sendable
+  /// A setting that the log does not have, and that is only kept in `kafkaConfigs`. Programs and MirrorMaker set such ones on
+  /// their topics, and fail if they are refused.
+  private static func stored(
+    _ name: String, _ kind: Kind, _ value: String, _ documentation: String = "Has no effect."
   ) -> TopicConfig {
-    TopicConfig(name, .integer, documentation, read: { String($0[keyPath: path]) }) { text, settings in
-      guard let value = Int(text), value > 0 else { return false }
-      settings[keyPath: path] = value
-      return true
-    }
+    TopicConfig(name, kind, documentation, read: { _ in value }, write: { text, _ in kind.accepts(text) })
   }
 
-  /// - Parameter minimum: replaces lower values, which Kafka accepts.
+  private static func timestampLimit(_ name: String, _ documentation: String) -> TopicConfig {
+    TopicConfig(
+      name, .long, documentation, read: { _ in String(Int64.max) },
+      write: { text, _ in Int64(text).map { $0 >= 0 } ?? false })
+  }
+
+  /// - Parameter range: values outside of it, which Kafka accepts, are replaced by its nearest end.
   private static func duration(
     _ name: String, _ documentation: String, _ path: any WritableKeyPath<TopicSettings, Duration> & Sendable,
-    minimum: Duration = .zero
+    in range: ClosedRange<Duration> = .zero...TopicSettings.durationMaximum
   ) -> TopicConfig {
     TopicConfig(name, .long, documentation, read: { String($0[keyPath: path].milliseconds) }) {
       text, settings in
       guard let value = Int64(text), value >= 0 else { return false }
-      settings[keyPath: path] = max(minimum, .milliseconds(min(value, Duration.millisecondsMaximum)))
+      settings[keyPath: path] = range.nearest(to: .milliseconds(value))
       return true
     }
   }
 
-  /// All settings, by name.
+  private static let fromOneSecond = Duration.seconds(1)...TopicSettings.durationMaximum
+
+  /// The settings of Kafka 3.9 and 4, by name.
   static let all: [TopicConfig] = [
     TopicConfig(
       "cleanup.policy", .list,
@@ -75,6 +73,8 @@ struct TopicConfig: Sendable {
       settings.cleanup = cleanup
       return true
     },
+    stored("compression.gzip.level", .integer, "-1"),
+    stored("compression.lz4.level", .integer, "9"),
     TopicConfig(
       "compression.type", .string,
       "producer keeps batches as clients send them. Others apply to the node's own records.",
@@ -86,29 +86,45 @@ struct TopicConfig: Sendable {
       settings.compression = compression
       return true
     },
+    stored("compression.zstd.level", .integer, "3"),
     duration("delete.retention.ms", "Time that tombstones stay in a compacted topic.", \.tombstoneRetention),
-    ignored("file.delete.delay.ms", .long, "0"),
-    ignored("flush.messages", .long, "1"),
+    stored("file.delete.delay.ms", .long, "0"),
+    stored("flush.messages", .long, "1"),
     duration(
       "flush.ms", "Time after which records are synced that no client waits for.", \.flushInterval,
-      minimum: .milliseconds(1)),
-    fixed("follower.replication.throttled.replicas", .list, ""),
-    ignored("index.interval.bytes", .integer, "4096"),
-    fixed("leader.replication.throttled.replicas", .list, ""),
-    ignored("max.compaction.lag.ms", .long, String(Int64.max)),
+      in: .milliseconds(1)...TopicSettings.flushIntervalMaximum),
+    stored("follower.replication.throttled.replicas", .list, ""),
+    stored("index.interval.bytes", .integer, "4096"),
+    stored("leader.replication.throttled.replicas", .list, ""),
+    stored("local.retention.bytes", .long, "-2"),
+    stored("local.retention.ms", .long, "-2"),
+    TopicConfig(
+      "max.compaction.lag.ms", .long, "Time within which compaction removes a replaced or deleted record.",
+      read: { String($0.compactionLagMaximum?.milliseconds ?? .max) }
+    ) { text, settings in
+      guard let value = Int64(text), value > 0 else { return false }
+      settings.compactionLagMaximum =
+        value == .max ? nil : min(.milliseconds(value), TopicSettings.durationMaximum)
+      return true
+    },
     TopicConfig(
       "max.message.bytes", .integer, "Limit of a batch, compressed.", read: { String($0.batchBytesMaximum) }
     ) { text, settings in
-      guard let value = Int(text), value > 0 else { return false }
-      settings.batchBytesMaximum = value
+      guard let value = Int32(text), value >= 0 else { return false }
+      let bytes = (64...RecordLimits.payloadBytesMaximum).nearest(to: Int(value))
+      settings.batchBytesMaximum = bytes
       // Kafka has one limit for batches and records.
-      settings.recordBytesMaximum = value
-      settings.queueBytesMaximum = max(settings.queueBytesMaximum, value)
+      settings.recordBytesMaximum = bytes
+      settings.queueBytesMaximum = max(settings.queueBytesMaximum, bytes)
       return true
     },
-    ignored("message.format.version", .string, "3.0-IV1"),
-    fixed("message.timestamp.after.max.ms", .long, String(Int64.max)),
-    fixed("message.timestamp.before.max.ms", .long, String(Int64.max)),
+    stored("message.downconversion.enable", .boolean, "false"),
+    stored("message.format.version", .string, "3.0-IV1"),
+    timestampLimit(
+      TimestampLimits.after, "Time by which a record's timestamp may be ahead of the node's clock."),
+    timestampLimit(
+      TimestampLimits.before, "Time by which a record's timestamp may be behind the node's clock."),
+    timestampLimit(TimestampLimits.difference, "Limit in both directions, unless they have their own."),
     TopicConfig(
       "message.timestamp.type", .string, "CreateTime: as producers say; LogAppendTime: of the append.",
       read: { $0.timestampType.kafkaName }
@@ -119,16 +135,19 @@ struct TopicConfig: Sendable {
       settings.timestampType = type
       return true
     },
-    ignored("min.cleanable.dirty.ratio", .double, "0.5"),
+    stored("min.cleanable.dirty.ratio", .double, "0.5"),
     duration("min.compaction.lag.ms", "Age below which records are not compacted.", \.compactionLag),
-    fixed("min.insync.replicas", .integer, "1"),
-    ignored("preallocate", .boolean, "false"),
+    stored("min.insync.replicas", .integer, "1", "Has no effect: a node has one copy of each partition."),
+    stored("preallocate", .boolean, "false"),
+    stored("remote.log.copy.disable", .boolean, "false"),
+    stored("remote.log.delete.on.disable", .boolean, "false"),
+    stored("remote.storage.enable", .boolean, "false"),
     TopicConfig(
       "retention.bytes", .long, "Size of a partition above which old segments are deleted; -1: none.",
       read: { $0.retentionBytes.map { String($0) } ?? "-1" }
     ) { text, settings in
-      guard let value = Int(text), value >= -1 else { return false }
-      settings.retentionBytes = value < 0 ? nil : value
+      guard let value = Int(text) else { return false }
+      settings.retentionBytes = value < 0 ? nil : min(value, TopicSettings.retentionBytesMaximum)
       return true
     },
     TopicConfig(
@@ -136,36 +155,99 @@ struct TopicConfig: Sendable {
       read: { $0.retentionAge.map { String($0.milliseconds) } ?? "-1" }
     ) { text, settings in
       guard let value = Int64(text), value >= -1 else { return false }
-      settings.retentionAge =
-        value < 0 ? nil : .milliseconds(max(1000, min(value, Duration.millisecondsMaximum)))
+      settings.retentionAge = value < 0 ? nil : fromOneSecond.nearest(to: .milliseconds(value))
       return true
     },
-    bytes("segment.bytes", "Size at which the next segment begins.", \.segmentBytes),
-    ignored("segment.index.bytes", .integer, "10485760"),
-    ignored("segment.jitter.ms", .long, "0"),
-    duration(
-      "segment.ms", "Age at which the next segment begins.", \.segmentAge, minimum: .seconds(1)),
-    fixed("unclean.leader.election.enable", .boolean, "false"),
+    TopicConfig(
+      "segment.bytes", .integer, "Size at which the next segment begins.", read: { String($0.segmentBytes) }
+    ) { text, settings in
+      guard let value = Int32(text), value > 0 else { return false }
+      settings.segmentBytes = max(Int(value), TopicSettings.segmentBytesMinimum)
+      return true
+    },
+    stored("segment.index.bytes", .integer, "10485760"),
+    stored("segment.jitter.ms", .long, "0"),
+    duration("segment.ms", "Age at which the next segment begins.", \.segmentAge, in: fromOneSecond),
+    stored("unclean.leader.election.enable", .boolean, "false"),
   ]
 
   static let byName = Dictionary(uniqueKeysWithValues: all.map { ($0.name, $0) })
 
-  /// Applies settings by name.
+  /// The value that clients see. Tools compare it with the one that they sent, so that one is reported while it is in force.
+  func value(in settings: TopicSettings) -> String { sentValue(in: settings) ?? read(settings) }
+
+  func source(in settings: TopicSettings, defaults: TopicSettings) -> ConfigSource {
+    sentValue(in: settings) == nil && read(settings) == read(defaults) ? .default : .topic
+  }
+
+  /// Nil if no client has set a value, or if it was replaced since, for example by `varve log topic alter`.
+  private func sentValue(in settings: TopicSettings) -> String? {
+    guard let text = settings.kafkaConfigs[name] else { return nil }
+    var applied = settings
+    return write(text, &applied) && read(applied) == read(settings) ? text : nil
+  }
+
+  /// Applies settings by name. Those without a value get their defaults.
   static func apply(
-    _ changes: [(name: String, value: String?)], to settings: inout TopicSettings
+    _ changes: [(name: String, value: String?)], to settings: inout TopicSettings, defaults: TopicSettings
   ) throws(CallFailure) {
     for (name, value) in changes {
       guard let config = byName[name] else {
         throw CallFailure(.invalidConfig, "unknown topic setting \(name)")
       }
-      let value = value ?? config.read(TopicSettings())
-      guard let write = config.write else {
-        if value == config.read(settings) { continue }
-        throw CallFailure(.invalidConfig, "\(name) is always \(config.read(settings)) here")
-      }
-      if !write(value, &settings) { throw CallFailure(.invalidConfig, "\(name) cannot be \(value)") }
+      let text = value ?? config.read(defaults)
+      if !config.write(text, &settings) { throw CallFailure(.invalidConfig, "\(name) cannot be \(text)") }
+      settings.kafkaConfigs[name] = value
     }
   }
+}
+
+/// The range of timestamps that a topic accepts from Kafka clients.
+struct TimestampLimits {
+  fileprivate static let before = "message.timestamp.before.max.ms"
+  fileprivate static let after = "message.timestamp.after.max.ms"
+  fileprivate static let difference = "message.timestamp.difference.max.ms"
+
+  /// In milliseconds since 1970.
+  private let range: ClosedRange<Int64>
+
+  /// Nil if the topic accepts all timestamps.
+  init?(_ settings: TopicSettings, now: @autoclosure () -> Int64) {
+    guard !settings.kafkaConfigs.isEmpty, settings.timestampType == .createTime else { return nil }
+    func limit(_ name: String) -> Int64? {
+      settings.kafkaConfigs[name].flatMap { Int64($0) }.flatMap { (0..<Int64.max).contains($0) ? $0 : nil }
+    }
+    let both = limit(Self.difference)
+    let (behind, ahead) = (limit(Self.before) ?? both, limit(Self.after) ?? both)
+    if behind == nil && ahead == nil { return nil }
+    let now = max(0, now())
+    range = (now - (behind ?? .max))...(now + min(ahead ?? .max, .max - now))
+  }
+
+  /// Refuses a batch with a timestamp that is out of range.
+  func check(_ timestamps: ClosedRange<Int64>?) -> CallFailure? {
+    guard let timestamps,
+      let refused = [timestamps.lowerBound, timestamps.upperBound].first(where: { !range.contains($0) })
+    else { return nil }
+    return CallFailure(
+      .invalidTimestamp, "the timestamp \(refused) is not within \(range.lowerBound) to \(range.upperBound)")
+  }
+}
+
+extension TopicConfig.Kind {
+  fileprivate func accepts(_ text: String) -> Bool {
+    switch self {
+    case .boolean: ["true", "false"].contains(text.lowercased())
+    case .integer: Int32(text) != nil
+    case .long: Int64(text) != nil
+    case .double: Double(text)?.isFinite ?? false
+    case .string, .list: true
+    }
+  }
+}
+
+extension ClosedRange {
+  fileprivate func nearest(to value: Bound) -> Bound { Swift.min(Swift.max(value, lowerBound), upperBound) }
 }
 
 extension TopicSettings.TimestampType {
@@ -198,7 +280,4 @@ extension TopicSettings.Cleanup {
 
 extension Duration {
   var milliseconds: Int64 { components.seconds * 1000 + components.attoseconds / 1_000_000_000_000_000 }
-
-  /// Three centuries.
-  fileprivate static var millisecondsMaximum: Int64 { 10_000_000_000_000 }
 }

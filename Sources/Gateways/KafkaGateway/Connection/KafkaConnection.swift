@@ -261,7 +261,7 @@ struct KafkaConnection {
       "key": .int(Int(frame.key)), "version": .int(Int(frame.version)),
       "client": .string(frame.clientID ?? ""), "software": .string(session.software ?? ""),
     ]
-    if let error { found.append("cause", .error(error)) }
+    found.append("cause", error.map { .error($0) } ?? .string(OfferedCalls.all.unsupportedReason(frame)))
     close(error == nil ? "unsupported" : "malformed", "Kafka request refused", found)
   }
 

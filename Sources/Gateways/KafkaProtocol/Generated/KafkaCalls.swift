@@ -668,7 +668,7 @@ public struct MetadataResponse: MessageStructure {
 
 public struct OffsetCommitRequest: KafkaRequest {
   public typealias Response = OffsetCommitResponse
-  public static let call = KafkaCall(key: 8, name: "OffsetCommit", versions: 2...10, flexibleFrom: 8)
+  public static let call = KafkaCall(key: 8, name: "OffsetCommit", versions: 1...10, flexibleFrom: 8)
   public var groupID: String = ""
   public var generationID: Int32 = -1
   public var memberID: String = ""
@@ -687,7 +687,7 @@ public struct OffsetCommitRequest: KafkaRequest {
     try coder.limits?.checkName(memberID, "the length of member_id")
     if coder.version >= 7 { try coder.nullableString(&groupInstanceID) }
     try coder.limits?.checkName(groupInstanceID, "the length of group_instance_id")
-    if coder.version <= 4 { try coder.int64(&retentionTimeMs) }
+    if coder.version >= 2 && coder.version <= 4 { try coder.int64(&retentionTimeMs) }
     try coder.array(&topics)
     if coder.limits != nil { topics.dropRepeats(by: { KeyPair($0.topicID, $0.topicID == .zero ? $0.name : "") }) { $0.partitions += $1.partitions }; for index in 0..<topics.count { topics[index].partitions.dropRepeats(by: { $0.partition }) } }
     try coder.tags()
@@ -712,6 +712,7 @@ public struct OffsetCommitRequest: KafkaRequest {
       public var partition: Int32 = 0
       public var committedOffset: Int64 = -1
       public var committedLeaderEpoch: Int32 = -1
+      public var commitTimestamp: Int64 = -1
       public var committedMetadata: String? = nil
 
       public init() {}
@@ -721,6 +722,7 @@ public struct OffsetCommitRequest: KafkaRequest {
         try coder.int64(&committedOffset)
         if coder.version >= 6 { try coder.int32(&committedLeaderEpoch) }
         try coder.limits?.check(committedLeaderEpoch, "committed_leader_epoch", -1 ... Int64.max)
+        if coder.version <= 1 { try coder.int64(&commitTimestamp) }
         try coder.nullableString(&committedMetadata)
         try coder.limits?.check(committedMetadata?.utf8.count ?? 0, "the length of committed_metadata", 0 ... 32767)
         try coder.tags()
@@ -2352,7 +2354,7 @@ public struct DescribeAclsResponse: MessageStructure {
 
 public struct DescribeConfigsRequest: KafkaRequest {
   public typealias Response = DescribeConfigsResponse
-  public static let call = KafkaCall(key: 32, name: "DescribeConfigs", versions: 1...4, flexibleFrom: 4)
+  public static let call = KafkaCall(key: 32, name: "DescribeConfigs", versions: 0...4, flexibleFrom: 4)
   public var resources: [Resource] = []
   public var includeSynonyms: Bool = false
   public var includeDocumentation: Bool = false
@@ -2363,7 +2365,7 @@ public struct DescribeConfigsRequest: KafkaRequest {
     try coder.array(&resources)
     try coder.limits?.check(resources.count, "the length of resources", 0 ... 16384)
     if coder.limits != nil { resources.dropRepeats(by: { KeyPair($0.resourceType, $0.resourceName) }) }
-    try coder.bool(&includeSynonyms)
+    if coder.version >= 1 { try coder.bool(&includeSynonyms) }
     if coder.version >= 3 { try coder.bool(&includeDocumentation) }
     try coder.tags()
   }
@@ -2422,6 +2424,7 @@ public struct DescribeConfigsResponse: MessageStructure {
       public var value: String? = nil
       public var readOnly: Bool = false
       public var configSource: Int8 = -1
+      public var isDefault: Bool = false
       public var isSensitive: Bool = false
       public var synonyms: [Synonym] = []
       public var configType: Int8 = 0
@@ -2433,9 +2436,10 @@ public struct DescribeConfigsResponse: MessageStructure {
         try coder.string(&name)
         try coder.nullableString(&value)
         try coder.bool(&readOnly)
-        try coder.int8(&configSource)
+        if coder.version >= 1 { try coder.int8(&configSource) }
+        if coder.version <= 0 { try coder.bool(&isDefault) }
         try coder.bool(&isSensitive)
-        try coder.array(&synonyms)
+        if coder.version >= 1 { try coder.array(&synonyms) }
         if coder.version >= 3 { try coder.int8(&configType) }
         if coder.version >= 3 { try coder.nullableString(&documentation) }
         try coder.tags()

@@ -120,4 +120,10 @@ public struct ReservedNames: Sendable {
   public func contains(topic: String) -> Bool {
     topics.contains(topic) || topicPrefixes.contains { topic.hasPrefix($0) }
   }
+
+  /// The settings that a new topic starts from. The node's own topics ignore `defaults`, since a default retention would delete
+  /// their events.
+  public func settings(ofNew topic: TopicName, defaults: TopicSettings) -> TopicSettings {
+    contains(topic: topic.text) || internalTopics.contains(topic.text) ? TopicSettings() : defaults
+  }
 }

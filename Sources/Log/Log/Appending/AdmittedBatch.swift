@@ -9,6 +9,8 @@ public struct AdmittedBatch: Sendable {
   public private(set) var batch: RecordBatch
   /// The size of the records without compression.
   public let payloadBytes: Int
+  /// The earliest and the latest timestamp; nil if no record has one, which producers write as -1.
+  public let timestamps: ClosedRange<Int64>?
   /// The indexes of the first records without a key, if the topic is compacted. The append of such a batch is refused.
   public private(set) var keyless: [Int] = []
 
@@ -23,10 +25,11 @@ public struct AdmittedBatch: Sendable {
     try Self.check(header)
     let payload = try batch.payload(bytesMaximum: payloadBytesMaximum)
     var records = RecordIterator(header, payload: payload.readable)
-    var latest = Int64.min
+    var (earliest, latest) = (Int64.max, Int64.min)
     var keyless: [Int] = []
     var index = 0
     while let record = try records.next() {
+      if record.timestamp != -1 { earliest = min(earliest, record.timestamp) }
       latest = max(latest, record.timestamp)
       if needsKeys && record.key == nil && keyless.count < Self.keylessMaximum { keyless.append(index) }
       if record.headerCount > Self.headersMaximum {
@@ -41,6 +44,7 @@ public struct AdmittedBatch: Sendable {
     self.batch = header == batch.header ? batch : batch.replacingHeader(with: header)
     self.keyless = keyless
     payloadBytes = payload.count
+    timestamps = earliest <= latest ? earliest...latest : nil
   }
 
   private static func check(_ header: RecordBatchHeader) throws(RecordError) {

@@ -74,6 +74,8 @@ struct AppendQueue: ~Copyable {
   struct WriterRequests {
     /// Periodic maintenance: rolls the active segment if it is old, and closes the files if they are idle.
     var roll = false
+    /// Rolls the active segment whatever its age.
+    var seal = false
     var reopen = false
     /// Resumed once the writer no longer uses the partition's files.
     var retire: Waiter<Void>?

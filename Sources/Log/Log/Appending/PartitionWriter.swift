@@ -77,6 +77,7 @@ final class PartitionWriter {
     if let settings = requests.settings { self.settings = settings }
     guard segment != nil else { return nil }
     do throws(FileError) {
+      if requests.seal, let segment, segment.bytes > 0 { try roll(to: writtenEnd) }
       if requests.roll {
         try rollIfOld()
         if isIdle { try syncAndCloseFiles() }

@@ -20,6 +20,8 @@ struct BatchFilter {
   let aborted: AbortedTransactions
   /// Number of tombstones retained only because of `lowestPosition`.
   private(set) var heldBack = 0
+  /// The earliest time at which another pass could remove a tombstone that this one has kept.
+  private(set) var nextHorizon: Int64?
 
   private let context = CompressionContext()
 
@@ -61,6 +63,10 @@ struct BatchFilter {
     if aborted.contains(header) { return mustStay ? .changed(try empty(header)) : .gone }
     let payload = try batch.payload()
     let selection = try select(header, payload)
+    if selection.tombstones > 0 {
+      let isPending = header.attributes.hasDeleteHorizon && header.baseTimestamp > now
+      nextHorizon = min(nextHorizon ?? .max, isPending ? header.baseTimestamp : now + tombstoneMilliseconds)
+    }
     if header.attributes.isTransactional {
       // Without its end marker, a committed batch must not look like one of an open transaction.
       header.attributes.isTransactional = false

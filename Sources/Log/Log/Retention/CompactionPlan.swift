@@ -1,3 +1,5 @@
+import Runtime
+
 /// Decides whether a partition needs compaction, and which segments are merged.
 struct CompactionPlan: Hashable {
   /// Sealed segments that are old enough, oldest first.
@@ -75,6 +77,40 @@ struct CompactionPlan: Hashable {
       segments.append(segment)
       range = range.lowerBound..<next
     }
+  }
+}
+
+/// The schedule that keeps a topic's `compactionLagMaximum`: once in each period the active segment is sealed,
+/// and everything up to there is compacted however little is new.
+///
+/// The timestamps of records are not used, because a producer could postpone a deletion with them. The age of
+/// the records that a start finds is unknown, so the first period ends at once.
+struct CompactionDeadline {
+  private var periodStart: MonotonicInstant?
+  /// The records before this offset are due.
+  private var end: Int64 = 0
+  /// The earliest time at which a remaining tombstone may be removed, in milliseconds since 1970.
+  var tombstoneHorizon: Int64?
+
+  /// Begins the next period if the current one is over. The caller then seals the active segment.
+  ///
+  /// - Parameters:
+  ///   - end: the end of the partition.
+  ///   - interval: the time between two maintenance runs.
+  mutating func advance(
+    to end: Int64, _ settings: TopicSettings, now: MonotonicInstant, interval: Duration
+  ) -> Bool {
+    guard settings.cleanup.compacts, let maximum = settings.compactionLagMaximum else { return false }
+    // One run notices the end of the period, and the next one compacts the records that are old enough by then.
+    let period = maximum - settings.compactionLag - interval * 2
+    if let periodStart, now.since(periodStart) < period { return false }
+    (periodStart, self.end) = (now, end)
+    return true
+  }
+
+  /// - Parameter now: in milliseconds since 1970.
+  func isDue(_ plan: CompactionPlan, compactedEnd: Int64, now: Int64) -> Bool {
+    compactedEnd < min(end, plan.end) || tombstoneHorizon.map { $0 <= now } ?? false
   }
 }
 

@@ -20,7 +20,18 @@ extension EventLog {
     for partition in partitions {
       _ = retain(partition, force: false)
       _ = compact(partition, isRequested: false)
+      advanceCompactionDeadline(of: partition)
     }
+  }
+
+  /// Seals the active segment when its records must be compacted by the next run.
+  private func advanceCompactionDeadline(of partition: Partition) {
+    let end = partition.extent(.written).end.value
+    let hasAdvanced = partition.maintenance.perform { history in
+      history.deadline.advance(
+        to: end, partition.settings, now: shared.time.monotonic, interval: configuration.maintenanceInterval)
+    }
+    if hasAdvanced == true { partition.updateWriterRequests { $0.seal = true } }
   }
 
   // MARK: Retention

@@ -119,6 +119,7 @@ final class PartitionMaintenance: Sendable {
     var cleaned: Int64?
     /// The end of the last compaction pass: each key occurs once before it.
     var compactedEnd: Int64 = 0
+    var deadline = CompactionDeadline()
     /// Number of times that the partition was reopened when this state was recorded.
     var reopenCount = 0
   }

@@ -30,7 +30,9 @@ struct PartitionCompaction {
     let plan = CompactionPlan(
       try agedSegments(), settings, now: now, compactedEnd: history.compactedEnd,
       lastStableOffset: table.lastStableOffset.value)
-    guard isRequested || plan.isDue else { return nil }
+    guard
+      isRequested || plan.isDue || history.deadline.isDue(plan, compactedEnd: history.compactedEnd, now: now)
+    else { return nil }
     var part = CompactionReport.Part(
       partition: table.directory.partition, compactedEnd: LogOffset(history.compactedEnd))
     guard let (keys, end) = try readKeys(plan, from: history.compactedEnd) else {
@@ -48,7 +50,10 @@ struct PartitionCompaction {
       wasStopped = try !compact(group, &filter, &history, &part)
       if wasStopped { break }
     }
-    if !wasStopped { history.compactedEnd = max(history.compactedEnd, end) }
+    if !wasStopped {
+      history.compactedEnd = max(history.compactedEnd, end)
+      history.deadline.tombstoneHorizon = settings.compactionLagMaximum == nil ? nil : filter.nextHorizon
+    }
     part.isPartial = wasStopped || end < plan.end
     part.compactedEnd = LogOffset(history.compactedEnd)
     part.heldBackTombstones = filter.heldBack

@@ -21,6 +21,8 @@ public final class EventLog: Sendable {
     /// Files that stay open between writes and between reads, half for each. Other partitions open theirs when
     /// they are used.
     public var openFilesMaximum = 256
+    /// The settings that new topics of users start from.
+    public var topicDefaults = TopicSettings()
 
     public init(path: FilePath) { self.path = path }
   }
@@ -141,6 +143,9 @@ public final class EventLog: Sendable {
   public func topic(id: UUID) -> Topic? {
     state.withLock { state in state.topics.values.first { $0.id == id } }
   }
+
+  /// The settings that new topics of users start from.
+  public var topicDefaults: TopicSettings { configuration.topicDefaults }
 
   /// The directory of the log.
   public var path: FilePath { configuration.path }

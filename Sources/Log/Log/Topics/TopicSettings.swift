@@ -48,6 +48,9 @@ public struct TopicSettings: Hashable, Sendable {
   public var tombstoneRetention: Duration = .seconds(86_400)
   /// Minimum age of records that compaction may remove.
   public var compactionLag: Duration = .zero
+  /// Maximum time that a record stays after a newer one with its key was appended. With nil, compaction waits
+  /// until enough is new.
+  public var compactionLagMaximum: Duration?
   public var compression = Compression.none
   public var timestampType = TimestampType.createTime
   /// Records appended with `Durability.written` are synced after this time.
@@ -64,6 +67,9 @@ public struct TopicSettings: Hashable, Sendable {
   public var keysMaximum = 4_000_000
   /// Idempotent producers remembered; the least recently active are evicted.
   public var producersMaximum = 10_000
+  /// The settings that Kafka clients have set, by Kafka's names and with the values that they sent. The log only
+  /// stores them, so that the Kafka port can report them back.
+  public var kafkaConfigs: [String: String] = [:]
 
   public init() {}
 
@@ -84,6 +90,9 @@ public struct TopicSettings: Hashable, Sendable {
     try check(retentionBytes.map { $0 >= 0 } ?? true, "retention_bytes", "it is negative")
     try check(tombstoneRetention >= .zero, "tombstone_retention", "it is negative")
     try check(compactionLag >= .zero, "compaction_lag", "it is negative")
+    try check(
+      compactionLagMaximum.map { $0 >= compactionLag } ?? true, "compaction_lag_maximum",
+      "it is under compaction_lag")
     try check(flushInterval >= .milliseconds(1), "flush_interval", "it is under one millisecond")
     try check(flushBytes >= 4096, "flush_bytes", "\(flushBytes) is under 4096")
     try check(
@@ -98,8 +107,16 @@ public struct TopicSettings: Hashable, Sendable {
     try check((1...100_000_000).contains(keysMaximum), "keys_maximum", "it is not within 1 to 100000000")
     try check(
       (1...1_000_000).contains(producersMaximum), "producers_maximum", "it is not within 1 to 1000000")
+    try check(
+      kafkaConfigs.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count } <= Self.kafkaConfigBytesMaximum,
+      "kafka_configs", "the names and values have more than \(Self.kafkaConfigBytesMaximum) bytes")
   }
 
+  private static let kafkaConfigBytesMaximum = 8192
+  /// The longest time that can be configured: a hundred years.
+  public static let durationMaximum = Duration.seconds(36_525 * 86_400)
+  public static let retentionBytesMaximum = 1 << 60
+  public static let flushIntervalMaximum = Duration.seconds(3600)
   /// Small segments are for tests and for topics that must roll often.
   public static let segmentBytesMinimum = 4096
   /// The range of Kafka's index files.
@@ -145,9 +162,11 @@ extension TopicSettings {
     batchBytesMaximum = number(event.batchBytesMaximum, batchBytesMaximum)
     tombstoneRetention = duration(event.tombstoneRetentionMs)
     compactionLag = duration(event.compactionLagMs)
+    compactionLagMaximum = event.hasCompactionLagMaximumMs ? duration(event.compactionLagMaximumMs) : nil
     queueBytesMaximum = number(event.queueBytesMaximum, queueBytesMaximum)
     keysMaximum = number(event.keysMaximum, keysMaximum)
     producersMaximum = number(event.producersMaximum, producersMaximum)
+    kafkaConfigs = event.kafkaConfigs
     try validate(topic: topic)
   }
 
@@ -186,9 +205,11 @@ extension TopicSettings {
     event.batchBytesMaximum = UInt64(batchBytesMaximum)
     event.tombstoneRetentionMs = tombstoneRetention.wholeMilliseconds
     event.compactionLagMs = compactionLag.wholeMilliseconds
+    if let compactionLagMaximum { event.compactionLagMaximumMs = compactionLagMaximum.wholeMilliseconds }
     event.queueBytesMaximum = UInt64(queueBytesMaximum)
     event.keysMaximum = UInt64(keysMaximum)
     event.producersMaximum = UInt64(producersMaximum)
+    event.kafkaConfigs = kafkaConfigs
     return event
   }
 }

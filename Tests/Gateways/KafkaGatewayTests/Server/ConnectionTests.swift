@@ -78,6 +78,10 @@ import Testing
     ("Metadata in version 99", "0000000e 0003 0063 00000001 0004 74657374", "key=3 version=99 client=test"),
     ("an unknown call", "0000000e 03e7 0000 00000001 0004 74657374", "key=999 version=0 client=test"),
     ("Produce in version 2", "0000000e 0000 0002 00000001 0004 74657374", "key=0 version=2 client=test"),
+    (
+      "Fetch in version 2", "0000000e 0001 0002 00000001 0004 74657374",
+      "version 2 of Fetch is not supported, only 4 to 18"
+    ),
     ("an incomplete message", "0000000e 0000 0007 00000001 0004 74657374", "a field ends after the message"),
     ("an incomplete header", "0000000a 0003 0001 00000001 0004", "a field ends after the message"),
     ("a length of -1", "ffffffff", "a length of -1 bytes"),

@@ -113,6 +113,24 @@ import Testing
     }
   }
 
+  @Test func everyTimestampOfABatchMustBeWithinTheLimits() async throws {
+    try await KafkaNode.with { node in
+      try await node.connect { client in
+        _ = try await client.call(create("t", ["message.timestamp.difference.max.ms": "86400000"]), 5)
+        let now = SystemTime().wall.milliseconds
+        // A record without a timestamp has -1.
+        let cases: [(Int64, KafkaError)] = [
+          (-1, .none), (5, .invalidTimestamp), (2 * now, .invalidTimestamp),
+        ]
+        for (timestamp, expected) in cases {
+          let batch = encodedBatch([now, timestamp, now].map { Record(value: nil, timestamp: $0) })
+          let result = try await client.call(ProduceRequest("t", batch), 9).result
+          #expect(result.errorCode == expected, "\(timestamp)")
+        }
+      }
+    }
+  }
+
   @Test func settingsOfKafkaAreAccepted() async throws {
     try await KafkaNode.with { node in
       try await node.connect { client in

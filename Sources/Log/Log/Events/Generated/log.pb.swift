@@ -209,8 +209,20 @@ public struct Varve_Log_V1_TopicSettings: Protobuf.Message {
   /// Records have the time of their append instead of their producer's.
   public var appendTime: Bool = false
 
+  /// A record is compacted at most this long after a newer one with its key was appended; not set: no limit.
+  public var compactionLagMaximumMs: UInt64 {
+    get { self._compactionLagMaximumMs ?? 0 }
+    set { self._compactionLagMaximumMs = newValue }
+  }
+  public var hasCompactionLagMaximumMs: Bool { self._compactionLagMaximumMs != nil }
+  public mutating func clearCompactionLagMaximumMs() { self._compactionLagMaximumMs = nil }
+
+  /// The settings that Kafka clients have set, by Kafka's names and with the values that they sent.
+  public var kafkaConfigs: [String: String] = [:]
+
   private var _retentionMs: UInt64?
   private var _retentionBytes: UInt64?
+  private var _compactionLagMaximumMs: UInt64?
 
   public init() {}
 
@@ -233,6 +245,8 @@ public struct Varve_Log_V1_TopicSettings: Protobuf.Message {
     .plain(16, .uint64, MemoryLayout<Self>.offset(of: \.keysMaximum)),
     .plain(17, .uint64, MemoryLayout<Self>.offset(of: \.producersMaximum)),
     .plain(18, .bool, MemoryLayout<Self>.offset(of: \.appendTime)),
+    .optional(19, .uint64, MemoryLayout<Self>.offset(of: \._compactionLagMaximumMs)),
+    .map(20, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.kafkaConfigs)),
   ])
 }
 

@@ -89,10 +89,21 @@ public struct Varve_Log_V1_TopicsResponse: Protobuf.Message {
 
   public var topics: [Varve_Log_V1_TopicListing] = []
 
+  /// The node's defaults for new topics.
+  public var defaults: Varve_Log_V1_TopicSettings {
+    get { self._defaults?.value ?? Varve_Log_V1_TopicSettings() }
+    set { self._defaults = Protobuf.ProtobufBox(newValue) }
+  }
+  public var hasDefaults: Bool { self._defaults != nil }
+  public mutating func clearDefaults() { self._defaults = nil }
+
+  private var _defaults: Protobuf.ProtobufBox<Varve_Log_V1_TopicSettings>?
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.TopicsResponse", [
     .repeated(1, Varve_Log_V1_TopicListing.self, MemoryLayout<Self>.offset(of: \.topics)),
+    .boxed(2, Varve_Log_V1_TopicSettings.self, MemoryLayout<Self>.offset(of: \._defaults)),
   ])
 }
 
@@ -179,7 +190,7 @@ public struct Varve_Log_V1_CreateTopicRequest: Protobuf.Message {
 
   public var name: String = ""
 
-  /// All settings; zero selects the default of a setting. Not set: all defaults.
+  /// All settings; zero selects the built-in default of a setting. Not set: the node's defaults for new topics.
   public var settings: Varve_Log_V1_TopicSettings {
     get { self._settings?.value ?? Varve_Log_V1_TopicSettings() }
     set { self._settings = Protobuf.ProtobufBox(newValue) }
@@ -849,8 +860,8 @@ public enum Varve_Log_V1_LogService {
       Cv8BCh9nb29nbGUvcHJvdG9idWYvdGltZXN0YW1wLnByb3RvEg9nb29nbGUucHJvdG9idWYiOwoJVGltZXN0YW1wEhgKB3NlY29u\
       ZHMYASABKANSB3NlY29uZHMSFAoFbmFub3MYAiABKAVSBW5hbm9zQoUBChNjb20uZ29vZ2xlLnByb3RvYnVmQg5UaW1lc3RhbXBQ\
       cm90b1ABWjJnb29nbGUuZ29sYW5nLm9yZy9wcm90b2J1Zi90eXBlcy9rbm93bi90aW1lc3RhbXBwYvgBAaICA0dQQqoCHkdvb2ds\
-      ZS5Qcm90b2J1Zi5XZWxsS25vd25UeXBlc2IGcHJvdG8zCuoMChBldmVudHMvbG9nLnByb3RvEgx2YXJ2ZS5sb2cudjEaH2dvb2ds\
-      ZS9wcm90b2J1Zi90aW1lc3RhbXAucHJvdG8i1AYKDVRvcGljU2V0dGluZ3MSHgoKcGFydGl0aW9ucxgBIAEoDVIKcGFydGl0aW9u\
+      ZS5Qcm90b2J1Zi5XZWxsS25vd25UeXBlc2IGcHJvdG8zCt0OChBldmVudHMvbG9nLnByb3RvEgx2YXJ2ZS5sb2cudjEaH2dvb2ds\
+      ZS9wcm90b2J1Zi90aW1lc3RhbXAucHJvdG8ixwgKDVRvcGljU2V0dGluZ3MSHgoKcGFydGl0aW9ucxgBIAEoDVIKcGFydGl0aW9u\
       cxIjCg1zZWdtZW50X2J5dGVzGAIgASgEUgxzZWdtZW50Qnl0ZXMSJAoOc2VnbWVudF9hZ2VfbXMYAyABKARSDHNlZ21lbnRBZ2VN\
       cxImCgxyZXRlbnRpb25fbXMYBCABKARIAFILcmV0ZW50aW9uTXOIAQESLAoPcmV0ZW50aW9uX2J5dGVzGAUgASgESAFSDnJldGVu\
       dGlvbkJ5dGVziAEBEi8KB2NsZWFudXAYBiABKA4yFS52YXJ2ZS5sb2cudjEuQ2xlYW51cFIHY2xlYW51cBI7Cgtjb21wcmVzc2lv\
@@ -861,19 +872,23 @@ public enum Varve_Log_V1_LogService {
       ASgEUg9jb21wYWN0aW9uTGFnTXMSPQoLcHJlYWxsb2NhdGUYDiABKA4yGy52YXJ2ZS5sb2cudjEuUHJlYWxsb2NhdGlvblILcHJl\
       YWxsb2NhdGUSLgoTcXVldWVfYnl0ZXNfbWF4aW11bRgPIAEoBFIRcXVldWVCeXRlc01heGltdW0SIQoMa2V5c19tYXhpbXVtGBAg\
       ASgEUgtrZXlzTWF4aW11bRIrChFwcm9kdWNlcnNfbWF4aW11bRgRIAEoBFIQcHJvZHVjZXJzTWF4aW11bRIfCgthcHBlbmRfdGlt\
-      ZRgSIAEoCFIKYXBwZW5kVGltZUIPCg1fcmV0ZW50aW9uX21zQhIKEF9yZXRlbnRpb25fYnl0ZXMicgoIVG9waWNTZXQSEgoEbmFt\
-      ZRgBIAEoCVIEbmFtZRIZCgh0b3BpY19pZBgCIAEoDFIHdG9waWNJZBI3CghzZXR0aW5ncxgDIAEoCzIbLnZhcnZlLmxvZy52MS5U\
-      b3BpY1NldHRpbmdzUghzZXR0aW5ncyLgAQoLQ29uc3VtZXJTZXQSEgoEbmFtZRgBIAEoCVIEbmFtZRIuCgRraW5kGAIgASgOMhou\
-      dmFydmUubG9nLnYxLkNvbnN1bWVyS2luZFIEa2luZBIUCgV0b3BpYxgDIAEoCVIFdG9waWMSHAoJcGFydGl0aW9uGAQgASgNUglw\
-      YXJ0aXRpb24SGgoIcG9zaXRpb24YBSABKANSCHBvc2l0aW9uEj0KDGNvbW1pdHRlZF9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1\
-      Zi5UaW1lc3RhbXBSC2NvbW1pdHRlZEF0Kk4KB0NsZWFudXASEgoOQ0xFQU5VUF9ERUxFVEUQABITCg9DTEVBTlVQX0NPTVBBQ1QQ\
-      ARIaChZDTEVBTlVQX0NPTVBBQ1RfREVMRVRFEAIqfAoLQ29tcHJlc3Npb24SFAoQQ09NUFJFU1NJT05fTk9ORRAAEhMKD0NPTVBS\
-      RVNTSU9OX0xaNBABEhQKEENPTVBSRVNTSU9OX1pTVEQQAhIUChBDT01QUkVTU0lPTl9HWklQEAMSFgoSQ09NUFJFU1NJT05fU05B\
-      UFBZEAQqWwoNUHJlYWxsb2NhdGlvbhIXChNQUkVBTExPQ0FUSU9OX0FIRUFEEAASGQoVUFJFQUxMT0NBVElPTl9TRUdNRU5UEAES\
-      FgoSUFJFQUxMT0NBVElPTl9OT05FEAIqRgoMQ29uc3VtZXJLaW5kEhoKFkNPTlNVTUVSX0tJTkRfQ09OU1VNRVIQABIaChZDT05T\
-      VU1FUl9LSU5EX1NOQVBTSE9UEAFiBnByb3RvMwqGJAoPdmFydmUvbG9nLnByb3RvEgx2YXJ2ZS5sb2cudjEaEGV2ZW50cy9sb2cu\
-      cHJvdG8iJQoNVG9waWNzUmVxdWVzdBIUCgV0b3BpYxgBIAEoCVIFdG9waWMiRAoOVG9waWNzUmVzcG9uc2USMgoGdG9waWNzGAEg\
-      AygLMhoudmFydmUubG9nLnYxLlRvcGljTGlzdGluZ1IGdG9waWNzIrYBCgxUb3BpY0xpc3RpbmcSEgoEbmFtZRgBIAEoCVIEbmFt\
+      ZRgSIAEoCFIKYXBwZW5kVGltZRI+Chljb21wYWN0aW9uX2xhZ19tYXhpbXVtX21zGBMgASgESAJSFmNvbXBhY3Rpb25MYWdNYXhp\
+      bXVtTXOIAQESUgoNa2Fma2FfY29uZmlncxgUIAMoCzItLnZhcnZlLmxvZy52MS5Ub3BpY1NldHRpbmdzLkthZmthQ29uZmlnc0Vu\
+      dHJ5UgxrYWZrYUNvbmZpZ3MaPwoRS2Fma2FDb25maWdzRW50cnkSEAoDa2V5GAEgASgJUgNrZXkSFAoFdmFsdWUYAiABKAlSBXZh\
+      bHVlOgI4AUIPCg1fcmV0ZW50aW9uX21zQhIKEF9yZXRlbnRpb25fYnl0ZXNCHAoaX2NvbXBhY3Rpb25fbGFnX21heGltdW1fbXMi\
+      cgoIVG9waWNTZXQSEgoEbmFtZRgBIAEoCVIEbmFtZRIZCgh0b3BpY19pZBgCIAEoDFIHdG9waWNJZBI3CghzZXR0aW5ncxgDIAEo\
+      CzIbLnZhcnZlLmxvZy52MS5Ub3BpY1NldHRpbmdzUghzZXR0aW5ncyLgAQoLQ29uc3VtZXJTZXQSEgoEbmFtZRgBIAEoCVIEbmFt\
+      ZRIuCgRraW5kGAIgASgOMhoudmFydmUubG9nLnYxLkNvbnN1bWVyS2luZFIEa2luZBIUCgV0b3BpYxgDIAEoCVIFdG9waWMSHAoJ\
+      cGFydGl0aW9uGAQgASgNUglwYXJ0aXRpb24SGgoIcG9zaXRpb24YBSABKANSCHBvc2l0aW9uEj0KDGNvbW1pdHRlZF9hdBgGIAEo\
+      CzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBSC2NvbW1pdHRlZEF0Kk4KB0NsZWFudXASEgoOQ0xFQU5VUF9ERUxFVEUQABIT\
+      Cg9DTEVBTlVQX0NPTVBBQ1QQARIaChZDTEVBTlVQX0NPTVBBQ1RfREVMRVRFEAIqfAoLQ29tcHJlc3Npb24SFAoQQ09NUFJFU1NJ\
+      T05fTk9ORRAAEhMKD0NPTVBSRVNTSU9OX0xaNBABEhQKEENPTVBSRVNTSU9OX1pTVEQQAhIUChBDT01QUkVTU0lPTl9HWklQEAMS\
+      FgoSQ09NUFJFU1NJT05fU05BUFBZEAQqWwoNUHJlYWxsb2NhdGlvbhIXChNQUkVBTExPQ0FUSU9OX0FIRUFEEAASGQoVUFJFQUxM\
+      T0NBVElPTl9TRUdNRU5UEAESFgoSUFJFQUxMT0NBVElPTl9OT05FEAIqRgoMQ29uc3VtZXJLaW5kEhoKFkNPTlNVTUVSX0tJTkRf\
+      Q09OU1VNRVIQABIaChZDT05TVU1FUl9LSU5EX1NOQVBTSE9UEAFiBnByb3RvMwq/JAoPdmFydmUvbG9nLnByb3RvEgx2YXJ2ZS5s\
+      b2cudjEaEGV2ZW50cy9sb2cucHJvdG8iJQoNVG9waWNzUmVxdWVzdBIUCgV0b3BpYxgBIAEoCVIFdG9waWMifQoOVG9waWNzUmVz\
+      cG9uc2USMgoGdG9waWNzGAEgAygLMhoudmFydmUubG9nLnYxLlRvcGljTGlzdGluZ1IGdG9waWNzEjcKCGRlZmF1bHRzGAIgASgL\
+      MhsudmFydmUubG9nLnYxLlRvcGljU2V0dGluZ3NSCGRlZmF1bHRzIrYBCgxUb3BpY0xpc3RpbmcSEgoEbmFtZRgBIAEoCVIEbmFt\
       ZRIZCgh0b3BpY19pZBgCIAEoDFIHdG9waWNJZBI3CghzZXR0aW5ncxgDIAEoCzIbLnZhcnZlLmxvZy52MS5Ub3BpY1NldHRpbmdz\
       UghzZXR0aW5ncxI+CgpwYXJ0aXRpb25zGAQgAygLMh4udmFydmUubG9nLnYxLlBhcnRpdGlvbkxpc3RpbmdSCnBhcnRpdGlvbnMi\
       WgoQUGFydGl0aW9uTGlzdGluZxIsCgZleHRlbnQYASABKAsyFC52YXJ2ZS5sb2cudjEuRXh0ZW50UgZleHRlbnQSGAoHdHJvdWJs\
