@@ -78,8 +78,13 @@ struct OutboundPartition: Sendable {
     var transactionsSincePair = transactionsPerPair
     var lastCommit: MonotonicInstant?
     var committed: Int64 = -1
-    /// Source offsets that were read and not copied.
+    /// Source offsets that were read and not copied since the position was last stored in the cluster.
     var skipped: Int64 = 0
+
+    mutating func noteTransaction() {
+      skipped = 0
+      transactionsSincePair = transactionsSincePair >= transactionsPerPair ? 1 : transactionsSincePair + 1
+    }
   }
 
   private func copy(with producer: KafkaProducer) async throws(BridgeError) {
@@ -100,9 +105,9 @@ struct OutboundPartition: Sendable {
         try await send(reading.records[...], to: reading.end, with: producer, &progress)
         continue
       }
-      try await commit(&progress)
+      try await commit(&progress, with: producer)
       if subscription.nextOffset >= partition.extent().end {
-        bridge.progress.update(id) { $0.isAtEnd = true }
+        bridge.progress.update(id) { [progress] in $0.isAtEnd = progress.skipped == 0 }
         _ = try await local { () throws(LogError) in
           try await subscription.waitForMore(atMost: Self.commitInterval)
         }
@@ -212,9 +217,7 @@ struct OutboundPartition: Sendable {
       try await send(records[..<half], to: records[half].offset, with: producer, &progress)
       return try await send(records[half...], to: end, with: producer, &progress)
     }
-    progress.skipped = 0
-    progress.transactionsSincePair =
-      progress.transactionsSincePair >= Self.transactionsPerPair ? 1 : progress.transactionsSincePair + 1
+    progress.noteTransaction()
     if let target = offsets.first, let last = offsets[..<copied.count].last {
       if target < position.target {
         throw .targetTruncated(
@@ -224,7 +227,7 @@ struct OutboundPartition: Sendable {
     }
     progress.position = position
     report(position.source, copied: copied.count, bytes: copied.reduce(0) { $0 + $1.record.contentBytes })
-    try await commit(&progress)
+    try await commit(&progress, with: producer)
   }
 
   /// The messages with the new position and, now and then, a pair of offsets.
@@ -256,11 +259,18 @@ struct OutboundPartition: Sendable {
   }
 
   /// Commits the position in the local log: retention and compaction keep what is not copied.
-  private func commit(_ progress: inout Progress) async throws(BridgeError) {
+  private func commit(_ progress: inout Progress, with producer: KafkaProducer) async throws(BridgeError) {
     report(progress.position.source)
     let now = bridge.time.monotonic
     if progress.committed == progress.position.source { return }
     if let last = progress.lastCommit, now.since(last) < Self.commitInterval { return }
+    // The position in the cluster must not stay behind this one, for example after an aborted transaction: it is the one that
+    // the status shows, and a restart would look for records that retention has deleted.
+    if progress.skipped > 0 {
+      let messages = bookkeeping(progress.position, progress)
+      _ = try await kafka { () throws(KafkaClientError) in try await producer.transact(messages) }
+      progress.noteTransaction()
+    }
     (progress.lastCommit, progress.committed) = (now, progress.position.source)
     let position = LogOffset(progress.position.source)
     try await local { () throws(LogError) in
