@@ -6,6 +6,9 @@ import Runtime
 final class ClientHandle: Sendable {
   /// For requests that are not repeated.
   static let timeoutMilliseconds: Int32 = 10_000
+  /// For one attempt of a request to a leader, so that time remains for finding another leader.
+  static let attemptMilliseconds = timeoutMilliseconds / 2
+  private static let retryDelay = Duration.milliseconds(100)
 
   /// `ThreadConfined`: librdkafka's functions are safe between threads, and `close` ends the calls first.
   private let client: ThreadConfined<OpaquePointer>
@@ -64,12 +67,41 @@ final class ClientHandle: Sendable {
     }
   }
 
+  /// Runs a request to the leader of a partition of `topic`, and repeats it while the leader changes.
+  ///
+  /// librdkafka takes the leader from its cache. A client that neither produces nor consumes the topic keeps a wrong entry there for
+  /// 15 minutes, unless it requests the metadata itself.
+  func performOnLeader<Output: Sendable>(
+    of topic: String, _ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Output
+  ) async throws(KafkaClientError) -> Output {
+    let time = SystemTime()
+    let end = time.monotonic.advanced(by: .milliseconds(Self.timeoutMilliseconds))
+    while true {
+      let failure: KafkaClientError
+      do throws(KafkaClientError) { return try await perform(work) } catch { failure = error }
+      try await perform { Self.refreshMetadata(of: topic, $0) }
+      guard failure.isLeaderUnavailable, time.monotonic < end else { throw failure }
+      do throws(CancellationError) { try await time.sleep(for: Self.retryDelay) } catch {
+        throw KafkaClientError(PoolError.cancelled)
+      }
+    }
+  }
+
+  /// Updates the client's cache. If that fails, so does the request that needs it, with an error that says more.
+  private static func refreshMetadata(of name: String, _ client: OpaquePointer) {
+    guard let topic = rd_kafka_topic_new(client, name, nil) else { return }
+    defer { rd_kafka_topic_destroy(topic) }
+    var metadata: UnsafePointer<rd_kafka_metadata>?
+    rd_kafka_metadata(client, 0, topic, &metadata, attemptMilliseconds)
+    if let metadata { rd_kafka_metadata_destroy(metadata) }
+  }
+
   /// The first offset of a partition, and the end of what the client may read.
   func extent(topic: String, partition: Int) async throws(KafkaClientError) -> (first: Int64, end: Int64) {
-    try await perform { client throws(KafkaClientError) in
+    try await performOnLeader(of: topic) { client throws(KafkaClientError) in
       var (low, high): (Int64, Int64) = (0, 0)
       let code = rd_kafka_query_watermark_offsets(
-        client, topic, Int32(partition), &low, &high, Self.timeoutMilliseconds)
+        client, topic, Int32(partition), &low, &high, Self.attemptMilliseconds)
       if code != RD_KAFKA_RESP_ERR_NO_ERROR { throw KafkaClientError(code) }
       return (low, high)
     }
@@ -103,6 +135,9 @@ final class ClientHandle: Sendable {
 
 /// The receiver of a client's callbacks.
 final class ClientContext: Sendable {
+  /// Errors of a transaction are also thrown to its caller, who knows whether they are routine, as being fenced by another node is.
+  private static let transactionFacilities = ["ADDPARTS", "FATAL", "TXNERR"]
+
   let logger: Logger
   let deliveries: DeliveryReports?
 
@@ -119,8 +154,9 @@ final class ClientContext: Sendable {
   func log(level: Int, facility: String, _ text: String) {
     let fields: LoggingFields = ["event": .string(facility), "cause": .string(text)]
     switch level {
-    case ...3: logger.warning("Kafka client error", fields)
-    case 4...5: logger.info("Kafka client notice", fields)
+    case ...3 where !Self.transactionFacilities.contains(facility):
+      logger.warning("Kafka client error", fields)
+    case ...5: logger.info("Kafka client notice", fields)
     default: logger.debug("Kafka client message", fields)
     }
   }

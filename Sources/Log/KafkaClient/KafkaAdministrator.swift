@@ -6,6 +6,8 @@ public final class KafkaAdministrator: Sendable {
   public struct TopicListing: Hashable, Sendable {
     public let name: String
     public let partitions: Int
+    /// The number of replicas of the first partition.
+    public let replicas: Int
   }
 
   /// The value of a topic's setting.
@@ -52,10 +54,20 @@ public final class KafkaAdministrator: Sendable {
         // A topic without a leader exists, too.
         guard topic.err == RD_KAFKA_RESP_ERR_NO_ERROR || topic.partition_cnt > 0 else { continue }
         let name = String(cString: topic.topic)
-        topics[name] = TopicListing(name: name, partitions: Int(topic.partition_cnt))
+        topics[name] = TopicListing(
+          name: name, partitions: Int(topic.partition_cnt),
+          replicas: topic.partition_cnt > 0 ? Int(topic.partitions[0].replica_cnt) : 0)
       }
       return topics
     }
+  }
+
+  /// Throws if the broker that responds does not know the topic.
+  public func topic(_ name: String) async throws(KafkaClientError) -> TopicListing {
+    guard let listing = try await topics()[name] else {
+      throw KafkaClientError(RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART)
+    }
+    return listing
   }
 
   /// The first offset of a partition, and the end of what is written, committed or not.
@@ -69,14 +81,14 @@ public final class KafkaAdministrator: Sendable {
   public func offset(
     notBefore time: Int64, topic: String, partition: Int
   ) async throws(KafkaClientError) -> Int64? {
-    try await handle.perform { client throws(KafkaClientError) in
+    try await handle.performOnLeader(of: topic) { client throws(KafkaClientError) in
       guard let list = rd_kafka_topic_partition_list_new(1) else { preconditionFailure("out of memory") }
       defer { rd_kafka_topic_partition_list_destroy(list) }
       guard let entry = rd_kafka_topic_partition_list_add(list, topic, Int32(partition)) else {
         preconditionFailure("out of memory")
       }
       entry.pointee.offset = time
-      let code = rd_kafka_offsets_for_times(client, list, ClientHandle.timeoutMilliseconds)
+      let code = rd_kafka_offsets_for_times(client, list, ClientHandle.attemptMilliseconds)
       for code in [code, entry.pointee.err] where code != RD_KAFKA_RESP_ERR_NO_ERROR {
         throw KafkaClientError(code)
       }

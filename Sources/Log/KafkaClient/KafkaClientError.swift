@@ -39,6 +39,19 @@ public struct KafkaClientError: Error, Hashable, Sendable {
     ].contains { code == Int($0.rawValue) }
   }
 
+  /// The broker is not the partition's leader or does not respond. Another one may be the leader by now, or soon.
+  var isLeaderUnavailable: Bool {
+    [
+      RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION, RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE,
+      RD_KAFKA_RESP_ERR_REPLICA_NOT_AVAILABLE, RD_KAFKA_RESP_ERR_FENCED_LEADER_EPOCH,
+      RD_KAFKA_RESP_ERR_UNKNOWN_LEADER_EPOCH, RD_KAFKA_RESP_ERR_OFFSET_NOT_AVAILABLE,
+      RD_KAFKA_RESP_ERR_KAFKA_STORAGE_ERROR, RD_KAFKA_RESP_ERR__TRANSPORT, RD_KAFKA_RESP_ERR__TIMED_OUT,
+      RD_KAFKA_RESP_ERR__TIMED_OUT_QUEUE,
+      // librdkafka reports a query of offsets so when its connection fails.
+      RD_KAFKA_RESP_ERR__BAD_MSG,
+    ].contains { code == Int($0.rawValue) }
+  }
+
   /// The cluster does not let the user do this, or does not know the user.
   public var isDenied: Bool {
     [

@@ -3,12 +3,13 @@ public import Observability
 
 /// The address of a Kafka cluster and the settings for its clients, by librdkafka's names.
 public struct KafkaClientSettings: Sendable {
+  /// `host:port`, separated by commas.
+  public let brokers: String
   /// The settings of all clients. Later ones replace earlier ones of the same name.
   public var properties: [(name: String, value: String)]
   /// For the client's own messages.
   public var logger: Logger
 
-  /// - Parameter brokers: `host:port`, separated by commas.
   public init(brokers: String, client: String, logger: Logger) {
     properties = [
       ("bootstrap.servers", brokers), ("client.id", client), ("socket.keepalive.enable", "true"),
@@ -17,6 +18,7 @@ public struct KafkaClientSettings: Sendable {
       // Short enough to follow a cluster's restart.
       ("reconnect.backoff.max.ms", "2000"),
     ]
+    self.brokers = brokers
     self.logger = logger
   }
 

@@ -16,9 +16,15 @@ public final class KafkaLog: Sendable {
     public init(client: KafkaClientSettings) { self.client = client }
   }
 
-  let configuration: Configuration
+  /// Time in which all brokers learn of a new topic. librdkafka allows them as much.
+  private static let propagationTime = Duration.seconds(30)
+  private static let retryDelay = Duration.milliseconds(50)
+
+  public let configuration: Configuration
   private let administrator: KafkaAdministrator
   private let writers = LockedValue<[PartitionID: KafkaPartitionWriter]>([:])
+  /// The times at which topics were created or first found.
+  private let knownSince = LockedValue<[TopicName: MonotonicInstant]>([:])
 
   public init(_ configuration: Configuration) throws(LogError) {
     self.configuration = configuration
@@ -45,9 +51,9 @@ public final class KafkaLog: Sendable {
   /// The number of partitions of a topic. Throws `LogError.unknownTopic` if there is none.
   public func partitions(of topic: TopicName) async throws(LogError) -> Int {
     let listing = try await request(of: topic) { () throws(KafkaClientError) in
-      try await administrator.topics()[name(of: topic)]
+      try await administrator.topic(name(of: topic))
     }
-    guard let listing else { throw .unknownTopic(topic) }
+    noteExistence(of: topic)
     return listing.partitions
   }
 
@@ -68,7 +74,6 @@ public final class KafkaLog: Sendable {
     var values = settings.kafkaSettings()
     // Otherwise a replica that lacks events could become the leader.
     values.append(("unclean.leader.election.enable", "false"))
-    if let replicas = configuration.replicas, replicas > 2 { values.append(("min.insync.replicas", "2")) }
     let complete = values
     do throws(LogError) {
       try await request(of: topic) { () throws(KafkaClientError) in
@@ -78,6 +83,22 @@ public final class KafkaLog: Sendable {
       }
     } catch .topicExists {
       // Another node was first.
+    }
+    noteExistence(of: topic)
+    try await requireSecondCopy(of: topic)
+  }
+
+  /// Sets `min.insync.replicas` to 2 for a topic with three replicas or more, unless an operator has chosen a value for it. With
+  /// Kafka's default of 1, an acknowledged event may be on one broker only.
+  ///
+  /// This is not part of the creation, because only the existing topic shows the cluster's default number of replicas.
+  public func requireSecondCopy(of topic: TopicName) async throws(LogError) {
+    let (name, key) = (name(of: topic), "min.insync.replicas")
+    try await request(of: topic) { () throws(KafkaClientError) in
+      guard try await administrator.topic(name).replicas >= 3,
+        let current = try await administrator.settings(of: name)[key], current.value == "1", !current.isOwn
+      else { return }
+      try await administrator.alter(name, [key: "2"])
     }
   }
 
@@ -139,10 +160,30 @@ public final class KafkaLog: Sendable {
     }
   }
 
+  // MARK: Requests
+
+  /// Runs a request, and repeats it while a broker has not yet learned of a new topic.
   func request<Result>(
     of topic: TopicName, _ body: () async throws(KafkaClientError) -> Result
   ) async throws(LogError) -> Result {
-    do throws(KafkaClientError) { return try await body() } catch { throw LogError(error, topic) }
+    while true {
+      do throws(KafkaClientError) { return try await body() } catch {
+        guard isTransient(error, of: topic) else { throw LogError(error, topic) }
+      }
+      do throws(CancellationError) { try await SystemTime().sleep(for: Self.retryDelay) } catch {
+        throw .cancelled
+      }
+    }
+  }
+
+  /// True if a broker denies the existence of a topic that this node or another one may just have created.
+  func isTransient(_ error: KafkaClientError, of topic: TopicName) -> Bool {
+    guard error.isUnknownTopic, let since = knownSince.withLock({ $0[topic] }) else { return false }
+    return SystemTime().monotonic.since(since) < Self.propagationTime
+  }
+
+  private func noteExistence(of topic: TopicName) {
+    knownSince.withLock { $0[topic] = $0[topic] ?? SystemTime().monotonic }
   }
 }
 

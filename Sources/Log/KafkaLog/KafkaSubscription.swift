@@ -13,6 +13,7 @@ public struct KafkaSubscription: Sendable {
   /// Time for the cluster to send records that it has.
   private static let responseTimeout = Duration.seconds(30)
 
+  private let log: KafkaLog
   private let consumer: KafkaConsumer
   private let partition: PartitionID
   private let topic: String
@@ -22,6 +23,7 @@ public struct KafkaSubscription: Sendable {
   private var readEnd: Int64
 
   init(_ log: KafkaLog, _ partition: PartitionID, from offset: LogOffset) async throws(LogError) {
+    self.log = log
     self.partition = partition
     topic = log.name(of: partition.topic)
     readEnd = offset.value
@@ -81,7 +83,9 @@ public struct KafkaSubscription: Sendable {
         bytes += size
         end = record.stored.offset + 1
       case .end(let position): end = max(end, position.offset)
-      case .failed(_, _, let error): throw await failure(error)
+      case .failed(_, _, let error):
+        // The client goes on looking for the partition.
+        if !log.isTransient(error, of: partition.topic) { throw await failure(error) }
       }
     }
     if !records.isEmpty || end > (batches.last?.header.nextOffset ?? readEnd) {
@@ -110,8 +114,6 @@ public struct KafkaSubscription: Sendable {
   private func request<Result>(
     _ body: (KafkaConsumer) async throws(KafkaClientError) -> Result
   ) async throws(LogError) -> Result {
-    do throws(KafkaClientError) { return try await body(consumer) } catch {
-      throw LogError(error, partition.topic)
-    }
+    try await log.request(of: partition.topic) { () throws(KafkaClientError) in try await body(consumer) }
   }
 }

@@ -4,6 +4,7 @@ import KafkaClient
 import Log
 import Observability
 import Runtime
+import TestKit
 import Testing
 
 /// A Kafka cluster inside the client library that responds with chosen errors.
@@ -29,6 +30,15 @@ private final class SimulatedCluster: @unchecked Sendable {
       brokers: String(cString: rd_kafka_mock_cluster_bootstraps(cluster)), client: "test", logger: .disabled)
   }
 
+  func setLeader(of topic: String, partition: Int32, to broker: Int32) {
+    #expect(
+      rd_kafka_mock_partition_set_leader(cluster, topic, partition, broker) == RD_KAFKA_RESP_ERR_NO_ERROR)
+  }
+
+  func stop(broker: Int32) {
+    #expect(rd_kafka_mock_broker_set_down(cluster, broker) == RD_KAFKA_RESP_ERR_NO_ERROR)
+  }
+
   /// The next requests of a kind get these errors.
   func fail(_ request: Int16, _ errors: [rd_kafka_resp_err_t]) {
     rd_kafka_mock_push_request_errors_array(cluster, request, errors.count, errors)
@@ -46,9 +56,12 @@ private final class SimulatedCluster: @unchecked Sendable {
     _ request: Int16, _ errors: [rd_kafka_resp_err_t], expecting outcome: Outcome,
     at location: SourceLocation = #_sourceLocation
   ) async throws {
-    let cluster = try SimulatedCluster()
+    let (cluster, warnings) = (try SimulatedCluster(), MemorySink())
+    let logging = try LoggingPipeline(sink: warnings, levels: LogLevels(.warning))
+    var settings = cluster.settings
+    settings.logger = logging.logger("kafka")
     let producer = try KafkaProducer(
-      cluster.settings, transactionalID: "test", messageBytesMaximum: 1_000_000)
+      settings, transactionalID: "test", messageBytesMaximum: 1_000_000)
     try await producer.fence(within: .seconds(30))
     let messages = [("orders", "a"), ("positions", "b")].map { topic, text in
       KafkaMessage(topic: topic, partition: 1, record: Record(key: nil, value: ByteBuffer(text)))
@@ -73,6 +86,9 @@ private final class SimulatedCluster: @unchecked Sendable {
     case .fenced:
       #expect(
         failure?.isFenced == true && failure?.isFatal == true, "\(failure as Any)", sourceLocation: location)
+      // Nodes that share a log fence each other all the time.
+      #expect(logging.flush(within: .seconds(60)), sourceLocation: location)
+      #expect(warnings.lines == [], sourceLocation: location)
     }
     await producer.close()
   }
@@ -106,5 +122,29 @@ private final class SimulatedCluster: @unchecked Sendable {
 
   @Test func newerProducerFencesAtNewPartitions() async throws {
     try await transact(Self.addPartitions, [RD_KAFKA_RESP_ERR_PRODUCER_FENCED], expecting: .fenced)
+  }
+}
+
+@Suite("Clients after a change of the leader") struct LeaderChangeTests {
+  @Test(arguments: [false, true]) func idleClientsFindTheNewLeader(stopsFormerLeader: Bool) async throws {
+    let cluster = try SimulatedCluster()
+    let administrator = try KafkaAdministrator(cluster.settings)
+    let consumer = try KafkaConsumer(cluster.settings, group: "test")
+    let producer = try KafkaProducer(
+      cluster.settings, transactionalID: "test", messageBytesMaximum: 1_000_000)
+    // Each round fills the caches of the clients with a leader that the next round replaces.
+    for leader: Int32 in 1...3 {
+      cluster.setLeader(of: "orders", partition: 1, to: leader)
+      if stopsFormerLeader && leader == 3 { cluster.stop(broker: 2) }
+      if leader == 2 {
+        #expect(try await administrator.offset(notBefore: 0, topic: "orders", partition: 1) == nil)
+      }
+      #expect(try await administrator.extent(topic: "orders", partition: 1).end == 0)
+      #expect(try await consumer.extent(topic: "orders", partition: 1).end == 0)
+      #expect(try await producer.extent(topic: "orders", partition: 1).end == 0)
+    }
+    await administrator.close()
+    await consumer.close()
+    await producer.close()
   }
 }
