@@ -57,7 +57,8 @@ package struct NodeDependencies: Sendable {
     loops = EventLoopService(group, metrics: metrics, logger: logger)
 
     log = EventLogService(
-      try Self.eventLog(configuration, group.descriptors), topics: configuration.topics, reserved: configuration.reservedNames, pool: group.pool,
+      try Self.eventLog(configuration, group.descriptors), topics: configuration.topics,
+      reserved: configuration.reservedNames, pool: group.pool,
       logger: logs.logger("log"), metrics: metrics, health: health.component("log"), time: time)
     projections = ProjectionService(
       try ReadModelStorage(configuration),
@@ -202,7 +203,7 @@ package struct NodeDependencies: Sendable {
 
   private static func events(_ configuration: NodeConfiguration, logger: Logger) -> EventLocation {
     if configuration.eventLog.engine == .kafka {
-      return .kafka(configuration.eventLog.kafka.log(logger: logger))
+      return .kafka(configuration.eventLog.kafka.log(logger: logger), data: FilePath(configuration.data))
     }
     return configuration.follow.address.map { .node($0) } ?? .ownLog
   }
@@ -210,7 +211,11 @@ package struct NodeDependencies: Sendable {
   private static func eventLog(
     _ configuration: NodeConfiguration, _ descriptors: DescriptorBudget
   ) throws -> EventLog.Configuration {
-    var log = EventLog.Configuration(path: FilePath(configuration.data) / DataDirectory.logDirectoryName)
+    let data = FilePath(configuration.data)
+    let directories =
+      configuration.eventLog.engine == .kafka
+      ? LogDirectories(anyEngineIn: data) : try LogDirectories(data: data)
+    var log = EventLog.Configuration(path: directories.log)
     log.writerThreads = configuration.eventLog.writerThreads
     log.maintenanceInterval = configuration.eventLog.maintenanceInterval
     log.openFilesMaximum = descriptors.log

@@ -39,7 +39,7 @@ struct BridgeOffsetCommand: DataCommand {
     let configuration = try options.load(console).value
     let bridges = try BridgeCommands.bridges(configuration, named: [name], logger: .disabled)
     guard let bridge = bridges.first else { preconditionFailure("a name selects one bridge") }
-    let log = try LogDirectories(data: FilePath(configuration.data)).openForReading()
+    let log = try LogDirectories(anyEngineIn: FilePath(configuration.data)).openForReading()
     let id = BridgeProgress.Partition(topic: topic, index: partition)
     let local = try BridgeCommands.records(of: BridgeNames.offsets, in: log).map(\.record)
     let target = try await BridgeInspection.with(bridge, topics: try log.topics()) { inspection in

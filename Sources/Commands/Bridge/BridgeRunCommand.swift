@@ -41,7 +41,7 @@ struct BridgeRunCommand: DataCommand {
       sink: DescriptorSink.standardError(), format: .logfmt, levels: configuration.log.level)
     let logger = logs.logger("bridge")
     let bridges = try BridgeCommands.bridges(configuration, named: names, logger: logger)
-    let directories = LogDirectories(data: FilePath(configuration.data))
+    let directories = LogDirectories(anyEngineIn: FilePath(configuration.data))
     let states = try await WritableLog.with(directories, mayCreate: true, logger: logs.logger("log")) { log in
       await run(bridges.map { KafkaBridge($0, log: log, logger: logger, time: SystemTime()) })
     }

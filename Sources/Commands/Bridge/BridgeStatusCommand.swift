@@ -39,7 +39,7 @@ struct BridgeStatusCommand: DataCommand {
   func execute(_ console: Console) async throws {
     let configuration = try options.load(console).value
     let bridges = try BridgeCommands.bridges(configuration, named: names, logger: .disabled)
-    let log = try LogDirectories(data: FilePath(configuration.data)).openForReading()
+    let log = try LogDirectories(anyEngineIn: FilePath(configuration.data)).openForReading()
     var table = TextTable(
       .text("BRIDGE"), .text("DIRECTION"), .text("TOPIC"), .number("PARTITION"), .number("POSITION"),
       .number("END"), .number("LAG"), .number("RECORDS/S"))

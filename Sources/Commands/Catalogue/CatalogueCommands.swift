@@ -60,6 +60,11 @@ struct CatalogueImportCommand: DataCommand {
         .usage, "no file is given", hint: "for example `varve catalogue import bangumi.sql`")
     }
     let configuration = try options.load(console).value
+    if configuration.eventLog.engine == .kafka {
+      throw CommandFailure(
+        .configuration, "the catalogue does not work with event_log.engine: kafka",
+        hint: "import into the data directory of a node with event_log.engine: segments")
+    }
     let domain = try CatalogueStore.domain()
     let progress = ProgressReporter(
       ProgressState("import", unit: .items("rows"), total: nil), console: console)

@@ -60,7 +60,7 @@ struct FilesOptions: ArgumentGroup {
   }
 
   private func hasRunningNode(_ node: NodeConfiguration) throws -> Bool {
-    let directories = LogDirectories(data: FilePath(node.data))
+    let directories = LogDirectories(anyEngineIn: FilePath(node.data))
     return try LocalFileSystem().exists(directories.log) && directories.openForReading().holder() != nil
   }
 

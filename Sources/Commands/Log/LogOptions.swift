@@ -23,7 +23,13 @@ struct LogLocationOptions: ArgumentGroup {
 
   func directories(_ console: Console) throws -> LogDirectories {
     if let log { return LogDirectories(log: FilePath(log)) }
-    return LogDirectories(data: FilePath(try configuration.load(console).value.data))
+    let data = FilePath(try configuration.load(console).value.data)
+    let directories = LogDirectories(anyEngineIn: data)
+    // These commands work on segment files only, so setting the engine would not help.
+    try KafkaEngineMarker(data: data).requireAbsent(
+      advice: "read the topics with Kafka's tools, select the old segment files with --log \(directories.log)"
+    )
+    return directories
   }
 }
 

@@ -66,7 +66,8 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     response.topic = try await mapError { () throws(LogError) in
       let name = try TopicName(request.name)
       let defaults = configuration.access.reserved.settings(ofNew: name, defaults: log.topicDefaults)
-      try await log.createTopic(name, request.hasSettings ? try Self.settings(request.settings, name) : defaults)
+      try await log.createTopic(
+        name, request.hasSettings ? try Self.settings(request.settings, name) : defaults)
       return Self.listing(try log.topic(name))
     }
     return response

@@ -20,7 +20,8 @@ package final class EventLogService: Service {
   private let opened = LockedValue<EventLog?>(nil)
 
   package init(
-    _ configuration: EventLog.Configuration, topics: [TopicName: TopicChange], reserved: ReservedNames, pool: BlockingPool,
+    _ configuration: EventLog.Configuration, topics: [TopicName: TopicChange], reserved: ReservedNames,
+    pool: BlockingPool,
     logger: Logger, metrics: MetricRegistry, health: HealthComponent, time: any TimeSource
   ) {
     self.configuration = configuration

@@ -1,15 +1,15 @@
+import Cluster
 import CommandLine
+import Files
+import KafkaClient
 public import KafkaLog
 package import Log
 import Observability
 public import Projections
-import Runtime
+import Sync
 
 /// The events of the node's domains in a Kafka cluster.
 package struct KafkaDomainLog: EventSource {
-  /// Time in which all brokers learn of a new topic.
-  private static let creationTimeout = Duration.seconds(10)
-
   private let log: KafkaLog
 
   package init(_ log: KafkaLog) { self.log = log }
@@ -24,6 +24,39 @@ package struct KafkaDomainLog: EventSource {
     } cleanup: {
       await log.close()
     }
+  }
+
+  // MARK: Data directory
+
+  /// Marks a data directory as one whose events are in the cluster, before the first of them is appended there. Throws if the cluster
+  /// lacks events of the directory's own log: without a migration, or after an interrupted one.
+  func replace(_ ownLog: EventLog, in data: FilePath) async throws {
+    if try KafkaEngineMarker(data: data).exists() { return }
+    for text in [ClusterDomain.topicText, SyncDomain.topicText] {
+      let topic = try TopicName(text)
+      // The cluster is contacted in any case, so that a wrong address leaves no marker.
+      let exists = try await contains(topic)
+      guard Self.hasEvents(of: topic, in: ownLog) else { continue }
+      guard exists, try await continues(PartitionID(topic, 0), of: LocalEventSource(ownLog)) else {
+        throw Self.notMigrated(topic)
+      }
+    }
+    try mark(data)
+  }
+
+  func mark(_ data: FilePath) throws {
+    try KafkaEngineMarker(data: data).write(
+      brokers: log.configuration.client.brokers, topicPrefix: log.configuration.topicPrefix)
+  }
+
+  private static func hasEvents(of topic: TopicName, in log: EventLog) -> Bool {
+    log.topics.contains { $0.name == topic && $0.partitions.contains { $0.extent().end > 0 } }
+  }
+
+  private static func notMigrated(_ topic: TopicName) -> CommandFailure {
+    CommandFailure(
+      .data, "the data directory has events of \(topic) that are not in the Kafka cluster",
+      hint: "`varve log migrate to-kafka` copies them")
   }
 
   // MARK: Domains
@@ -47,12 +80,7 @@ package struct KafkaDomainLog: EventSource {
     of domain: some Projection, in models: any ReadModels, _ ownLog: EventLog
   ) async throws -> TopicSettings {
     guard let settings = try await settings(of: domain.topic) else {
-      let own = ownLog.topics.first { $0.name == domain.topic }
-      if let own, own.partitions.contains(where: { $0.extent().end > 0 }) {
-        throw CommandFailure(
-          .data, "the events of \(domain.topic) are in the data directory, and not in the Kafka cluster",
-          hint: "`varve log migrate to-kafka` copies them")
-      }
+      if Self.hasEvents(of: domain.topic, in: ownLog) { throw Self.notMigrated(domain.topic) }
       if let tables = try await models.current(of: domain.name) {
         throw CommandFailure(
           .data, "the Kafka cluster has no topic \(domain.topic), but there are tables of it: \(tables)",
@@ -61,6 +89,7 @@ package struct KafkaDomainLog: EventSource {
       return try await createTopic(domain.topic, domain.topicSettings)
     }
     try TopicBootstrap.validate(settings, of: domain, hint: "see the topic's settings in the Kafka cluster")
+    try await log.requireSecondCopy(of: domain.topic)
     let needed = domain.topicSettings
     if settings.batchBytesMaximum >= needed.batchBytesMaximum { return settings }
     try await log.alterTopic(domain.topic, needed)
@@ -72,16 +101,10 @@ package struct KafkaDomainLog: EventSource {
     do throws(LogError) { return try await log.settings(of: topic) } catch .unknownTopic { return nil }
   }
 
-  /// Returns when the brokers know the topic.
+  /// Returns the settings that the topic has in the cluster.
   package func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws -> TopicSettings {
     try await log.createTopic(name, settings)
-    let time = SystemTime()
-    let end = time.monotonic.advanced(by: Self.creationTimeout)
-    while true {
-      if let settings = try await self.settings(of: name) { return settings }
-      if time.monotonic >= end { throw LogError.unknownTopic(name) }
-      try await time.sleep(for: .milliseconds(50))
-    }
+    return try await log.settings(of: name)
   }
 
   /// Appends records whatever precedes them.

@@ -1,7 +1,7 @@
 package import Canal
 import CatalogueGateway
 package import Cluster
-import Files
+package import Files
 import GRPC
 package import KafkaLog
 import Log
@@ -17,7 +17,8 @@ package enum EventLocation: Sendable {
   case ownLog
   /// The log of another node, which is followed.
   case node(NodeAddress)
-  case kafka(KafkaLog.Configuration)
+  /// A Kafka cluster, which replaces the log in the data directory.
+  case kafka(KafkaLog.Configuration, data: FilePath)
 }
 
 /// The read model of the topic `canal`.
@@ -125,7 +126,8 @@ package final class ProjectionService: Service {
           switch events {
           case .ownLog: try await open(readModels, on: loop, of: log)
           case .node(let node): try await open(readModels, on: loop, of: log, following: node)
-          case .kafka(let cluster): try await open(readModels, on: loop, of: log, in: cluster)
+          case .kafka(let cluster, let data):
+            try await open(readModels, on: loop, of: log, in: cluster, data: data)
           }
         self.opened.withLock { $0 = opened }
         await updateHealth(opened)
@@ -200,11 +202,13 @@ package final class ProjectionService: Service {
 
   /// Opens the domains in a Kafka cluster.
   private func open(
-    _ readModels: any ReadModels, on loop: EventLoop, of log: EventLog, in cluster: KafkaLog.Configuration
+    _ readModels: any ReadModels, on loop: EventLoop, of log: EventLog, in cluster: KafkaLog.Configuration,
+    data: FilePath
   ) async throws -> Opened {
     let kafka = try KafkaLog(cluster)
     do {
       let events = KafkaDomainLog(kafka)
+      try await events.replace(log, in: data)
       var configuration = ProjectionEngine.Configuration(readModels: readModels)
       configuration.decisions = events
       let engine = engine(configuration, log)

@@ -31,7 +31,7 @@ package enum DomainEvents {
         try await events.append([decision.record], to: PartitionID(OperatorDecision.topic, 0))
       }
     }
-    let directories = LogDirectories(data: FilePath(configuration.data))
+    let directories = try LogDirectories(data: FilePath(configuration.data))
     try await WritableLog.with(directories, mayCreate: false) { log in
       try await log.skip(
         past: decision.offset, of: decision.partition, in: decision.projection, reason: decision.reason,

@@ -27,14 +27,16 @@ package struct LogMigration {
   /// The number of copied events for each topic.
   package typealias Report = [(topic: TopicName, events: Int)]
 
-  /// Locks the node's log, copies the topics of all domains, and compares the copies.
+  /// Locks the node's log, copies the topics of all domains, and compares the copies. From then on the data directory
+  /// refuses the engine of the source.
   ///
   /// - Parameter progress: is called with offsets of the source.
   package static func run(
     _ direction: Direction, of domains: [any Projection], _ configuration: NodeConfiguration,
     progress: @escaping @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
   ) async throws -> Report {
-    let directories = LogDirectories(data: FilePath(configuration.data))
+    let data = FilePath(configuration.data)
+    let directories = LogDirectories(anyEngineIn: data)
     return try await WritableLog.with(directories, mayCreate: direction == .fromKafka) { log in
       try await KafkaDomainLog.with(configuration) { kafka in
         let migration =
@@ -54,7 +56,12 @@ package struct LogMigration {
                 try await log.partition(partition).append(records)
               }, progress: progress)
           }
-        return try await migration.run(domains)
+        let report = try await migration.run(domains)
+        switch direction {
+        case .toKafka: try kafka.mark(data)
+        case .fromKafka: try KafkaEngineMarker(data: data).remove()
+        }
+        return report
       }
     }
   }
@@ -75,6 +82,11 @@ package struct LogMigration {
         moved.append(decision)
       }
       report.append((domain.topic, copied))
+    }
+    if report.isEmpty {
+      throw CommandFailure(
+        .data, "the source has no topic of a domain, so there is nothing to move",
+        hint: "check the data directory, and brokers and topic_prefix under event_log.kafka")
     }
     try await copy(moved)
     return report
@@ -149,6 +161,19 @@ package struct LogMigration {
     return CommandFailure(
       .data, "the event at offset \(event.offset) of \(partition) differs from \(other)",
       hint: "the logs have different histories: migrate into one without the topic \(partition.topic)")
+  }
+}
+
+extension EventSource {
+  /// True if a partition begins with all the events that it has in another log.
+  func continues(_ partition: PartitionID, of other: any EventSource) async throws -> Bool {
+    var (events, earlier) = (
+      try await EventStream(partition, of: self), try await EventStream(partition, of: other)
+    )
+    while let event = try await earlier.next() {
+      if try await events.next()?.record != event.record { return false }
+    }
+    return true
   }
 }
 

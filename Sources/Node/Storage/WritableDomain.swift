@@ -18,17 +18,18 @@ package struct WritableDomain<Decider: Domain> {
     _ body: (WritableDomain) async throws -> Result
   ) async throws -> Result {
     let models = try ReadModelStorage(configuration)
-    let directories = LogDirectories(data: FilePath(configuration.data))
+    let data = FilePath(configuration.data)
     if configuration.eventLog.engine == .kafka {
       // The lock of the node's own log protects its read models.
-      return try await WritableLog.with(directories, mayCreate: true) { log in
+      return try await WritableLog.with(LogDirectories(anyEngineIn: data), mayCreate: true) { log in
         try await KafkaDomainLog.with(configuration) { events in
           if let missing, try await events.settings(of: domain.topic) == nil { throw missing }
+          try await events.replace(log, in: data)
           return try await with(domain, of: log, in: models, events: events, body)
         }
       }
     }
-    return try await WritableLog.with(directories, mayCreate: missing == nil) { log in
+    return try await WritableLog.with(LogDirectories(data: data), mayCreate: missing == nil) { log in
       if let missing, !TopicBootstrap.exists(domain, in: log) { throw missing }
       return try await with(domain, of: log, in: models, body)
     }

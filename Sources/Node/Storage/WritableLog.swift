@@ -34,8 +34,14 @@ package struct LogDirectories: Sendable {
   package let log: FilePath
   package let data: FilePath?
 
-  /// The log of a node.
-  package init(data: FilePath) {
+  /// The log of a node. Throws if its events have moved to a Kafka cluster.
+  package init(data: FilePath) throws {
+    try KafkaEngineMarker(data: data).requireAbsent()
+    self.init(anyEngineIn: data)
+  }
+
+  /// The segment files of a node whichever engine has its events, for callers that do not rely on the topics of domains there.
+  package init(anyEngineIn data: FilePath) {
     log = data / DataDirectory.logDirectoryName
     self.data = data
   }

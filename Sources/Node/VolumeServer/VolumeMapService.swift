@@ -108,7 +108,9 @@ package final class VolumeMapService: Service {
   /// Updates the map until the server stops or an error occurs, and then waits for the next retry.
   private func runUntilError(_ server: VolumeServer) async {
     do {
-      try await WritableLog.with(LogDirectories(data: directory), mayCreate: true, logger: logger) { log in
+      try KafkaEngineMarker(data: directory).requireAbsent(advice: "run the volume server without -eventLog")
+      try await WritableLog.with(LogDirectories(anyEngineIn: directory), mayCreate: true, logger: logger) {
+        log in
         let models = ReadModelStorage.directory(directory / ReadModelStorage.directoryName)
         try await WritableDomain.with(try VolumesDomain(), of: log, in: models, logger: logger) { map in
           logger.info("volume map opened", ["directory": .string(directory.string)])

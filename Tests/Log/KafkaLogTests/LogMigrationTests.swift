@@ -47,6 +47,9 @@ import Testing
         _ = try await accounts.submit(.open("b", balance: 2))
       }
       let first = try await migrate(.toKafka, fixture, data: "old")
+      // The data directory refuses its own log until the events have moved back.
+      await #expect(throws: CommandFailure.self) { try await change(fixture, data: "old") { _ in } }
+      #expect(try await migrate(.fromKafka, fixture, data: "old") == [0])
       try await change(fixture, data: "old") { _ = try await $0.submit(.open("c", balance: 3)) }
       try await DomainEvents.append(decision(fixture, at: 2), try configuration(fixture, data: "old"))
       let second = try await migrate(.toKafka, fixture, data: "old")
@@ -77,6 +80,7 @@ import Testing
       }
       _ = try await migrate(.toKafka, fixture, data: "one")
       await #expect(throws: CommandFailure.self) { try await migrate(.toKafka, fixture, data: "two") }
+      _ = try await migrate(.fromKafka, fixture, data: "one")
       try await change(fixture, data: "one") { _ = try await $0.submit(.open("c", balance: 1)) }
       // The target has more than the source.
       await #expect(throws: CommandFailure.self) { try await migrate(.fromKafka, fixture, data: "one") }
