@@ -1,21 +1,25 @@
 """Passes connections on to a Kafka broker and changes its responses.
 
-    kafka_fault_proxy.py PORT TARGET
+    kafka_fault_proxy.py PORT TARGET [REPLICAS]
 
 Each line of standard input is a fault for the next response of a kind: `EndTxn 90` gives it this error number, although the
 broker has done what was asked; `EndTxn lost` ends the connection instead. The fault is printed when it happens.
+`Metadata hidden TOPIC` and `Metadata shown TOPIC` wait for a response with the partitions of that topic; the first denies its
+existence, as a broker does that has not learned of it yet. With REPLICAS, every partition seems to have so many.
 """
 
 import asyncio
+import functools
 import struct
 import sys
 
 from kafka.protocol.api_data import ApiData
 from kafka.protocol.api_message import ApiMessage
 
-NAMES = {0: "Produce", 1: "Fetch", 22: "InitProducerId", 24: "AddPartitionsToTxn", 26: "EndTxn"}
+NAMES = {0: "Produce", 1: "Fetch", 3: "Metadata", 22: "InitProducerId", 24: "AddPartitionsToTxn", 26: "EndTxn"}
 MESSAGES = {name: type(f"{name}Response", (ApiMessage,), {}) for name in NAMES.values()}
-port, target = map(int, sys.argv[1:])
+UNKNOWN_TOPIC = 3
+port, target, *replicas = map(int, sys.argv[1:])
 faults = []
 
 
@@ -32,12 +36,24 @@ def set_errors(value, code):
                 set_errors(getattr(value, name), code)
 
 
-def changed(frame, name, version, code):
+def change_metadata(metadata):
+    for topic in metadata.topics:
+        fault = next((fault for fault in faults if fault[2:] == [topic.name]), None)
+        if fault and topic.partitions:
+            faults.remove(fault)
+            print(*fault, flush=True)
+            if fault[1] == "hidden":
+                topic.error_code, topic.partitions = UNKNOWN_TOPIC, []
+        for partition in topic.partitions if replicas else []:
+            partition.replica_nodes = partition.isr_nodes = list(range(1, replicas[0] + 1))
+
+
+def changed(frame, name, version, change):
     kind = MESSAGES[name]
     header = 5 if kind.flexible_version_q(version) else 4
     message = kind.decode(frame[header:], version=version)
     message._header = None
-    set_errors(message, code)
+    change(message)
     return frame[:header] + message.encode(version=version)
 
 
@@ -62,12 +78,14 @@ async def pass_responses(reader, writer, requests):
         frame = await read_frame(reader)
         key, version = requests.pop(0)
         fault = next((fault for fault in faults if fault[0] == NAMES.get(key)), None)
-        if fault:
+        if NAMES.get(key) == "Metadata":
+            frame = changed(frame, "Metadata", version, change_metadata)
+        elif fault:
             faults.remove(fault)
             print(*fault, flush=True)
             if fault[1] == "lost":
                 return
-            frame = changed(frame, fault[0], version, int(fault[1]))
+            frame = changed(frame, fault[0], version, functools.partial(set_errors, code=int(fault[1])))
         send_frame(writer, frame)
         await writer.drain()
 

@@ -1,5 +1,6 @@
 """Clients of other projects against the optimized program. KafkaGatewayTests runs more scenarios of theirs, in a debug build."""
 
+import re
 import sys
 
 import pytest
@@ -44,3 +45,24 @@ def test_kafka_python_reads_what_it_has_written_with_each_compression(port):
     )
     assert [next(consumer).value for _ in values] == values
     consumer.close()
+
+
+def test_sarama_commits_offsets_and_lists_topics(folder, port):
+    # Debian installs Go libraries as sources in this GOPATH. The cache saves compiling them again.
+    environment = {"GOPATH": "/usr/share/gocode", "GO111MODULE": "off", "GOCACHE": ROOT / ".build/go-cache"}
+    program = folder / "sarama_client"
+    run(["go", "build", "-o", program, ROOT / "Tests/System/clients/sarama_client.go"], env=environment, seconds=500)
+    # The oldest version of Kafka with the record format that a node accepts, and the newest that this Sarama knows.
+    for version in ["0.11.0.0", "2.2.0"]:
+        lines = run([program, f"127.0.0.1:{port}", version]).stdout.splitlines()
+        assert lines == ["consumed first", "consumed second", "committed 2", "listed retention.ms"], version
+
+
+def test_documented_versions_are_the_announced_ones(port):
+    admin = kafka.KafkaAdminClient(bootstrap_servers=f"127.0.0.1:{port}")
+    announced = {key.name: versions for key, versions in admin.api_versions().items()}
+    admin.close()
+    section = (ROOT / "docs/kafka.md").read_text().partition("## Protocol versions")[2].partition("\n## ")[0]
+    documented = {name: (int(first), int(last)) for name, first, last in re.findall(r"(\w+) (\d+)–(\d+)", section)}
+    # Produce is announced from version 0 on, for the sake of librdkafka.
+    assert documented == announced | {"Produce": (3, announced["Produce"][1])}
