@@ -216,6 +216,7 @@ package struct NodeDependencies: Sendable {
       configuration.eventLog.engine == .kafka
       ? LogDirectories(anyEngineIn: data) : try LogDirectories(data: data)
     var log = EventLog.Configuration(path: directories.log)
+    log.completeTopics = TopicBootstrap.topics
     log.writerThreads = configuration.eventLog.writerThreads
     log.maintenanceInterval = configuration.eventLog.maintenanceInterval
     log.openFilesMaximum = descriptors.log

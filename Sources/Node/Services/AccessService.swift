@@ -1,15 +1,9 @@
-import Canal
-import Cluster
 import CommandLine
 import Core
 import KafkaGateway
 package import Log
-import Namespace
 import Observability
-import Projections
 import Runtime
-import Sync
-import Volumes
 
 /// The access rules that the gRPC port and the Kafka port share. At its start it warns of ports that are open to the network.
 final class AccessService: Service {
@@ -74,11 +68,10 @@ extension NodeConfiguration {
   /// The topics and positions of the node itself. `timeline` is not among them, because Bangumi's other programs append to it.
   package var reservedNames: ReservedNames {
     var reserved = ReservedNames()
-    reserved.topics = [
-      CanalProjection.topicText, ClusterDomain.topicText, VolumesDomain.topicText, SyncDomain.topicText,
-      NamespaceDomain.topicText, OperatorDecision.topic.text, ResourceOwners.topicName,
-      BangumiConfiguration.canalDeadLetterTopic, BangumiConfiguration.timelineDeadLetterTopic,
-    ]
+    reserved.topics = TopicBootstrap.topics.union([
+      ResourceOwners.topicName, BangumiConfiguration.canalDeadLetterTopic,
+      BangumiConfiguration.timelineDeadLetterTopic,
+    ])
     if let prefix = canal.debeziumPrefix { reserved.topicPrefixes = ["\(prefix)."] }
     reserved.internalTopics.formUnion(KafkaBroker.internalTopics)
     reserved.consumerPrefixes = ["canal:", "bangumi:", "bridge:", "snapshot."]

@@ -1,3 +1,4 @@
+import CommandLine
 import Files
 package import Log
 package import Observability
@@ -43,8 +44,15 @@ package final class EventLogService: Service {
     let log = try await EventLog.open(
       configuration, files: LocalFileSystem(), pool: pool, time: time, logger: logger, registry: metrics)
     opened.withLock { $0 = log }
+    try await log.restoreCompleteTopics()
     for (name, change) in topics.sorted(by: { $0.key < $1.key }) {
-      try await apply(change, to: name, in: log)
+      do throws(LogError) {
+        try await apply(change, to: name, in: log)
+      } catch {
+        guard case .invalidSetting(_, let key, let reason) = error else { throw error }
+        throw CommandFailure(
+          .configuration, "topics.\(name).\(key) is refused: \(reason)", hint: "nothing of it was stored")
+      }
     }
     logger.info(
       "event log opened", ["path": .string(configuration.path.string), "topics": .int(log.topics.count)])

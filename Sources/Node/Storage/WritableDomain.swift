@@ -1,9 +1,14 @@
+import Canal
+import Cluster
 package import CommandLine
 import Files
 package import Log
+import Namespace
 package import Observability
 package import Projections
 package import Runtime
+import Sync
+import Volumes
 
 /// A domain in a process that has locked the log but runs no node: a command, or a volume server.
 package struct WritableDomain<Decider: Domain> {
@@ -70,6 +75,12 @@ package struct WritableDomain<Decider: Domain> {
 
 /// Creates the topics of domains and validates their settings.
 package enum TopicBootstrap {
+  /// The topics from which the tables of a node are computed.
+  static let topics: Set<String> = [
+    CanalProjection.topicText, ClusterDomain.topicText, VolumesDomain.topicText, SyncDomain.topicText,
+    NamespaceDomain.topicText, OperatorDecision.topic.text,
+  ]
+
   /// Creates the domain's topic, or validates the settings of the existing one.
   package static func ensure(_ domain: some Projection, in log: EventLog) async throws {
     guard exists(domain, in: log) else {
@@ -101,17 +112,7 @@ package enum TopicBootstrap {
   package static func validate(
     _ settings: TopicSettings, of domain: some Projection, hint: String? = nil
   ) throws(CommandFailure) {
-    var violations: [String] = []
-    if settings.partitions != 1 {
-      violations.append("has \(settings.partitions) partitions but must have one")
-    }
-    if settings.cleanup.compacts { violations.append("is compacted but must not be") }
-    if settings.cleanup.deletes && (settings.retentionAge != nil || settings.retentionBytes != nil) {
-      violations.append("has a retention limit but must keep all events")
-    }
-    if settings.timestampType != .createTime {
-      violations.append("has the times of appends but must keep those of the events")
-    }
+    let violations = settings.obstaclesToReplay.map(\.reason)
     if violations.isEmpty { return }
     throw CommandFailure(
       .configuration, messages: violations.map { "the topic \(domain.topic) \($0)" },

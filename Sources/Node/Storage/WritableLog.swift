@@ -88,8 +88,9 @@ package enum WritableLog {
     }
     let pool = try BlockingPool(name: "log-pool", threads: poolThreads, queueLimit: poolQueue)
     return try await withCleanup {
-      let log = try await EventLog.open(
-        EventLog.Configuration(path: directories.log), files: files, pool: pool, logger: logger)
+      var configuration = EventLog.Configuration(path: directories.log)
+      if directories.data != nil { configuration.completeTopics = TopicBootstrap.topics }
+      let log = try await EventLog.open(configuration, files: files, pool: pool, logger: logger)
       return try await withCleanup {
         try await body(log)
       } cleanup: {

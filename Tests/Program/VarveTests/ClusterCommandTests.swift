@@ -155,7 +155,10 @@ import Testing
 
   @Test func aTopicThatLosesEventsIsRefused() throws {
     let bench = try LogCommandFixture()
-    try bench.must("topic", "create", "cluster", "--partitions", "2", "--cleanup", "compact")
+    let create = ["log", "topic", "create", "cluster", "--partitions", "2", "--cleanup", "compact"]
+    #expect(try bench.run(create + ["--data", bench.data]).code == 64)
+    // A log that is not named as a node's accepts the settings.
+    #expect(try bench.run(create + ["--log", "\(bench.data)/log"]).code == 0)
     let outcome = try bench.run(["cluster", "init", "lake", "--data", bench.data])
     #expect(outcome.code == 78)
     #expect(outcome.errors.contains("has 2 partitions") && outcome.errors.contains("is compacted"))

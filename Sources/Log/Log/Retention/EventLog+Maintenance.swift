@@ -158,6 +158,8 @@ extension EventLog {
     _ partition: Partition, _ body: (inout PartitionMaintenance.History) throws(LogError) -> Part?
   ) -> Result<Part, LogError>? {
     shared.scheduler.runShortJobs()
+    // An earlier version may have stored a retention limit for it.
+    if configuration.completeTopics.contains(partition.id.topic.text) { return nil }
     do throws(LogError) {
       let part = try partition.maintenance.perform { history throws(LogError) -> Part? in
         mustStop(partition) ? nil : try body(&history)

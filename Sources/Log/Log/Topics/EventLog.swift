@@ -13,6 +13,8 @@ public final class EventLog: Sendable {
     public var path: FilePath
     /// One thread is enough for a disk.
     public var writerThreads = 1
+    /// Topics from which tables are computed. They keep all events, and refuse settings that say otherwise.
+    public var completeTopics: Set<String> = []
     /// Period of rolling, retention and compaction.
     public var maintenanceInterval: Duration = .seconds(30)
     /// Keys in one compaction pass; partitions with more need several. A pass with this many keys uses up to
@@ -234,6 +236,7 @@ extension EventLog {
     _ name: TopicName, _ settings: TopicSettings = TopicSettings(), id: UUID? = nil
   ) async throws(LogError) -> Topic {
     try settings.validate(topic: name.text)
+    try checkCompleteness(of: name, settings)
     return try await withLock { () throws(LogError) in
       if try self.entry(name) != nil { throw .topicExists(name) }
       var random = SystemRandomNumberGenerator()
@@ -253,6 +256,7 @@ extension EventLog {
       var settings = old.settings
       change(&settings)
       try settings.validate(topic: name.text)
+      try self.checkCompleteness(of: name, settings, old: old.settings)
       if settings.partitions < old.settings.partitions {
         throw .invalidSetting(
           topic: name.text, key: "partitions",
