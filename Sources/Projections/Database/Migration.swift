@@ -223,8 +223,11 @@ public struct SchemaShape: Equatable, Sendable {
     public let columns: [String]
     /// The columns of the primary key, in key order.
     public let key: [String]
+    /// The columns of the type `DECIMAL`, which are compared as floating-point numbers.
+    public let decimals: Set<String>
 
-    public init(name: String, columns: [String], key: [String]) {
+    public init(name: String, columns: [String], key: [String], decimals: Set<String> = []) {
+      self.decimals = decimals
       self.name = name
       self.columns = columns
       self.key = key

@@ -52,6 +52,21 @@ enum SQLDialect {
     return output
   }
 
+  /// Replaces the types `DECIMAL` and `DECIMAL(digits, scale)`, which SQLite's strict tables do not have.
+  static func sqlite(_ sql: String) -> String {
+    var output = ""
+    var (followsDecimal, isInParameters) = (false, false)
+    for token in SQLTokenizer(sql) {
+      if isInParameters || followsDecimal && token.text == "(" {
+        (followsDecimal, isInParameters) = (false, token.text != ")")
+        continue
+      }
+      followsDecimal = token.text == "DECIMAL"
+      output += followsDecimal ? "REAL" : token.text
+    }
+    return output
+  }
+
   private enum StatementKind {
     case definition, other
 

@@ -28,14 +28,19 @@ extension TableReader {
 }
 
 extension SchemaShape.Table {
-  var selectAll: String { "SELECT \(list(columns)) FROM \(quoted(name)) ORDER BY \(list(order))" }
+  var selectAll: String { "\(select) ORDER BY \(list(order))" }
+
+  var select: String {
+    let values = columns.map { decimals.contains($0) ? "CAST(\(quoted($0)) AS REAL)" : quoted($0) }
+    return "SELECT \(values.joined(separator: ", ")) FROM \(quoted(name))"
+  }
 
   /// The sort columns: the primary key, or all columns of a table without one.
   var order: [String] { key.isEmpty ? columns : key }
 
   func list(_ names: [String]) -> String { names.map(quoted).joined(separator: ", ") }
 
-  func quoted(_ name: String) -> String { "\"\(name)\"" }
+  private func quoted(_ name: String) -> String { DynamicSQL.quoted(name) }
 }
 
 extension SQLValue {
@@ -124,7 +129,7 @@ extension TableReader {
   func page(
     of table: SchemaShape.Table, after start: [SQLValue]?, rows count: Int
   ) async throws(DatabaseError) -> [[SQLValue]] {
-    var sql = "SELECT \(table.list(table.columns)) FROM \(table.quoted(table.name))"
+    var sql = table.select
     if let start {
       let placeholders = start.indices.map { "?\($0 + 1)" }.joined(separator: ", ")
       sql += " WHERE (\(table.list(table.order))) > (\(placeholders))"

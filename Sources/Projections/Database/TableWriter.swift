@@ -31,13 +31,22 @@ public struct TableWriter {
 }
 
 /// A statement that was built at run time, in the common dialect. Keep it for repeated use: it is translated once.
+///
+/// It may also have the type `DECIMAL`, which is exact in PostgreSQL and `REAL` in SQLite.
 public struct DynamicSQL: Hashable, Sendable {
   let sqlite: String
   let postgres: String
 
   public init(_ sql: String) throws(DatabaseError) {
-    sqlite = sql
+    sqlite = SQLDialect.sqlite(sql)
     postgres = try Tables.translated(sql)
+  }
+
+  /// The name of a table or a column, for a statement.
+  public static func quoted(_ name: String) -> String {
+    // A quote that is followed by a combining mark is not a character of its own.
+    "\"" + String(String.UnicodeScalarView(name.unicodeScalars.flatMap { $0 == "\"" ? [$0, $0] : [$0] }))
+      + "\""
   }
 }
 

@@ -23,8 +23,13 @@ public protocol Projection: Sendable {
   /// The tables that events have created, in addition to those of the schema.
   func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table]
 
-  /// Applies an event to the tables. An error stops the projection at this event.
+  /// Applies an event to the tables. An error stops the projection at this event, unless it is isolated.
   func apply(_ event: Event, at position: EventPosition, to tables: TableWriter) throws(DatabaseError)
+
+  /// Takes the place of `apply` for an event that the store has refused: records that the part of the tables which it concerns has
+  /// failed, so that the other parts can go on. Returns false if the projection has to stop.
+  func isolate(_ event: Event, at position: EventPosition, cause: String, in tables: TableWriter)
+    throws(DatabaseError) -> Bool
 
   /// Applies events of a batch until the pipeline of writes is full, and returns the index of the next one.
   /// Only the engine needs it; as a protocol requirement it is compiled with the projection's code, which
@@ -51,6 +56,11 @@ extension Projection {
   public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
     []
   }
+
+  /// The projection stops.
+  public func isolate(_ event: Event, at position: EventPosition, cause: String, in tables: TableWriter)
+    throws(DatabaseError) -> Bool
+  { false }
 
   /// No changes.
   public func changes(of event: Event, at position: EventPosition) -> [ReadModelChange] { [] }

@@ -113,6 +113,7 @@ final class PartitionFollower<Applied: Projection> {
       guard error.isFaultOfRequest else { throw .database(error) }
       let events = batch.positions[batch.index(of: offsets.lowerBound)..<batch.index(of: offsets.upperBound)]
       if events.count <= 1 {
+        if !events.isEmpty, try await isolate(events.startIndex, of: batch, offsets, cause: error) { return }
         throw try await stop(at: events.first?.offset ?? offsets.lowerBound, cause: error.description)
       }
       let middle = events[events.startIndex + events.count / 2].offset
@@ -121,15 +122,37 @@ final class PartitionFollower<Applied: Projection> {
     }
   }
 
+  /// Lets the projection isolate the only event in `offsets`, which has failed. Returns false if it cannot.
+  private func isolate(
+    _ index: Int, of batch: EventBatch<Applied.Event>, _ offsets: Range<Int64>, cause: DatabaseError
+  ) async throws(EngineError) -> Bool {
+    do throws(DatabaseError) {
+      try await write(batch, offsets, isolating: (index, cause))
+      return true
+    } catch {
+      guard error.isFaultOfRequest else { throw .database(error) }
+      return false
+    }
+  }
+
   private func write(
-    _ batch: EventBatch<Applied.Event>, _ offsets: Range<Int64>
+    _ batch: EventBatch<Applied.Event>, _ offsets: Range<Int64>,
+    isolating failure: (index: Int, cause: DatabaseError)? = nil
   ) async throws(DatabaseError) {
     let reached = try await store.write { tables throws(DatabaseError) in
       // Another node may share the tables and be ahead.
       let position = try await EngineTables.lockPosition(self.partition, tables)
       if offsets.upperBound <= position { return position }
+      var skips = self.skips
+      if let (index, cause) = failure {
+        let isIsolated = try self.applier.projection.isolate(
+          batch.events[index], at: batch.positions[index], cause: cause.description, in: tables.writer)
+        guard isIsolated else { throw cause }
+        skips = SkippedEvents()
+        skips.add(self.partition, batch.positions[index].offset)
+      }
       try await self.applier.apply(
-        batch, max(position, offsets.lowerBound)..<offsets.upperBound, skips: self.skips, to: tables)
+        batch, max(position, offsets.lowerBound)..<offsets.upperBound, skips: skips, to: tables)
       try EngineTables.setPosition(self.partition, offsets.upperBound, tables.writer)
       // The projection has passed the event at which it had stopped.
       if self.mayHaveFailure { try EngineTables.clearFailure(self.partition, tables.writer) }
