@@ -193,7 +193,10 @@ let projections: [Target] = [
     ["Core", "Database", "Files", "Log", "Observability", "Protobuf", "Runtime"]),
   library(
     "Canal", in: "Projections", .speed,
-    ["CBOR", "Core", "Database", "JSON", "Log", "Observability", "Projections", "Protobuf", "Runtime"]),
+    [
+      "CBOR", "Core", "Crypto", "Database", "JSON", "Log", "Observability", "Projections", "Protobuf",
+      "Runtime",
+    ]),
   library("Catalogue", in: "Projections", .size, ["Core", "CUtf8proc", "CZlib", "JSON"]),
   library("Cluster", in: "Projections", .off, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(

@@ -1,3 +1,4 @@
+public import Canal
 import KafkaClient
 import Log
 import MySQL
@@ -12,6 +13,8 @@ enum CaptureError: Error, Sendable {
   case binlogLost(position: String, reason: String)
   /// Another server than before, and no global ids to find the position there.
   case otherServer(was: String, is: String)
+  /// The log has the only copy of its tables, which a source would replace.
+  case importedTables(ImportedTablesError)
   case kafka(KafkaClientError)
   /// The cluster no longer has the messages after the position.
   case messagesLost(position: String, first: Int64)
@@ -30,9 +33,43 @@ enum CaptureError: Error, Sendable {
     switch self {
     case .mysql(let error): error.isTransient
     case .interrupted, .cancelled, .log, .kafka: true
-    case .setting, .binlogLost, .otherServer, .messagesLost, .malformedMessage, .privilege: false
+    case .setting, .binlogLost, .otherServer, .importedTables, .messagesLost, .malformedMessage, .privilege:
+      false
     }
   }
+
+  /// The cause, if an error that arose while a table was read concerns only that table.
+  var tableFailure: String? {
+    switch self {
+    case .log(.recordTooLarge): description
+    case .mysql(.packetTooLarge): description
+    case .mysql(let error) where error.serverCode != nil && !error.isTransient: description
+    default: nil
+    }
+  }
+}
+
+/// The refusal to capture a source into a log whose tables were imported: all tables of a node are in one topic, and those that the
+/// source lacks would be dropped.
+public struct ImportedTablesError: Error, Sendable, CustomStringConvertible {
+  private let tables: Int
+
+  /// Nil if the source may be captured.
+  public init?(_ captured: CapturedTables) {
+    guard captured.areImported && !captured.areAllRequested else { return nil }
+    tables = captured.tables.count
+  }
+
+  public var reason: String {
+    "the data directory has \(tables) tables that were imported into its log, such as Bangumi's catalogue, "
+      + "and capturing a server would drop or replace them"
+  }
+
+  public var remedy: String {
+    "give the capture a data directory of its own with --data, or remove canal from the configuration"
+  }
+
+  public var description: String { "\(reason): \(remedy)" }
 }
 
 extension CaptureError: CustomStringConvertible {
@@ -45,6 +82,7 @@ extension CaptureError: CustomStringConvertible {
       "the server no longer has the binlog after \(position) (\(reason)): read all tables again with `\(Self.snapshotCommand)`"
     case .otherServer(let old, let new):
       "the server is \(new), but the position is of \(old), and there are no global transaction ids: read all tables again with `\(Self.snapshotCommand)`"
+    case .importedTables(let error): "\(error)"
     case .kafka(let error): "\(error)"
     case .messagesLost(let position, let first):
       "the cluster no longer has \(position), but begins at \(first): `\(Self.snapshotCommand)` continues there; let Debezium make a snapshot for the rows that are missing"

@@ -1,3 +1,4 @@
+public import Canal
 public import Observability
 import Runtime
 
@@ -15,6 +16,8 @@ public final class CaptureProgress: Sendable {
     public internal(set) var phase = Phase.connecting
     /// Tables that a snapshot still has to read.
     public internal(set) var pendingTables = 0
+    /// Tables whose rows cannot be read from the source.
+    public internal(set) var failures: [TableFailure] = []
     /// Changed rows that were appended since the start.
     public internal(set) var rows = 0
     /// The time of the last change in the source, in milliseconds since 1970.

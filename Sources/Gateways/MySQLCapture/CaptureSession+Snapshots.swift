@@ -9,6 +9,7 @@ extension CaptureSession {
   /// Reads the tables that are due, as they are at one position of the binlog. The binlog is read up to that position first, so that
   /// no older change follows the rows.
   func readTables() async throws(CaptureError) {
+    try await server.checkSettings()
     var connection = try await server.connect()
     let view: SourceServer.Position
     var lockedTable: Name?
@@ -29,7 +30,14 @@ extension CaptureSession {
     while let next = snapshots.first(where: {
       lockedTable == nil || Name($0.database, $0.name) == lockedTable
     }) {
-      try await read(next, in: view, &connection)
+      do throws(CaptureError) {
+        try await read(next, in: view, &connection)
+      } catch {
+        guard let cause = error.tableFailure else { throw error }
+        fail(Name(next.database, next.name), cause: cause)
+        // The server may still be sending rows, so the other tables are read on another connection.
+        return try await flush()
+      }
       if lockedTable != nil { break }
     }
     try await flush()
@@ -52,10 +60,9 @@ extension CaptureSession {
     let name = Name(pending.database, pending.name)
     guard let table = try await server.table(name.database, name.table) else {
       // It was dropped, and the binlog will say so.
-      snapshots.removeAll { Name($0.database, $0.name) == name }
-      return
+      return forget(name)
     }
-    let id = try describe(name, table.columns)
+    guard let id = try describe(table) else { return }
     let reader = TextRowReader(table.columns)
     var query =
       "SELECT \(reader.selection) FROM \(MySQLConnection.quoted(name.database)).\(MySQLConnection.quoted(name.table))"
@@ -68,6 +75,7 @@ extension CaptureSession {
       var event = Varve_Canal_V1_TableSnapshotBegan()
       event.table = id
       try writer.append(event, at: time.wall.milliseconds)
+      captured.apply(.tableSnapshotBegan(event))
     }
     if !table.key.isEmpty {
       query += " ORDER BY " + table.key.map { MySQLConnection.quoted($0.name) }.joined(separator: ", ")
@@ -77,8 +85,7 @@ extension CaptureSession {
     event.table = id
     event.rows = state.rows
     try writer.append(event, at: time.wall.milliseconds)
-    snapshots.removeAll { Name($0.database, $0.name) == name }
-    progress.update { $0.pendingTables = snapshots.count }
+    forget(name)
     try await flush()
     logger.info(
       "table read", ["table": .string("\(name.database).\(name.table)"), "rows": .int(Int(state.rows))])

@@ -33,6 +33,12 @@ final class CaptureSession {
   private let requestsOffset: Int64
   /// Tables that have to be read.
   var snapshots: [Varve_Canal_V1_PendingSnapshot]
+  /// Tables whose changes are left out until they are read again.
+  var failures: [Varve_Canal_V1_FailedTable] {
+    didSet { reportFailures() }
+  }
+  /// The foreign keys of which this session has warned.
+  var foreignKeys: Set<MySQLForeignKey> = []
   private var stored: MonotonicInstant
   private var acknowledgement = Acknowledgement.none
 
@@ -40,7 +46,7 @@ final class CaptureSession {
   private enum Acknowledgement { case none, due }
 
   /// The numbers of the tables that the binlog describes, until a statement changes tables.
-  private var tables: [ObjectIdentifier: UInt32] = [:]
+  private var tables: [Name: (table: BinlogTable, number: UInt32)] = [:]
   private var transaction = Transaction()
   /// Tables with changes of prepared XA transactions, which may still be rolled back.
   private var preparedTables: Set<Name> = []
@@ -76,9 +82,10 @@ final class CaptureSession {
     server = try await SourceServer(source.mysql, on: loop)
     writer = ChangeWriter(partition, from: captured.next, on: loop)
     snapshots = captured.position?.snapshots ?? []
+    failures = captured.position?.failures ?? []
     requestsOffset = captured.next.value
     stored = time.monotonic
-    if let last = captured.position, !captured.requests.contains(where: \.event.tables.isEmpty) {
+    if let last = captured.position, !captured.areAllRequested {
       position = try Self.position(last, on: server)
       skippedRows = Int(clamping: last.rows)
     }
@@ -97,40 +104,14 @@ final class CaptureSession {
   // MARK: Running
 
   func run() async throws(CaptureError) {
-    try await requestSnapshots()
+    reportFailures()
+    try await compareTables()
+    try await warnOfForeignKeys()
     while true {
       if position == nil || !snapshots.isEmpty { try await readTables() }
       progress.update { $0.phase = .streaming }
       try await stream(until: nil)
     }
-  }
-
-  /// Finds the tables to read: all for the first time, or those that an operator asked for, or that are selected since.
-  private func requestSnapshots() async throws(CaptureError) {
-    let requested = captured.requests.flatMap(\.event.tables)
-    let selected = try await server.tables(configuration.tables)
-    let names = Set(selected.map { Name($0.database, $0.name) })
-    snapshots.removeAll { !names.contains(Name($0.database, $0.name)) }
-    for table in selected {
-      let name = Name(table.database, table.name)
-      if position == nil || captured.tables[name] == nil
-        || requested.contains("\(name.database).\(name.table)")
-      {
-        requestSnapshot(of: name)
-      }
-    }
-    // Tables that vanished while nobody read the binlog, or that are not selected any more.
-    for (name, description) in captured.tables where position == nil && !names.contains(name) {
-      try drop(name, description.table)
-    }
-  }
-
-  func requestSnapshot(of name: Name) {
-    snapshots.removeAll { Name($0.database, $0.name) == name }
-    var snapshot = Varve_Canal_V1_PendingSnapshot()
-    (snapshot.database, snapshot.name) = (name.database, name.table)
-    snapshots.append(snapshot)
-    progress.update { $0.pendingTables = snapshots.count }
   }
 
   // MARK: Position
@@ -143,8 +124,9 @@ final class CaptureSession {
     event.file = position.binlog.file
     event.offset = position.binlog.offset
     event.gtids = position.gtids.description
-    event.rows = UInt64(transactionRows)
+    event.rows = UInt64(max(transactionRows, skippedRows))
     event.snapshots = snapshots
+    event.failures = failures
     event.requestsOffset = requestsOffset
     try await writer.flush(event, at: time.wall.milliseconds)
     captured.apply(.positionReached(event))
@@ -230,7 +212,11 @@ final class CaptureSession {
     let isDue =
       time.monotonic.since(stored) >= Self.storingInterval
       && position?.binlog.offset != captured.position?.offset
-    if !writer.isEmpty || isDue { try await flush() } else { try await writer.checkInterrupted() }
+    if !writer.isEmpty || isDue || failures != captured.position?.failures ?? [] {
+      try await flush()
+    } else {
+      try await writer.checkInterrupted()
+    }
     if acknowledgement == .due, let position {
       try await writer.awaitDurable()
       do throws(MySQLError) { try await connection.acknowledge(position.binlog) } catch {
@@ -261,7 +247,8 @@ final class CaptureSession {
     case .statement(let statement): try await handle(statement, decoder)
     case .rows(let rows):
       let table = try await number(of: rows.table)
-      try append(rows, of: table, decoder)
+      try await append(rows, of: table, decoder)
+    case .unreadableRows(let table, let error): leaveOut(Name(table.database, table.name), .mysql(error))
     case .committed: end(decoder)
     case .prepared:
       preparedTables.formUnion(transaction.tables)
@@ -291,15 +278,31 @@ final class CaptureSession {
 
   private func append(
     _ rows: BinlogRows, of table: UInt32, _ decoder: BinlogDecoder
-  ) throws(CaptureError) {
-    transaction.tables.insert(Name(rows.table.database, rows.table.name))
+  ) async throws(CaptureError) {
+    let name = Name(rows.table.database, rows.table.name)
+    transaction.tables.insert(name)
     // Changes belong into the copy of a table as well whose reading was interrupted.
     let isBeingRead = snapshots.contains { $0.table == table }
-    let first = ChangeWriter.Row(
+    var row = ChangeWriter.Row(
       table: table, offset: decoder.eventPosition.offset, destination: isBeingRead ? .both : .table)
-    let skipped = max(0, skippedRows - transactionRows)
+    let (before, skipped) = (transactionRows, max(0, skippedRows - transactionRows))
     if skipped > 0 { transaction.isAnnounced = true } else { try announce(decoder) }
-    transactionRows += try writer.append(rows, from: first, skipping: skipped, at: transaction.time)
+    var rows = rows
+    var isReadable = true
+    while isReadable && !rows.isEmpty {
+      // The rows of a failed table are counted all the same, so that a later session skips as many rows as this one has passed.
+      let first = hasFailed(name) ? Int.max : skipped
+      do throws(MySQLError) {
+        if let refusal = try writer.append(&rows, at: &row, from: first, time: transaction.time) {
+          leaveOut(name, refusal)
+        }
+      } catch {
+        leaveOut(name, .mysql(error))
+        isReadable = false
+      }
+      transactionRows = before + Int(row.index)
+      if writer.isFull { try await flush() }
+    }
   }
 
   /// Appends the beginning of the transaction, before its first row.
@@ -361,12 +364,10 @@ final class CaptureSession {
         try await refresh(name(renaming.new))
       }
     case .drop(let tables):
-      for table in tables {
-        if let description = captured.tables[name(table)] { try drop(name(table), description.table) }
-      }
+      for table in tables { try drop(name(table), because: "the source has dropped it") }
     case .dropDatabase(let dropped):
-      for (name, description) in captured.tables where name.database == dropped {
-        try drop(name, description.table)
+      for name in knownTables where name.database == dropped {
+        try drop(name, because: "the source has dropped its database")
       }
     case .truncate(let table):
       guard let description = captured.tables[name(table)] else { return }
@@ -387,102 +388,20 @@ final class CaptureSession {
     }
   }
 
-  /// Describes a table as the server has it now. It may have been changed again meanwhile; then its rows describe it until the
-  /// events of those changes follow.
-  private func refresh(_ name: Name, isNew: Bool = false) async throws(CaptureError) {
-    guard configuration.tables.contains(database: name.database, table: name.table),
-      let table = try await server.table(name.database, name.table)
-    else { return }
-    _ = try describe(name, table.columns, isNew: isNew)
-  }
-
-  private func rename(_ old: Name, to new: Name) throws(CaptureError) {
-    guard let description = captured.tables[old] else { return }
-    guard configuration.tables.contains(database: new.database, table: new.table) else {
-      return try drop(old, description.table)
-    }
-    var event = description
-    event.table = captured.nextTable
-    (event.database, event.name) = (new.database, new.table)
-    event.mirror = configuration.mirror(new)
-    event.replaces = description.table
-    try append(event)
-    // A table that was waiting to be read still has to be.
-    if snapshots.contains(where: { Name($0.database, $0.name) == old }) {
-      snapshots.removeAll { Name($0.database, $0.name) == old }
-      requestSnapshot(of: new)
-    }
-  }
-
-  private func drop(_ name: Name, _ table: UInt32) throws(CaptureError) {
-    var event = Varve_Canal_V1_TableDropped()
-    event.table = table
-    try writer.append(event, at: time.wall.milliseconds)
-    captured.apply(.tableDropped(event))
-    snapshots.removeAll { Name($0.database, $0.name) == name }
-  }
-
-  // MARK: Descriptions
-
   /// The number of the description of a table in the binlog.
   private func number(of table: BinlogTable) async throws(CaptureError) -> UInt32 {
-    if let number = tables[ObjectIdentifier(table)] { return number }
     let name = Name(table.database, table.name)
+    if let known = tables[name], known.table === table { return known.number }
     if server.isMariaDB, table.columns.contains(where: { $0.type == "binary" }),
       let current = try await server.table(name.database, name.table)
     {
       table.refine(current.columns)
     }
     let number = try describe(name, table.columns)
-    tables[ObjectIdentifier(table)] = number
+    tables[name] = (table, number)
     return number
   }
 
-  /// The number of the table's description with these columns, which is appended if it is new.
-  func describe(_ name: Name, _ columns: [MySQLColumn], isNew: Bool = false) throws(CaptureError) -> UInt32 {
-    let columns = columns.map { Varve_Canal_V1_Column($0) }
-    let mirror = configuration.mirror(name)
-    let known = captured.tables[name]
-    if let known, known.columns == columns, known.mirror == mirror { return known.table }
-    var event = Varve_Canal_V1_TableDescribed()
-    event.table = captured.nextTable
-    (event.database, event.name) = (name.database, name.table)
-    event.columns = columns
-    event.mirror = mirror
-    event.replaces = known?.table ?? 0
-    try append(event)
-    // The rows that existed before may have got other values, without events.
-    // Another length alone changes none, and older logs have descriptions without lengths.
-    let hasSameRows =
-      known?.mirror == mirror && known?.columns.map(\.withoutLength) == columns.map(\.withoutLength)
-    if !isNew && !hasSameRows { requestSnapshot(of: name) }
-    return event.table
-  }
-
-  private func append(_ event: Varve_Canal_V1_TableDescribed) throws(CaptureError) {
-    try writer.append(event, at: transaction.time > 0 ? transaction.time : time.wall.milliseconds)
-    captured.apply(.tableDescribed(event))
-  }
-}
-
-extension Varve_Canal_V1_Column {
-  init(_ column: MySQLColumn) {
-    self.init()
-    name = column.name
-    type = column.type
-    isUnsigned = column.isUnsigned
-    isNullable = column.isNullable
-    size = UInt32(clamping: column.size)
-    decimals = UInt32(clamping: column.decimals)
-    characterSet = column.characterSet
-    labels = column.labels
-    keyPosition = UInt32(clamping: column.keyPosition)
-    length = UInt32(clamping: column.length)
-  }
-
-  fileprivate var withoutLength: Self {
-    var column = self
-    column.length = 0
-    return column
-  }
+  /// The time of the transaction that is being read, or else the present, in milliseconds since 1970.
+  var eventTime: Int64 { transaction.time > 0 ? transaction.time : time.wall.milliseconds }
 }

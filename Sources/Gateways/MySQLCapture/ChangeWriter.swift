@@ -96,17 +96,18 @@ final class ChangeWriter {
     var destination: Varve_Canal_V1_Destination = .table
   }
 
-  /// Appends the rows of an event of the binlog.
+  /// Appends rows of an event of the binlog until the batch is full, and advances `row` past them, also if it throws.
   ///
   /// - Parameters:
-  ///   - first: the place of the first one.
-  ///   - skipped: the number of rows at the beginning that are not appended.
-  /// - Returns: the number of rows, those included.
+  ///   - row: the place of the next row.
+  ///   - first: the index of the first row to append; those before it are only counted.
+  /// - Returns: the error for the last row if it is too large. The rows after it can still be read.
   func append(
-    _ rows: BinlogRows, from first: Row, skipping skipped: Int, at time: Int64
-  ) throws(CaptureError) -> Int {
-    var row = first
-    let limit = partition.settings.recordBytesMaximum
+    _ rows: inout BinlogRows, at row: inout Row, from first: Int, time: Int64
+  ) throws(MySQLError) -> CaptureError? {
+    let limit = rowBytesMaximum
+    var (next, appended) = (row, 0)
+    var refusal: CaptureError?
     // Properties of a class are checked at each access, which costs much for millions of rows.
     var batch = RecordBatchBuilder(capacity: 0)
     var images = ByteSink(capacity: 0)
@@ -115,20 +116,32 @@ final class ChangeWriter {
     defer {
       swap(&batch, &self.batch)
       swap(&images, &self.images)
+      self.rows += appended
+      row = next
     }
-    try rows.forEach(into: &images, orThrow: { .mysql($0) }) { sizes, images throws(CaptureError) in
-      if row.index >= skipped {
-        try Self.append(row, sizes.beforeBytes, images.bytes, time, limit: limit, to: &batch)
+    try rows.consume(into: &images, orThrow: { $0 }) { sizes, images throws(MySQLError) in
+      defer { next.index += 1 }
+      if next.index < first { return true }
+      do throws(CaptureError) {
+        try Self.append(next, sizes.beforeBytes, images.bytes, time, limit: limit, to: &batch)
+      } catch {
+        refusal = error
+        return false
       }
-      row.index += 1
+      appended += 1
+      return batch.byteCount < Self.batchBytes
     }
-    self.rows += max(0, Int(row.index) - skipped)
-    return Int(row.index)
+    return refusal
+  }
+
+  /// A row shares its batch with the events before it, and with the position.
+  private var rowBytesMaximum: Int {
+    min(partition.settings.recordBytesMaximum, partition.settings.batchBytesMaximum - 2 * Self.batchBytes)
   }
 
   /// Appends a row that was read from its table.
   func append(_ row: Row, image: UnsafeRawBufferPointer, at time: Int64) throws(CaptureError) {
-    try Self.append(row, 0, image, time, limit: partition.settings.recordBytesMaximum, to: &batch)
+    try Self.append(row, 0, image, time, limit: rowBytesMaximum, to: &batch)
     rows += 1
   }
 
@@ -146,7 +159,7 @@ final class ChangeWriter {
     let count =
       size(UInt64(row.table)) + size(ofImage: beforeBytes) + size(ofImage: afterBytes) + size(row.offset)
       + size(UInt64(row.index)) + size(destination)
-    // The position has to fit into the batch, too.
+    // The record has headers, too.
     if count > limit - 4096 { throw .log(.recordTooLarge(bytes: count, bytesMaximum: limit)) }
     rowHeaders.withReadableBytes { headers in
       batch.append(valueBytes: count, headers: headers, timestamp: time) { sink in

@@ -31,6 +31,8 @@ final class DebeziumSession {
   private var offsets: [TopicPartition: Int64] = [:]
   private var transaction: Varve_Canal_V1_TransactionBegan?
   private var rows = 0
+  /// The tables whose descriptions were compared with the configuration.
+  private var described: Set<Name> = []
 
   init(
     _ configuration: MySQLCapture.Configuration, _ source: MySQLCapture.DebeziumSource,
@@ -79,6 +81,8 @@ final class DebeziumSession {
       if !acceptsLoss { throw .otherServer(was: server, is: cluster) }
       offsets = [:]
     }
+    try restartFailedMirrors()
+    if !writer.isEmpty { try await flush(cluster) }
     var assigned: Set<TopicPartition> = []
     var discovery = time.monotonic
     while true {
@@ -106,6 +110,22 @@ final class DebeziumSession {
       }
       if !events.isEmpty && !writer.isEmpty { try await flush(cluster) }
       if events.isEmpty { try await writer.checkInterrupted() }
+    }
+  }
+
+  /// Empties the failed mirrors that an operator has asked for. Only a snapshot by Debezium can fill them again.
+  private func restartFailedMirrors() throws(CaptureError) {
+    let requested = captured.requests.flatMap(\.event.tables)
+    for (name, table) in captured.tables
+    where !table.mirrorFailure.isEmpty && (captured.areAllRequested || requested.contains("\(name)")) {
+      var (began, ended) = (Varve_Canal_V1_TableSnapshotBegan(), Varve_Canal_V1_TableSnapshotEnded())
+      (began.table, ended.table) = (table.table, table.table)
+      try writer.append(began, at: time.wall.milliseconds)
+      try writer.append(ended, at: time.wall.milliseconds)
+      captured.apply(.tableSnapshotBegan(began))
+      logger.warning(
+        "failed mirror emptied",
+        ["table": .describing(name), "remedy": "let Debezium make a snapshot of the table"])
     }
   }
 
@@ -177,7 +197,7 @@ final class DebeziumSession {
       return
     }
     let time = change.transaction.timeUs / 1000
-    let table = try describe(change, at: time)
+    guard let table = try describe(change, at: time) else { return }
     if change.isTruncation {
       var event = Varve_Canal_V1_TableTruncated()
       event.table = table.table
@@ -208,21 +228,19 @@ final class DebeziumSession {
     }
   }
 
-  /// The description of the change's table, which is appended if it is new.
+  /// The description of the change's table, which is appended if it is new. Nil if no message has shown its columns yet.
   private func describe(
     _ change: DebeziumChange, at time: Int64
-  ) throws(CaptureError) -> Varve_Canal_V1_TableDescribed {
+  ) throws(CaptureError) -> Varve_Canal_V1_TableDescribed? {
     let name = Name(change.database, change.table)
     let known = captured.tables[name]
-    let mirror = configuration.mirror(name)
     let columns = change.columns(after: known?.columns ?? [])
-    if let known, known.mirror == mirror, columns.isEmpty || known.columns == columns { return known }
-    var event = Varve_Canal_V1_TableDescribed()
-    event.table = captured.nextTable
-    (event.database, event.name) = (change.database, change.table)
-    event.columns = columns
-    event.mirror = mirror
-    event.replaces = known?.table ?? 0
+    if columns.isEmpty { return known }
+    if let known, known.columns == columns, described.contains(name) { return known }
+    described.insert(name)
+    guard let event = captured.describing(name, columns: columns, mirror: configuration.mirror(name)) else {
+      return known
+    }
     try writer.append(event, at: time)
     captured.apply(.tableDescribed(event))
     return event

@@ -62,13 +62,7 @@ public final class DumpImport {
   private func begin(_ table: DumpedTable) throws {
     let name = CapturedTables.Name(table.database, table.name)
     let columns = table.columns.map { Varve_Canal_V1_Column($0) }
-    let known = captured.tables[name]
-    if known?.columns != columns {
-      var event = Varve_Canal_V1_TableDescribed()
-      event.table = captured.nextTable
-      (event.database, event.name, event.mirror) = (table.database, table.name, table.name)
-      event.columns = columns
-      event.replaces = known?.table ?? 0
+    if let event = captured.describing(name, columns: columns, mirror: table.name) {
       try writer.append(event, at: time.wall.milliseconds)
       captured.apply(.tableDescribed(event))
     }

@@ -51,7 +51,7 @@ public struct MySQLCapture: Sendable {
       self.tables = tables
     }
 
-    /// The name of a table in the read model; empty if it is not mirrored.
+    /// The name of a table in the read model, unless another table has it; empty if it is not mirrored.
     func mirror(_ name: CapturedTables.Name) -> String {
       if !isMirrored { return "" }
       // Other databases may have tables of the same name. Names that begin with `varve_` are the engine's.
@@ -93,6 +93,7 @@ public struct MySQLCapture: Sendable {
       let rows = progress.state.rows
       do {
         let captured = try await captured()
+        if let refusal = ImportedTablesError(captured) { throw CaptureError.importedTables(refusal) }
         switch configuration.source {
         case .binlog(let source):
           let session = try await CaptureSession(

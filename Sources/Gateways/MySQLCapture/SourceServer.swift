@@ -8,6 +8,8 @@ struct SourceServer {
   /// The server's own id: positions in binlog files are valid for one server only.
   let identity: String
   let isMariaDB: Bool
+  /// True if names of tables that differ in case stand for the same table.
+  private let ignoresCase: Bool
   /// The character set of each collation, by its number.
   let characterSets: [Int: String]
 
@@ -20,12 +22,26 @@ struct SourceServer {
     let variables: [String: String]
     do throws(MySQLError) {
       characterSets = try await connection.characterSets()
-      variables = try await connection.variables(Self.required.map(\.name) + ["server_uuid", "server_id"])
+      variables = try await connection.variables(
+        Self.required.map(\.name) + ["server_uuid", "server_id", "lower_case_table_names"])
     } catch {
       throw .mysql(error)
     }
     await connection.quit()
+    ignoresCase = variables["lower_case_table_names", default: "0"] != "0"
     identity = variables["server_uuid"] ?? "server \(variables["server_id"] ?? "")"
+    try check(variables)
+  }
+
+  /// Checks that the binlog still has complete events. Reading a table again is of no use before it does.
+  func checkSettings() async throws(CaptureError) {
+    try check(
+      try await withConnection { connection throws(MySQLError) in
+        try await connection.variables(Self.required.map(\.name))
+      })
+  }
+
+  private func check(_ variables: [String: String]) throws(CaptureError) {
     for (name, value) in Self.required where variables[name]?.uppercased() != value {
       let remedy =
         name == "log_bin"
@@ -72,7 +88,19 @@ struct SourceServer {
   /// A table as the server has it now; nil if there is none.
   func table(_ database: String, _ name: String) async throws(CaptureError) -> MySQLTable? {
     try await withConnection { connection throws(MySQLError) in
-      try await connection.tables(where: { _, _ in true }, in: database, named: name).first
+      // The catalogue may ignore the case of names although the server does not.
+      let tables = try await connection.tables(where: { _, _ in true }, in: database, named: name)
+      return tables.first { $0.database == database && $0.name == name } ?? (ignoresCase ? tables.first : nil)
+    }
+  }
+
+  /// The foreign keys with actions, of all selected tables or of one.
+  func foreignKeys(
+    _ selection: TableSelection, in database: String? = nil, named name: String? = nil
+  ) async throws(CaptureError) -> [MySQLForeignKey] {
+    try await withConnection { connection throws(MySQLError) in
+      try await connection.foreignKeys(
+        where: { selection.contains(database: $0, table: $1) }, in: database, named: name)
     }
   }
 

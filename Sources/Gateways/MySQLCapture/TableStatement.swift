@@ -37,6 +37,9 @@ package enum TableStatement: Equatable {
 
 /// A parser of the statements that concern whole tables. It knows only as much of the grammar as it needs to find their names.
 private struct StatementParser {
+  /// Tokens take many times the memory of their text. A longer statement inserts values, and has named its tables before.
+  private static let tokensMaximum = 1 << 18
+
   private var tokens: [Token]
   private var index = 0
 
@@ -56,7 +59,7 @@ private struct StatementParser {
   private static func tokens(in sql: String) -> [Token] {
     var tokens: [Token] = []
     var rest = Substring(sql)
-    while let first = rest.first {
+    while let first = rest.first, tokens.count < tokensMaximum {
       if first.isWhitespace {
         rest.removeFirst()
       } else if first == "#" || rest.hasPrefix("-- ") {
@@ -86,7 +89,7 @@ private struct StatementParser {
   }
 
   private static func isNamePart(_ character: Character) -> Bool {
-    character.isLetter || character.isNumber || character == "_" || character == "$"
+    character.isLetter || character.isNumber || character == "_" || character == "$" || !character.isASCII
   }
 
   private static func quoted(_ rest: inout Substring, by quote: Character) -> String {
@@ -166,9 +169,17 @@ private struct StatementParser {
 
   private mutating func create() -> TableStatement {
     if accept("OR") { _ = accept("REPLACE") }
+    _ = accept("UNIQUE")
+    if accept("INDEX") { return indexedTable() }
     guard accept("TABLE") else { return .other }
     if accept("IF") { _ = accept("NOT") && accept("EXISTS") }
     return table().map { .create($0) } ?? .other
+  }
+
+  /// The rest of a statement that creates or drops an index.
+  private mutating func indexedTable() -> TableStatement {
+    while current != nil && !accept("ON") { index += 1 }
+    return table().map { .alter($0, renamedTo: nil, replacesRows: false) } ?? .other
   }
 
   private mutating func alter() -> TableStatement {
@@ -220,6 +231,7 @@ private struct StatementParser {
       if accept("IF") { _ = accept("EXISTS") }
       return identifier().map { .dropDatabase($0) } ?? .other
     }
+    if accept("INDEX") { return indexedTable() }
     guard accept("TABLE") || accept("TABLES") else { return .other }
     if accept("IF") { _ = accept("EXISTS") }
     var tables: [TableReference] = []

@@ -18,8 +18,13 @@ package final class CanalNodeService: Service {
   private let progress: CaptureProgress?
   private let capture = LockedValue<MySQLCapture?>(nil)
   private let debezium = LockedValue<DebeziumTopics?>(nil)
+  private let mirror = LockedValue<CanalProjection?>(nil)
+  /// The tables that have failed, as of the last health check.
+  private let failures = LockedValue<[TableFailure]>([])
   private let tasks = LockedValue<[Task<Void, Never>]>([])
   private static let healthInterval = Duration.seconds(1)
+  /// The failed tables that the health report names.
+  private static let namedFailuresMaximum = 10
 
   /// - Parameters:
   ///   - log: must be open when this service starts.
@@ -37,6 +42,15 @@ package final class CanalNodeService: Service {
     let isEnabled = configuration.isEnabled
     self.health = isEnabled ? health.component("canal") : nil
     progress = isEnabled ? CaptureProgress(metrics) : nil
+    guard isEnabled else { return }
+    metrics.gauge(
+      "varve_canal_failed_tables", help: "Tables that are not kept up to date.", labels: ["stage"]
+    ) { [failures] in
+      let failures = failures.withLock { $0 }
+      return TableFailure.Stage.allCases.map { stage in
+        ([stage.rawValue], Double(failures.count { $0.stage == stage }))
+      }
+    }
   }
 
   package func start() async throws {
@@ -47,6 +61,13 @@ package final class CanalNodeService: Service {
     let topic = try log.topic(TopicName(CanalProjection.topicText))
     guard let settings = try configuration.capture(log: topic.id, logger: logger) else { return }
     let partition = topic.partitions[0]
+    // An error of the topic does not end the node. The capture meets it too, reports it, and tries again.
+    if let captured = try? await CapturedTables.current(readModel, partition),
+      let refusal = ImportedTablesError(captured)
+    {
+      throw CommandFailure(.configuration, refusal.reason, hint: refusal.remedy)
+    }
+    mirror.withLock { $0 = projection }
     let capture = MySQLCapture(
       settings, to: partition, progress: progress, logger: logger, time: time
     ) { try await CapturedTables.current(readModel, partition) }
@@ -67,15 +88,36 @@ package final class CanalNodeService: Service {
     }
     tasks.withLock { [started] in $0 = started }
     while !Task.isCancelled {
-      updateHealth(capture.progress.state.phase)
+      updateHealth(capture.progress.state)
       do throws(CancellationError) { try await time.sleep(for: Self.healthInterval) } catch { return }
     }
   }
 
-  private func updateHealth(_ phase: CaptureProgress.Phase) {
+  /// Collects the failed tables of all stages, and logs the changes.
+  private func updateFailures(ofSource source: [TableFailure]) -> [TableFailure] {
+    let current = (source + mirror.withLock { $0?.failures ?? [] } + debezium.withLock { $0?.failures ?? [] })
+      .sorted { $0.table < $1.table }
+    let former = failures.withLock { failures in
+      defer { failures = current }
+      return Set(failures)
+    }
+    for failure in current where !former.contains(failure) {
+      logger.error(
+        "table failed, the others go on",
+        [
+          "table": .describing(failure.table), "stage": .string(failure.stage.rawValue),
+          "cause": .string(failure.cause), "remedy": .string(failure.remedy),
+        ])
+    }
+    return current
+  }
+
+  private func updateHealth(_ progress: CaptureProgress.State) {
+    let failures = updateFailures(ofSource: progress.failures)
+    let named = failures.prefix(Self.namedFailuresMaximum).map(\.description).joined(separator: "; ")
     let state: HealthState =
-      switch phase {
-      case .streaming: .ready
+      switch progress.phase {
+      case .streaming: failures.isEmpty ? .ready : .degraded(reason: "\(named); see `varve canal status`")
       case .connecting: .notReady(reason: "connecting to the source")
       case .snapshot(let table, let rows, let estimate):
         .notReady(reason: "reading \(table): \(rows) of about \(estimate) rows")

@@ -13,6 +13,20 @@ public enum MySQLError: Error, Hashable, Sendable {
   case unsupported(String)
   /// The server sent a packet that is larger than the limit.
   case packetTooLarge(bytesMaximum: Int)
+  /// The binlog lacks the names or values of some columns, because a setting of the server was not FULL.
+  case incompleteRows(setting: String)
+}
+
+/// Limits on what a server sends. They bound the memory that a broken or hostile one can make this client use.
+enum MySQLLimits {
+  /// MySQL's own limit for a table.
+  static let columnsMaximum = 4096
+  /// The longest name of a column or a file, and the part of an error message that is kept.
+  static let nameBytesMaximum = 1024
+  /// The largest packet, and the largest size to which an event or a value is expanded.
+  static let packetBytesMaximum = 64 << 20
+  /// The memory for the rows of a query that are collected rather than streamed.
+  static let resultBytesMaximum = 256 << 20
 }
 
 extension MySQLError: CustomStringConvertible {
@@ -24,6 +38,7 @@ extension MySQLError: CustomStringConvertible {
     case .malformed(let reason): "malformed response of the server: \(reason)"
     case .unsupported(let what): "\(what) is not supported"
     case .packetTooLarge(let bytesMaximum): "the server sent a packet of more than \(bytesMaximum) bytes"
+    case .incompleteRows(let setting): "rows were written while \(setting) was not FULL"
     }
   }
 }
@@ -53,7 +68,7 @@ extension MySQLError {
     // Too many connections, server shutdown, lock wait timeout, deadlock, killed, too many connections of the user,
     // table definition changed, a replica with the same id.
     case .server(let code, _, _): [1040, 1053, 1203, 1205, 1213, 1317, 1412, 1927, 1928].contains(code)
-    case .authentication, .malformed, .unsupported, .packetTooLarge: false
+    case .authentication, .malformed, .unsupported, .packetTooLarge, .incompleteRows: false
     }
   }
 }

@@ -3,7 +3,6 @@ public import Database
 public import Log
 public import Projections
 import Protobuf
-import Runtime
 
 /// The read model of the topic `canal`: the source's tables with their rows, their descriptions, and the position in the binlog.
 public struct CanalProjection: Projection {
@@ -45,17 +44,21 @@ public struct CanalProjection: Projection {
     let descriptions = try await tables.rows("SELECT description FROM varve_canal_tables ORDER BY table_id") {
       row throws(DatabaseError) in try row.take(ByteBuffer.self)
     }
-    for bytes in descriptions { try self.tables.add(try Self.decode(bytes)) }
+    for bytes in descriptions {
+      let description: Varve_Canal_V1_TableDescribed = try Self.decode(bytes)
+      self.tables.add(description)
+      self.tables.setFailure(of: description.table, to: description.mirrorFailure, after: -1)
+    }
   }
 
-  /// The source's tables that are mirrored now.
+  /// The source's tables that are mirrored now, and have not failed.
   public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
     let current = try await tables.rows(
       "SELECT table_id FROM varve_canal_tables WHERE is_current = 1 ORDER BY table_name, table_id"
     ) { row throws(DatabaseError) in try row.take(UInt32.self) }
     var shapes: [SchemaShape.Table] = []
     for id in current {
-      if let mirror = try self.tables.mirror(id) { shapes.append(mirror.shape) }
+      if let mirror = try self.tables.mirror(id, at: .max) { shapes.append(mirror.shape) }
     }
     return shapes
   }
@@ -65,6 +68,9 @@ public struct CanalProjection: Projection {
 
   /// The description of a table's rows; nil if the tables have not applied it.
   public func description(of table: UInt32) -> Varve_Canal_V1_TableDescribed? { tables.description(table) }
+
+  /// The tables whose mirrors the store has refused.
+  public var failures: [TableFailure] { tables.failures }
 
   static func decode<Stored: Message>(_ bytes: ByteBuffer) throws(DatabaseError) -> Stored {
     do throws(ProtobufError) { return try Stored(serializedBytes: bytes.readable) } catch {
@@ -83,23 +89,34 @@ public struct CanalProjection: Projection {
   public func apply(
     _ event: CanalEvent, at position: EventPosition, to writer: TableWriter
   ) throws(DatabaseError) {
+    func mirror(_ id: UInt32) throws(DatabaseError) -> MirroredTable? {
+      try tables.mirror(id, at: position.offset)
+    }
     switch event {
     case .rowChanged(let event):
-      guard let table = try tables.mirror(event.table) else { return }
+      guard let table = try mirror(event.table) else { return }
       if event.destination != .snapshot {
         try table.apply(event, at: position, with: table.table, to: writer)
       }
       if event.destination != .table {
         try table.apply(event, at: position, with: table.snapshot, to: writer)
       }
-    case .tableDescribed(let event): try describe(event, in: writer)
-    case .tableTruncated(let event): try tables.mirror(event.table)?.truncate(in: writer)
+    case .tableDescribed(let event): try describe(event, at: position, in: writer)
+    case .tableTruncated(let event): try mirror(event.table)?.truncate(in: writer)
     case .tableDropped(let event):
-      try tables.mirror(event.table)?.drop(in: writer)
+      try tables.definition(event.table)?.drop(in: writer)
+      try retire(event.table, at: position, in: writer)
       tables.removeCurrent(event.table)
-      try writer.write("UPDATE varve_canal_tables SET is_current = 0 WHERE table_id = ?1", event.table)
-    case .tableSnapshotBegan(let event): try tables.mirror(event.table)?.beginSnapshot(in: writer)
-    case .tableSnapshotEnded(let event): try tables.mirror(event.table)?.endSnapshot(in: writer)
+    case .tableSnapshotBegan(let event):
+      let hasFailed = tables.endFailure(of: event.table, at: position.offset) != nil
+      guard let table = try tables.mirror(event.table, at: position.offset + 1) else { return }
+      if hasFailed {
+        // The failure may have left it with other columns, or missing.
+        try table.create(in: writer)
+        try store(event.table, failure: "", in: writer)
+      }
+      try table.beginSnapshot(in: writer)
+    case .tableSnapshotEnded(let event): try mirror(event.table)?.endSnapshot(in: writer)
     case .positionReached(let event): try store(event, at: position, in: writer)
     case .snapshotRequested(let event):
       try writer.write(
@@ -109,23 +126,75 @@ public struct CanalProjection: Projection {
     }
   }
 
+  /// Leaves a table that the store has refused as it is, until a snapshot reads it again. A replay on the same kind of store fails
+  /// at the same event, so that it gives the same tables.
+  public func isolate(
+    _ event: CanalEvent, at position: EventPosition, cause: String, in writer: TableWriter
+  ) throws(DatabaseError) -> Bool {
+    let id: UInt32
+    switch event {
+    case .rowChanged(let event): id = event.table
+    case .tableTruncated(let event): id = event.table
+    case .tableSnapshotBegan(let event): id = event.table
+    case .tableSnapshotEnded(let event): id = event.table
+    case .tableDescribed(let event):
+      id = event.table
+      try retire(event.replaces, at: position, in: writer)
+      try insert(event, in: writer)
+    default: return false
+    }
+    guard tables.description(id) != nil else { return false }
+    // Errors quote their statement, which names every column.
+    let cause = String(cause.prefix(400))
+    tables.setFailure(of: id, to: cause, after: position.offset)
+    try store(id, failure: cause, in: writer)
+    return true
+  }
+
   private func describe(
-    _ event: Varve_Canal_V1_TableDescribed, in writer: TableWriter
+    _ event: Varve_Canal_V1_TableDescribed, at position: EventPosition, in writer: TableWriter
   ) throws(DatabaseError) {
-    try tables.add(event)
-    let old = event.replaces == 0 ? nil : try tables.mirror(event.replaces)
-    if let table = try tables.mirror(event.table) {
+    tables.add(event)
+    let old = event.replaces == 0 ? nil : try tables.definition(event.replaces)
+    let failure = try retire(event.replaces, at: position, in: writer)
+    try insert(event, in: writer)
+    // The rows of a table that has failed are incomplete under its new description, too.
+    let inherited = tables.name(event.table).isEmpty ? "" : failure ?? ""
+    tables.setFailure(of: event.table, to: inherited, after: position.offset)
+    if !inherited.isEmpty {
+      if old?.name != tables.name(event.table) { try old?.drop(in: writer) }
+      try store(event.table, failure: inherited, in: writer)
+    } else if let table = try tables.mirror(event.table, at: position.offset) {
       if let old { try table.replace(old, in: writer) } else { try table.create(in: writer) }
     } else {
       try old?.drop(in: writer)
     }
-    try writer.write("UPDATE varve_canal_tables SET is_current = 0 WHERE table_id = ?1", event.replaces)
+  }
+
+  private func insert(_ event: Varve_Canal_V1_TableDescribed, in writer: TableWriter) throws(DatabaseError) {
     try writer.write(
       """
       INSERT INTO varve_canal_tables (table_id, database_name, table_name, mirror, is_current, description)
       VALUES (?1, ?2, ?3, ?4, 1, ?5)
-      """, event.table, event.database, event.name, try tables.mirror(event.table)?.name ?? "",
-      try Self.encode(event))
+      """, event.table, event.database, event.name, tables.name(event.table), try Self.encode(event))
+  }
+
+  /// Records that a description is no longer the current one, and returns the cause if its mirror had failed.
+  @discardableResult
+  private func retire(_ id: UInt32, at position: EventPosition, in writer: TableWriter) throws(DatabaseError)
+    -> String?
+  {
+    try writer.write("UPDATE varve_canal_tables SET is_current = 0 WHERE table_id = ?1", id)
+    guard let cause = tables.endFailure(of: id, at: position.offset) else { return nil }
+    try store(id, failure: "", in: writer)
+    return cause
+  }
+
+  private func store(_ id: UInt32, failure: String, in writer: TableWriter) throws(DatabaseError) {
+    guard var description = tables.description(id) else { return }
+    description.mirrorFailure = failure
+    try writer.write(
+      "UPDATE varve_canal_tables SET description = ?1 WHERE table_id = ?2", try Self.encode(description), id)
   }
 
   private func store(
@@ -139,73 +208,5 @@ public struct CanalProjection: Projection {
       """, event.file, Int64(bitPattern: event.offset), event.gtids, position.time,
       try Self.encode(event))
     try writer.write("DELETE FROM varve_canal_requests WHERE event_offset < ?1", event.requestsOffset)
-  }
-}
-
-/// The descriptions of tables by their numbers.
-final class DescribedTables: Sendable {
-  private final class Entry: Sendable {
-    let description: Varve_Canal_V1_TableDescribed
-    let mirror: MirroredTable?
-
-    init(
-      _ description: Varve_Canal_V1_TableDescribed, mirror: String, _ indexes: [IndexedTables.Index]
-    ) throws(DatabaseError) {
-      self.description = description
-      self.mirror = mirror.isEmpty ? nil : try MirroredTable(description.columns, name: mirror, indexes)
-    }
-  }
-
-  private struct State {
-    var entries: [UInt32: Entry] = [:]
-    /// The number of the latest description of each mirrored table.
-    var current: [String: UInt32] = [:]
-  }
-
-  /// Nil: the tables that the events name.
-  private let selected: IndexedTables?
-  private let state = LockedValue(State())
-
-  init(_ selected: IndexedTables?) { self.selected = selected }
-
-  func add(_ description: Varve_Canal_V1_TableDescribed) throws(DatabaseError) {
-    var mirror = description.mirror
-    if let selected {
-      // Only the first database with a table of that name counts.
-      let isForeign = state.withLock { state in
-        state.current[description.name].flatMap { state.entries[$0] }
-          .map { $0.description.database != description.database } ?? false
-      }
-      mirror = selected.indexes[description.name] == nil || isForeign ? "" : description.name
-    }
-    let entry = try Entry(description, mirror: mirror, selected?.indexes[mirror] ?? [])
-    state.withLock { state in
-      state.entries[description.table] = entry
-      if !mirror.isEmpty { state.current[mirror] = max(state.current[mirror] ?? 0, description.table) }
-    }
-  }
-
-  /// Nil for a table that is not mirrored.
-  func mirror(_ id: UInt32) throws(DatabaseError) -> MirroredTable? {
-    guard let entry = state.withLock({ $0.entries[id] }) else {
-      throw .inconsistent(reason: "table \(id) was never described")
-    }
-    return entry.mirror
-  }
-
-  func current(_ name: String) -> (id: UInt32, table: MirroredTable)? {
-    state.withLock { state in
-      guard let id = state.current[name], let table = state.entries[id]?.mirror else { return nil }
-      return (id, table)
-    }
-  }
-
-  /// Forgets that a dropped table is current.
-  func removeCurrent(_ id: UInt32) {
-    state.withLock { state in state.current = state.current.filter { $0.value != id } }
-  }
-
-  func description(_ id: UInt32) -> Varve_Canal_V1_TableDescribed? {
-    state.withLock { $0.entries[id]?.description }
   }
 }

@@ -15,10 +15,30 @@ final class MirroredTable: Sendable {
     let delete: DynamicSQL
   }
 
-  /// The column with the key of rows that have none in the source: the offset of their event.
-  private static let rowColumn = "varve_row"
+  /// An index besides the primary key.
+  struct Index: Equatable, Sendable {
+    let name: String
+    /// Named as in the source.
+    let columns: [IndexedTables.Column]
+  }
+
+  /// A column in the store. A decimal with many digits has two: the number, and then its exact text.
+  private struct Field: Equatable, Sendable {
+    let name: String
+    /// The index of the source's column.
+    let source: Int
+    let type: String
+    let isDecimal: Bool
+
+    var quoted: String { DynamicSQL.quoted(name) }
+    /// True for a decimal of which SQLite loses digits.
+    var isRounded: Bool { type == "DECIMAL" }
+
+    func parameter(_ number: Int) -> String { isDecimal ? "CAST(?\(number) AS DECIMAL)" : "?\(number)" }
+  }
 
   let name: String
+  /// The columns in the source.
   let columns: [Varve_Canal_V1_Column]
   /// The indexes of the key's columns, in key order.
   let key: [Int]
@@ -27,69 +47,103 @@ final class MirroredTable: Sendable {
   /// The names for statements.
   let quotedName: String
   let quotedColumns: [String]
+  private let fields: [Field]
+  /// The fields that identify a row: those of the key, or without one all that are exact.
+  private let identifying: [Field]
+  /// The column with the key of rows that have none in the source: the offset of their event.
+  private let rowColumn: String
   /// Statements that update some columns of a row, by the indexes of these columns.
   private let updates = LockedValue<[[UInt32]: DynamicSQL]>([:])
-  private let indexes: [IndexedTables.Index]
+  private let indexes: [Index]
 
+  /// - Parameter stored: the columns in the store.
   init(
-    _ columns: [Varve_Canal_V1_Column], name: String, _ indexes: [IndexedTables.Index]
+    _ columns: [Varve_Canal_V1_Column], name: String, stored: [Varve_Canal_V1_MirrorColumn],
+    _ indexes: [Index]
   ) throws(DatabaseError) {
+    let fields = try stored.map { stored throws(DatabaseError) in try Self.field(stored, of: columns) }
+    let exact = Dictionary(fields.map { ($0.source, $0) }) { _, last in last }
+    guard exact.count == columns.count else {
+      throw .inconsistent(reason: "\(name) does not store all of its columns")
+    }
     self.name = name
     self.columns = columns
+    self.fields = fields
     // A source of another version may lack a column.
     self.indexes = indexes.filter {
       $0.columns.allSatisfy { index in columns.contains { $0.name == index.name } }
     }
-    quotedName = Self.quoted(name)
-    quotedColumns = columns.map { Self.quoted($0.name) }
+    quotedName = DynamicSQL.quoted(name)
+    quotedColumns = columns.indices.compactMap { exact[$0]?.quoted }
     key = columns.indices.filter { columns[$0].keyPosition > 0 }
       .sorted { columns[$0].keyPosition < columns[$1].keyPosition }
-    table = try Self.statements(name, columns, key)
-    snapshot = try Self.statements(Self.snapshotName(name), columns, key)
+    identifying = (key.isEmpty ? Array(columns.indices) : key).compactMap { exact[$0] }
+    rowColumn = MirrorLayout.rowColumn(beside: fields.map(\.name))
+    let row = key.isEmpty ? rowColumn : nil
+    table = try Self.statements(name, fields, identifying, rowColumn: row)
+    snapshot = try Self.statements(Self.snapshotName(name), fields, identifying, rowColumn: row)
+  }
+
+  private static func field(
+    _ stored: Varve_Canal_V1_MirrorColumn, of columns: [Varve_Canal_V1_Column]
+  ) throws(DatabaseError) -> Field {
+    let source = Int(stored.source)
+    guard columns.indices.contains(source) else {
+      throw .inconsistent(reason: "\(stored.name) has no source")
+    }
+    let column = columns[source]
+    let number =
+      MirrorLayout.isExactAsNumber(column) ? "DECIMAL(\(column.size), \(column.decimals))" : "DECIMAL"
+    return Field(
+      name: stored.name, source: source, type: stored.isNumber ? number : type(of: column),
+      isDecimal: stored.isNumber)
   }
 
   static func snapshotName(_ name: String) -> String { "varve_new_\(name)" }
-  static func formerName(_ name: String) -> String { "varve_old_\(name)" }
+  private static func formerName(_ name: String) -> String { "varve_old_\(name)" }
 
-  static func quoted(_ name: String) -> String {
-    "\"" + name.split(separator: "\"", omittingEmptySubsequences: false).joined(separator: "\"\"") + "\""
+  static func quoted(_ name: String) -> String { DynamicSQL.quoted(name) }
+
+  private static func list(_ fields: [Field]) -> String { fields.map(\.quoted).joined(separator: ", ") }
+
+  /// Compares each field with a parameter, or assigns it.
+  private static func terms(_ fields: [Field], _ operation: String = "=", from first: Int = 1) -> [String] {
+    fields.enumerated().map { "\($1.quoted) \(operation) \($1.parameter(first + $0))" }
   }
 
-  private static func list(_ columns: some Sequence<Varve_Canal_V1_Column>) -> String {
-    columns.map { quoted($0.name) }.joined(separator: ", ")
+  /// Joins conditions as a balanced tree, because SQLite limits the depth of expressions.
+  private static func all(_ conditions: ArraySlice<String>) -> String {
+    if conditions.count <= 16 { return conditions.joined(separator: " AND ") }
+    let half = conditions.count / 2
+    return "(\(all(conditions.prefix(half)))) AND (\(all(conditions.dropFirst(half))))"
   }
 
   // MARK: Rows
 
+  /// - Parameter rowColumn: nil for a table with a key.
   private static func statements(
-    _ name: String, _ columns: [Varve_Canal_V1_Column], _ key: [Int]
+    _ name: String, _ fields: [Field], _ identifying: [Field], rowColumn: String?
   ) throws(DatabaseError) -> Statements {
     let table = quoted(name)
-    let parameters = columns.indices.map { "?\($0 + 1)" }.joined(separator: ", ")
-    if key.isEmpty {
+    let parameters = fields.enumerated().map { $1.parameter($0 + 1) }.joined(separator: ", ")
+    if let rowColumn {
       // One of the equal rows is removed, as by the source.
-      let equal = columns.enumerated().map { "\(quoted($1.name)) IS NOT DISTINCT FROM ?\($0 + 1)" }
-        .joined(separator: " AND ")
+      let equal = all(terms(identifying, "IS NOT DISTINCT FROM")[...])
       return Statements(
         insert: try DynamicSQL(
-          "INSERT INTO \(table) (\(list(columns)), \(rowColumn)) VALUES (\(parameters), ?\(columns.count + 1))"
-        ),
+          "INSERT INTO \(table) (\(list(fields)), \(rowColumn)) VALUES (\(parameters), ?\(fields.count + 1))"),
         upsert: nil,
         delete: try DynamicSQL(
           "DELETE FROM \(table) WHERE \(rowColumn) = (SELECT min(\(rowColumn)) FROM \(table) WHERE \(equal))")
       )
     }
-    let insert = "INSERT INTO \(table) (\(list(columns))) VALUES (\(parameters))"
-    let others = columns.indices.filter { !key.contains($0) }.map { quoted(columns[$0].name) }
-    let conflict =
-      others.isEmpty
-      ? "NOTHING" : "UPDATE SET " + others.map { "\($0) = excluded.\($0)" }.joined(separator: ", ")
-    let condition = key.enumerated().map { "\(quoted(columns[$1].name)) = ?\($0 + 1)" }.joined(
-      separator: " AND ")
+    let insert = "INSERT INTO \(table) (\(list(fields))) VALUES (\(parameters))"
+    let others = fields.filter { !identifying.contains($0) }.map { "\($0.quoted) = excluded.\($0.quoted)" }
+    let conflict = others.isEmpty ? "NOTHING" : "UPDATE SET " + others.joined(separator: ", ")
     return Statements(
       insert: try DynamicSQL(insert),
-      upsert: try DynamicSQL("\(insert) ON CONFLICT (\(list(key.map { columns[$0] }))) DO \(conflict)"),
-      delete: try DynamicSQL("DELETE FROM \(table) WHERE \(condition)"))
+      upsert: try DynamicSQL("\(insert) ON CONFLICT (\(list(identifying))) DO \(conflict)"),
+      delete: try DynamicSQL("DELETE FROM \(table) WHERE \(all(terms(identifying)[...]))"))
   }
 
   /// Applies a change to the rows.
@@ -98,43 +152,43 @@ final class MirroredTable: Sendable {
     to tables: TableWriter
   ) throws(DatabaseError) {
     if !event.changedColumns.isEmpty && !key.isEmpty {
-      let row = try values(event.after)
-      let changed = event.changedColumns.map { row[Int($0)] }
-      return try tables.write(try update(event.changedColumns), changed + key.map { row[$0] })
+      let changed = fields.filter { event.changedColumns.contains(UInt32($0.source)) }
+      return try tables.write(
+        try update(changed, of: event.changedColumns),
+        try values(changed + identifying, in: try row(event.after)))
     }
-    let before = event.before.isEmpty ? nil : try values(event.before)
-    let after = event.after.isEmpty ? nil : try values(event.after)
+    let before = event.before.isEmpty ? nil : try row(event.before)
+    let after = event.after.isEmpty ? nil : try row(event.after)
     guard let upsert = statements.upsert else {
-      if let before { try tables.write(statements.delete, before) }
-      if let after { try tables.write(statements.insert, after + [.integer(position.offset)]) }
+      if let before { try tables.write(statements.delete, try values(identifying, in: before)) }
+      if let after {
+        try tables.write(statements.insert, try values(fields, in: after) + [.integer(position.offset)])
+      }
       return
     }
-    if let before {
-      let old = key.map { before[$0] }
-      if after.map({ after in key.map { after[$0] } }) != old { try tables.write(statements.delete, old) }
+    if let before, after.map({ after in key.contains { after[$0].sqlValue != before[$0].sqlValue } }) ?? true
+    {
+      try tables.write(statements.delete, try values(identifying, in: before))
     }
-    if let after { try tables.write(upsert, after) }
+    if let after { try tables.write(upsert, try values(fields, in: after)) }
   }
 
   /// The statement that updates some columns of a row. Indexes on other columns stay as they are.
-  private func update(_ changed: [UInt32]) throws(DatabaseError) -> DynamicSQL {
-    if let known = updates.withLock({ $0[changed] }) { return known }
-    guard changed.allSatisfy({ columns.indices.contains(Int($0)) }) else {
-      throw .inconsistent(reason: "a change of column \(changed.max() ?? 0) of \(name)")
-    }
-    func list(_ indexes: some Collection<Int>, from first: Int, by separator: String) -> String {
-      indexes.enumerated().map { "\(quotedColumns[$1]) = ?\(first + $0)" }.joined(separator: separator)
+  private func update(_ changed: [Field], of sources: [UInt32]) throws(DatabaseError) -> DynamicSQL {
+    if let known = updates.withLock({ $0[sources] }) { return known }
+    guard sources.allSatisfy({ columns.indices.contains(Int($0)) }) else {
+      throw .inconsistent(reason: "a change of column \(sources.max() ?? 0) of \(name)")
     }
     let sql = try DynamicSQL(
       """
-      UPDATE \(quotedName) SET \(list(changed.map { Int($0) }, from: 1, by: ", ")) \
-      WHERE \(list(key, from: changed.count + 1, by: " AND "))
+      UPDATE \(quotedName) SET \(Self.terms(changed).joined(separator: ", ")) \
+      WHERE \(Self.all(Self.terms(identifying, from: changed.count + 1)[...]))
       """)
-    updates.withLock { $0[changed] = sql }
+    updates.withLock { $0[sources] = sql }
     return sql
   }
 
-  private func values(_ image: ByteBuffer) throws(DatabaseError) -> [SQLValue] {
+  private func row(_ image: ByteBuffer) throws(DatabaseError) -> [ColumnValue] {
     let values: [ColumnValue]
     do { values = try RowImage.values(image) } catch {
       throw .inconsistent(reason: "a row of \(name): \(error)")
@@ -142,7 +196,20 @@ final class MirroredTable: Sendable {
     guard values.count == columns.count else {
       throw .inconsistent(reason: "a row of \(name) has \(values.count) values for \(columns.count) columns")
     }
-    return values.map(\.sqlValue)
+    return values
+  }
+
+  private func values(_ fields: [Field], in row: [ColumnValue]) throws(DatabaseError) -> [SQLValue] {
+    try fields.map { field throws(DatabaseError) in
+      // Swift finds the nearest floating-point number, which SQLite does not always.
+      guard field.isDecimal, !field.isRounded, case .text(let digits) = row[field.source] else {
+        return row[field.source].sqlValue
+      }
+      guard let number = Double(digits) else {
+        throw .inconsistent(reason: "a value of \(name).\(field.name) is not a decimal")
+      }
+      return .real(number)
+    }
   }
 
   // MARK: Tables
@@ -158,17 +225,15 @@ final class MirroredTable: Sendable {
   }
 
   private func create(_ name: String, in tables: TableWriter) throws(DatabaseError) {
-    try tables.write(try DynamicSQL("DROP TABLE IF EXISTS \(Self.quoted(name))"))
-    var parts = columns.enumerated().map { index, column in
-      "\(Self.quoted(column.name)) \(Self.type(of: column))\(key.contains(index) ? " NOT NULL" : "")"
-    }
+    try Self.drop(name, in: tables)
+    var parts = fields.map { "\($0.quoted) \($0.type)\(key.contains($0.source) ? " NOT NULL" : "")" }
     if key.isEmpty {
-      parts.append("\(Self.rowColumn) INTEGER NOT NULL, PRIMARY KEY (\(Self.rowColumn))")
+      parts.append("\(rowColumn) INTEGER NOT NULL, PRIMARY KEY (\(rowColumn))")
     } else {
-      parts.append("PRIMARY KEY (\(Self.list(key.map { columns[$0] })))")
+      parts.append("PRIMARY KEY (\(Self.list(identifying)))")
     }
     // Without row ids, SQLite keeps most of a large row on another page. With them, an integer key is the row id.
-    let hasRowID = key.isEmpty || key.count == 1 && Self.type(of: columns[key[0]]) == "INTEGER"
+    let hasRowID = key.isEmpty || key.count == 1 && identifying[0].type == "INTEGER"
     try tables.write(
       try DynamicSQL(
         """
@@ -177,18 +242,28 @@ final class MirroredTable: Sendable {
         """))
   }
 
+  private static func drop(_ name: String, in tables: TableWriter) throws(DatabaseError) {
+    try tables.write(try DynamicSQL("DROP TABLE IF EXISTS \(quoted(name))"))
+  }
+
+  private func dropIndexes(in tables: TableWriter) throws(DatabaseError) {
+    for index in indexes {
+      try tables.write(try DynamicSQL("DROP INDEX IF EXISTS \(Self.quoted(index.name))"))
+    }
+  }
+
   /// Creates the indexes of the table, which has just got its name.
   private func createIndexes(in tables: TableWriter) throws(DatabaseError) {
-    for (number, index) in indexes.enumerated() {
-      let name = Self.quoted("varve_index_\(number)_\(name)")
-      let columns = index.columns.map { column in
-        column.ignoresCase ? "lower(\(Self.quoted(column.name)))" : Self.quoted(column.name)
+    // A former table of another name may still have them.
+    try dropIndexes(in: tables)
+    for index in indexes {
+      let parts = index.columns.compactMap { column in
+        fields.first { columns[$0.source].name == column.name }
+          .map { column.ignoresCase ? "lower(\($0.quoted))" : $0.quoted }
       }
-      // A former table of another name may still have it.
-      try tables.write(try DynamicSQL("DROP INDEX IF EXISTS \(name)"))
       try tables.write(
         try DynamicSQL(
-          "CREATE INDEX \(name) ON \(Self.quoted(self.name)) (\(columns.joined(separator: ", ")))"))
+          "CREATE INDEX \(Self.quoted(index.name)) ON \(quotedName) (\(parts.joined(separator: ", ")))"))
     }
   }
 
@@ -197,48 +272,65 @@ final class MirroredTable: Sendable {
     try createIndexes(in: tables)
   }
 
-  /// Replaces a table by one with other columns, and keeps the values of those that both have.
+  /// Replaces a table by one with another name or other columns, and keeps the values of those that both have.
   func replace(_ old: MirroredTable, in tables: TableWriter) throws(DatabaseError) {
-    if old.name != name { try rename(old.name, to: name, in: tables) }
-    if hasSameColumns(as: old) { return }
-    let former = Self.formerName(name)
-    try rename(name, to: former, in: tables)
-    try create(name, in: tables)
-    let common = columns.filter { column in
-      old.columns.contains { $0.name == column.name && Self.isKept($0, as: column) }
+    let isSame = fields == old.fields && key == old.key
+    if old.name == name && isSame && old.indexes == indexes { return }
+    try old.dropIndexes(in: tables)
+    if old.name != name { try Self.drop(Self.snapshotName(old.name), in: tables) }
+    if old.name != name || !isSame {
+      // For the store, both names may be the same.
+      let former = Self.formerName(name)
+      try rename(old.name, to: former, in: tables)
+      if isSame {
+        try rename(former, to: name, in: tables)
+      } else {
+        try create(name, in: tables)
+        try copy(from: former, of: old, in: tables)
+        try Self.drop(former, in: tables)
+      }
     }
-    let names = Set(common.map(\.name))
-    // Without the whole key, the rows come with the snapshot that follows such a change.
-    if key.allSatisfy({ names.contains(columns[$0].name) }) && key.isEmpty == old.key.isEmpty {
-      let row = key.isEmpty ? ", \(Self.rowColumn)" : ""
-      let values = common.map { "CAST(\(Self.quoted($0.name)) AS \(Self.type(of: $0)))" }.joined(
-        separator: ", ")
-      try tables.write(
-        try DynamicSQL(
-          """
-          INSERT INTO \(Self.quoted(name)) (\(Self.list(common))\(row)) SELECT \(values)\(row) \
-          FROM \(Self.quoted(former)) WHERE 1 = 1 ON CONFLICT DO NOTHING
-          """))
-    }
-    try tables.write(try DynamicSQL("DROP TABLE \(Self.quoted(former))"))
     try createIndexes(in: tables)
   }
 
+  private func copy(from former: String, of old: MirroredTable, in tables: TableWriter) throws(DatabaseError)
+  {
+    let exact = Dictionary(old.fields.map { (old.columns[$0.source].name, $0) }) { _, last in last }
+    var (common, values): ([Field], [String]) = ([], [])
+    var conditions = ["1 = 1"]
+    for field in fields {
+      guard let source = exact[columns[field.source].name], Self.isKept(old.columns[source.source], as: field)
+      else {
+        continue
+      }
+      common.append(field)
+      values.append("CAST(\(source.quoted) AS \(field.type))")
+      if key.contains(field.source) { conditions.append("\(source.quoted) IS NOT NULL") }
+    }
+    // Without the whole key, or any value, the rows come with the snapshot that follows such a change.
+    guard !common.isEmpty, key.isEmpty == old.key.isEmpty,
+      fields.allSatisfy({ !key.contains($0.source) || common.contains($0) })
+    else { return }
+    let (row, oldRow) = key.isEmpty ? (", \(rowColumn)", ", \(old.rowColumn)") : ("", "")
+    try tables.write(
+      try DynamicSQL(
+        """
+        INSERT INTO \(quotedName) (\(Self.list(common))\(row)) SELECT \(values.joined(separator: ", "))\(oldRow) \
+        FROM \(Self.quoted(former)) WHERE \(Self.all(conditions[...])) ON CONFLICT DO NOTHING
+        """))
+  }
+
   /// True if the values of a column are also valid for its new type.
-  private static func isKept(_ old: Varve_Canal_V1_Column, as new: Varve_Canal_V1_Column) -> Bool {
-    switch (type(of: old), type(of: new)) {
-    case ("INTEGER", "REAL"), ("INTEGER", "TEXT"), ("REAL", "TEXT"): true
-    case (let old, let new): old == new
+  private static func isKept(_ old: Varve_Canal_V1_Column, as new: Field) -> Bool {
+    if new.isDecimal { return old.type == "decimal" }
+    switch (type(of: old), new.type) {
+    case ("INTEGER", "REAL"), ("INTEGER", "TEXT"), ("REAL", "TEXT"): return true
+    case (let old, let new): return old == new
     }
   }
 
-  func hasSameColumns(as other: MirroredTable) -> Bool {
-    key == other.key
-      && columns.map { [$0.name, Self.type(of: $0)] } == other.columns.map { [$0.name, Self.type(of: $0)] }
-  }
-
   private func rename(_ old: String, to new: String, in tables: TableWriter) throws(DatabaseError) {
-    try tables.write(try DynamicSQL("DROP TABLE IF EXISTS \(Self.quoted(new))"))
+    try Self.drop(new, in: tables)
     try tables.write(try DynamicSQL("ALTER TABLE \(Self.quoted(old)) RENAME TO \(Self.quoted(new))"))
   }
 
@@ -256,14 +348,15 @@ final class MirroredTable: Sendable {
   }
 
   func drop(in tables: TableWriter) throws(DatabaseError) {
-    try tables.write(try DynamicSQL("DROP TABLE IF EXISTS \(Self.quoted(name))"))
-    try tables.write(try DynamicSQL("DROP TABLE IF EXISTS \(Self.quoted(Self.snapshotName(name)))"))
+    try Self.drop(name, in: tables)
+    try Self.drop(Self.snapshotName(name), in: tables)
   }
 
-  /// The table's shape, for comparisons with a replay.
+  /// The table's shape, for comparisons with a replay. A decimal with many digits is compared by its exact text.
   var shape: SchemaShape.Table {
     SchemaShape.Table(
-      name: name, columns: columns.map(\.name) + (key.isEmpty ? [Self.rowColumn] : []),
-      key: key.isEmpty ? [Self.rowColumn] : key.map { columns[$0].name })
+      name: name, columns: fields.filter { !$0.isRounded }.map(\.name) + (key.isEmpty ? [rowColumn] : []),
+      key: key.isEmpty ? [rowColumn] : identifying.map(\.name),
+      decimals: Set(fields.filter(\.isDecimal).map(\.name)))
   }
 }

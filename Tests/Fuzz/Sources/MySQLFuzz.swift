@@ -21,15 +21,17 @@ let binlogFuzz = FuzzTarget(name: "binlog") { bytes in
       rest.consume(event.count)
       try decoder.add(event)
       while let decoded = try decoder.next() {
-        guard case .rows(let rows) = decoded else { continue }
-        try rows.forEach(into: &images, orThrow: { $0 }) { sizes, images throws(MySQLError) in
+        guard case .rows(var rows) = decoded else { continue }
+        let columns = rows.table.columns.count
+        try rows.consume(into: &images, orThrow: { $0 }) { sizes, images throws(MySQLError) in
           for (start, count) in [(0, sizes.beforeBytes), (sizes.beforeBytes, sizes.afterBytes)]
           where count > 0 {
             let image = ByteBuffer(
               copying: UnsafeRawBufferPointer(rebasing: images.bytes[start..<start + count]))
             let values = try? RowImage.values(image)
-            law(values?.count == rows.table.columns.count, "a row has \(values?.count ?? -1) values")
+            law(values?.count == columns, "a row has \(values?.count ?? -1) values")
           }
+          return true
         }
       }
     }

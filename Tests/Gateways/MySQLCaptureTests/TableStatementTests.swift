@@ -33,6 +33,11 @@ import Testing
     ("XA ROLLBACK X'31',X'',1", .finishXA(isCommitted: false)), ("GRANT SELECT ON *.* TO u", .other),
     ("", .other),
     ("CREATE TABLE", .other), ("DROP TABLE", .other), ("SAVEPOINT a", .other),
+    (
+      "CREATE UNIQUE INDEX `on` USING BTREE ON t (a)", .alter(table("t"), renamedTo: nil, replacesRows: false)
+    ),
+    ("DROP INDEX i ON shop.t", .alter(table("t", in: "shop"), renamedTo: nil, replacesRows: false)),
+    ("TRUNCATE a€", .truncate(table("a€"))),
   ]
 
   @Test(arguments: cases.indices) func findsTables(_ index: Int) {

@@ -39,6 +39,15 @@ import Testing
     ]
     + [UInt8](repeating: 0, count: 10) + Array("123456789012".utf8) + [0]
 
+  /// A login that succeeds, and the packets in response to a query.
+  private static func result(_ packets: [UInt8]...) -> String {
+    packet(0, greeting + Array("mysql_native_password\0".utf8)) + packet(2, [0, 0, 0, 0, 0, 0, 0])
+      + packets.enumerated().map { packet($0 + 1, $1) }.joined()
+  }
+
+  private static let end: [UInt8] = [0xfe, 0, 0, 0, 0]
+  private static let column: [UInt8] = [0, 0, 0, 0, 1, 0x61]
+
   static let cases: [(name: String, response: String, error: String)] = [
     ("nothing", "", "network"), ("a length without its bytes", "ffff0f00", "network"),
     ("a length above the limit", "ffffff00*", "the server sent a packet of more than"),
@@ -54,6 +63,17 @@ import Testing
       "the server sent a packet of more than"
     ),
     ("refused", packet(0, [0xff, 0x10, 0x04] + Array("Too many connections".utf8)), "error 1040"),
+    ("no columns", result([0], end, [], end), "a result with 0 columns"),
+    ("2^62 columns", result([254, 0, 0, 0, 0, 0, 0, 0, 0x40]), "a result with 4611686018427387904 columns"),
+    ("fewer columns than requested", result([1], column, end, [1, 0x31], end), "1 columns in response"),
+    (
+      "a long name", result([1], [0, 0, 0, 0, 252, 0, 8] + [UInt8](repeating: 0x61, count: 2048)),
+      "a name of 2048 bytes"
+    ),
+    (
+      "a value of 2^62 bytes", result([1], column, end, [254, 0, 0, 0, 0, 0, 0, 0, 0x40], end),
+      "ends too early"
+    ),
   ]
 
   @Test func failsWithErrors() async throws {
@@ -71,7 +91,8 @@ import Testing
         var settings = MySQLSettings(port: port, user: "root")
         settings.connectTimeout = .seconds(20)
         do throws(MySQLError) {
-          _ = try await MySQLConnection(settings, on: loop)
+          var connection = try await MySQLConnection(settings, on: loop)
+          _ = try await connection.variables(["log_bin"])
           return "connected"
         } catch {
           return "\(error)"

@@ -149,15 +149,17 @@ extension MySQLConnection {
       try decoder.add(try Self.event(in: try await receivePacket(), acknowledges: false).event)
       while let event = try decoder.next() {
         switch event {
-        case .rows(let changed):
+        case .unreadableRows(_, let error): throw error
+        case .rows(var changed):
           let table = changed.table
           if columns[table.name] == nil, let known = tables.first(where: { $0.name == table.name }) {
             table.refine(known.columns)
           }
           columns[table.name] = table.columns
-          try changed.forEach(into: &images, orThrow: { $0 }) { row, images throws(MySQLError) in
-            rows[changed.table.name, default: []].append(
+          try changed.consume(into: &images, orThrow: { $0 }) { row, images throws(MySQLError) in
+            rows[table.name, default: []].append(
               ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: images.bytes.dropFirst(row.beforeBytes))))
+            return true
           }
         default: break
         }

@@ -63,6 +63,55 @@ import Testing
     )
   }
 
+  @Test func eachTableHasALegalTopicOfItsOwn() throws {
+    let long = String(repeating: "x", count: 64)
+    let names = [
+      ("shop", "a-b.c_D"), ("shop", "用户"), ("shop", "订单"), ("shop", "__"), ("a.b", "c"), ("a", "b.c"),
+      ("a_b", "c"),
+      (long, long + "1"), (long, long + "2"),
+    ]
+    let prefix = String(repeating: "p", count: 200)
+    let topics = try names.map { database, name in
+      var table = Varve_Canal_V1_TableDescribed()
+      (table.database, table.name) = (database, name)
+      return try TopicName(DebeziumEncoder(topicPrefix: prefix).topic(of: table)).text
+    }
+    #expect(Set(topics).count == names.count)
+    #expect(topics[0] == "\(prefix).shop.a-b.c_D")
+    #expect(topics[1].hasPrefix("\(prefix).shop.__-"))
+  }
+
+  @Test func valuesThatNoServerHasAreWritten() throws {
+    let huge = "9223372036854775807"
+    let row: [ColumnValue] = [
+      .real(.nan), .real(-.infinity), .text("1 + 1"), .text("\(huge)-01-01"),
+      .text("2000-01-01 \(huge):00:00"),
+    ]
+    var transaction = Varve_Canal_V1_TransactionBegan()
+    transaction.timeUs = .max
+    let change = CapturedChange(
+      change(before: [], after: row).event, of: Self.table, in: transaction,
+      at: EventPosition(partition: 0, offset: 5, time: .max))
+    let messages = try DebeziumEncoder(topicPrefix: "p").messages(for: change, now: 0)
+    let value = try #require(messages.last?.value.flatMap { String(validating: $0) })
+    #expect(
+      value.contains(#""after":{"uid":"NaN","username":"-Infinity","score":"Cw==","day":null,"at":null}"#))
+  }
+
+  @Test(arguments: [
+    #""name":"io.debezium.time.Timestamp"}]}]},"payload":{"after":{"a":9223372036854775807}"#,
+    #""name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"4294967295"}}]}]},"payload":{"after":{"a":"AA=="}"#,
+  ])
+  func valuesOutOfRangeAreRefused(_ middle: String) throws {
+    let message =
+      #"{"schema":{"fields":[{"field":"after","fields":[{"field":"a",\#(middle),"op":"c","#
+      + #""source":{"db":"d","table":"t","ts_ms":9223372036854775807}}}"#
+    let change = try #require(try DebeziumChange(key: nil, value: ByteBuffer(message)))
+    #expect(throws: DebeziumChange.Failure.self) {
+      try change.event(table: 1, columns: change.columns(after: []))
+    }
+  }
+
   @Test func splitsChangedKeys() throws {
     var after = Self.row
     after[0] = .integer(2)

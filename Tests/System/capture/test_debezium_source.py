@@ -32,7 +32,9 @@ def server_rows(server, table):
     with server.connect(database="shop") as connection, connection.cursor() as cursor:
         cursor.execute(f"SELECT * FROM {table} ORDER BY id")
         names = [column[0] for column in cursor.description]
-        return [[convert(name, value) for name, value in zip(names, row)] for row in cursor.fetchall()]
+        # The mirror has the exact digits of a long decimal in a further column.
+        exact = [index for index, name in enumerate(names) if name == "de"]
+        return [[*map(convert, names, row), *(row[index] for index in exact)] for row in cursor.fetchall()]
 
 
 def convert(name, value):
@@ -41,7 +43,7 @@ def convert(name, value):
     if name in ("b1", "b3"):
         return str(int.from_bytes(value if isinstance(value, bytes) else value.encode("latin1"), "big"))
     # Debezium sends JSON without spaces.
-    return float(value) if name == "db" else value.replace(": ", ":") if name == "js" else value
+    return float(value) if name in ("db", "de") else value.replace(": ", ":") if name == "js" else value
 
 
 def node_rows(node, table):

@@ -113,7 +113,7 @@ def comparable(kind, left):
     if kind in ("tinyint", "smallint", "mediumint", "int", "bigint", "year"):
         number = int(left)
         return number - 2**64 if number >= 2**63 else number
-    if kind in ("double", "float"):
+    if kind in ("double", "float", "decimal"):
         return float(left)
     if kind == "bit":
         return int.from_bytes(left, "big")

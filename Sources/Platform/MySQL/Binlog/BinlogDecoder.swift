@@ -6,6 +6,8 @@ public enum BinlogEvent: Sendable {
   case transaction(GTIDEvent)
   case statement(QueryEvent)
   case rows(BinlogRows)
+  /// Changes of a table that cannot be decoded. Later events can.
+  case unreadableRows(BinlogTable, MySQLError)
   /// The end of a transaction.
   case committed
   /// The end of an XA transaction, whose outcome a later statement decides.
@@ -16,6 +18,9 @@ public enum BinlogEvent: Sendable {
 
 /// A decoder of the binlog as a server sends it: packets in, events out. It neither reads nor waits.
 public final class BinlogDecoder {
+  /// Descriptions of tables are forgotten between transactions when they take this much. One transaction may add as much again.
+  private static let describedBytesMaximum = 8 << 20
+
   /// Selects tables by database and name. Changes of others are not decoded.
   private let selects: (String, String) -> Bool
   private let characterSets: [Int: String]
@@ -32,10 +37,12 @@ public final class BinlogDecoder {
   /// The events of the packet that is being decoded.
   private var pending: (any EventSequence)?
   private var hasChecksums = false
+  private var isMariaDB = false
   /// Tables by the ids that the events with rows use.
   private var tables: [UInt64: BinlogTable] = [:]
   /// The last description of each table: servers repeat them with each statement.
   private var descriptions: [String: BinlogTable] = [:]
+  private var describedBytes = 0
 
   /// - Parameters:
   ///   - position: from which the server sends.
@@ -75,10 +82,23 @@ public final class BinlogDecoder {
       var reader = WireReader(bytes)
       return try BinlogEventHeader(&reader)
     }
-    guard header.size == event.count else {
+    let isTruncated = header.size > event.count && header.size > MySQLLimits.packetBytesMaximum - 4
+    guard header.size == event.count || isTruncated else {
       throw .malformed("an event of \(event.count) bytes whose header says \(header.size)")
     }
-    if header.type == .formatDescription { hasChecksums = try Self.checksums(in: event) }
+    if isTruncated {
+      if !isNested { try advance(header) }
+      return try skip(event, header)
+    }
+    if isNested && header.type == .transactionPayload {
+      throw .malformed("a compressed transaction within another one")
+    }
+    if header.type == .formatDescription {
+      hasChecksums = try Self.checksums(in: event)
+      isMariaDB = event.slice(from: BinlogEventHeader.byteCount + 2, count: 50).withReadableBytes {
+        String(mysql: $0).contains("MariaDB")
+      }
+    }
     // The first event names the file, before the server has said whether events have checksums.
     let isChecked = !isNested && (header.type == .rotate ? Self.isChecksumValid(event) : hasChecksums)
     if isChecked && !Self.isChecksumValid(event) {
@@ -90,7 +110,21 @@ public final class BinlogDecoder {
     let body = event.slice(
       from: BinlogEventHeader.byteCount,
       count: event.count - BinlogEventHeader.byteCount - (isChecked ? 4 : 0))
-    return try decode(body, header)
+    let decoded = try decode(body, header)
+    if case .transaction? = decoded, describedBytes > Self.describedBytesMaximum {
+      (tables, descriptions, describedBytes) = ([:], [:], 0)
+    }
+    return decoded
+  }
+
+  /// Skips an event of which only the beginning was kept. That is possible for rows, and for events without changes.
+  private func skip(_ event: ByteBuffer, _ header: BinlogEventHeader) throws(MySQLError) -> BinlogEvent? {
+    guard let type = header.type else { return nil }
+    let error = MySQLError.packetTooLarge(bytesMaximum: MySQLLimits.packetBytesMaximum)
+    guard type.hasRows else { throw error }
+    var body = event
+    body.consume(BinlogEventHeader.byteCount)
+    return try table(ofRows: body).map { .unreadableRows($0, error) }
   }
 
   private func advance(_ header: BinlogEventHeader) throws(MySQLError) {
@@ -163,10 +197,12 @@ public final class BinlogDecoder {
     case .startEncryption, .formatDescription, .previousGTIDs, .mariaDBGTIDList, .heartbeat, .heartbeatV2,
       nil:
       return nil
-    case .writeRows, .writeRowsV1, .updateRows, .updateRowsV1, .deleteRows, .deleteRowsV1, .partialUpdateRows,
-      .writeRowsCompressed, .writeRowsCompressedV1, .updateRowsCompressed, .updateRowsCompressedV1,
-      .deleteRowsCompressed, .deleteRowsCompressedV1:
-      return try rows(body, header)
+    case let type?:
+      precondition(type.hasRows, "all other types are handled above")
+      guard let table = try table(ofRows: body) else { return nil }
+      do throws(MySQLError) { return .rows(try BinlogRows(body, type, of: table)) } catch {
+        return .unreadableRows(table, error)
+      }
     }
   }
 
@@ -178,16 +214,22 @@ public final class BinlogDecoder {
     let description = body.slice(from: 8, count: body.count - 8)
     // Servers repeat the description with each statement.
     if tables[id]?.description == description { return }
+    describedBytes += description.count + 64
+    guard describedBytes <= 2 * Self.describedBytesMaximum else {
+      throw .unsupported("a transaction with \(describedBytes) bytes of table definitions")
+    }
     let names = try body.withReadableBytes { bytes throws(MySQLError) in try TableMap.names(in: bytes) }
     let key = "\(names.database).\(names.table)"
     if let known = descriptions[key], known.description == description {
       tables[id] = known
       return
     }
-    var map: TableMap?
+    var map: Result<TableMap, MySQLError>?
     if selects(names.database, names.table) {
-      map = try body.withReadableBytes { bytes throws(MySQLError) in
-        try TableMap(parsing: bytes, characterSets: characterSets)
+      map = body.withReadableBytes { bytes in
+        Result { () throws(MySQLError) in
+          try TableMap(parsing: bytes, characterSets: characterSets, isMariaDB: isMariaDB)
+        }
       }
     }
     let table = BinlogTable(names, map, ByteBuffer(copying: description.readable))
@@ -195,11 +237,11 @@ public final class BinlogDecoder {
     descriptions[key] = table
   }
 
-  private func rows(_ body: ByteBuffer, _ header: BinlogEventHeader) throws(MySQLError) -> BinlogEvent? {
+  /// The table of an event with rows; nil if it is not selected.
+  private func table(ofRows body: ByteBuffer) throws(MySQLError) -> BinlogTable? {
     let id = try body.withReadableBytes { bytes throws(MySQLError) in try TableMap.id(of: bytes) }
     guard let table = tables[id] else { throw .malformed("rows of an unknown table at \(eventPosition)") }
-    guard table.isSelected, let type = header.type else { return nil }
-    return .rows(try BinlogRows(body, type, of: table))
+    return table.isSelected ? table : nil
   }
 }
 
@@ -216,12 +258,21 @@ public final class BinlogTable: @unchecked Sendable {
   /// The bytes from which this was read.
   fileprivate let description: ByteBuffer
   fileprivate let isSelected: Bool
+  /// The error with which the description was refused.
+  fileprivate private(set) var failure: MySQLError?
   private var reader: RowImageReader?
 
-  fileprivate init(_ names: (database: String, table: String), _ map: TableMap?, _ description: ByteBuffer) {
+  fileprivate init(
+    _ names: (database: String, table: String), _ map: Result<TableMap, MySQLError>?,
+    _ description: ByteBuffer
+  ) {
     (database, name) = names
-    types = map?.types ?? []
-    columns = map?.columns ?? []
+    if case .success(let map)? = map {
+      (types, columns) = (map.types, map.columns)
+    } else {
+      (types, columns) = ([], [])
+    }
+    if case .failure(let error)? = map { failure = error }
     isSelected = map != nil
     self.description = description
   }
@@ -261,10 +312,13 @@ public struct BinlogRows: Sendable {
   public let table: BinlogTable
   public let change: Change
   private let isPartial: Bool
-  /// The images, behind the header.
-  private let content: ByteBuffer
+  /// The images that were not consumed yet.
+  private var content: ByteBuffer
+
+  public var isEmpty: Bool { content.isEmpty }
 
   init(_ body: ByteBuffer, _ type: BinlogEventType, of table: BinlogTable) throws(MySQLError) {
+    if let failure = table.failure { throw failure }
     self.table = table
     isPartial = type == .partialUpdateRows
     var hasExtraData = true
@@ -293,7 +347,7 @@ public struct BinlogRows: Sendable {
       for _ in 0..<(change == .update ? 2 : 1) {
         let present = try reader.readBytes((columns + 7) / 8)
         guard (0..<columns).allSatisfy({ present[$0 / 8] & 1 << ($0 % 8) != 0 }) else {
-          throw .unsupported("a row without all of its columns (binlog_row_image is not FULL)")
+          throw .incompleteRows(setting: "binlog_row_image")
         }
       }
       if isCompressed { return try MariaDBCompression.event(&reader) }
@@ -301,19 +355,22 @@ public struct BinlogRows: Sendable {
     }
   }
 
-  /// Converts the rows one after the other to CBOR arrays in `images`, which is emptied before each.
-  public func forEach<Failure: Error>(
+  /// Converts the rows one after the other to CBOR arrays in `images`, which is emptied before each, until `body` returns false. The
+  /// next call continues there: a small event may have more rows than memory can hold in another form.
+  public mutating func consume<Failure: Error>(
     into images: inout ByteSink, orThrow wrap: (MySQLError) -> Failure,
-    _ body: (Images, borrowing ByteSink) throws(Failure) -> Void
+    while body: (Images, borrowing ByteSink) throws(Failure) -> Bool
   ) throws(Failure) {
-    try content.withReadableBytes { bytes throws(Failure) in
+    let consumed = try content.withReadableBytes { bytes throws(Failure) in
       var reader = WireReader(bytes)
       while !reader.isAtEnd {
         let row: Images
         do throws(MySQLError) { row = try next(&reader, &images) } catch { throw wrap(error) }
-        try body(row, images)
+        if try !body(row, images) { break }
       }
+      return bytes.count - reader.remaining
     }
+    content.consume(consumed)
   }
 
   private func next(_ reader: inout WireReader, _ images: inout ByteSink) throws(MySQLError) -> Images {

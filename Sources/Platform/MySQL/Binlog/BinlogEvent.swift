@@ -34,6 +34,17 @@ public enum BinlogEventType: UInt8, Sendable {
   case writeRowsCompressed = 169
   case updateRowsCompressed = 170
   case deleteRowsCompressed = 171
+
+  /// True for the events with changed rows.
+  var hasRows: Bool {
+    switch self {
+    case .writeRows, .writeRowsV1, .updateRows, .updateRowsV1, .deleteRows, .deleteRowsV1, .partialUpdateRows,
+      .writeRowsCompressed, .writeRowsCompressedV1, .updateRowsCompressed, .updateRowsCompressedV1,
+      .deleteRowsCompressed, .deleteRowsCompressedV1:
+      true
+    default: false
+    }
+  }
 }
 
 /// The header of a binlog event.
@@ -104,6 +115,9 @@ public struct GTIDEvent: Sendable {
     try reader.skip(1)
     let source = UUID(high: try reader.readBigEndian(bytes: 8), low: try reader.readBigEndian(bytes: 8))
     let number: Int64 = try reader.read()
+    guard isAnonymous || (1..<Int64.max).contains(number) else {
+      throw .malformed("a transaction with the number \(number)")
+    }
     gtid = isAnonymous ? nil : .mysql(source, number)
     // Since MySQL 8.0.1: timestamps of the logical clock (type 2), then the time of the commit.
     var commitTime: Int64?
@@ -111,7 +125,8 @@ public struct GTIDEvent: Sendable {
       try reader.skip(16)
       commitTime = Int64(try reader.readInteger(bytes: 7) & ~(1 << 55))
     }
-    self.commitTime = commitTime
+    // The header of an event could not have a later time either.
+    self.commitTime = commitTime.flatMap { $0 / 1_000_000 <= Int64(UInt32.max) ? $0 : nil }
     isStandalone = false
     beginsTransaction = false
   }
@@ -136,7 +151,7 @@ public struct RotateEvent: Sendable {
   init(_ body: UnsafeRawBufferPointer) throws(MySQLError) {
     var reader = WireReader(body)
     position = try reader.read()
-    file = String(mysql: reader.readRemaining())
+    file = try String(mysqlName: reader.readRemaining())
   }
 }
 

@@ -61,7 +61,6 @@ public struct ColumnType: Hashable, Sendable {
     case .newDecimal:
       size = Int(try metadata.read(UInt8.self))
       decimals = Int(try metadata.read(UInt8.self))
-      guard size <= 65, decimals <= size else { throw .malformed("a decimal with \(size) digits") }
     case .string, .enumeration, .set:
       // Two bits of the length are stored inverted in the byte of the real type.
       let first = try metadata.read(UInt8.self)
@@ -71,12 +70,31 @@ public struct ColumnType: Hashable, Sendable {
         self.kind = .string
       } else {
         size = second
-        guard let real = Kind(rawValue: first) else { throw .unsupported("column type \(first)") }
+        guard let real = Kind(rawValue: first), [.string, .varString, .enumeration, .set].contains(real)
+        else {
+          throw .unsupported("column type \(first)")
+        }
         self.kind = real
       }
     case .decimal, .tiny, .short, .long, .null, .timestamp, .longLong, .int24, .date, .time, .dateTime, .year,
       .newDate:
       size = 0
+    }
+    guard sizes.contains(size), decimals <= size else {
+      throw .malformed("a column of type \(self.kind) and size \(size)")
+    }
+  }
+
+  /// The sizes that the kind can have. `RowImageReader` relies on them.
+  private var sizes: ClosedRange<Int> {
+    switch kind {
+    case .blob, .tinyBlob, .mediumBlob, .longBlob, .blobCompressed, .json, .geometry, .vector: 1...4
+    case .timestamp2, .dateTime2, .time2: 0...6
+    case .enumeration: 1...2
+    case .set: 1...8
+    case .bit: 0...64
+    case .newDecimal: 1...65
+    default: 0...Int(UInt16.max)
     }
   }
 

@@ -20,12 +20,12 @@ final class SingleEvent: EventSequence {
 /// The events of a transaction that MySQL has compressed (`binlog_transaction_compression`). They are expanded one after the
 /// other, so that a large transaction needs no more memory than a small one.
 final class CompressedTransaction: EventSequence {
-  private static let eventBytesMaximum = 1 << 30
-
   private let context: OpaquePointer?
   private var source: ByteBuffer
   private var expanded = ByteBuffer()
   private var isAtEnd = false
+  /// The bytes of a truncated event that are still to be skipped.
+  private var excess = 0
 
   init(_ body: ByteBuffer) throws(MySQLError) {
     var compression = 255
@@ -63,19 +63,27 @@ final class CompressedTransaction: EventSequence {
 
   deinit { ZSTD_freeDCtx(context) }
 
+  /// Returns only the beginning of an event that is too large, as the connection does.
   func next() throws(MySQLError) -> ByteBuffer? {
     while true {
+      let skipped = min(excess, expanded.count)
+      expanded.consume(skipped)
+      excess -= skipped
       if expanded.count >= BinlogEventHeader.byteCount {
         let size = expanded.withReadableBytes {
           Int(UInt32(littleEndian: $0.loadUnaligned(fromByteOffset: 9, as: UInt32.self)))
         }
-        guard size >= BinlogEventHeader.byteCount, size <= Self.eventBytesMaximum else {
+        guard size >= BinlogEventHeader.byteCount else {
           throw .malformed("an event of \(size) bytes in a compressed transaction")
         }
-        if expanded.count >= size { return expanded.split(size) }
+        let kept = size > MySQLLimits.packetBytesMaximum ? 1024 : size
+        if expanded.count >= kept {
+          excess = size - kept
+          return expanded.split(kept)
+        }
       }
       if isAtEnd {
-        if expanded.isEmpty { return nil }
+        if expanded.isEmpty && excess == 0 { return nil }
         throw .malformed("a compressed transaction that ends within an event")
       }
       try expand()

@@ -34,6 +34,8 @@ extension MySQLConnection {
     registration.append(repeating: 0, count: 2 + 4 + 4)  // port, rank and source
     try await send(.registerReplica, registration)
     if let error = ServerResponse.error(try await receivePacket()) { throw error }
+    // The beginning of an event names its table, so that a row that is too large concerns no other table.
+    truncateLargePackets()
     var request = ByteBuffer()
     switch start {
     case .position(let position):

@@ -101,9 +101,7 @@ final class RowImageReader {
       } else if isPartial {
         let bytes = try reader.readBytes(Int(try reader.readInteger(bytes: steps[index].size)))
         guard let old = documents[index] else { throw .malformed("a difference to a missing JSON document") }
-        var document = try BinaryJSON(parsing: old)
-        for difference in try JSONDifference.all(in: bytes) { document = try difference.apply(to: document) }
-        sink.appendBytesAsText(document.text)
+        sink.appendBytesAsText(try JSONDifference.apply(bytes, to: try BinaryJSON(parsing: old)).text)
       } else {
         try convert(steps[index], index, &reader, &sink)
       }
@@ -255,6 +253,10 @@ final class RowImageReader {
       sink.appendByteString(try reader.readBytes(Int(try reader.readInteger(bytes: step.lengthBytes))))
     case .blobCompressed, .varCharCompressed:
       let bytes = try reader.readBytes(Int(try reader.readInteger(bytes: step.lengthBytes)))
+      // Each column of a row may expand to the limit.
+      guard sink.count <= MySQLLimits.packetBytesMaximum else {
+        throw .packetTooLarge(bytesMaximum: MySQLLimits.packetBytesMaximum)
+      }
       let content = try MariaDBCompression.column(bytes)
       if let characterSet = characterSets[index] {
         try content.withReadableBytes { bytes throws(MySQLError) in try characterSet.append(bytes, to: &sink)
@@ -324,8 +326,6 @@ enum MariaDBAddress {
 
 /// MariaDB's compression with zlib, of columns and of whole events.
 enum MariaDBCompression {
-  private static let contentBytesMaximum = 1 << 30
-
   /// The content of a value in a column with the attribute COMPRESSED.
   static func column(_ bytes: UnsafeRawBufferPointer) throws(MySQLError) -> ByteBuffer {
     guard let header = bytes.first else { return ByteBuffer() }
@@ -349,8 +349,11 @@ enum MariaDBCompression {
     _ source: UnsafeRawBufferPointer, count: Int, hasHeader: Bool
   ) throws(MySQLError) -> ByteBuffer {
     // No input of zlib expands to more than 1,032 times its size.
-    guard count <= contentBytesMaximum, count <= source.count * 1032 + 64 else {
+    guard count <= source.count * 1032 + 64 else {
       throw .malformed("\(source.count) compressed bytes that promise \(count)")
+    }
+    guard count <= MySQLLimits.packetBytesMaximum else {
+      throw .packetTooLarge(bytesMaximum: MySQLLimits.packetBytesMaximum)
     }
     var stream = z_stream()
     guard

@@ -2,6 +2,9 @@ import Core
 
 /// The description of a table that precedes its changes in the binlog.
 struct TableMap {
+  /// The labels of an enumeration take many times their size in memory.
+  static let bytesMaximum = 1 << 20
+
   let database: String
   let name: String
   let types: [ColumnType]
@@ -13,7 +16,11 @@ struct TableMap {
     return try reader.readInteger(bytes: 6)
   }
 
-  init(parsing body: UnsafeRawBufferPointer, characterSets: [Int: String]) throws(MySQLError) {
+  init(parsing body: UnsafeRawBufferPointer, characterSets: [Int: String], isMariaDB: Bool) throws(MySQLError)
+  {
+    guard body.count <= Self.bytesMaximum else {
+      throw .unsupported("a table definition of \(body.count) bytes")
+    }
     var reader = WireReader(body)
     try reader.skip(8)  // id and flags
     database = String(mysql: try reader.readBytes(Int(try reader.read(UInt8.self))))
@@ -21,6 +28,9 @@ struct TableMap {
     name = String(mysql: try reader.readBytes(Int(try reader.read(UInt8.self))))
     try reader.skip(1)
     let count = try reader.readLength()
+    guard (1...MySQLLimits.columnsMaximum).contains(count) else {
+      throw .malformed("a table with \(count) columns")
+    }
     let codes = try reader.readBytes(count)
     var metadata = WireReader(try reader.readBytes(try reader.readLength()))
     var types: [ColumnType] = []
@@ -28,14 +38,15 @@ struct TableMap {
     for code in codes { types.append(try ColumnType(code, metadata: &metadata)) }
     let nullable = try reader.readBytes((count + 7) / 8)
     self.types = types
-    var optional = OptionalMetadata(types, characterSets)
+    var optional = OptionalMetadata(types, characterSets, isMariaDB: isMariaDB)
+    var fields: Set<UInt8> = []
     while !reader.isAtEnd {
       let type: UInt8 = try reader.read()
+      guard fields.insert(type).inserted else { throw .malformed("a table map that repeats field \(type)") }
       try optional.read(type, WireReader(try reader.readBytes(try reader.readLength())))
     }
-    guard optional.names.count == count else {
-      throw .unsupported("a table map without column names (binlog_row_metadata=MINIMAL)")
-    }
+    guard optional.names.count == count else { throw .incompleteRows(setting: "binlog_row_metadata") }
+    guard optional.key.count <= count else { throw .malformed("a key with more columns than its table") }
     columns = types.indices.map { index in
       optional.column(index, isNullable: nullable[index / 8] & 1 << (index % 8) != 0)
     }
@@ -52,11 +63,14 @@ private struct OptionalMetadata {
   private var collations: [Int: Int] = [:]
   private var labels: [Int: [ByteBuffer]] = [:]
   private var labelCollations: [Int: Int] = [:]
-  private var key: [Int] = []
+  private(set) var key: [Int] = []
+  /// The columns for which collations are listed. MariaDB counts geometries among them.
+  private let collated: [Int]
 
-  init(_ types: [ColumnType], _ characterSets: [Int: String]) {
+  init(_ types: [ColumnType], _ characterSets: [Int: String], isMariaDB: Bool) {
     self.types = types
     self.characterSets = characterSets
+    collated = types.indices.filter { types[$0].isCharacter || isMariaDB && types[$0].kind == .geometry }
   }
 
   private func columns(where condition: (ColumnType) -> Bool) -> [Int] {
@@ -73,10 +87,12 @@ private struct OptionalMetadata {
       for (index, column) in numeric.enumerated() where index / 8 < bits.count {
         if bits[index / 8] & 0x80 >> (index % 8) != 0 { unsigned.insert(column) }
       }
-    case 2: collations = try Self.defaults(&reader, columns(where: \.isCharacter))
-    case 3: collations = try Self.list(&reader, columns(where: \.isCharacter))
+    case 2: collations = try Self.defaults(&reader, collated)
+    case 3: collations = try Self.list(&reader, collated)
     case 4:
-      while !reader.isAtEnd { names.append(String(mysql: try reader.readBytes(try reader.readLength()))) }
+      while !reader.isAtEnd {
+        names.append(try String(mysqlName: try reader.readBytes(try reader.readLength())))
+      }
     case 5: try readLabels(&reader, columns { $0.kind == .set })
     case 6: try readLabels(&reader, columns { $0.kind == .enumeration })
     case 8: while !reader.isAtEnd { key.append(try reader.readLength()) }

@@ -13,7 +13,7 @@ public struct MySQLSettings: Sendable {
   /// Time for connecting and authenticating.
   public var connectTimeout = Duration.seconds(10)
   /// The largest packet that is accepted. A server sends a row, or an event of the binlog, as one packet.
-  public var packetBytesMaximum = 64 << 20
+  public var packetBytesMaximum = MySQLLimits.packetBytesMaximum
 
   public init(
     host: String = "127.0.0.1", port: UInt16 = 3306, user: String, password: String = "",
@@ -146,6 +146,9 @@ public struct MySQLConnection: ~Copyable {
     if transport.input.capacity < Self.streamedBytes { transport.input.reserve(Self.streamedBytes) }
   }
 
+  /// Makes `receivePacket` return the beginning of a packet that is too large, instead of failing.
+  mutating func truncateLargePackets() { framing.truncates = true }
+
   /// Sends a command with its parameters.
   public mutating func send(_ command: MySQLCommand, _ parameters: ByteBuffer) async throws(MySQLError) {
     framing.reset()
@@ -179,23 +182,45 @@ public struct MySQLConnection: ~Copyable {
     return (done.rows, done.insertID)
   }
 
-  /// Runs a query and returns all rows, as text.
-  public mutating func query(_ sql: String) async throws(MySQLError) -> [[String?]] {
-    var rows: [[String?]] = []
-    try await query(sql) { (row: MySQLRow) throws(MySQLError) in
-      rows.append(try row.texts())
-      return true
+  /// Runs a query and returns its rows, as text.
+  ///
+  /// - Parameters:
+  ///   - columns: the least number of values that each row has.
+  ///   - isIncluded: selects the rows to return.
+  public mutating func query(
+    _ sql: String, columns: Int = 1, where isIncluded: ([String?]) -> Bool = { _ in true }
+  ) async throws(MySQLError) -> [[String?]] {
+    try await collect(sql) { row throws(MySQLError) in
+      let texts = try row.texts()
+      guard texts.count >= columns else {
+        throw .malformed("\(texts.count) columns in response to: \(sql.prefix(80))")
+      }
+      return isIncluded(texts) ? texts : nil
     }
-    return rows
   }
 
   /// Runs a query and returns all rows, as text by the names of their columns. NULLs are left out.
   public mutating func namedRows(_ sql: String) async throws(MySQLError) -> [[String: String]] {
-    var rows: [[String: String]] = []
-    try await query(sql) { (row: MySQLRow) throws(MySQLError) in
+    try await collect(sql) { row throws(MySQLError) in
       var named: [String: String] = [:]
       for (name, text) in zip(row.names, try row.texts()) { named[name] = text }
-      rows.append(named)
+      return named
+    }
+  }
+
+  private mutating func collect<Row>(
+    _ sql: String, _ convert: (MySQLRow) throws(MySQLError) -> Row?
+  ) async throws(MySQLError) -> [Row] {
+    var rows: [Row] = []
+    var bytes = 0
+    try await query(sql) { (row: MySQLRow) throws(MySQLError) in
+      guard let converted = try convert(row) else { return true }
+      // Even an empty value takes memory.
+      bytes += row.bytes.count + (row.names.count + 2) * 32
+      if bytes > MySQLLimits.resultBytesMaximum {
+        throw .unsupported("a result of more than \(MySQLLimits.resultBytesMaximum) bytes")
+      }
+      rows.append(converted)
       return true
     }
     return rows
@@ -214,6 +239,9 @@ public struct MySQLConnection: ~Copyable {
     let columns = try first.withReadableBytes { bytes throws(MySQLError) in
       var reader = WireReader(bytes)
       return try reader.readLength()
+    }
+    guard (1...MySQLLimits.columnsMaximum).contains(columns) else {
+      throw .malformed("a result with \(columns) columns")
     }
     var names: [String] = []
     for _ in 0..<columns { names.append(try MySQLRow.columnName(in: try await receivePacket())) }
@@ -262,7 +290,8 @@ public struct MySQLRow: Sendable {
     return try packet.withReadableBytes { bytes throws(MySQLError) in
       var reader = WireReader(bytes)
       for _ in 0..<4 { _ = try reader.readNullableBytes() }
-      return try reader.readNullableBytes().map { String(mysql: $0) } ?? ""
+      return try reader.readNullableBytes().map { bytes throws(MySQLError) in try String(mysqlName: bytes) }
+        ?? ""
     }
   }
 
@@ -288,7 +317,8 @@ public enum ServerResponse {
       state = text.slice(from: 1, count: 5).withReadableBytes { String(mysql: $0) }
       text.consume(6)
     }
-    return .server(code: code, state: state, message: text.withReadableBytes { String(mysql: $0) })
+    let message = text.split(min(text.count, MySQLLimits.nameBytesMaximum))
+    return .server(code: code, state: state, message: message.withReadableBytes { String(mysql: $0) })
   }
 
   /// True for the packet that ends a list of rows or of columns.

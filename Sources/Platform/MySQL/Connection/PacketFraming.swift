@@ -8,6 +8,8 @@ struct PacketFraming {
 
   /// The largest payload that is accepted, of all parts together.
   var bytesMaximum: Int
+  /// True to return the beginning of a larger payload instead of failing, so that the packets after it can be read.
+  var truncates = false
   /// The number of the next packet, in either direction. It begins at 0 with each command.
   private(set) var sequence: UInt8 = 0
   /// The first parts of a divided payload.
@@ -24,7 +26,8 @@ struct PacketFraming {
     while true {
       guard input.count >= Self.headerBytes else { return nil }
       let count = Int(input[0]) | Int(input[1]) << 8 | Int(input[2]) << 16
-      if parts.count + count > bytesMaximum { throw .packetTooLarge(bytesMaximum: bytesMaximum) }
+      let isExcess = parts.count + count > bytesMaximum
+      if isExcess && !(truncates && isDivided) { throw .packetTooLarge(bytesMaximum: bytesMaximum) }
       guard input.count >= Self.headerBytes + count else { return nil }
       guard input[3] == sequence else {
         throw .malformed("packet number \(input[3]) instead of \(sequence)")
@@ -32,13 +35,11 @@ struct PacketFraming {
       sequence &+= 1
       input.consume(Self.headerBytes)
       let payload = input.split(count)
-      if count == Self.payloadBytesMaximum {
-        parts.append(payload)
-        isDivided = true
-        continue
-      }
-      if !isDivided { return payload }
-      parts.append(payload)
+      let isLast = count < Self.payloadBytesMaximum
+      if isLast && !isDivided { return payload }
+      if !isExcess { parts.append(payload) }
+      isDivided = true
+      if !isLast { continue }
       defer {
         parts = ByteBuffer()
         isDivided = false

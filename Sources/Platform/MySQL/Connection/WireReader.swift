@@ -99,4 +99,12 @@ struct WireReader {
 extension String {
   /// Invalid sequences are replaced by U+FFFD.
   init(mysql bytes: UnsafeRawBufferPointer) { self = String(decoding: bytes, as: UTF8.self) }
+
+  /// The name of a column or a file.
+  init(mysqlName bytes: UnsafeRawBufferPointer) throws(MySQLError) {
+    guard bytes.count <= MySQLLimits.nameBytesMaximum else {
+      throw .malformed("a name of \(bytes.count) bytes")
+    }
+    self.init(mysql: bytes)
+  }
 }

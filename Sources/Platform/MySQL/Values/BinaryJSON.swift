@@ -14,7 +14,21 @@ indirect enum BinaryJSON {
   /// In MySQL's order: by the length of the key, then by its bytes.
   case object([(key: [UInt8], value: BinaryJSON)])
 
-  private static let depthMaximum = 100
+  fileprivate static let depthMaximum = 100
+
+  /// The bytes and values that a document may still have. Offsets can point to the same bytes many times, with which a few hundred
+  /// bytes would stand for more than memory holds.
+  private struct Budget {
+    var bytes: Int
+    var values = 4 << 20
+
+    mutating func take(bytes: Int, values: Int = 0) throws(MySQLError) {
+      self.bytes -= bytes
+      self.values -= values
+      if self.bytes < 0 { throw BinaryJSON.malformed }
+      if self.values < 0 { throw .unsupported("a JSON document with more than four million values") }
+    }
+  }
 
   init(parsing bytes: UnsafeRawBufferPointer) throws(MySQLError) {
     // An empty value stands for null, as columns have it that were never set.
@@ -22,20 +36,21 @@ indirect enum BinaryJSON {
       self = .null
       return
     }
-    self = try Self.value(type, UnsafeRawBufferPointer(rebasing: bytes.dropFirst()), depth: 0)
+    var budget = Budget(bytes: bytes.count)
+    self = try Self.value(type, UnsafeRawBufferPointer(rebasing: bytes.dropFirst()), depth: 0, &budget)
   }
 
   private static var malformed: MySQLError { .malformed("an invalid binary JSON document") }
 
   private static func value(
-    _ type: UInt8, _ bytes: UnsafeRawBufferPointer, depth: Int
+    _ type: UInt8, _ bytes: UnsafeRawBufferPointer, depth: Int, _ budget: inout Budget
   ) throws(MySQLError) -> BinaryJSON {
     var reader = WireReader(bytes)
     switch type {
-    case 0x00: return try container(bytes, isLarge: false, isObject: true, depth: depth)
-    case 0x01: return try container(bytes, isLarge: true, isObject: true, depth: depth)
-    case 0x02: return try container(bytes, isLarge: false, isObject: false, depth: depth)
-    case 0x03: return try container(bytes, isLarge: true, isObject: false, depth: depth)
+    case 0x00: return try container(bytes, isLarge: false, isObject: true, depth: depth, &budget)
+    case 0x01: return try container(bytes, isLarge: true, isObject: true, depth: depth, &budget)
+    case 0x02: return try container(bytes, isLarge: false, isObject: false, depth: depth, &budget)
+    case 0x03: return try container(bytes, isLarge: true, isObject: false, depth: depth, &budget)
     case 0x04:
       switch try reader.read(UInt8.self) {
       case 0: return .null
@@ -50,27 +65,31 @@ indirect enum BinaryJSON {
     case 0x09: return .signed(try reader.read())
     case 0x0a: return .unsigned(try reader.read())
     case 0x0b: return .double(Double(bitPattern: try reader.read()))
-    case 0x0c: return .text(Array(try reader.readBytes(try length(&reader))))
+    case 0x0c: return .text(Array(try string(&reader, &budget)))
     case 0x0f:
       let type: UInt8 = try reader.read()
-      return .opaque(try opaque(type, try reader.readBytes(try length(&reader))))
+      return .opaque(try opaque(type, try string(&reader, &budget)))
     default: throw malformed
     }
   }
 
-  /// Reads a length of seven bits a byte.
-  private static func length(_ reader: inout WireReader) throws(MySQLError) -> Int {
+  /// Reads a length of seven bits a byte, and that many bytes.
+  private static func string(
+    _ reader: inout WireReader, _ budget: inout Budget
+  ) throws(MySQLError) -> UnsafeRawBufferPointer {
     var length = 0
     for shift in stride(from: 0, to: 35, by: 7) {
       let byte: UInt8 = try reader.read()
       length |= Int(byte & 0x7f) << shift
-      if byte < 0x80 { return length }
+      if byte >= 0x80 { continue }
+      try budget.take(bytes: length)
+      return try reader.readBytes(length)
     }
     throw malformed
   }
 
   private static func container(
-    _ bytes: UnsafeRawBufferPointer, isLarge: Bool, isObject: Bool, depth: Int
+    _ bytes: UnsafeRawBufferPointer, isLarge: Bool, isObject: Bool, depth: Int, _ budget: inout Budget
   ) throws(MySQLError) -> BinaryJSON {
     if depth >= depthMaximum { throw malformed }
     let width = isLarge ? 4 : 2
@@ -79,6 +98,7 @@ indirect enum BinaryJSON {
     let size = Int(try reader.readInteger(bytes: width))
     let entryBytes = (isObject ? width + 2 : 0) + 1 + width
     guard size <= bytes.count, count <= size / entryBytes else { throw malformed }
+    try budget.take(bytes: count * entryBytes, values: count)
     func slice(_ offset: Int, _ length: Int?) throws(MySQLError) -> UnsafeRawBufferPointer {
       let end = length.map { offset + $0 } ?? size
       guard offset <= end, end <= size else { throw malformed }
@@ -88,7 +108,9 @@ indirect enum BinaryJSON {
     if isObject {
       for _ in 0..<count {
         let offset = Int(try reader.readInteger(bytes: width))
-        keys.append(Array(try slice(offset, Int(try reader.read(UInt16.self)))))
+        let key = try slice(offset, Int(try reader.read(UInt16.self)))
+        try budget.take(bytes: key.count)
+        keys.append(Array(key))
       }
     }
     var values: [BinaryJSON] = []
@@ -98,11 +120,12 @@ indirect enum BinaryJSON {
       // Short values stand in place of their offset.
       let isInline = (0x04...0x06).contains(type) || isLarge && (0x07...0x08).contains(type)
       if isInline {
-        values.append(try value(type, field, depth: depth + 1))
+        values.append(try value(type, field, depth: depth + 1, &budget))
       } else {
         var offset = WireReader(field)
         values.append(
-          try value(type, try slice(Int(try offset.readInteger(bytes: width)), nil), depth: depth + 1))
+          try value(
+            type, try slice(Int(try offset.readInteger(bytes: width)), nil), depth: depth + 1, &budget))
       }
     }
     return isObject ? .object(Array(zip(keys, values)).map { (key: $0, value: $1) }) : .array(values)
@@ -235,12 +258,17 @@ struct JSONDifference {
   private let path: [Step]
   private let value: BinaryJSON
 
-  /// Reads all differences of a value.
-  static func all(in bytes: UnsafeRawBufferPointer) throws(MySQLError) -> [JSONDifference] {
+  /// Applies the differences in `bytes` one after the other.
+  static func apply(
+    _ bytes: UnsafeRawBufferPointer, to document: BinaryJSON
+  ) throws(MySQLError) -> BinaryJSON {
     var reader = WireReader(bytes)
-    var differences: [JSONDifference] = []
-    while !reader.isAtEnd { differences.append(try JSONDifference(&reader)) }
-    return differences
+    var document = document
+    while !reader.isAtEnd {
+      let difference = try JSONDifference(&reader)
+      document = try difference.apply(to: document, difference.path[...])
+    }
+    return document
   }
 
   private init(_ reader: inout WireReader) throws(MySQLError) {
@@ -259,6 +287,8 @@ struct JSONDifference {
     var steps: [Step] = []
     var index = 1
     while index < path.count {
+      // Each step is a level of recursion in `apply`.
+      guard steps.count < BinaryJSON.depthMaximum else { throw malformed }
       switch path[index] {
       case UInt8(ascii: "["):
         guard let end = path[index...].firstIndex(of: UInt8(ascii: "]")),
@@ -305,10 +335,6 @@ struct JSONDifference {
       return code
     default: return path[index]
     }
-  }
-
-  func apply(to document: BinaryJSON) throws(MySQLError) -> BinaryJSON {
-    try apply(to: document, path[...])
   }
 
   private func apply(to document: BinaryJSON, _ path: ArraySlice<Step>) throws(MySQLError) -> BinaryJSON {

@@ -8,6 +8,7 @@ public final class TextRowReader {
     case unsigned
     case float
     case double
+    case decimal
     case text
     case bytes
     case bits
@@ -31,6 +32,7 @@ public final class TextRowReader {
         expression = "\(name) + 0e0"
         methods.append(.float)
       case "double": methods.append(.double)
+      case "decimal": methods.append(.decimal)
       case "bit": methods.append(.bits)
       case "binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob", "geometry", "vector":
         methods.append(.bytes)
@@ -58,12 +60,22 @@ public final class TextRowReader {
         case .unsigned: sink.appendUnsigned(try Self.number(value))
         case .float: sink.append(Float(try Self.double(value)))
         case .double: sink.append(try Self.double(value))
+        case .decimal: sink.appendText(Self.withoutPadding(value))
         case .text: sink.appendText(value)
         case .bytes: sink.appendByteString(value)
         case .bits: sink.appendUnsigned(value.reduce(0) { $0 << 8 | UInt64($1) })
         }
       }
     }
+  }
+
+  /// Removes the zeros that ZEROFILL puts before a decimal, which the binlog does not have.
+  private static func withoutPadding(_ text: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
+    var start = 0
+    while start + 1 < text.count, text[start] == UInt8(ascii: "0"), text[start + 1] != UInt8(ascii: ".") {
+      start += 1
+    }
+    return UnsafeRawBufferPointer(rebasing: text[start...])
   }
 
   private static func number<Integer: FixedWidthInteger>(

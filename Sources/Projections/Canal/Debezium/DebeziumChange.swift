@@ -51,10 +51,16 @@ public struct DebeziumChange: Sendable {
     transaction.serverID = UInt32(clamping: number("server_id"))
     transaction.threadID = UInt32(clamping: number("thread"))
     transaction.isSnapshot = operation == "r"
-    transaction.timeUs = number("ts_us") != 0 ? number("ts_us") : number("ts_ms") * 1000
+    transaction.timeUs = number("ts_us") != 0 ? number("ts_us") : Self.microseconds(number("ts_ms")) ?? 0
     // Only global ids tell where a transaction begins.
     transaction.offset = transaction.gtid.isEmpty ? offset : 0
     self.transaction = transaction
+  }
+
+  /// Nil if the result is out of range.
+  fileprivate static func microseconds(_ milliseconds: Int64) -> Int64? {
+    let (product, overflow) = milliseconds.multipliedReportingOverflow(by: 1000)
+    return overflow ? nil : product
   }
 
   private static func parse(_ bytes: ByteBuffer) throws(Failure) -> JSONValue {
@@ -204,14 +210,13 @@ extension ColumnValue {
       switch column.type {
       case "date": json.number?.int64.map { .text(DebeziumTime.date(days: $0)) }
       case "datetime":
-        json.number?.int64.map {
-          .text(
-            DebeziumTime.dateTime(microseconds: column.size > 3 ? $0 : $0 * 1000, digits: Int(column.size)))
-        }
+        json.number?.int64.flatMap { column.size > 3 ? $0 : DebeziumChange.microseconds($0) }
+          .map { .text(DebeziumTime.dateTime(microseconds: $0, digits: Int(column.size))) }
       case "time": json.number?.int64.map { .text(DebeziumTime.time(microseconds: $0)) }
       case "timestamp":
         json.string.map { text in .text(String(text.map { $0 == "T" ? " " : $0 }.filter { $0 != "Z" })) }
-      case "decimal": Self.bytes(json).map { .text(Self.decimal($0, digits: Int(column.decimals))) }
+      case "decimal":
+        Self.bytes(json).flatMap { Self.decimal($0, digits: Int(column.decimals)) }.map { .text($0) }
       case "bit": Self.bits(json)
       case "smallint", "int", "bigint", "year": json.number?.int64.map { .integer($0) }
       case "float", "double": json.number.flatMap { Double($0.text) }.map { .real($0) }
@@ -246,7 +251,8 @@ extension ColumnValue {
   /// The decimal digits of an integer in two's complement, most significant byte first.
   ///
   /// - Parameter digits: those after the point.
-  private static func decimal(_ bytes: [UInt8], digits: Int) -> String {
+  private static func decimal(_ bytes: [UInt8], digits: Int) -> String? {
+    guard max(bytes.count, digits) <= DebeziumEncoder.decimalBytesMaximum else { return nil }
     let isNegative = bytes.first.map { $0 >= 0x80 } ?? false
     var magnitude = bytes
     if isNegative {

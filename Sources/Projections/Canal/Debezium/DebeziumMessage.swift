@@ -1,6 +1,8 @@
 public import CBOR
 public import Core
+import Crypto
 import JSON
+import Log
 import Projections
 
 /// The messages that Debezium's MySQL connector sends for a change, in JSON without schemas.
@@ -30,9 +32,26 @@ public struct DebeziumEncoder: Sendable {
   /// - Parameter topicPrefix: the connector's `topic.prefix`.
   public init(topicPrefix: String) { self.topicPrefix = topicPrefix }
 
-  /// The topic with the changes of a table.
+  /// The topic with the changes of a table: `PREFIX.database.table`.
+  ///
+  /// Characters that a topic cannot have become underscores, as with Debezium. A hash of the name then follows, so that each table
+  /// has a topic of its own.
   public func topic(of table: Varve_Canal_V1_TableDescribed) -> String {
-    "\(topicPrefix).\(table.database).\(table.name)"
+    func legal(_ name: String, symbols: String) -> String {
+      String(
+        name.unicodeScalars.map { scalar in
+          let character = Character(scalar)
+          return scalar.isASCII && (character.isLetter || character.isNumber || symbols.contains(character))
+            ? character : "_"
+        })
+    }
+    // A dot in the name of the database could be taken for the one after it.
+    let topic = "\(topicPrefix).\(legal(table.database, symbols: "-")).\(legal(table.name, symbols: "-."))"
+    let isExact = topic.utf8.elementsEqual("\(topicPrefix).\(table.database).\(table.name)".utf8)
+    if isExact && topic.utf8.count <= TopicName.bytesMaximum { return topic }
+    var hash = SHA256()
+    hash.update(ByteBuffer("\(table.database)\0\(table.name)"))
+    return "\(topic.prefix(TopicName.bytesMaximum - 17))-\(hash.finalize().description.prefix(16))"
   }
 
   /// - Parameter now: the time of the message, in microseconds since 1970.
@@ -44,7 +63,9 @@ public struct DebeziumEncoder: Sendable {
       if keyColumns.isEmpty { return nil }
       var writer = JSONWriter()
       writer.beginObject()
-      for index in keyColumns { write(row[index], change.table.columns[index], to: &writer) }
+      for index in keyColumns where index < row.count {
+        write(row[index], change.table.columns[index], to: &writer)
+      }
       writer.endObject()
       return writer.finish()
     }
@@ -62,7 +83,7 @@ public struct DebeziumEncoder: Sendable {
       ]
     case (let before?, let after?):
       // A row with another key is a deletion and a new row.
-      if keyColumns.allSatisfy({ before[$0] == after[$0] }) {
+      if keyColumns.allSatisfy({ before.dropFirst($0).first == after.dropFirst($0).first }) {
         return [message(.update, after, before: before, after: after)]
       }
       return [
@@ -107,7 +128,11 @@ public struct DebeziumEncoder: Sendable {
 
   private func writeSource(_ change: CapturedChange, to writer: inout JSONWriter) {
     let transaction = change.transaction ?? Varve_Canal_V1_TransactionBegan()
-    let time = transaction.timeUs > 0 ? transaction.timeUs : change.position.time * 1000
+    // The time must also fit as nanoseconds.
+    let latest = Int64.max / 1000
+    let time =
+      transaction.timeUs > 0
+      ? min(transaction.timeUs, latest) : min(max(change.position.time, 0), latest / 1000) * 1000
     writer.beginObject()
     writer.key("version")
     writer.string(Self.version)
@@ -176,7 +201,7 @@ public struct DebeziumEncoder: Sendable {
     guard column.type == "bit" else { return writer.integer(number) }
     if column.size == 1 { return writer.bool(number != 0) }
     // Least significant byte first.
-    let count = Int(column.size + 7) / 8
+    let count = (Int(min(column.size, 64)) + 7) / 8
     let bytes = ByteBuffer((0..<count).map { UInt8(truncatingIfNeeded: number >> (8 * Int64($0))) })
     writer.base64(bytes.readable)
   }
@@ -268,10 +293,14 @@ public struct DebeziumEncoder: Sendable {
     writer.raw(ByteBuffer(quoted + "\"").readable)
   }
 
+  /// MySQL's decimals have up to 65 digits.
+  static let decimalBytesMaximum = 80
+
   /// The digits of a decimal as an integer in two's complement, most significant byte first, in as few bytes as possible.
   static func unscaled(_ text: String) -> ByteBuffer {
     var magnitude: [UInt8] = [0]
-    for character in text.utf8 where character != UInt8(ascii: "-") && character != UInt8(ascii: ".") {
+    for character in text.utf8.prefix(decimalBytesMaximum)
+    where (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(character) {
       var carry = UInt16(character - UInt8(ascii: "0"))
       for index in magnitude.indices.reversed() {
         let value = UInt16(magnitude[index]) * 10 + carry

@@ -2,9 +2,12 @@ import Runtime
 
 /// Dates and times as numbers since 1970, from MySQL's text.
 enum DebeziumTime {
+  /// A part of a date or a time; nil if it is so large that the result could overflow.
+  private static func number(_ text: Substring) -> Int64? { UInt16(text).map { Int64($0) } }
+
   /// Days since 1970; nil for a date that does not exist, such as the zero date.
   static func days(_ text: Substring) -> Int64? {
-    let parts = text.split(separator: "-").compactMap { Int64($0) }
+    let parts = text.split(separator: "-").compactMap(number)
     guard parts.count == 3, (1...12).contains(parts[1]), (1...31).contains(parts[2]) else { return nil }
     return Timestamp.days(year: parts[0], month: parts[1], day: parts[2])
   }
@@ -13,9 +16,9 @@ enum DebeziumTime {
   static func microseconds(_ text: Substring) -> Int64? {
     let isNegative = text.hasPrefix("-")
     let parts = (isNegative ? text.dropFirst() : text).split(separator: ":")
-    guard parts.count == 3, let hours = Int64(parts[0]), let minutes = Int64(parts[1]) else { return nil }
+    guard parts.count == 3, let hours = number(parts[0]), let minutes = number(parts[1]) else { return nil }
     let seconds = parts[2].split(separator: ".")
-    guard let whole = seconds.first.flatMap({ Int64($0) }) else { return nil }
+    guard let whole = seconds.first.flatMap(number) else { return nil }
     var fraction: Int64 = 0
     if seconds.count > 1 {
       guard let digits = Int64(seconds[1]), seconds[1].count <= 6 else { return nil }
@@ -57,6 +60,6 @@ extension DebeziumTime {
   static func dateTime(microseconds: Int64, digits: Int) -> String {
     let day: Int64 = 86_400_000_000
     let days = microseconds >= 0 ? microseconds / day : (microseconds + 1) / day - 1
-    return date(days: days) + " " + time(microseconds: microseconds - days * day, digits: digits)
+    return date(days: days) + " " + time(microseconds: microseconds &- days &* day, digits: digits)
   }
 }

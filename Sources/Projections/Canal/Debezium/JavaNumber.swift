@@ -6,6 +6,9 @@ enum JavaNumber {
 
   /// - Parameter shortest: Swift's notation, which has the same digits.
   private static func text(_ shortest: String, isNegative: Bool) -> String {
+    // JSON has no such numbers.
+    if shortest.contains("nan") { return "\"NaN\"" }
+    if shortest == "inf" { return isNegative ? "\"-Infinity\"" : "\"Infinity\"" }
     let parts = shortest.split(separator: "e")
     let exponent = parts.count > 1 ? Int(parts[1]) ?? 0 : 0
     let point = parts[0].split(separator: ".")

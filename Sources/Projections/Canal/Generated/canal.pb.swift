@@ -58,6 +58,15 @@ public struct Varve_Canal_V1_TableDescribed: Protobuf.Message {
   /// The description that this one replaces; 0: the table is new, or its rows are unknown.
   public var replaces: UInt32 = 0
 
+  /// Columns of the mirror; empty: those of the table, with decimals as text.
+  public var mirrorColumns: [Varve_Canal_V1_MirrorColumn] = []
+
+  /// Indexes of the mirror besides its primary key.
+  public var mirrorIndexes: [Varve_Canal_V1_MirrorIndex] = []
+
+  /// The error with which the store has refused the table. Only the read model's copy of a description has it, never an event.
+  public var mirrorFailure: String = ""
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.TableDescribed", [
@@ -67,6 +76,44 @@ public struct Varve_Canal_V1_TableDescribed: Protobuf.Message {
     .repeated(4, Varve_Canal_V1_Column.self, MemoryLayout<Self>.offset(of: \.columns)),
     .plain(5, .string, MemoryLayout<Self>.offset(of: \.mirror)),
     .plain(6, .uint32, MemoryLayout<Self>.offset(of: \.replaces)),
+    .repeated(7, Varve_Canal_V1_MirrorColumn.self, MemoryLayout<Self>.offset(of: \.mirrorColumns)),
+    .repeated(8, Varve_Canal_V1_MirrorIndex.self, MemoryLayout<Self>.offset(of: \.mirrorIndexes)),
+    .plain(9, .string, MemoryLayout<Self>.offset(of: \.mirrorFailure)),
+  ])
+}
+
+/// A column of a mirrored table.
+public struct Varve_Canal_V1_MirrorColumn: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var name: String = ""
+
+  /// Index of the table's column whose values it has.
+  public var source: UInt32 = 0
+
+  /// True for a decimal that is stored as a number.
+  public var isNumber: Bool = false
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.MirrorColumn", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(2, .uint32, MemoryLayout<Self>.offset(of: \.source)),
+    .plain(3, .bool, MemoryLayout<Self>.offset(of: \.isNumber)),
+  ])
+}
+
+/// An index of a mirrored table.
+public struct Varve_Canal_V1_MirrorIndex: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// Names of the columns in the source.
+  public var columns: [String] = []
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.MirrorIndex", [
+    .repeated(1, .string, MemoryLayout<Self>.offset(of: \.columns)),
   ])
 }
 
@@ -279,6 +326,9 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
   /// Positions in the topics of a Debezium installation, if the changes come from there.
   public var topics: [Varve_Canal_V1_TopicPosition] = []
 
+  /// Tables whose changes are left out until they are read again.
+  public var failures: [Varve_Canal_V1_FailedTable] = []
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.PositionReached", [
@@ -290,6 +340,26 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
     .repeated(6, Varve_Canal_V1_PendingSnapshot.self, MemoryLayout<Self>.offset(of: \.snapshots)),
     .plain(7, .int64, MemoryLayout<Self>.offset(of: \.requestsOffset)),
     .repeated(8, Varve_Canal_V1_TopicPosition.self, MemoryLayout<Self>.offset(of: \.topics)),
+    .repeated(9, Varve_Canal_V1_FailedTable.self, MemoryLayout<Self>.offset(of: \.failures)),
+  ])
+}
+
+/// A table whose rows cannot be read from the source.
+public struct Varve_Canal_V1_FailedTable: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var database: String = ""
+
+  public var name: String = ""
+
+  public var cause: String = ""
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.FailedTable", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.database)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(3, .string, MemoryLayout<Self>.offset(of: \.cause)),
   ])
 }
 

@@ -6,7 +6,7 @@ public struct IndexedTables: Sendable {
     public init(arrayLiteral columns: Column...) { self.columns = columns }
   }
 
-  public struct Column: Sendable, ExpressibleByStringLiteral {
+  public struct Column: Equatable, Sendable, ExpressibleByStringLiteral {
     let name: String
     /// True for an index on `lower(name)`.
     let ignoresCase: Bool

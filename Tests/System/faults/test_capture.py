@@ -1,0 +1,368 @@
+"""Change data capture with unusual tables, unusual settings of the server, and the data directory of another use."""
+
+import json
+import socket
+import sqlite3
+import threading
+
+import pytest
+
+from ..capture.node import CaptureNode
+from ..harness import ROOT, Node, free_port, get
+from ..harness.mysql import MARIADB, MYSQL_RELEASES, MySQL
+from ..harness.postgres import Postgres
+
+pytestmark = pytest.mark.xdist_group("capture-faults")
+STORES = pytest.mark.parametrize("store", ["sqlite", "postgres"])
+LONG_NAME = "用" * 21
+
+
+@pytest.fixture(scope="module", params=[MARIADB, pytest.param(MYSQL_RELEASES[0], marks=pytest.mark.long)])
+def server(request, module_folder):
+    server = MySQL(module_folder / request.param, request.param, ["--max-allowed-packet=256M"]).start()
+    # The account of docs/canal.md, which sees less of the catalogue than root.
+    server.sql("CREATE USER varve", "GRANT SELECT, RELOAD, LOCK TABLES, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO varve")
+    return server
+
+
+@pytest.fixture(scope="module")
+def postgres(module_folder):
+    with Postgres(module_folder / "postgres") as server:
+        yield server
+
+
+@pytest.fixture
+def store():
+    return "sqlite"
+
+
+class Shop:
+    """The database `shop` with the table `good`, and a node that captures it."""
+
+    def __init__(self, folder, server, postgres):
+        self.server, self.postgres, self.marker = server, postgres, 0
+        server.sql("DROP DATABASE IF EXISTS shop", "CREATE DATABASE shop CHARACTER SET utf8mb4")
+        self.sql("CREATE TABLE good (id int PRIMARY KEY)")
+        self.grpc = f"127.0.0.1:{free_port()}"
+        settings = {
+            "canal.mysql.user": "varve",
+            "canal.debezium_prefix": "dbz",
+            "grpc.listen": self.grpc,
+            "access.anonymous": "node",
+        }
+        if postgres:
+            self.schema = f"s{free_port()}"
+            settings |= {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+            settings["projections.postgres.schema"] = self.schema
+        self.node = CaptureNode(folder / "node", server, ["shop.*"], settings)
+
+    def sql(self, *statements):
+        return self.server.sql(*statements, database="shop")
+
+    def query(self, text):
+        """The rows of a query on the mirror, as psql prints them."""
+        if not self.postgres:
+            rows = self.node.tables("canal").execute(text)
+            return "\n".join("|".join("" if value is None else str(value) for value in row) for row in rows)
+        schema = self.postgres.query(
+            f"SELECT schemaname FROM pg_tables WHERE tablename = 'varve_canal_tables' AND schemaname LIKE '{self.schema}%'"
+        )
+        return self.postgres.query(f"SET search_path = {schema}; {text}").removeprefix("SET").strip()
+
+    def expect(self, query, rows):
+        def has_rows():
+            assert self.query(query) == rows
+            return True
+
+        self.node.wait_until(query, has_rows, ignoring=(AssertionError, sqlite3.OperationalError))
+
+    def messages(self, topic):
+        records = map(json.loads, self.node.run("log", "cat", topic, "--json", code=None).stdout.splitlines())
+        return [json.loads(record["value"])["after"] for record in records if record.get("value")]
+
+    def catch_up(self):
+        """Waits until a new row of `good` is in its mirror and in its topic, and no table is to be read."""
+        # The snapshots of some tables may follow the first row.
+        for _ in range(2):
+            self.marker += 1
+            self.sql(f"INSERT INTO good VALUES ({self.marker})")
+            self.expect("SELECT max(id) FROM good", str(self.marker))
+            self.node.wait_until("the snapshots", self.node.is_streaming)
+        self.node.wait_until("the message", lambda: {"id": self.marker} in self.messages("dbz.shop.good"))
+
+    def command(self, *arguments, **options):
+        return self.node.run(*arguments, *self.node.arguments(), **options)
+
+    def remote(self, *arguments, **options):
+        return self.node.run(*arguments, "--node", self.grpc, **options)
+
+    def failures(self):
+        status = json.loads(self.command("canal", "status", "--json").stdout)
+        return {failure["table"]: failure["stage"] for failure in status["failed_tables"]}
+
+    def expect_failure(self, table, stage, cause):
+        """Waits until log, health, metrics and status report the table, and checks that the others go on."""
+        self.node.wait_until("the failure", lambda: self.node.lines("table failed", table=table, stage=stage, cause=cause))
+        self.catch_up()
+        self.node.wait_until("the health", lambda: table in get(self.node.admin_port, "/readyz").decode(), ignoring=OSError)
+        assert self.node.metrics()[f'varve_canal_failed_tables{{stage="{stage}"}}'] == 1
+        assert self.failures() == {table: stage}
+
+    def expect_recovery(self):
+        self.node.wait_until("the recovery", lambda: not self.failures())
+        self.node.wait_until("the health", lambda: b"degraded" not in get(self.node.admin_port, "/readyz"), ignoring=OSError)
+
+    def verify(self):
+        self.node.stop()
+        self.command("replay", "--verify", "--projection", "canal")
+
+
+@pytest.fixture
+def shop(request, folder, server, store):
+    return Shop(folder, server, request.getfixturevalue("postgres") if store == "postgres" else None)
+
+
+# Statements, a query on the mirror, and its rows.
+UNUSUAL_TABLES = [
+    ("CREATE TABLE Good (x int PRIMARY KEY, y int); INSERT INTO Good VALUES (1, 2)", 'SELECT * FROM "Good_2"', "1|2"),
+    ("CREATE TABLE low (x int); INSERT INTO low VALUES (3); RENAME TABLE low TO Low", 'SELECT x FROM "Low"', "3"),
+    ("CREATE TABLE sqlite_sequence (x int); INSERT INTO sqlite_sequence VALUES (4)", "SELECT x FROM _sqlite_sequence", "4"),
+    ("CREATE TABLE pg_class (xmin int); INSERT INTO pg_class VALUES (5)", "SELECT xmin_2 FROM _pg_class", "5"),
+    ("CREATE TABLE good_pkey (x int); INSERT INTO good_pkey VALUES (6)", "SELECT x FROM good_pkey_", "6"),
+    ("CREATE TABLE own (varve_row int); INSERT INTO own VALUES (7), (7)", "SELECT varve_row FROM own", "7\n7"),
+    ('CREATE TABLE odd (`a"b` int PRIMARY KEY, `DECIMAL` int); INSERT INTO odd VALUES (8, 9)', "SELECT * FROM odd", "8|9"),
+    (f"CREATE TABLE {LONG_NAME}户 (x int); INSERT INTO {LONG_NAME}户 VALUES (10)", f"SELECT x FROM {LONG_NAME}户", "10"),
+    (
+        f"CREATE TABLE {LONG_NAME}单 ({LONG_NAME}a int PRIMARY KEY, {LONG_NAME}b int); INSERT INTO {LONG_NAME}单 VALUES (11, 12)",
+        f"SELECT * FROM {'用' * 17}_2",
+        "11|12",
+    ),
+    (
+        f"CREATE TABLE wide ({', '.join(f'c{number} tinyint' for number in range(1000))}); "
+        "INSERT INTO wide (c999) VALUES (13), (14); DELETE FROM wide WHERE c999 = 13",
+        "SELECT c999 FROM wide",
+        "14",
+    ),
+    ("CREATE TABLE renamed (a int); INSERT INTO renamed VALUES (15)", "SELECT a FROM renamed", "15"),
+    ("ALTER TABLE renamed CHANGE a b int", "SELECT b FROM renamed", "15"),
+    ("CREATE TABLE typed (a varchar(5)); INSERT INTO typed VALUES ('16')", "SELECT a FROM typed", "16"),
+    ("ALTER TABLE typed MODIFY a int", "SELECT a + 1 FROM typed", "17"),
+]
+
+
+@STORES
+def test_tables_with_unusual_names_and_shapes_are_mirrored(shop):
+    shop.node.start_streaming()
+    for statements, query, rows in UNUSUAL_TABLES:
+        shop.sql(*statements.split("; "))
+        shop.expect(query, rows)
+    shop.catch_up()
+    assert shop.failures() == {}
+    topics = [json.loads(line)["topic"] for line in shop.node.run("log", "topic", "list", "--json").stdout.splitlines()]
+    escaped = [shop.messages(topic)[0] for topic in topics if topic.startswith("dbz.shop.___")]
+    assert sorted(escaped, key=len) == [{"x": 10}, {f"{LONG_NAME}a": 11, f"{LONG_NAME}b": 12}]
+    shop.verify()
+
+
+def test_the_binlog_and_the_catalogue_agree_on_a_table(shop):
+    """Otherwise each change would make the node read the whole table again."""
+    shop.sql(
+        "CREATE TABLE unique_key (a int NOT NULL, b int NOT NULL, UNIQUE (b, a))",
+        "CREATE TABLE places (g geometry, name varchar(9) CHARACTER SET latin1, other varchar(9))",
+    )
+    shop.node.start_streaming()
+    shop.sql("INSERT INTO unique_key VALUES (1, 2)", "INSERT INTO places VALUES (NULL, 'é', '汉')")
+    shop.catch_up()
+    assert shop.query("SELECT name, other FROM places") == "é|汉"
+    assert len(shop.node.lines("table read")) == 3
+
+
+@STORES
+def test_decimals_are_numbers_and_indexes_are_mirrored(shop, store):
+    wide = ["12345678901234567890.0000000001", "12345678901234567890.0000000002"]
+    shop.sql(
+        "CREATE TABLE payment (id int PRIMARY KEY, amount decimal(5,2), note text, KEY (amount, id), KEY (note(9)))",
+        "INSERT INTO payment (id, amount) VALUES (1, 9.25), (2, 11.5), (3, -20), (4, NULL)",
+        "CREATE TABLE ledger (total decimal(30,10) PRIMARY KEY)",
+        "CREATE TABLE loose (amount decimal(5,2) ZEROFILL, total decimal(30,10) ZEROFILL)",
+        "INSERT INTO loose VALUES (0.1, 0.1), (0.1, NULL), (0.25, 7)",
+    )
+    shop.node.start_streaming()
+    shop.sql(
+        f"INSERT INTO ledger VALUES ({wide[0]}), ({wide[1]}), (9), (-3)",
+        f"DELETE FROM ledger WHERE total = {wide[0]}",
+        "DELETE FROM loose WHERE amount = 0.1",
+        "CREATE INDEX by_id ON payment (id, amount)",
+    )
+    shop.catch_up()
+    assert shop.query("SELECT sum(amount), min(id) FROM payment") == "0.75|1"
+    assert shop.query("SELECT id FROM payment WHERE amount > 10") == "2"
+    assert shop.query("SELECT total_exact FROM ledger ORDER BY total").split() == ["-3.0000000000", "9.0000000000", wide[1]]
+    assert shop.query("SELECT amount, total_exact FROM loose") == "0.25|7.0000000000"
+    if store == "postgres":
+        assert shop.query("SELECT max(total) FROM ledger") == wide[1]
+        indexes = shop.query("SELECT indexdef FROM pg_indexes WHERE tablename = 'payment' AND schemaname = current_schema()")
+    else:
+        indexes = shop.query("SELECT sql FROM sqlite_schema WHERE type = 'index' AND tbl_name = 'payment'").replace('"', "")
+    assert "(amount, id)" in indexes and "(id, amount)" in indexes and "note" not in indexes
+    assert len(shop.node.lines("table read", table="shop.payment")) == 1
+    shop.verify()
+
+
+def test_foreign_key_actions_are_warned_of(shop):
+    child = "CREATE TABLE {} (id int PRIMARY KEY, FOREIGN KEY (id) REFERENCES good (id) {})"
+    shop.sql(child.format("first", "ON DELETE CASCADE"), child.format("harmless", "ON DELETE RESTRICT"))
+    shop.node.start_streaming()
+    shop.sql(child.format("later", "ON UPDATE CASCADE"))
+    shop.catch_up()
+    warnings = shop.node.lines("foreign key action")
+    assert [(line["table"], line["constraint"][-17:]) for line in warnings] == [
+        ("shop.first", "ON DELETE CASCADE"),
+        ("shop.later", "ON UPDATE CASCADE"),
+    ]
+
+
+def test_a_table_in_an_unknown_character_set_fails_alone_until_it_is_converted(shop):
+    shop.sql("CREATE TABLE old (id int PRIMARY KEY, name text CHARACTER SET dec8)")
+    shop.node.start_streaming()
+    shop.sql("INSERT INTO old VALUES (1, 'é')")
+    shop.expect_failure("shop.old", "source", "dec8")
+    shop.node.kill()
+    shop.node.start()
+    shop.expect_failure("shop.old", "source", "dec8")
+    shop.sql("ALTER TABLE old CONVERT TO CHARACTER SET utf8mb4")
+    shop.expect("SELECT * FROM old", "1|é")
+    shop.expect_recovery()
+
+
+@pytest.mark.long
+def test_a_row_that_is_too_large_fails_alone(shop):
+    shop.sql("CREATE TABLE large (id int PRIMARY KEY, content longblob)")
+    shop.node.start_streaming()
+    shop.sql("INSERT INTO large VALUES (1, repeat('x', 70000000)), (2, 'x')")
+    shop.expect_failure("shop.large", "source", "more than")
+    shop.remote("canal", "snapshot", "shop.large")
+    shop.node.wait_until("the snapshot", lambda: len(shop.node.lines("reading tables")) == 2)
+    shop.expect_failure("shop.large", "source", "more than")
+    shop.sql("DELETE FROM large WHERE id = 1")
+    shop.remote("canal", "snapshot", "shop.large")
+    shop.expect("SELECT id FROM large", "2")
+    shop.expect_recovery()
+
+
+def test_a_table_that_sqlite_refuses_fails_alone_until_it_is_excluded(shop):
+    shop.node.start_streaming()
+    shop.sql(f"CREATE TABLE wide ({', '.join(f'c{number} tinyint' for number in range(2001))}) ENGINE=MyISAM")
+    shop.sql("INSERT INTO wide (c0) VALUES (1)")
+    shop.expect_failure("shop.wide", "mirror", "too many columns")
+    assert shop.messages("dbz.shop.wide")[0]["c0"] == 1
+    shop.verify()
+    shop.node.settings["canal.tables"] = ["shop.*", "!shop.wide"]
+    shop.node.start()
+    shop.expect_recovery()
+
+
+@pytest.mark.parametrize("store", ["postgres"])
+def test_a_row_that_postgres_refuses_fails_alone_until_its_table_is_read_again(shop):
+    shop.sql("CREATE TABLE pages (url text, PRIMARY KEY (url(9)))")
+    shop.node.start_streaming()
+    key = "concat(" + ", ".join(f"sha2({number}, 512)" for number in range(60)) + ")"
+    shop.sql(f"INSERT INTO pages VALUES ('before'), ({key}), ('after')")
+    shop.expect_failure("shop.pages", "mirror", "index row")
+    shop.verify()
+    shop.node.start()
+    shop.expect_failure("shop.pages", "mirror", "index row")
+    shop.sql("DELETE FROM pages WHERE length(url) > 9")
+    shop.remote("canal", "snapshot", "shop.pages")
+    shop.expect("SELECT url FROM pages ORDER BY url", "after\nbefore")
+    shop.expect_recovery()
+    shop.verify()
+
+
+def test_a_debezium_topic_that_refuses_messages_fails_alone_and_loses_none(shop):
+    shop.sql("CREATE TABLE notes (id int PRIMARY KEY, note text)")
+    shop.node.start_streaming()
+    shop.remote("log", "topic", "create", "dbz.shop.notes", "--record-bytes-maximum", "2KiB")
+    for number, length in enumerate([1, 5000, 2]):
+        shop.sql(f"INSERT INTO notes VALUES ({number}, repeat('x', {length}))")
+    shop.expect_failure("shop.notes", "debezium", "dbz.shop.notes")
+    shop.node.kill()
+    shop.node.start()
+    shop.expect_failure("shop.notes", "debezium", "dbz.shop.notes")
+    shop.remote("log", "topic", "alter", "dbz.shop.notes", "--record-bytes-maximum", "1MiB")
+    shop.expect_recovery()
+    shop.catch_up()
+    assert [len(row["note"]) for row in shop.messages("dbz.shop.notes")] == [1, 5000, 2]
+    assert [row["id"] for row in shop.messages("dbz.shop.good")] == list(range(1, shop.marker + 1))
+
+
+def test_rows_without_names_or_values_of_columns_make_the_node_read_their_table_again(shop):
+    shop.sql("CREATE TABLE items (id int PRIMARY KEY, count int, other int)")
+    shop.node.start_streaming()
+    try:
+        shop.sql("SET GLOBAL binlog_row_metadata = 'MINIMAL'", "INSERT INTO items VALUES (1, 1, 1)")
+        shop.node.wait_until(
+            "the advice", lambda: shop.node.lines("capturing changes failed", cause="binlog_row_metadata = 'FULL'")
+        )
+    finally:
+        shop.sql("SET GLOBAL binlog_row_metadata = 'FULL'")
+    shop.expect("SELECT * FROM items", "1|1|1")
+    shop.sql("SET binlog_row_image = 'MINIMAL'", "UPDATE items SET count = 2")
+    shop.expect("SELECT * FROM items", "1|2|1")
+    shop.catch_up()
+
+
+def test_imported_tables_are_dropped_only_with_the_operators_word(shop):
+    node = shop.node
+    node.run("catalogue", "import", ROOT / "docs/examples/catalogue.sql")
+    rows = node.run("catalogue", "export").stdout
+    node.launch().process.finish(code=78)
+    assert "tables that were imported" in node.process.output()
+    refusal = node.run("canal", "snapshot", code=64).stderr
+    assert "bangumi.chii_subjects" in refusal and "only copy" in refusal and "--yes" in refusal
+    node.launch().process.finish(code=78)
+    assert node.run("catalogue", "export").stdout == rows
+    node.run("canal", "snapshot", "--yes")
+    node.start_streaming()
+    assert node.lines("table dropped", table="bangumi.chii_subjects")
+    shop.catch_up()
+    assert "shop.good" in shop.remote("canal", "snapshot", code=64).stderr
+
+
+@pytest.mark.parametrize("setting", [{"retention_age": "7d"}, {"retention_bytes": "1GiB"}, {"cleanup": "compact"}], ids=str)
+def test_settings_that_lose_events_of_a_domain_are_not_stored(folder, setting):
+    ((key, value),) = setting.items()
+    node = Node(folder, {"topics": {"cluster": setting}})
+    node.launch().process.finish(code=78)
+    assert f"topics.cluster.{key} is refused" in node.process.output()
+    node.settings = {}
+    node.start().stop()
+    alter = ["log", "topic", "alter", "cluster", f"--{key.replace('_', '-')}", value]
+    assert "keeps all events" in node.run(*alter, code=64).stderr
+    # A log that is not named as a node's accepts the setting, as earlier versions did.
+    node.run(*alter, "--log", node.data / "log")
+    node.start()
+    assert node.lines("stored settings removed", topic="cluster", settings=key)
+
+
+def test_results_without_the_requested_columns_do_not_end_the_node(folder):
+    def packets(first, *payloads):
+        return b"".join(len(data).to_bytes(3, "little") + bytes([first + index]) + data for index, data in enumerate(payloads))
+
+    greeting = (
+        b"\x0a8.0.0\0\1\0\0\00012345678\0\xff\xf7\x2d\2\0\xff\xdf\x15" + bytes(10) + b"123456789012\0mysql_native_password\0"
+    )
+    end = b"\xfe\0\0\0\0"
+
+    def serve(listener):
+        with listener.accept()[0] as connection:
+            connection.sendall(packets(0, greeting))
+            connection.recv(65536)
+            connection.sendall(packets(2, bytes(7)))
+            while connection.recv(65536):
+                connection.sendall(packets(1, b"\1", b"\0\0\0\0\1a", end, b"\0011", end))
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve, args=[listener], daemon=True).start()
+        node = Node(folder, {"canal.mysql.address": f"127.0.0.1:{listener.getsockname()[1]}"}).start()
+        node.wait_until("the error", lambda: node.lines("capturing changes failed", cause="1 columns in response"))
