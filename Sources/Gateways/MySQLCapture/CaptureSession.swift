@@ -329,10 +329,10 @@ final class CaptureSession {
       transaction.threadID = statement.threadID
       return
     case .commit: return end(decoder)
-    case .rollback:
+    case .rollback, .rollbackToSavepoint:
       // Rows of tables without transactions remain, others do not, and the binlog does not tell them apart.
       for name in transaction.tables { requestSnapshot(of: name) }
-      return end(decoder)
+      if effect == .rollback { return end(decoder) }
     case .finishXA(let isCommitted):
       if !isCommitted { for name in preparedTables { requestSnapshot(of: name) } }
       preparedTables = []
@@ -384,7 +384,7 @@ final class CaptureSession {
           ])
         requestSnapshot(of: name(table))
       }
-    case .beginTransaction, .commit, .rollback, .finishXA, .other: break
+    case .beginTransaction, .commit, .rollback, .rollbackToSavepoint, .finishXA, .other: break
     }
   }
 

@@ -20,6 +20,8 @@ package enum TableStatement: Equatable {
   case beginTransaction
   case commit
   case rollback
+  /// The transaction goes on after it.
+  case rollbackToSavepoint
   /// Ends an XA transaction that was prepared before.
   case finishXA(isCommitted: Bool)
   case other
@@ -150,7 +152,9 @@ private struct StatementParser {
     case "BEGIN": return .beginTransaction
     case "START": return accept("TRANSACTION") ? .beginTransaction : .other
     case "COMMIT": return .commit
-    case "ROLLBACK": return .rollback
+    case "ROLLBACK":
+      _ = accept("WORK")
+      return accept("TO") ? .rollbackToSavepoint : .rollback
     case "XA":
       if accept("START") || accept("BEGIN") { return .beginTransaction }
       if accept("COMMIT") { return .finishXA(isCommitted: true) }

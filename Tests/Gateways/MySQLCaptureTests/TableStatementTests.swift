@@ -29,6 +29,7 @@ import Testing
     ("DROP DATABASE `shop`", .dropDatabase("shop")), ("TRUNCATE t", .truncate(table("t"))),
     ("TRUNCATE TABLE shop.t", .truncate(table("t", in: "shop"))), ("BEGIN", .beginTransaction),
     ("COMMIT", .commit),
+    ("ROLLBACK TO `s`", .rollbackToSavepoint), ("rollback work to savepoint s", .rollbackToSavepoint),
     ("ROLLBACK", .rollback), ("XA COMMIT X'31',X'',1", .finishXA(isCommitted: true)),
     ("XA ROLLBACK X'31',X'',1", .finishXA(isCommitted: false)), ("GRANT SELECT ON *.* TO u", .other),
     ("", .other),

@@ -2,7 +2,23 @@
 
 import json
 
-from .steps import IMAGES, MISSING, MONO_LISTS, SUBJECT_LISTS, Any, delete, error, exact, get, page, patch, post, put, request, stored
+from .steps import (
+    IMAGES,
+    MISSING,
+    MONO_LISTS,
+    SUBJECT_LISTS,
+    Any,
+    delete,
+    error,
+    exact,
+    get,
+    page,
+    patch,
+    post,
+    put,
+    request,
+    stored,
+)
 
 # Parameters: what each route refuses, with its reason.
 

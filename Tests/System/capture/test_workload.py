@@ -50,6 +50,20 @@ def test_tables_without_transactions_are_captured(folder, server, seed, duration
     check_workload(folder, server, seed, duration(8, 15), victims, ["InnoDB", "InnoDB", "MyISAM"])
 
 
+@pytest.mark.parametrize("release", [MARIADB])
+def test_a_transaction_goes_on_after_a_rollback_to_a_savepoint(folder, server):
+    tables = {"undone": "InnoDB", "kept": "MyISAM", "later": "InnoDB"}
+    server.sql(
+        "CREATE DATABASE shop", *(f"CREATE TABLE shop.{name} (id int PRIMARY KEY) ENGINE={tables[name]}" for name in tables)
+    )
+    node = CaptureNode(folder / "node", server, ["shop.*"]).start_streaming()
+    # The binlog has the rollback only because a table without transactions was changed.
+    undone = ["INSERT INTO undone VALUES (1)", "SAVEPOINT s", "INSERT INTO kept VALUES (2)", "INSERT INTO undone VALUES (3)"]
+    server.sql("BEGIN", *undone, "ROLLBACK TO s", "INSERT INTO later VALUES (4)", "COMMIT", database="shop")
+    catch_up(server, node)
+    compare(server, node)
+
+
 def check_workload(folder, server, seed, seconds, victims, engines):
     create_database(server)
     node, stopped = CaptureNode(folder / "node", server, ["shop.*", "!shop.ignored*"]), threading.Event()
