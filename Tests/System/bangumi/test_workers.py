@@ -9,6 +9,7 @@ import signal
 import time
 
 import confluent_kafka
+import confluent_kafka.admin
 import grpc
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -309,4 +310,97 @@ def test_the_timeline_gets_each_action_once(folder, database):
     check_timeline(site, 900002)
     check_grpc(site)
     worker.stop()
+    site.node.stop()
+
+
+def post(text):
+    return json.dumps({"op": "statusTsukkomi", "message": {"uid": 1, "createdAt": 1_700_000_000, "text": text}})
+
+
+def posts(site):
+    return sorted(row[0] for row in site.sql("SELECT tml_memo FROM chii_timeline"))
+
+
+def produce(site, value, partition=0, **settings):
+    producer = confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{site.kafka_port}"} | settings)
+    if "transactional.id" in settings:
+        producer.init_transactions(PATIENCE)
+        producer.begin_transaction()
+    errors = []
+    producer.produce("timeline", value, partition=partition, on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(PATIENCE) == 0 and errors == [None]
+    return producer
+
+
+def test_the_timeline_has_the_committed_messages_of_all_partitions(folder, database):
+    site = Site(folder, database)
+    node = site.node
+    node.settings["bangumi.timeline"] = True
+    node.start_streaming()
+    produce(site, post("aborted"), **{"transactional.id": "a"}).abort_transaction(PATIENCE)
+    produce(site, post("first"))
+    node.wait_until("the first post", lambda: "first" in posts(site))
+    transaction = produce(site, post("open"), **{"transactional.id": "b", "transaction.timeout.ms": 600_000})
+    admin = confluent_kafka.admin.AdminClient({"bootstrap.servers": f"127.0.0.1:{site.kafka_port}"})
+    admin.create_partitions([confluent_kafka.admin.NewPartitions("timeline", 2)])["timeline"].result(PATIENCE)
+    assert posts(site) == ["first"]
+    produce(site, post("second"), partition=1)
+    node.wait_until("the post in the new partition", lambda: "second" in posts(site))
+    assert posts(site) == ["first", "second"]
+    transaction.commit_transaction(PATIENCE)
+    transaction.close()
+    del admin
+    node.wait_until("the committed post", lambda: node.metrics()["varve_timeline_worker_actions_total"] == 3)
+    node.stop()
+    node.start_streaming()
+    produce(site, post("third"), partition=1)
+    node.wait_until("the post after a restart", lambda: node.metrics()["varve_timeline_worker_actions_total"] > 0)
+    assert posts(site) == ["first", "open", "second", "third"]
+    assert node.metrics()["varve_timeline_worker_actions_total"] == 1, "the positions of both partitions are kept"
+    node.stop()
+
+
+def test_a_message_of_the_largest_size_becomes_a_dead_letter(folder, database):
+    site = Site(folder, database)
+    site.node.settings |= {
+        "bangumi.timeline": True,
+        "topics": {"timeline": {"record_bytes_maximum": "4 MiB", "batch_bytes_maximum": "4 MiB"}},
+    }
+    site.node.start_streaming()
+    produce(site, "x" * 3_000_000, **{"message.max.bytes": 4_000_000})
+    produce(site, post("after"))
+    site.node.wait_until("the next post", lambda: posts(site) == ["after"])
+    site.node.stop()
+    assert "varve_truncated" in site.node.run("log", "cat", "timeline.dead-letters", "--json").stdout
+
+
+def test_a_worker_that_fails_is_reported_until_it_works_again(folder, database):
+    site = Site(folder, database)
+    node, gauge = site.node, 'varve_component_ready{component="bangumi-timeline"}'
+    node.settings["bangumi.timeline"] = True
+    node.start_streaming()
+    site.sql("ALTER TABLE chii_timeline RENAME COLUMN tml_img TO other")
+    produce(site, post("late"))
+    node.wait_until("the failure", lambda: node.lines("updating the timeline failed", cause="tml_img"))
+    assert node.metrics()[gauge] == 0 and not node.is_ready()
+    site.sql("ALTER TABLE chii_timeline RENAME COLUMN other TO tml_img")
+    node.wait_until("the post", lambda: posts(site) == ["late"])
+    node.wait_until("the node to be ready", node.is_ready)
+    node.stop()
+
+
+def test_a_removed_avatar_leaves_the_images_of_others(folder, database):
+    site = Site(folder, database)
+    site.redis.start()
+    site.s3.start()
+    site.subscribe()
+    site.s3.client.create_bucket(Bucket="img-resize")
+    site.s3.client.put_object(Bucket="img-resize", Key="/pic/user/l/another.jpg", Body=b"image")
+    site.sql("INSERT INTO chii_members (uid, password_crypt, avatar) VALUES (1, '', 'own.jpg')")
+    site.node.settings["bangumi.canal"] = True
+    del site.node.settings["bangumi.search_url"]
+    site.node.start_streaming()
+    site.sql("UPDATE chii_members SET avatar = ''", "UPDATE chii_members SET new_notify = 1")
+    site.node.wait_until("the later change", site.notifications)
+    assert site.s3.keys("img-resize") == ["/pic/user/l/another.jpg"]
     site.node.stop()

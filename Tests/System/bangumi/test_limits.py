@@ -1,0 +1,140 @@
+"""Limits of Bangumi's API: those of the columns, in every place of the tables, and those that bound the work of a request."""
+
+from pathlib import Path
+
+import pytest
+
+from ..capture.node import CaptureNode
+from ..harness import free_port, wait
+from .servers import APIServer, BangumiNode, Client
+from .steps import error, get, patch, post
+
+pytestmark = pytest.mark.xdist_group("bangumi-limits")
+
+# The types of Bangumi's own database. MyISAM cannot undo the first changes of a request.
+COLUMNS = [
+    "ALTER TABLE chii_tag_neue_index MODIFY tag_name varchar(30) COLLATE utf8mb3_unicode_ci NOT NULL, ENGINE=MyISAM",
+    "ALTER TABLE chii_subject_interests CONVERT TO CHARACTER SET utf8mb3",
+    "ALTER TABLE chii_subject_interests MODIFY interest_ep_status mediumint unsigned NOT NULL DEFAULT 0",
+    "ALTER TABLE chii_index MODIFY idx_title varchar(80) NOT NULL",
+]
+COLLECTION = "/v0/users/-/collections/8"
+REFUSED = [
+    (COLLECTION, {"tags": ["字" * 31]}, "tag_name holds at most 30 characters"),
+    (COLLECTION, {"tags": ["a😀"]}, "tag_name cannot hold the character 😀"),
+    (COLLECTION, {"tags": ["refused"], "comment": "😀"}, "interest_comment cannot hold the character 😀"),
+    (COLLECTION, {"ep_status": 2**24}, "interest_ep_status holds numbers from 0 to 16777215"),
+    ("/v0/indices", {"title": "x" * 81}, "idx_title holds at most 80 characters"),
+]
+
+
+def check_columns(client):
+    for path, body, reason in REFUSED:
+        assert client.status(400, "POST", path, body, token="token")["description"] == f"invalid value: the column {reason}"
+    client.status(202, "POST", COLLECTION, {"tags": ["字" * 30], "ep_status": 2**24 - 1}, token="token")
+    client.status(200, "POST", "/v0/indices", {"title": "😀" * 80}, token="token")
+
+
+def test_columns_of_mysql(folder, database):
+    database.fill().sql(*COLUMNS)
+    server = APIServer(folder / "server.log", database).start()
+    check_columns(server.client)
+    assert database.sql("SELECT tag_name FROM chii_tag_neue_index") == [("字" * 30,)], "refused requests leave no rows"
+    database.sql("ALTER TABLE chii_index MODIFY idx_title varchar(81) NOT NULL")
+    server.client.status(200, "POST", "/v0/indices", {"title": "x" * 81}, token="token")
+    server.stop()
+
+
+def test_columns_of_an_imported_dump_and_their_export(folder, database):
+    database.fill().sql(*COLUMNS)
+    (folder / "dump.sql").write_bytes(database.dump())
+    node = BangumiNode(folder / "node")
+    node.import_dumps(folder / "dump.sql")
+    check_columns(node.start().client)
+    node.stop()
+    export = node.run("catalogue", "export", text=False).stdout
+    database.load(export)
+    assert database.sql("SELECT idx_title FROM chii_index ORDER BY idx_id DESC LIMIT 1") == [("😀" * 80,)]
+
+
+def test_an_export_stops_at_a_value_that_the_server_would_change(folder, database):
+    database.fill().sql(
+        "ALTER TABLE chii_person_fields MODIFY prsn_cat enum('prsn','crt') NOT NULL",
+        "INSERT INTO chii_person_fields (prsn_id, prsn_cat) VALUES (0, 'crt'), (2, 'invalid')",
+    )
+    (folder / "dump.sql").write_bytes(database.dump())
+    node = BangumiNode(folder / "node")
+    node.import_dumps(folder / "dump.sql")
+    export = node.run("catalogue", "export", text=False).stdout
+    database.load(export)
+    assert database.sql("SELECT prsn_cat FROM chii_person_fields ORDER BY prsn_id") == [("crt",), ("",)], (
+        "a lenient server's rows"
+    )
+    database.sql("ALTER TABLE chii_index MODIFY idx_title varchar(4) NOT NULL")
+    with pytest.raises(AssertionError, match="Data too long for column 'idx_title'"):
+        database.load(export)
+
+
+def test_columns_of_captured_tables(folder, database):
+    database.fill().sql(*COLUMNS)
+    client = Client(free_port())
+    node = CaptureNode(folder, database.mysql, ["bangumi.*"], {"bangumi.http.listen": f"127.0.0.1:{client.port}"})
+    node.start_streaming()
+    node.stop()
+    node.settings = {name: value for name, value in node.settings.items() if not name.startswith("canal.")}
+    node.start()
+    node.wait_until("the node to be ready", node.is_ready)
+    check_columns(client)
+    node.stop()
+
+
+def too_long(name, count):
+    return error(f"{name} too long, only allow less equal than {count} characters")
+
+
+def test_lengths_and_counts_are_checked_before_the_work(world):
+    # Normalizing these would take seconds.
+    marks = "a" + "\u0301" * 20_000 + "\u0316" * 20_000
+    search, collection = "search/subjects", "users/-/collections/8"
+    scenarios = [
+        ("A comment", post(collection, {"comment": marks}, 400, too_long("comment", 380), token="u")),
+        ("A tag", post(collection, {"tags": [marks]}, 400, too_long("tags", 255), token="u")),
+        ("A description", post("indices", {"description": marks}, 400, too_long("description", 20_000), token="u")),
+        (
+            "Episodes",
+            patch(
+                f"{collection}/episodes",
+                {"episode_id": [1] * 10_001},
+                400,
+                error("episode_id has more than 10000 values"),
+                token="u",
+            ),
+        ),
+        ("A keyword", post(search, {"keyword": "a" * 512}), post(search, {"keyword": marks}, 400, too_long("keyword", 512))),
+        (
+            "Conditions",
+            post(search, {"filter": {"rank": [">0"] * 20}}),
+            post(search, {"filter": {"rank": [">0"] * 21}}, 400, error("rank has more than 20 values")),
+            post(search, {"filter": {"rank": [">0"] * 100_000}}, 400, error("the body has more than 16384 values")),
+        ),
+        ("A platform", get(f"subjects?type=4&platform={'a' * 256}", 400, error("platform is too long"))),
+        (
+            "An offset",
+            post(f"{search}?offset={2**31 - 1}", {}, 200, {"data": []}),
+            post(f"{search}?offset={2**63 - 1}", {}, 400, error("offset should be less than or equal to 2147483647")),
+        ),
+    ]
+    world.check({"Limits": scenarios})
+
+
+def test_searches_run_on_threads_of_their_own(world):
+    def nanoseconds():
+        """The CPU time of the threads that search."""
+        threads = Path(f"/proc/{world.node.process.pid}/task").iterdir()
+        own = [thread for thread in threads if (thread / "comm").read_text().startswith("search-")]
+        return sum(int((thread / "schedstat").read_text().split()[0]) for thread in own)
+
+    before = nanoseconds()
+    world.client.status(200, "POST", "/v0/search/subjects", {})
+    assert before > 0, "they have built the indexes"
+    wait("their time to grow", lambda: nanoseconds() > before)
