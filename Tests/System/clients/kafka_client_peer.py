@@ -56,7 +56,8 @@ class Member:
         self.values = []
         self.topic = topic
         self.uncommitted = []
-        self.is_committing = False
+        # The messages of the running commit. They count if it succeeds, even if their partition has been revoked meanwhile.
+        self.committing = []
         self.errors = []
         # With the newer protocol the node sets these.
         timeouts = {} if "group.protocol" in options else {"session.timeout.ms": 6000, "heartbeat.interval.ms": 200}
@@ -91,20 +92,18 @@ class Member:
         elif message:
             self.uncommitted.append(message)
         # A commit waits behind a request to join, for which the other members of this thread must poll.
-        if self.uncommitted and not self.is_committing:
-            self.is_committing = True
+        if self.uncommitted and not self.committing:
+            self.committing = list(self.uncommitted)
             offsets = {message.partition(): message.offset() + 1 for message in self.uncommitted}
             self.consumer.commit(offsets=[TopicPartition(self.topic, *offset) for offset in offsets.items()])
 
     def committed(self, error, partitions):
-        self.is_committing = False
+        done, self.committing = self.committing, []
         if error:
             # The members are just joining: the commit is repeated after it.
             expected = [KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION, KafkaError.STALE_MEMBER_EPOCH]
             check(error.code() in expected, error)
             return
-        offsets = {partition.partition: partition.offset for partition in partitions}
-        done = [message for message in self.uncommitted if message.offset() < offsets.get(message.partition(), 0)]
         self.values += [message.value().decode() for message in done]
         self.uncommitted = [message for message in self.uncommitted if message not in done]
 
@@ -283,7 +282,7 @@ def consumer_protocol():
     found = admin.describe_consumer_groups([group])[group].result(TIMEOUT)
     check(len(found.members) == 3, found.members)
     # What it has not committed is sent to its successors again.
-    poll_until(members, lambda: not second.uncommitted and not second.is_committing)
+    poll_until(members, lambda: not second.uncommitted and not second.committing)
     second.close()
     rest = [first, third]
     poll_until(rest, lambda: shared(rest, 6))
