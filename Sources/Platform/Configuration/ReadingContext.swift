@@ -52,6 +52,7 @@ struct ReadingContext {
       if count.contains(elements.count) { return elements }
       report(node, key, nil, "has \(elements.count) elements", accepted)
       return nil
+    case .scalar where !node.isNull && count.contains(1): return [node]
     case .scalar, .mapping:
       report(
         node, key, nil, node.isNull ? "has no value" : "is \(node.shape), not a list", "a list of \(accepted)"

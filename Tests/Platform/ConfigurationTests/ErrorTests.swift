@@ -120,8 +120,8 @@ import Testing
         ]
       ),
       (
-        "seeds: a:1",
-        ["varve.yaml:2:8: seeds: is a single value, not a list; accepted: a list of 0 to 3 elements"]
+        "seeds: b",
+        [#"varve.yaml:2:8: seeds[0]: "b" has no port; accepted: host:port or [IPv6]:port"#]
       ),
       ("seeds:", ["varve.yaml:2:7: seeds: has no value; accepted: a list of 0 to 3 elements"]),
       (
