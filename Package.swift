@@ -491,7 +491,8 @@ let suites: [Target] = [
   fuzzTargets([
     "Canal", "Catalogue", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
     "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP", "Images", "JSON", "KafkaProtocol", "Log", "MySQL",
-    "MySQLCapture", "Needles", "Node", "Observability", "Protobuf", "Redis", "Runtime", "S3", "Sync",
+    "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3",
+    "Sync",
     "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
   ]),
 ]

@@ -27,9 +27,9 @@ struct DomainAccess<Decider: Domain> {
     let configuration = try options.load(console).value
     let models = try ReadModelStorage(configuration)
     return try await TemporaryEventLoop.with { loop in
-      try await DomainEvents.read(configuration, pool: loop.pool, hint: hint) { source in
-        guard try await source.contains(domain.topic) else { throw missing }
-        return try await models.with(.reading, on: loop) { models in
+      try await DomainEvents.read(configuration, on: loop, hint: hint) { source in
+        try await models.with(.reading, on: loop) { models in
+          guard try await models.hasTopic(of: domain, in: source) else { throw missing }
           guard let model = try await models.openForReading(domain, of: source, on: loop) else {
             throw CommandFailure(.data, "\(name) do not exist yet", hint: "\(updater) creates them")
           }
@@ -52,6 +52,7 @@ struct DomainAccess<Decider: Domain> {
     _ body: (DomainService<Decider>) async throws -> Result
   ) async throws -> Result {
     let configuration = try options.load(console).value
+    try configuration.requireOwnEvents()
     if !mayCreate && configuration.eventLog.engine == .segments {
       try LogDirectories(data: FilePath(configuration.data)).requireLog(hint: hint)
     }

@@ -70,7 +70,7 @@ extension CommandFailure {
     case .unknownPartition: "`varve log topic describe` lists the partitions"
     case .unknownConsumer: "`varve log consumers list` lists the consumers"
     case .file(.locked):
-      "a log has one writer: use --node to write through the running node, or stop the node; reading needs no lock"
+      "a log has one writer: stop the node, or use --node if this command has that option; reading needs no lock"
     case .damaged(let damage): "`\(damage.repairCommand)` repairs it, and keeps a copy of what it removes"
     default: nil
     }
@@ -92,7 +92,9 @@ extension CommandFailure {
       self.init(
         .unavailable, error.description, hint: "see the keys projections.postgres.… of the configuration")
     case .migration(.database(let cause)): self.init(EngineError.database(cause))
-    case .database(.storage), .database(.cannotOpen), .database(.damaged):
+    case .database(.damaged), .damagedCatalogue:
+      self.init(.inputOutput, error.description, hint: "`varve replay` builds new tables from the log")
+    case .database(.storage), .database(.cannotOpen):
       self.init(.inputOutput, error.description)
     case .database(.busy), .database(.overloaded), .database(.disconnected), .thread, .closed:
       self.init(.temporary, error.description)

@@ -1,4 +1,5 @@
 import AdminGateway
+import Canal
 import CommandLine
 import Configuration
 import Files
@@ -33,12 +34,14 @@ package struct NodeDependencies: Sendable {
   package let admin: HTTPService
   private let loops: EventLoopService
   private let access: AccessService
+  private let configuration: NodeConfiguration
   /// The contexts of the listeners with TLS.
   private let tls: [ListenerTLS]
 
   /// Creates the components; they start with the node.
   package init(_ configuration: NodeConfiguration) throws {
-    try configuration.checkEngine()
+    try configuration.checkCombinations()
+    self.configuration = configuration
     let time = SystemTime()
     logs = try Self.pipeline(configuration.log)
     logger = logs.logger("node")
@@ -63,11 +66,9 @@ package struct NodeDependencies: Sendable {
     projections = ProjectionService(
       try ReadModelStorage(configuration),
       log: log, events: Self.events(configuration, logger: logs.logger("log")),
-      syncPolicy: configuration.sync.isEnabled ? configuration.sync.policy : nil,
-      hasGateways: !configuration.grpc.addresses.isEmpty,
-      hasCanal: configuration.canal.isEnabled,
-      hasCatalogue: !configuration.bangumi.http.addresses.isEmpty, hasFiles: configuration.files.isEnabled,
-      pool: group.pool,
+      parts: ProjectionService.Part.allCases.filter(configuration.enables),
+      syncPolicy: configuration.sync.policy,
+      hasGateways: !configuration.grpc.addresses.isEmpty, pool: group.pool,
       logger: logs.logger("projections"), metrics: metrics,
       health: health.component("projections"), time: time)
 
@@ -93,12 +94,16 @@ package struct NodeDependencies: Sendable {
     tls = [adminTLS, grpcTLS, syncTLS, catalogueTLS, kafkaTLS, filesTLS].compactMap { $0 }
     sync = SyncNodeService(
       configuration.sync, try configuration.sync.http.server(name: "sync", tls: syncTLS, health: health),
-      data: FilePath(configuration.data), isGateway: configuration.follow.node != nil,
+      data: FilePath(configuration.data),
       projections: projections,
       on: group, metrics: metrics, logger: logs.logger("sync"), time: time)
     access = try AccessService(configuration, log: log, logger: logs.logger("access"), time: time)
     var logService = LogRPCService.Configuration()
     logService.access = access.rules
+    if configuration.canal.isEnabled {
+      logService.readOnlyForGateways[CanalProjection.topicText] =
+        "the node with the log captures these tables from another database, so changes must go through that node"
+    }
     if !configuration.grpc.addresses.isEmpty && logService.access.isClosed {
       throw CommandFailure(
         .configuration, "grpc.listen is set, but no client has access",
@@ -137,7 +142,7 @@ package struct NodeDependencies: Sendable {
       log: configuration.follow.node == nil ? log : nil,
       source: try configuration.bangumi.source(configuration.canal),
       cacheBytesMaximum: configuration.bangumi.cacheBytesMaximum,
-      isRequired: configuration.bangumi.isRequired, on: group, metrics: metrics,
+      isRequired: configuration.bangumi.isRequired, on: group, metrics: metrics, health: health,
       logger: logs.logger("catalogue"), time: time)
     files = try FilesNodeService(
       configuration.files, data: FilePath(configuration.data), projections: projections, on: group,
@@ -158,9 +163,6 @@ package struct NodeDependencies: Sendable {
   package func node(shutdownDeadline: Duration) throws -> Node {
     var limits = Node.Limits()
     limits.stopWithin = shutdownDeadline
-    var services: [any Service] = [loops, log, projections, sync, canal]
-    services += workers
-    services += [catalogue, files, filesHTTP, access, grpc, kafka, bridges, admin] as [any Service]
     let node = try Node(services: services, logs: logs, health: health, limits: limits)
     for listener in tls {
       node.onReload("certificates of \(listener.name)") { [pool = group.pool] in
@@ -175,6 +177,35 @@ package struct NodeDependencies: Sendable {
       }
     }
     return node
+  }
+
+  /// The enabled services. The others neither start nor appear in health reports.
+  private var services: [any Service] {
+    func dependent(
+      _ service: any Service, _ needs: [ProjectionService.Part], after: DependentService? = nil
+    ) -> DependentService {
+      DependentService(
+        service, needs: needs, after: after, of: projections, health: health,
+        logger: logs.logger("lifecycle"),
+        time: SystemTime())
+    }
+    var services: [any Service] = [loops, log, projections]
+    if configuration.enables(.sync) { services.append(dependent(sync, [.sync])) }
+    if configuration.enables(.canal) { services.append(dependent(canal, [.canal])) }
+    for worker in workers { services.append(dependent(worker, [.canal])) }
+    if configuration.enables(.catalogue) { services.append(dependent(catalogue, [.catalogue])) }
+    if configuration.enables(.files) {
+      let fileSystem = dependent(files, [.cluster, .files])
+      services.append(fileSystem)
+      if !configuration.files.http.addresses.isEmpty {
+        services.append(dependent(filesHTTP, [], after: fileSystem))
+      }
+    }
+    services.append(access)
+    if !configuration.grpc.addresses.isEmpty { services.append(grpc) }
+    if !configuration.kafka.addresses.isEmpty { services.append(kafka) }
+    if !configuration.bridges.isEmpty { services.append(bridges) }
+    return services + [admin]
   }
 
   /// Starts only the file system, for a command while no node runs, and stops it after `body`.
@@ -235,6 +266,19 @@ package struct NodeDependencies: Sendable {
     } catch let error as LoggingSinkError {
       throw CommandFailure(
         .cannotCreate, "opening the log file failed: \(error)", hint: "see the key log.file")
+    }
+  }
+}
+
+extension NodeConfiguration {
+  /// True if a node with this configuration has the projection.
+  package func enables(_ part: ProjectionService.Part) -> Bool {
+    switch part {
+    case .cluster: true
+    case .sync: sync.isEnabled
+    case .canal: canal.isEnabled
+    case .catalogue: !bangumi.http.addresses.isEmpty
+    case .files: files.isEnabled
     }
   }
 }

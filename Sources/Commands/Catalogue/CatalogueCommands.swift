@@ -66,6 +66,8 @@ struct CatalogueImportCommand: DataCommand {
         hint: "import into the data directory of a node with event_log.engine: segments")
     }
     let domain = try CatalogueStore.domain()
+    // Opening the tables first refuses a log that has lost events, whose offsets the import would take.
+    try await WritableDomain.with(domain, configuration) { _ in }
     let progress = ProgressReporter(
       ProgressState("import", unit: .items("rows"), total: nil), console: console)
     let summary: DumpImport.Summary

@@ -65,7 +65,7 @@ struct FileListCommand: DataCommand {
     let path = directory / "files.sqlite"
     try await withCleanup {
       try await TemporaryEventLoop.with { loop in
-        try await DomainEvents.read(node, pool: loop.pool) { source in
+        try await DomainEvents.read(node, on: loop) { source in
           let progress = ReplayProgressLine("replaying", console)
           defer { progress.stop() }
           _ = try await Replay(NamespaceDomain(), from: source).build(path, to: end, on: loop) {

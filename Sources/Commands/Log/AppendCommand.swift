@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import Log
+import Node
 import RecordStreams
 
 struct AppendCommand: DataCommand {
@@ -79,6 +80,12 @@ struct AppendCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     let name = try TopicName(topic)
+    // A running node checks this itself.
+    if target.node.node == nil && NodeConfiguration().reservedNames.contains(topic: topic) {
+      throw CommandFailure(
+        .usage, "only the node writes the topic \(name): a record that is not one of its events would stop it"
+      )
+    }
     let summary = try await target.write(console) { log in
       let partitions = try await log.partitionCount(of: name)
       if let partition, partition >= partitions {

@@ -23,12 +23,15 @@ struct LogLocationOptions: ArgumentGroup {
 
   func directories(_ console: Console) throws -> LogDirectories {
     if let log { return LogDirectories(log: FilePath(log)) }
-    let data = FilePath(try configuration.load(console).value.data)
+    let node = try configuration.load(console).value
+    let data = FilePath(node.data)
     let directories = LogDirectories(anyEngineIn: data)
     // These commands work on segment files only, so setting the engine would not help.
     try KafkaEngineMarker(data: data).requireAbsent(
       advice: "read the topics with Kafka's tools, select the old segment files with --log \(directories.log)"
     )
+    try node.requireOwnEvents(
+      hint: "run this command there; --log \(directories.log) names this node's unused log")
     return directories
   }
 }

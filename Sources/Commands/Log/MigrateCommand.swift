@@ -1,7 +1,11 @@
+import Canal
 import CommandLine
 import Configuration
+import Files
 import Log
+import Namespace
 import Node
+import Projections
 import Runtime
 
 struct MigrateCommand: DataCommand {
@@ -34,9 +38,23 @@ struct MigrateCommand: DataCommand {
       throw CommandFailure(
         .configuration, "event_log.kafka.brokers is not set", hint: "it names the Kafka cluster")
     }
+    var domains = try ProjectionCatalogue.all()
+    if direction == .toKafka {
+      var afterwards = configuration
+      afterwards.eventLog.engine = .kafka
+      try afterwards.checkCombinations()
+      let unsupported = [CanalProjection.topicText, NamespaceDomain.topicText]
+      domains.removeAll { unsupported.contains($0.topic.text) }
+      let log = try LogDirectories(data: FilePath(configuration.data)).openForReading()
+      for topic in try log.topics() where unsupported.contains(topic.name.text) {
+        try console.note(
+          "varve: warning: \(topic.name) is not copied: a node with the engine kafka has no file system, capture or catalogue"
+        )
+      }
+    }
     let progress = MigrationProgressLines(console)
     defer { progress.stop() }
-    let report = try await LogMigration.run(direction, of: try ProjectionCatalogue.all(), configuration) {
+    let report = try await LogMigration.run(direction, of: domains, configuration) {
       progress.show($0, done: $1, of: $2)
     }
     progress.stop()

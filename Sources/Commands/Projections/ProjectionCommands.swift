@@ -45,7 +45,7 @@ extension ProjectionCommand {
     let configuration = try options.load(console).value
     let models = try ReadModelStorage(configuration)
     try await TemporaryEventLoop.with { loop in
-      try await DomainEvents.read(configuration, pool: loop.pool) { source in
+      try await DomainEvents.read(configuration, on: loop) { source in
         try await models.with(access, on: loop) { models in
           let context = ProjectionContext(
             configuration: configuration, source: source, readModels: models, loop: loop)
@@ -77,7 +77,10 @@ struct ProjectionListCommand: ProjectionCommand {
       .text("PROJECTION"), .number("VERSION"), .number("GENERATION"), .text("PARTITION"), .number("POSITION"),
       .number("LAG"), .text("STATE"))
     for projection in try ProjectionCatalogue.all() {
-      guard let status = try await Self.status(of: projection, context) else { continue }
+      guard let generation = try await context.readModels.current(of: projection.name),
+        try await context.readModels.hasTopic(of: projection, in: context.source)
+      else { continue }
+      let status = try await Self.status(of: projection, generation, context)
       for part in status.parts {
         if isJSON {
           try console.printJSON { Self.write(part, status, to: &$0) }
@@ -91,17 +94,16 @@ struct ProjectionListCommand: ProjectionCommand {
     if !isJSON { try console.print(lines) }
   }
 
-  /// nil when the projection has no read model.
   static func status(
-    of projection: some Projection, _ context: ProjectionContext
-  ) async throws -> ProjectionStatus? {
-    guard let generation = try await context.readModels.current(of: projection.name) else { return nil }
+    of projection: some Projection, _ generation: Generation, _ context: ProjectionContext
+  ) async throws -> ProjectionStatus {
     let store = try await context.readModels.openForReading(
       generation, on: context.loop, allowsLongQueries: false)
     let outcome: Result<ProjectionStatus, EngineError>
     do throws(EngineError) {
       outcome = .success(
-        try await ProjectionStatus(of: projection, generation, in: store, log: context.source))
+        try await ProjectionStatus(
+          of: projection, generation, in: store, of: context.readModels, log: context.source))
     } catch {
       outcome = .failure(error)
     }
@@ -111,6 +113,7 @@ struct ProjectionListCommand: ProjectionCommand {
 
   private static func state(_ part: ProjectionStatus.Part, _ status: ProjectionStatus) -> String {
     if let failure = part.failure { return "stopped at offset \(failure.offset): \(failure.cause)" }
+    if let loss = status.loss { return "stopped: \(loss)" }
     if status.generation.version != status.programVersion {
       return
         "outdated version \(status.generation.version): `varve replay` builds version \(status.programVersion)"
@@ -133,6 +136,7 @@ struct ProjectionListCommand: ProjectionCommand {
       writer.member("stopped_at", failure.offset.value)
       writer.member("cause", failure.cause)
     }
+    if let loss = status.loss { writer.member("loss", loss.description) }
     writer.endObject()
   }
 }
@@ -167,9 +171,18 @@ struct ProjectionSkipCommand: ProjectionCommand {
   }
 
   func execute(_ context: ProjectionContext, _ console: Console) async throws {
-    guard let projection = try await ProjectionCatalogue.selected([name], in: context.source).first,
-      let status = try await ProjectionListCommand.status(of: projection, context)
-    else { throw CommandFailure(.data, "\(name) has no read model yet") }
+    try context.configuration.requireOwnEvents()
+    let projection = try ProjectionCatalogue.named(name)
+    guard let newest = try await context.readModels.generations(of: projection.name).last else {
+      throw CommandFailure(.data, "\(name) has no read model yet")
+    }
+    // The failure may be that of a rebuild, which has not become current because of it.
+    var status = try await ProjectionListCommand.status(of: projection, newest, context)
+    if status.parts.allSatisfy({ $0.failure == nil }),
+      let current = try await context.readModels.current(of: projection.name)
+    {
+      status = try await ProjectionListCommand.status(of: projection, current, context)
+    }
     guard partition < status.parts.count else {
       throw CommandFailure(.data, "\(name) has no partition \(partition)")
     }
@@ -237,21 +250,28 @@ enum ProjectionCatalogue {
     ]
   }
 
-  /// The projections with these names; without names, all whose topics exist in the log.
-  static func selected(_ names: [String], in log: any EventSource) async throws -> [any Projection] {
+  static func named(_ name: String) throws -> any Projection {
     let all = try all()
-    if names.isEmpty {
-      var existing: [any Projection] = []
-      for projection in all where try await log.contains(projection.topic) { existing.append(projection) }
-      return existing
+    guard let projection = all.first(where: { $0.name.text == name }) else {
+      throw CommandFailure(
+        .data, "there is no projection \(name)",
+        hint: "available: \(all.map(\.name.text).joined(separator: ", "))")
     }
-    return try names.map { name in
-      guard let projection = all.first(where: { $0.name.text == name }) else {
-        throw CommandFailure(
-          .data, "there is no projection \(name)",
-          hint: "available: \(all.map(\.name.text).joined(separator: ", "))")
-      }
-      return projection
+    return projection
+  }
+
+  /// The projections that the node has, as far as its tables, its log and its configuration show.
+  static func used(_ context: ProjectionContext) async throws -> [any Projection] {
+    let (configuration, models) = (context.configuration, context.readModels)
+    var used: [any Projection] = []
+    for projection in try all() {
+      let part = ProjectionService.Part(rawValue: projection.name.text)
+      // A topic does not imply the projection if two share it, or if it is another node's.
+      let isImplied = part != .canal && part != .catalogue && configuration.follow.node == nil
+      let hasTables = try await !models.generations(of: projection.name).isEmpty
+      guard hasTables || isImplied || part.map(configuration.enables) == true else { continue }
+      if try await models.hasTopic(of: projection, in: context.source) { used.append(projection) }
     }
+    return used
   }
 }

@@ -16,7 +16,7 @@ struct ReplayCommand: ProjectionCommand {
       Builds a new generation of each read model and keeps the old one. A running node switches to the new \
       generation. --verify changes nothing: it compares the current read models with a replay of the log, \
       row by row where they differ. Works beside a running node and needs no lock. An interrupted rebuild is \
-      resumed by the next run.
+      resumed by the next run. If the log has lost events, nothing is rebuilt without --accept-loss.
       """,
     examples: [
       CommandExample("varve replay --verify", "Verify all read models."),
@@ -31,6 +31,7 @@ struct ReplayCommand: ProjectionCommand {
   var options = ConfigurationOptions()
   var projections: [String] = []
   var isVerification = false
+  var acceptsLoss = false
   var end: ReadBound?
   var output: String?
   var isJSON = false
@@ -41,12 +42,17 @@ struct ReplayCommand: ProjectionCommand {
       "projection", \.projections, .string(bytes: 1...ProjectionName.bytesMaximum),
       "Projection to replay; default: all.")
     arguments.flag("verify", \.isVerification, "Compare the current read models with a replay.")
+    arguments.flag(
+      "accept-loss", \.acceptsLoss, "Rebuild although the log has lost events, and give up their effects.")
     arguments.option(
       "to", \.end, .readBound, "Build the read model up to this position or time, into --output.")
     arguments.option(
       "output", \.output, .path, "New SQLite file for --to.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per projection or table.")
     arguments.rule("--to and --output must be used together") { ($0.end == nil) == ($0.output == nil) }
+    arguments.rule("--accept-loss requires --projection and excludes --verify and --to") {
+      !$0.acceptsLoss || (!$0.projections.isEmpty && !$0.isVerification && $0.end == nil)
+    }
     arguments.rule("--to requires a single --projection and excludes --verify") {
       $0.end == nil || ($0.projections.count == 1 && !$0.isVerification)
     }
@@ -54,7 +60,7 @@ struct ReplayCommand: ProjectionCommand {
 
   func execute(_ context: ProjectionContext, _ console: Console) async throws {
     var isValid = true
-    for projection in try await ProjectionCatalogue.selected(projections, in: context.source) {
+    for projection in try await selected(context, console) {
       let progress = ReplayProgressLine(projection.name.text, console)
       do {
         isValid = try await replay(projection, context, progress, console) && isValid
@@ -70,6 +76,35 @@ struct ReplayCommand: ProjectionCommand {
     }
   }
 
+  /// Returns at least one projection, since success without any would be taken for a result.
+  private func selected(_ context: ProjectionContext, _ console: Console) async throws -> [any Projection] {
+    let candidates =
+      projections.isEmpty
+      ? try await ProjectionCatalogue.used(context) : try projections.map(ProjectionCatalogue.named)
+    let hint = "if the node runs with a configuration, name it with --config"
+    var selected: [any Projection] = []
+    for projection in candidates {
+      guard try await context.readModels.hasTopic(of: projection, in: context.source) else {
+        throw CommandFailure(.data, "the log has no topic \(projection.topic)", hint: hint)
+      }
+      if isVerification, try await context.readModels.current(of: projection.name) == nil {
+        if !projections.isEmpty {
+          throw CommandFailure(.data, "\(projection.name) has no read model yet", hint: hint)
+        }
+        try console.note("\(projection.name): no read model yet")
+      } else {
+        selected.append(projection)
+      }
+    }
+    if selected.isEmpty {
+      throw CommandFailure(
+        .data,
+        "there is nothing to \(isVerification ? "verify" : "rebuild") in \(context.readModels.location)",
+        hint: hint)
+    }
+    return selected
+  }
+
   /// Returns false if the verification found a difference.
   private func replay(
     _ projection: some Projection, _ context: ProjectionContext, _ progress: ReplayProgressLine,
@@ -77,10 +112,6 @@ struct ReplayCommand: ProjectionCommand {
   ) async throws -> Bool {
     let models = context.readModels
     if isVerification {
-      guard try await models.current(of: projection.name) != nil else {
-        try console.print("\(projection.name): no read model yet")
-        return true
-      }
       let verification = try await models.verify(projection, from: context.source, on: context.loop) {
         progress.show($0)
       }
@@ -100,9 +131,10 @@ struct ReplayCommand: ProjectionCommand {
       try report(positions, "built \(output)", of: projection.name, console)
       return true
     }
-    let rebuilt = try await models.rebuild(projection, from: context.source, on: context.loop) {
-      progress.show($0)
-    }
+    let rebuilt = try await models.rebuild(
+      projection, from: context.source, on: context.loop,
+      start: acceptsLoss ? .beginningAcceptingLoss : .beginning
+    ) { progress.show($0) }
     progress.stop()
     try report(
       rebuilt.positions, "rebuilt as generation \(rebuilt.generation.number)", of: projection.name, console)

@@ -39,6 +39,9 @@ extension LogRPCService {
       throw GRPCStatus(.invalidArgument, "unknown durability \(number)")
     }
     if request.hasExpectedNext {
+      if let reason = configuration.readOnlyForGateways[request.topic] {
+        throw GRPCStatus(.permissionDenied, "\(request.topic) is read-only for other nodes: \(reason)")
+      }
       options.expectedNext = try LogOffset(request.expectedNext, field: "expected_next")
     }
     if request.hasProducer {

@@ -109,7 +109,8 @@ final class CaptureSession {
     try await warnOfForeignKeys()
     while true {
       if position == nil || !snapshots.isEmpty { try await readTables() }
-      progress.update { $0.phase = .streaming }
+      // A table that has to be locked is read in a round of its own.
+      if snapshots.isEmpty { progress.update { $0.phase = .streaming } }
       try await stream(until: nil)
     }
   }

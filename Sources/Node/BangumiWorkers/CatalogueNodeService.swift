@@ -2,10 +2,13 @@ import Canal
 import CatalogueGateway
 import HTTPServer
 import Observability
+import Projections
 package import Runtime
 
 /// Bangumi's API in a node, on tables that are computed from the topic `canal`. Disabled without an address.
 package final class CatalogueNodeService: Service {
+  private static let healthInterval = Duration.seconds(1)
+
   package let name = "catalogue"
   private let parts: CatalogueParts
   private let http: HTTPServer.Configuration
@@ -17,6 +20,7 @@ package final class CatalogueNodeService: Service {
   private let isRequired: Bool
   private let group: EventLoopGroup
   private let metrics: MetricRegistry
+  private let health: Health
   private let logger: Logger
   private let time: SystemTime
   private let running = LockedValue<Running?>(nil)
@@ -42,7 +46,7 @@ package final class CatalogueNodeService: Service {
   init(
     _ parts: CatalogueParts, _ http: HTTPServer.Configuration, projections: ProjectionService,
     log: EventLogService?, source: Source, cacheBytesMaximum: Int, isRequired: Bool, on group: EventLoopGroup,
-    metrics: MetricRegistry, logger: Logger,
+    metrics: MetricRegistry, health: Health, logger: Logger,
     time: SystemTime
   ) {
     self.parts = parts
@@ -54,6 +58,7 @@ package final class CatalogueNodeService: Service {
     self.isRequired = isRequired
     self.group = group
     self.metrics = metrics
+    self.health = health
     self.logger = logger
     self.time = time
   }
@@ -78,6 +83,7 @@ package final class CatalogueNodeService: Service {
     do {
       try await server.start()
     } catch NetworkError.addressInUse(let address) where !isRequired {
+      health.component(name).state = .degraded(reason: "running without the API: \(address) is in use")
       return logger.warning(
         "address in use, running without Bangumi's API",
         ["address": .describing(address), "setting": .string("bangumi.http.listen")])
@@ -90,6 +96,33 @@ package final class CatalogueNodeService: Service {
       tasks.append(group.next().spawn { await queue.run() })
     }
     running.withLock { [tasks] in $0 = Running(server: server, search: indexes, tasks: tasks) }
+    await updateHealth(domain)
+  }
+
+  package func run() async throws {
+    while true {
+      try await time.sleep(for: Self.healthInterval)
+      if running.withLock({ $0 != nil }), let domain = projections.catalogue { await updateHealth(domain) }
+    }
+  }
+
+  /// Not ready until all tables of the API exist and have their rows.
+  private func updateHealth(_ domain: DomainService<TableDomain>) async {
+    let component = health.component(name)
+    let missing = CatalogueStore.missingTables(in: domain.domain)
+    if !missing.isEmpty {
+      var reason = "\(missing.count) tables are missing, such as \(missing[0])"
+      if case .log = source, log != nil { reason += ": import them with `varve catalogue import`" }
+      return component.state = .notReady(reason: reason)
+    }
+    // A table that is read again keeps its rows meanwhile.
+    if component.state == .ready { return }
+    do throws(QueryError) {
+      let unread = try await CatalogueStore.unreadTables(in: domain)
+      component.state = unread.first.map { .notReady(reason: "the rows of \($0) are being read") } ?? .ready
+    } catch {
+      component.state = .notReady(reason: "\(error)")
+    }
   }
 
   package func stop(deadline: MonotonicInstant) async {

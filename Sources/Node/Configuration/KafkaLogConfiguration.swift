@@ -1,4 +1,3 @@
-import CommandLine
 package import Configuration
 package import KafkaLog
 package import Observability
@@ -26,21 +25,5 @@ package struct KafkaLogConfiguration: ConfigurationSection {
     log.topicPrefix = topicPrefix
     log.replicas = replicas > 0 ? replicas : nil
     return log
-  }
-}
-
-extension NodeConfiguration {
-  /// Throws for services that need a log of this node's own.
-  func checkEngine() throws(CommandFailure) {
-    guard eventLog.engine == .kafka else { return }
-    let services = [
-      ("follow.node", follow.node != nil), ("kafka.listen", !kafka.addresses.isEmpty),
-      ("grpc.listen", !grpc.addresses.isEmpty), ("bridges", !bridges.isEmpty), ("topics", !topics.isEmpty),
-      ("canal", canal.isEnabled), ("bangumi.http.listen", !bangumi.http.addresses.isEmpty),
-    ]
-    guard let (key, _) = services.first(where: \.1) else { return }
-    throw CommandFailure(
-      .configuration, "\(key) cannot be set with event_log.engine: kafka",
-      hint: "other programs use the Kafka cluster itself, and other nodes the same settings under event_log")
   }
 }

@@ -1,4 +1,3 @@
-import CommandLine
 import Core
 package import Files
 import FilesGateway
@@ -47,11 +46,7 @@ package final class FilesHTTPService: Service {
   }
 
   package func start() async throws {
-    if http.addresses.isEmpty { return }
-    guard let service = files.service else {
-      throw CommandFailure(
-        .configuration, "files.http.listen is set, but the node has no file system", hint: "set files.disks")
-    }
+    guard let service = files.service else { preconditionFailure("the file system must start first") }
     let path = configuration.identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
     try FileIdentities.createLocal(in: path)
     let identities = try IdentityDirectory(path, time: time, logger: logger)

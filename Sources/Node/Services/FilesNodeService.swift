@@ -57,9 +57,7 @@ package final class FilesNodeService: Service {
   package func start() async throws {
     guard let pool else { return }
     guard let namespace = projections.files, let cluster = projections.cluster else {
-      throw CommandFailure(
-        .configuration, "files.disks needs the node's own event log",
-        hint: "remove follow.node, or files.disks")
+      throw projections.failure(of: .cluster) ?? projections.failure(of: .files) ?? EngineError.closed
     }
     let (registry, disks) = try await FileDisks(
       configuration: configuration, cluster: cluster, namespace: namespace, pool: pool, logger: logger
@@ -81,7 +79,6 @@ package final class FilesNodeService: Service {
       service, disks: registry, addresses: configuration.addresses.map { "\($0)" })
     try await service.updatePolicies()
     try await service.start()
-    service.addMetrics(to: metrics)
     warnOfMissingDisks(chunks.disks, for: service.policies.standard)
     let tasks = [
       group.next().spawn { await service.maintain() },
@@ -99,6 +96,7 @@ package final class FilesNodeService: Service {
       for task in tasks { task.cancel() }
       throw error
     }
+    service.addMetrics(to: metrics)
     running.withLock { [mounts, server] in
       $0 = Running(service: service, chunks: chunks, mounts: mounts, server: server, tasks: tasks)
     }

@@ -131,6 +131,9 @@ package struct KafkaDomainLog: EventSource {
   ) async throws(LogError) -> any EventSubscription {
     try await log.subscribe(to: partition, from: offset)
   }
+
+  /// Nil: the client library does not report the ids of topics.
+  package func history(of partition: PartitionID) -> PartitionHistory? { nil }
 }
 
 extension KafkaSubscription: EventSubscription {}

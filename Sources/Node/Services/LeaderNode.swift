@@ -1,69 +1,54 @@
-package import Cluster
-import CommandLine
-package import Configuration
+package import CommandLine
 package import GRPC
 import Log
 import LogClient
+package import Observability
 package import Projections
-import Runtime
+package import Runtime
 
-/// The node whose event log this node follows. It may be unavailable at start: then `begin` is called again.
-package final class LeaderNode: Sendable {
+/// The node whose event log this node follows. It need not be available yet.
+package struct LeaderNode: Sendable {
   private static let timeout = Duration.seconds(5)
 
   package let at: HostPort
   package let channel: GRPCChannel
-  private let domain: ClusterDomain
-  private let isSubscribed = LockedValue(false)
+  private var log: RemoteLog
 
-  package var hasBegun: Bool { isSubscribed.withLock { $0 } }
-
-  package init(at: HostPort, channel: GRPCChannel, domain: ClusterDomain) {
-    self.at = at
-    self.channel = channel
-    self.domain = domain
+  package init(_ address: NodeAddress, on loop: EventLoop, logger: Logger) throws(CommandFailure) {
+    at = address.at
+    channel = try address.channel(on: loop, logger: logger)
+    log = RemoteLog(channel)
+    log.timeout = Self.timeout
   }
 
-  /// Opens a domain whose events are in the followed node's log. Several gateways append to it with optimistic concurrency. The node
-  /// must be available.
+  /// Its log, with subscriptions that reconnect for as long as it takes.
+  package var events: RemoteEventSource { RemoteEventSource(log) }
+
+  /// Its log, for a caller that must learn when the node has gone.
+  package var failingEvents: RemoteEventSource { RemoteEventSource(log, lossesMaximum: 3) }
+
+  /// Opens a domain whose events are in the followed node's log. Several gateways append to it with optimistic concurrency.
   package func open<Decider: Domain>(
     _ domain: Decider, in engine: ProjectionEngine
   ) async throws -> DomainService<Decider> {
-    var log = RemoteLog(channel)
-    log.timeout = Self.timeout
     let appenders: [RemotePartitionAppender]
     do throws(LogError) {
-      appenders = try await self.appenders(of: domain, in: log)
-    } catch {
+      appenders = try await self.appenders(of: domain)
+    } catch .notAllowed(let reason) {
       throw CommandFailure(
-        CommandFailure(error).code,
-        "opening \(domain.name) in the log of \(at) failed: \(error)",
-        hint: "that node must be running, and its access.tokens must give follow.token the right node")
+        .permission, "opening \(domain.name) in the log of \(at) failed: \(reason)",
+        hint: "access.tokens of that node must give follow.token the right node")
     }
-    return try await engine.open(domain, in: appenders, from: RemoteEventSource(log, lossesMaximum: 3))
+    return try await engine.open(domain, in: appenders, from: failingEvents)
   }
 
   /// Creates the topic if no other gateway has.
-  private func appenders(
-    of domain: some Projection, in log: RemoteLog
-  ) async throws(LogError) -> [RemotePartitionAppender] {
+  private func appenders(of domain: some Projection) async throws(LogError) -> [RemotePartitionAppender] {
     do throws(LogError) {
       return try await RemotePartitionAppender.all(of: domain.topic, in: log)
     } catch .unknownTopic {
       let _: RemoteLog.Topic = try await log.createTopic(domain.topic, domain.topicSettings)
       return try await RemotePartitionAppender.all(of: domain.topic, in: log)
     }
-  }
-
-  /// Subscribes the cluster's read models to the log, once. The subscription reconnects by itself.
-  ///
-  /// - Returns: true if this call subscribed.
-  package func begin(_ engine: ProjectionEngine) async throws(EngineError) -> Bool {
-    if hasBegun { return false }
-    var log = RemoteLog(channel)
-    log.timeout = Self.timeout
-    _ = try await engine.follow(domain, from: RemoteEventSource(log))
-    isSubscribed.withLock { $0 = true }
-    return true
   }
 }

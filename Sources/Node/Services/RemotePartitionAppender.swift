@@ -65,6 +65,10 @@ package struct RemoteEventSource: EventSource {
   ) async throws(LogError) -> any EventSubscription {
     try await log.subscribe(to: partition, from: offset, lossesMaximum: lossesMaximum)
   }
+
+  package func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {
+    PartitionHistory(topicID: try await log.topic(partition.topic).description.id)
+  }
 }
 
 extension RemoteSubscription: EventSubscription {}

@@ -22,8 +22,6 @@ package final class SyncNodeService: Service {
   private let configuration: SyncConfiguration
   private let http: HTTPServer.Configuration
   private let data: FilePath
-  /// True if the spaces are in another node's log.
-  private let isGateway: Bool
   private let projections: ProjectionService
   private let group: EventLoopGroup
   private let metrics: MetricRegistry
@@ -44,14 +42,13 @@ package final class SyncNodeService: Service {
 
   /// - Parameter projections: must start before this service.
   package init(
-    _ configuration: SyncConfiguration, _ http: HTTPServer.Configuration, data: FilePath, isGateway: Bool,
+    _ configuration: SyncConfiguration, _ http: HTTPServer.Configuration, data: FilePath,
     projections: ProjectionService, on group: EventLoopGroup, metrics: MetricRegistry, logger: Logger,
     time: some TimeSource
   ) {
     self.configuration = configuration
     self.http = http
     self.data = data
-    self.isGateway = isGateway
     self.projections = projections
     self.group = group
     self.metrics = metrics
@@ -67,15 +64,11 @@ package final class SyncNodeService: Service {
   package var addresses: [SocketAddress] { running.withLock { $0?.server.addresses ?? [] } }
 
   package func start() async throws {
-    if !configuration.isEnabled { return }
     guard let spaces = projections.sync else {
       preconditionFailure("the projections must start first")
     }
-    if isGateway && configuration.files.store == .disk {
-      throw CommandFailure(
-        .configuration, "sync.files.store must not be disk on a node that follows another",
-        hint: "set it to s3, with one bucket for all servers of the same spaces, or to none")
-    }
+    // This reads the tables, so it comes before anything that could not be repeated after their failure.
+    let signer = try await openSigner(spaces)
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
     limits.connection.outputFrames = configuration.waitingFramesMaximum
@@ -93,7 +86,7 @@ package final class SyncNodeService: Service {
         data / "issuer-keys", files: fileSystem),
       client: client, on: group, time: time, logger: logger, metrics: metrics)
     await authenticator.restoreKeys()
-    let homes = try await openHomes(spaces, hub)
+    let homes = try openHomes(hub, signer)
     let service = SyncService(
       of: spaces, hub, authenticator, configuration.federation.policy(homes), on: group,
       options: try configuration.options(), logger: logger)
@@ -118,10 +111,8 @@ package final class SyncNodeService: Service {
     }
   }
 
-  /// Creates the client for other sync servers, and verifies that the signing key can be decrypted.
-  private func openHomes(
-    _ spaces: DomainService<SyncDomain>, _ hub: ConnectionHub
-  ) async throws -> HomeServers {
+  /// Verifies that the signing key can be decrypted.
+  private func openSigner(_ spaces: DomainService<SyncDomain>) async throws -> FederationSigner {
     let federation = configuration.federation
     let file = KEKFile(federation, data: data)
     // Without a file there is no signing key yet, or it cannot be decrypted, which `primary` reports.
@@ -138,8 +129,13 @@ package final class SyncNodeService: Service {
           "sync.federation.key_encryption_key_file must be the key that was used to generate the signing key; `varve sync federation-keygen` generates another signing key"
       )
     }
+    return signer
+  }
+
+  /// Creates the client for other sync servers.
+  private func openHomes(_ hub: ConnectionHub, _ signer: FederationSigner) throws -> HomeServers {
     var trust = TLSClientConfiguration()
-    if let path = federation.caFile { trust.trust = .authorities(file: path) }
+    if let path = configuration.federation.caFile { trust.trust = .authorities(file: path) }
     return HomeServers(
       for: hub, tls: try TLSClientContext(trust), on: group, metrics: metrics, logger: logger
     ) { request throws(PeerError) in try await signer.sign(request) }
@@ -178,7 +174,7 @@ package final class SyncNodeService: Service {
 
   /// Notifies subscribers and runs the maintenance.
   package func run() async throws {
-    guard let running = running.withLock({ $0 }) else { return try await sleepUntilCancelled() }
+    guard let running = running.withLock({ $0 }) else { preconditionFailure("the service must start first") }
     try await withThrowingTaskGroup { tasks in
       tasks.addTask { [self] in try await notify(running.notifier) }
       tasks.addTask { [self] in try await runMaintenance(running) }
@@ -201,12 +197,6 @@ package final class SyncNodeService: Service {
         logger.warning("change feed unavailable, retrying", ["cause": .error(error)])
         do throws(CancellationError) { try await time.sleep(for: .seconds(1)) } catch { return }
       }
-    }
-  }
-
-  private func sleepUntilCancelled() async throws {
-    while !Task.isCancelled {
-      do throws(CancellationError) { try await time.sleep(for: Self.maintenanceInterval) } catch { return }
     }
   }
 

@@ -22,6 +22,7 @@ package struct WritableDomain<Decider: Domain> {
     _ domain: Decider, _ configuration: NodeConfiguration, missing: (any Error)? = nil,
     _ body: (WritableDomain) async throws -> Result
   ) async throws -> Result {
+    try configuration.requireOwnEvents()
     let models = try ReadModelStorage(configuration)
     let data = FilePath(configuration.data)
     if configuration.eventLog.engine == .kafka {

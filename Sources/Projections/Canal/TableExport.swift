@@ -28,6 +28,11 @@ public struct TableExport {
     ) {
       row throws(DatabaseError) in try row.take(String.self)
     }
+    // An empty script would be taken for a backup.
+    if names.isEmpty { throw .inconsistent(reason: "there are no tables to export") }
+    if let unknown = selected.subtracting(names).min() {
+      throw .inconsistent(reason: "there is no table \(unknown)")
+    }
     try write("SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = '\(Self.sqlMode)';\n")
     for name in names where selected.isEmpty || selected.contains(name) {
       guard let table = described.values.first(where: { $0.name == name }) else { continue }

@@ -42,6 +42,12 @@ public enum DatabaseError: Error, Equatable, Sendable {
     }
   }
 
+  /// True if the disk is full. Both databases tell that from other failures of storage in their messages.
+  public var isOutOfSpace: Bool {
+    guard case .storage(_, let reason) = self else { return false }
+    return ["disk is full", "No space left on device", "quota exceeded"].contains { reason.contains($0) }
+  }
+
   /// True if the request itself is invalid, so that a retry fails again.
   public var isFaultOfRequest: Bool {
     switch self {

@@ -378,3 +378,11 @@ extension PostgresPool {
     }
   }
 }
+
+extension TableReader {
+  /// Reads all pages and indexes of a SQLite file, and throws `.damaged` if their structure is invalid. A changed
+  /// value is not found, since SQLite has no checksums. PostgreSQL's tables are left to the server.
+  public func checkIntegrity() throws(DatabaseError) {
+    if case .sqlite(let connection) = session { try connection.check(.full) }
+  }
+}

@@ -1,6 +1,9 @@
 // Read models in PostgreSQL, as an operator meets them: by configuration alone, with every command that knows the files.
 
+import Files
 import Foundation
+import Log
+import Node
 import TestKit
 import Testing
 
@@ -35,7 +38,8 @@ import Testing
     let status = try bench.run("cluster", "status")
     #expect(status.code == 65 && status.errors.contains("do not exist yet"), "\(status.errors)")
     #expect(try bench.must("projections", "list", "--json").lines.isEmpty)
-    #expect(try bench.must("replay", "--verify").output.contains("no read model yet"))
+    let verified = try bench.run("replay", "--verify")
+    #expect(verified.code == 65 && verified.errors.contains("no read model yet"), "\(verified.errors)")
     #expect(try bench.schemas().isEmpty)
   }
 
@@ -114,8 +118,10 @@ import Testing
       #expect(!outcome.errors.contains("hush"))
     }
     let node = try NodeProcess(["serve", "--set", "admin.listen=127.0.0.1:0"] + bench.place)
+    _ = try #require(node.waitForError(containing: "node ready"))
+    node.signal(SIGTERM)
     let (ending, output) = node.wait()
-    #expect(ending == .exited(69))
+    #expect(ending == .exited(0))
     let said = node.errorLines.joined(separator: "\n") + output
     #expect(said.contains("postgres://varve@127.0.0.1:1/postgres") && !said.contains("hush"), "\(said)")
   }
@@ -206,10 +212,12 @@ import Testing
     try bench.must("cluster", "node", "drain", "beta")
   }
 
-  @Test func aStoppedProjectionMakesTheNodeUnready() throws {
+  @Test func aStoppedProjectionMakesTheNodeUnready() async throws {
     let bench = try PostgresFixture(isUsed: false)
     try lake(bench)
-    try bench.bench.must("append", "cluster", "no event", "--key", "x")
+    try await WritableLog.with(LogDirectories(data: FilePath(bench.bench.data)), mayCreate: false) { log in
+      _ = try await log.topic(TopicName("cluster")).partitions[0].append(Record(value: nil))
+    }
     let node = try NodeProcess(["serve", "--set", "admin.listen=127.0.0.1:0"] + bench.place)
     let listening = try #require(node.waitForError(containing: "msg=listening"))
     let match = try #require(listening.firstMatch(of: /address=127\.0\.0\.1:(\d+)/))

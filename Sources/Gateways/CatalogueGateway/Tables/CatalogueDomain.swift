@@ -1,6 +1,7 @@
 public import Canal
+import Database
 public import Log
-import Projections
+public import Projections
 
 extension CatalogueStore {
   /// The tables that the API needs, on the log.
@@ -11,6 +12,15 @@ extension CatalogueStore {
   /// The tables that the API needs and the log does not have.
   public static func missingTables(in domain: TableDomain) -> [String] {
     tables.names.filter { !domain.contains(table: $0) }
+  }
+
+  /// The tables that the API needs and a capture has not finished reading.
+  public static func unreadTables(in domain: DomainService<TableDomain>) async throws(QueryError) -> [String]
+  {
+    let captured = try await domain.read { reader throws(DatabaseError) in
+      try await CapturedTables(reading: reader)
+    }
+    return (captured.position?.snapshots ?? []).map(\.name).filter(tables.names.contains)
   }
 
   private static let tables = IndexedTables([

@@ -58,7 +58,7 @@ public final class Partition: Sendable {
         shared: shared, metrics: metrics, preallocator: preallocator))
   }
 
-  var directory: SegmentDirectory { table.directory }
+  public var directory: SegmentDirectory { table.directory }
 
   public var status: Status {
     queue.withLock { queue in

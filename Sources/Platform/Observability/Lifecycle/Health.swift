@@ -11,6 +11,9 @@ public enum HealthState: Equatable, Sendable {
   /// It will not work until the process is restarted.
   case failed(reason: String)
 
+  /// The state of a new component.
+  public static let starting = HealthState.notReady(reason: "starting")
+
   public var isReady: Bool {
     switch self {
     case .ready, .degraded: true
@@ -65,7 +68,7 @@ public final class Health: Sendable {
 /// The health of one component, which the component itself updates.
 public final class HealthComponent: Sendable {
   public let name: String
-  private let current = LockedValue(HealthState.notReady(reason: "starting"))
+  private let current = LockedValue(HealthState.starting)
 
   init(name: String) { self.name = name }
 
@@ -73,6 +76,9 @@ public final class HealthComponent: Sendable {
     get { current.withLock { $0 } }
     set { current.withLock { $0 = newValue } }
   }
+
+  /// Makes the component ready, unless it has reported a state of its own while it started.
+  public func markStarted() { current.withLock { if $0 == .starting { $0 = .ready } } }
 }
 
 /// A snapshot of a process's health.

@@ -134,8 +134,10 @@ final class NodeLoop {
   }
 
   private func run(_ index: Int) {
-    serviceHealth[index].state = .ready
-    log.info("service ready", ["service": name(index), "took": took(since: serviceSince[index])])
+    serviceHealth[index].markStarted()
+    log.info(
+      serviceHealth[index].state.isReady ? "service ready" : "service not ready yet",
+      ["service": name(index), "took": took(since: serviceSince[index])])
     let service = node.services[index]
     let eventQueue = node.eventQueue
     let log = log

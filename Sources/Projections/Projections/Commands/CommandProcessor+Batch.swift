@@ -121,6 +121,10 @@ extension CommandProcessor {
           if commands.count > 1 { return await resolveHalves(of: commands) }
           refuse(commands, error)
           return nil
+        case .log(.notAllowed):
+          // The other node has appended nothing, and its events can still be followed.
+          refuse(commands, error)
+          return nil
         default: break
         }
         refuse(commands, error)
@@ -172,6 +176,8 @@ extension CommandProcessor {
   }
 
   func refuse(_ commands: [PendingCommand], _ error: EngineError, isCertain: Bool) {
+    // Noted before the callers get the error, so that they see it in the domain's state too.
+    damage.note(error)
     for command in commands {
       pending(command).outcome = .refused(.unavailable(error, isCertain: isCertain))
     }

@@ -63,6 +63,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   let logger: Logger
   let metrics: ProjectionCounts
   private let state: LockedValue<State>
+  /// The damage of the tables. No command is decided on damaged tables, as its events could be wrong.
+  let damage: LockedValue<EngineError?>
   /// Used on the store's event loop only.
   let follower: ThreadConfined<PartitionFollower<Decider>>
   /// The local partition if batches may overlap; nil if each batch is synced before the next is decided.
@@ -75,9 +77,10 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   init(
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionFollower<Decider>,
-    limits: Limits, overlaps: Bool, time: any TimeSource, random: any RandomSource, logger: Logger,
-    metrics: ProjectionCounts
+    damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, time: any TimeSource,
+    random: any RandomSource, logger: Logger, metrics: ProjectionCounts
   ) {
+    self.damage = damage
     self.domain = domain
     self.partition = partition
     self.limits = limits
@@ -99,6 +102,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     if let id, !(1...Self.identifierBytesMaximum).contains(id.count) {
       throw .badIdentifier(bytes: id.count, maximum: Self.identifierBytesMaximum)
     }
+    if let damage = damage.withLock({ $0 }) { throw .unavailable(damage, isCertain: true) }
     let key = domain.key(of: command)
     let answer: CommandResult = await suspend { waiter in
       let pending = Pending(command, id: id, key: key, since: time.monotonic, waiter: waiter)
@@ -210,6 +214,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       do throws(EngineError) {
         try await follower.value.catchUp()
       } catch {
+        damage.note(error)
         state.withLock { $0.refusal = error }
       }
     }
@@ -218,6 +223,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// Rejects commands until a retry is due; false if the processor is closed.
   private func waitForRetry(after retryState: inout RetryState) async -> Bool {
     let error = retryState.cause
+    damage.note(error)
     let waiting = state.withLock { state in
       state.refusal = error
       return state.commandQueue.drain()

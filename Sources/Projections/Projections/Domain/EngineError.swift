@@ -15,6 +15,8 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case stopped(ProjectionFailure)
   /// The tables contain events that the log does not: they belong to another log, or the log lost its end.
   case ahead(PartitionID, tables: LogOffset, log: LogOffset)
+  /// The log has lost events, and the projection's tables stay as they are until an operator decides.
+  case lost(ProjectionName, EventLoss)
   /// The tables need events that the log has deleted, and no snapshot contains them.
   case behind(PartitionID, tables: LogOffset, log: LogOffset)
   /// The current tables were built by another version of the projection.
@@ -33,6 +35,25 @@ extension EngineError {
   var isOutOfResources: Bool {
     if case .log(.stopped(_, let cause)) = self { cause.isOutOfResources } else { false }
   }
+
+  /// True if the disk of the log or of the tables is full.
+  public var isOutOfSpace: Bool {
+    switch self {
+    case .log(.stopped(_, let cause)): cause.isOutOfSpace
+    case .database(let error): error.isOutOfSpace
+    default: false
+    }
+  }
+
+  /// True if the tables are unreadable, which a rebuild cures.
+  var isDamageOfTables: Bool {
+    switch self {
+    case .database(.damaged), .migration(.database(.damaged)), .damagedCatalogue: true
+    default: false
+    }
+  }
+
+  var isAheadOfLog: Bool { if case .ahead = self { true } else { false } }
 
   /// Maps an error of reading the log from the tables' position.
   init(reading error: LogError) {
@@ -58,7 +79,9 @@ extension EngineError: CustomStringConvertible {
     case .stopped(let failure):
       "stopped at \(failure); fix the program and restart, or skip the event with `varve projections skip`"
     case .ahead(let partition, let tables, let log):
-      "the tables contain \(partition) up to offset \(tables), but the log ends at \(log): it has lost events, or is another one; `varve replay` rebuilds the tables"
+      "the tables contain \(partition) up to offset \(tables), but the log ends at \(log): it has lost events, or is another one; restore the complete log, or give up those events with the option --accept-loss of `varve replay`"
+    case .lost(let projection, let loss):
+      "\(loss). The tables of \(projection) are left as they are. Restore the complete log, or give up the missing events: `varve replay --projection \(projection) --accept-loss` builds tables without them, and keeps the old ones"
     case .behind(let partition, let tables, let log):
       "the tables need \(partition) from offset \(tables), but the log starts at \(log): restore a snapshot"
     case .otherVersion(let projection, let tables, let program):

@@ -1,3 +1,4 @@
+import Core
 import Database
 import Log
 import Runtime
@@ -13,6 +14,12 @@ final class ActiveReadModel: Sendable {
   /// The event loop that writes the tables.
   let loop: EventLoop
   let skips: SkippedEvents
+  /// The id of the projection's topic; nil if its log has none.
+  let topicID: UUID?
+  /// The ends of the log when the tables were opened.
+  let initialEnds: [PartitionID: LogOffset]
+  /// The error that has shown the current tables to be damaged, or that has prevented their rebuild since.
+  let damage = LockedValue<EngineError?>(nil)
   private let current: LockedValue<Storage>
   private let notifiers: [PartitionID: PositionNotifier]
   private let lagTrackers = LockedValue<[PartitionID: LagTracker]>([:])
@@ -21,8 +28,11 @@ final class ActiveReadModel: Sendable {
   let maintenance = LockedValue<[Task<Void, Never>]>([])
 
   init(
-    _ storage: Storage, positions: [PartitionID: Int64], skips: SkippedEvents, time: any TimeSource
+    _ storage: Storage, positions: [PartitionID: Int64], initialEnds: [PartitionID: LogOffset],
+    topicID: UUID?, skips: SkippedEvents, time: any TimeSource
   ) {
+    self.initialEnds = initialEnds
+    self.topicID = topicID
     current = LockedValue(storage)
     loop = storage.store.loop
     self.skips = skips
@@ -110,6 +120,7 @@ final class ActiveReadModel: Sendable {
         // The tables were swapped. The new ones are at least as recent.
         continue
       } catch {
+        if store === self.store { damage.note(.database(error)) }
         throw .database(error)
       }
       guard let missing = await awaitDurable() else { return output }
@@ -151,6 +162,7 @@ final class ActiveReadModel: Sendable {
         }
         unused = storage.store
         current.withLock { $0 = Storage(generation: generation, store: store) }
+        damage.withLock { $0 = nil }
       } catch {
         await resume()
         throw error
@@ -202,5 +214,12 @@ final class ActiveReadModel: Sendable {
     for task in maintenance { await task.value }
     do throws(DatabaseError) { try await store.close() } catch { throw .database(error) }
     await loop.shutdown()
+  }
+}
+
+extension LockedValue<EngineError?> {
+  /// Keeps the first error that shows damage. A retry may not touch the damaged page, and would hide it.
+  func note(_ error: EngineError) {
+    if error.isDamageOfTables { withLock { $0 = $0 ?? error } }
   }
 }

@@ -16,6 +16,8 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   public var name: ProjectionName { domain.name }
   var version: Int { domain.version }
   let followsOwnLog: Bool
+  /// Empty: a domain catches up before it is open.
+  var initialEnds: [PartitionID: LogOffset] { [:] }
   public let domain: Decider
   private let source: any EventSource
   let tables: ActiveReadModel
@@ -142,9 +144,17 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   }
 
   /// The error of the first partition that rejects commands; nil if all accept them.
-  public var refusal: EngineError? { lastErrors.min { $0.key < $1.key }?.value }
+  public var refusal: EngineError? {
+    tables.damage.withLock { $0 } ?? lastErrors.min { $0.key < $1.key }?.value
+  }
 
   // MARK: Swapping and shutdown
+
+  func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
+    -> Generation
+  {
+    try await engine.rebuild(domain, from: source, on: tables.loop, because: damage)
+  }
 
   func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError) {
     await mutex.lock()

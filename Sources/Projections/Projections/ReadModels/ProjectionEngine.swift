@@ -31,6 +31,8 @@ public final class ProjectionEngine: Sendable {
   let running: LockedValue<[any RunningProjection]>
   /// The last generation that each projection failed to swap to, and when.
   private let failedSwaps = LockedValue<[ProjectionName: (Generation, MonotonicInstant)]>([:])
+  /// The projections whose rebuild was logged and has not succeeded yet.
+  private let rebuilding = LockedValue<Set<ProjectionName>>([])
 
   /// The delay after a failed swap.
   private static let swapRetryInterval = Duration.seconds(30)
@@ -86,8 +88,7 @@ public final class ProjectionEngine: Sendable {
     let service = await domain.start(
       OpenTables(engine: self, model: tables, source: source, followsOwnLog: isOwnLog), appendingTo: appenders
     )
-    running.withLock { $0.append(service) }
-    keepSnapshots(of: service)
+    register(service)
     return service
   }
 
@@ -101,9 +102,14 @@ public final class ProjectionEngine: Sendable {
     let tables = try await openTables(of: projection, from: events)
     let service = await projection.start(
       OpenTables(engine: self, model: tables, source: events, followsOwnLog: source == nil))
-    running.withLock { $0.append(service) }
-    keepSnapshots(of: service)
+    register(service)
     return service
+  }
+
+  private func register(_ service: any RunningProjection) {
+    running.withLock { $0.append(service) }
+    recordAppliedRanges(of: service)
+    keepSnapshots(of: service)
   }
 
   /// Makes a projection skip an event that it cannot apply. The decision is stored as an event, so that
@@ -146,15 +152,15 @@ public final class ProjectionEngine: Sendable {
     // could not tell which events are durable.
     let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
     return CommandProcessor(
-      domain, of: partition, following: follower, limits: limits, overlaps: overlaps, time: time,
-      random: random, logger: logger, metrics: metrics.counts(of: domain.name))
+      domain, of: partition, following: follower, damage: tables.damage, limits: limits, overlaps: overlaps,
+      time: time, random: random, logger: logger, metrics: metrics.counts(of: domain.name))
   }
 
-  /// Opens the current generation of a projection's tables, or creates the first.
+  /// Opens the current generation of a projection's tables, or creates the first. Tables are rebuilt if they are
+  /// damaged, or if they contain events that the log had not synced at a power failure.
   private func openTables(
     of projection: some Projection, from source: any EventSource
   ) async throws(EngineError) -> ActiveReadModel {
-    let models = configuration.readModels
     let loop: EventLoop
     do throws(NetworkError) {
       loop = try EventLoop.start(name: "tables-\(projection.name)", pool: pool, time: time)
@@ -162,35 +168,13 @@ public final class ProjectionEngine: Sendable {
       throw .thread(error)
     }
     do throws(EngineError) {
-      let current = try await models.current(of: projection.name)
-      var generation: Generation
-      if let current {
-        guard current.version == projection.version else {
-          throw EngineError.otherVersion(
-            projection.name, tables: current.version, program: projection.version)
-        }
-        generation = current
-      } else {
-        generation = try await models.firstGeneration(of: projection.name, version: projection.version)
-        if let snapshots = models.snapshotStore, try snapshots.restore(generation) {
-          logger.info("read model restored from snapshot", ["projection": .string(projection.name.text)])
-        }
-      }
-      var (isNew, restores) = (current == nil, true)
-      while true {
-        do throws(EngineError) {
-          return try await tables(of: projection, generation, isNew: isNew, from: source, on: loop)
-        } catch .ahead(let partition, let tables, let log) {
-          logger.warning(
-            "rebuilding read model ahead of the log",
-            [
-              "tables": .string(generation.description), "partition": .string(partition.description),
-              "position": .string(tables.description), "log_end": .string(log.description),
-            ])
-          // A snapshot that is ahead too belongs to another log, so the next attempt does without.
-          generation = try await beginGeneration(of: projection.name, projection.version, restores: restores)
-          (isNew, restores) = (true, false)
-        }
+      let check = try await LossCheck(of: projection, in: readModels, against: source)
+      try await check.requireAppliedRanges()
+      do throws(EngineError) {
+        return try await currentTables(of: projection, check, from: source, on: loop)
+      } catch let cause where cause.isDamageOfTables || cause.isAheadOfLog {
+        _ = try await rebuild(projection, from: source, on: loop, because: cause)
+        return try await currentTables(of: projection, check, from: source, on: loop)
       }
     } catch {
       await loop.shutdown()
@@ -198,46 +182,59 @@ public final class ProjectionEngine: Sendable {
     }
   }
 
-  /// Creates a generation, restored from the newest snapshot if there is one.
-  private func beginGeneration(
-    of projection: ProjectionName, _ version: Int, restores: Bool = true
+  /// Builds a new generation, and makes it current unless the log has lost events.
+  func rebuild(
+    _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
+    because cause: EngineError?
   ) async throws(EngineError) -> Generation {
-    let models = configuration.readModels
-    let generation = try await models.newGeneration(of: projection, version: version)
-    if restores, let snapshots = models.snapshotStore { _ = try snapshots.restore(generation) }
-    return generation
+    let name = LoggingValue.string(projection.name.text)
+    let isFirstAttempt = rebuilding.withLock { $0.insert(projection.name).inserted }
+    if isFirstAttempt, let cause, cause.isDamageOfTables {
+      logger.warning("rebuilding damaged read model", ["projection": name, "cause": .error(cause)])
+    } else if isFirstAttempt {
+      logger.warning("rebuilding read model ahead of the log", ["projection": name])
+    }
+    let rebuilt = try await readModels.rebuild(projection, from: source, on: loop, start: .snapshot)
+    rebuilding.withLock { _ = $0.remove(projection.name) }
+    return rebuilt.generation
   }
 
-  /// Starts a new generation for a projection whose tables contain events that the log failed to sync. If
-  /// it only lacks space or descriptors, the log retries those events later.
-  private func replaceStalled(_ service: any RunningProjection) async throws(EngineError) {
-    if service.lastErrors.values.contains(where: \.isOutOfResources) { return }
-    let models = configuration.readModels
-    let generation = try await beginGeneration(of: service.name, service.version)
-    try await models.open(generation, on: service.tables.loop).closing {}
-    try await models.makeCurrent(generation)
-  }
-
-  /// Opens a generation, migrates its tables, and makes a new one current.
-  private func tables(
-    of projection: some Projection, _ generation: Generation, isNew: Bool, from source: any EventSource,
-    on loop: EventLoop
+  /// Opens the current generation, or the first, and migrates its tables.
+  private func currentTables(
+    of projection: some Projection, _ check: LossCheck, from source: any EventSource, on loop: EventLoop
   ) async throws(EngineError) -> ActiveReadModel {
-    let store = try await configuration.readModels.open(generation, on: loop)
+    let current = try await readModels.current(of: projection.name)
+    let generation: Generation
+    if let current {
+      guard current.version == projection.version else {
+        throw .otherVersion(projection.name, tables: current.version, program: projection.version)
+      }
+      generation = current
+    } else {
+      generation = try await readModels.firstGeneration(of: projection.name, version: projection.version)
+      if let snapshots = readModels.snapshotStore, try snapshots.restore(generation) {
+        logger.info("read model restored from snapshot", ["projection": .string(projection.name.text)])
+      }
+    }
+    let store = try await readModels.open(generation, on: loop)
     do throws(EngineError) {
       try await Self.migrate(store, for: projection)
-      let positions = try await Self.positions(
-        in: store, of: try await source.partitionList(of: projection.topic))
-      // After a power failure the tables may contain a batch that the log lost. This must be detected before
-      // new events take its offsets.
-      if !store.isShared && source is LocalEventSource { try await source.requireEnds(positions) }
-      if isNew { try await configuration.readModels.makeCurrent(generation) }
+      if current == nil { try await readModels.makeCurrent(generation) }
+      let positions = try await Self.positions(in: store, of: check.partitions)
+      // Tables ahead of the log must be detected before new events take the same offsets.
+      if source is LocalEventSource && check.hasAppliedRanges {
+        // The log has all that it is known to have synced, so a power failure explains the difference.
+        try await source.requireEnds(positions)
+      } else if check.topicID != nil {
+        try await check.requireEvents(before: positions)
+      }
+      try check.requireEvents(after: positions)
       let skips = try await SkippedEvents.load(
         of: projection.name, from: configuration.decisions ?? LocalEventSource(log))
       return ActiveReadModel(
-        ActiveReadModel.Storage(generation: generation, store: store), positions: positions, skips: skips,
-        time: time
-      )
+        ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
+        initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
+        time: time)
     } catch let failure {
       // The original error is more relevant.
       do throws(DatabaseError) {
@@ -305,33 +302,62 @@ public final class ProjectionEngine: Sendable {
   }
 
   /// Switches projections to the current generations after a rebuild, by this process or another. Generations
-  /// of another projection version are ignored. If a swap fails, the projection keeps its tables.
+  /// of another projection version are ignored. If a swap fails, the projection keeps its tables. Tables that are
+  /// damaged, or contain events that the log failed to sync, are rebuilt first. Call it about every second: it also
+  /// records the applied ranges.
   ///
   /// Throws if the current generations cannot be determined.
   public func adoptCurrentTables() async throws(EngineError) {
     for service in running.withLock({ $0 }) {
-      if service.tables.isStalled,
-        try await configuration.readModels.current(of: service.name) == service.tables.storage.generation
-      {
-        try await replaceStalled(service)
-      }
-      guard let current = try await configuration.readModels.current(of: service.name),
-        current != service.tables.storage.generation, current.version == service.version
+      recordAppliedRanges(of: service)
+      let inUse = service.tables.storage.generation
+      guard let current = try await readModels.current(of: service.name), current.version == service.version
       else { continue }
       if let (failed, at) = failedSwaps.withLock({ $0[service.name] }), failed == current,
         time.monotonic.since(at) < Self.swapRetryInterval
       {
         continue
       }
+      let damage = service.tables.damage.withLock { $0 }
+      // If it only lacks space or descriptors, the log retries the events later.
+      let isStalled =
+        service.tables.isStalled && !service.lastErrors.values.contains(where: \.isOutOfResources)
+      if current == inUse && damage == nil && !isStalled { continue }
       do throws(EngineError) {
-        try await service.swap(for: current, in: configuration.readModels)
-        logger.info("switched to rebuilt read model", ["tables": .string(current.description)])
+        let next = current == inUse ? try await service.rebuild(in: self, because: damage) : current
+        try await service.swap(for: next, in: readModels)
+        logger.info("switched to rebuilt read model", ["tables": .string(next.description)])
       } catch {
         failedSwaps.withLock { $0[service.name] = (current, time.monotonic) }
+        if damage != nil { service.tables.damage.withLock { $0 = $0.map { _ in error } } }
         logger.warning(
           "switching to rebuilt read model failed",
           ["tables": .string(current.description), "cause": .error(error)])
       }
+    }
+  }
+
+  /// Records how much of the log is both applied and durable. After a failure the earlier record is still true.
+  private func recordAppliedRanges(of service: any RunningProjection) {
+    guard let topicID = service.tables.topicID else { return }
+    do throws(EngineError) {
+      for (partition, position) in service.tables.positions {
+        // Another node's log serves durable events only.
+        guard let durable = service.followsOwnLog ? service.end(of: partition, in: log) : position else {
+          continue
+        }
+        var range = AppliedRange(topicID: topicID, end: min(position, durable).value, acceptedEnd: 0)
+        if let before = try readModels.appliedRange(of: service.name, in: partition),
+          before.topicID == topicID
+        {
+          // Earlier tables may have been further than these.
+          (range.end, range.acceptedEnd) = (max(range.end, before.end), before.acceptedEnd)
+        }
+        try readModels.record(range, of: service.name, in: partition)
+      }
+    } catch {
+      logger.warning(
+        "recording applied range failed", ["projection": .string(service.name.text), "cause": .error(error)])
     }
   }
 
@@ -344,6 +370,13 @@ public final class ProjectionEngine: Sendable {
     var failure: EngineError?
     for service in services {
       do throws(EngineError) { try await service.close() } catch { failure = failure ?? error }
+      do throws(EngineError) {
+        if service.followsOwnLog { try await syncLog(service.tables.partitions) }
+      } catch {
+        // The log reports its own failure, and the range ends at what it has synced.
+        logger.debug("syncing log failed", ["cause": .error(error)])
+      }
+      recordAppliedRanges(of: service)
     }
     if let failure { throw failure }
   }

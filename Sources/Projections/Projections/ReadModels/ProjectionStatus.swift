@@ -21,11 +21,13 @@ public struct ProjectionStatus: Sendable {
   /// The projection's version in this program. If it differs, the tables need a rebuild.
   public let programVersion: Int
   public let parts: [Part]
+  /// The loss of events that keeps a node from opening these tables.
+  public private(set) var loss: EventLoss?
 
   /// Reads the status from a store.
   public init(
     of projection: some Projection, _ generation: Generation, in store: ReadOnlyStore,
-    log source: any EventSource
+    of models: any ReadModels, log source: any EventSource
   ) async throws(EngineError) {
     self.generation = generation
     programVersion = projection.version
@@ -49,6 +51,14 @@ public struct ProjectionStatus: Sendable {
       }
     }
     self.parts = parts
+    do throws(EngineError) {
+      let check = try await LossCheck(of: projection, in: models, against: source)
+      try await check.requireAppliedRanges()
+      try check.requireEvents(
+        after: Dictionary(uniqueKeysWithValues: parts.map { ($0.partition, $0.position.value) }))
+    } catch .lost(_, let found) {
+      loss = found
+    }
   }
 }
 
@@ -70,6 +80,8 @@ public struct ProjectionPartitionStatus: Equatable, Sendable {
   public let lag: Lag?
   /// The error that stops the projection; nil if it is running.
   public let lastError: EngineError?
+  /// The offsets that the tables still lack of those that the log had when they were opened.
+  public let backlog: Int64
 }
 
 /// A running projection, with or without commands.
@@ -79,8 +91,13 @@ protocol RunningProjection: Sendable {
   var tables: ActiveReadModel { get }
   /// True if the events are from this node's log.
   var followsOwnLog: Bool { get }
+  /// The ends of the log at the start, for a projection that is open before it has caught up.
+  var initialEnds: [PartitionID: LogOffset] { get }
   /// The errors of stopped partitions; empty if all are running.
   var lastErrors: [PartitionID: EngineError] { get }
+  /// Builds a new generation beside the tables in use.
+  func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
+    -> Generation
   /// Replaces the tables with those of another generation. Callers wait meanwhile.
   func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError)
   func close() async throws(EngineError)
@@ -89,7 +106,7 @@ protocol RunningProjection: Sendable {
 extension RunningProjection {
   /// Returns the status of each partition, in order.
   func statuses(in log: EventLog) -> [ProjectionPartitionStatus] {
-    let lastErrors = lastErrors
+    let (lastErrors, damage) = (lastErrors, tables.damage.withLock { $0 })
     return tables.partitions.map { partition in
       let position = LogOffset(tables.notifier(partition).next)
       return ProjectionPartitionStatus(
@@ -97,11 +114,13 @@ extension RunningProjection {
         lag: end(of: partition, in: log).map { end in
           ProjectionPartitionStatus.Lag(
             events: max(0, end.value - position.value), time: tables.lag(of: partition, behind: end))
-        }, lastError: lastErrors[partition])
+        }, lastError: damage ?? lastErrors[partition],
+        backlog: max(0, (initialEnds[partition] ?? position).value - position.value))
     }
   }
 
-  private func end(of partition: PartitionID, in log: EventLog) -> LogOffset? {
+  /// Returns the durable end of a partition in the node's own log.
+  func end(of partition: PartitionID, in log: EventLog) -> LogOffset? {
     guard followsOwnLog else { return nil }
     do throws(LogError) {
       return try log.partition(partition).extent().end

@@ -1,4 +1,5 @@
 public import Database
+public import Log
 public import Runtime
 
 /// Read model storage in a PostgreSQL database: one schema per generation, and one with the table of
@@ -120,6 +121,11 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   /// nil, since PostgreSQL has its own backups.
   public var snapshotStore: (any SnapshotStore)? { nil }
+
+  /// Nil: these tables are committed after the log's sync, so that their own positions are the applied ranges.
+  public func appliedRange(of projection: ProjectionName, in partition: PartitionID) -> AppliedRange? { nil }
+
+  public func record(_ range: AppliedRange, of projection: ProjectionName, in partition: PartitionID) {}
 
   /// Returns the projections with tables, sorted.
   public func projections() async throws(EngineError) -> [ProjectionName] {

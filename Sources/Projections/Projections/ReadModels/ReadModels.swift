@@ -32,6 +32,11 @@ public protocol ReadModels: Sendable {
   func withScratch<Output>(
     of projection: ProjectionName, on loop: EventLoop, _ body: (Store) async throws(EngineError) -> Output
   ) async throws(EngineError) -> Output
+  /// Returns the recorded range of applied events; nil if there is no valid record.
+  func appliedRange(of projection: ProjectionName, in partition: PartitionID) throws(EngineError)
+    -> AppliedRange?
+  func record(_ range: AppliedRange, of projection: ProjectionName, in partition: PartitionID)
+    throws(EngineError)
   /// The store of snapshots; nil for PostgreSQL, which has its own backups.
   var snapshotStore: (any SnapshotStore)? { get }
   /// The location for logs, without a password.
@@ -56,6 +61,8 @@ public protocol SnapshotStore: Sendable {
   func prune(_ projection: ProjectionName, keep: Int) throws(EngineError) -> [Snapshot]
   /// Restores a generation's tables from the newest snapshot of its version; false if there is none.
   func restore(_ generation: Generation) throws(EngineError) -> Bool
+  /// Keeps the snapshots that were taken before a generation from being restored.
+  func setAsideSnapshots(before generation: Generation) throws(EngineError)
 }
 
 extension Store {

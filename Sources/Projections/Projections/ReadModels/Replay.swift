@@ -216,41 +216,7 @@ struct ReadAhead<Event: DomainEvent> {
   }
 }
 
-/// The result of a rebuild.
-public struct RebuiltTables: Hashable, Sendable {
-  /// The new tables, which are now current.
-  public let generation: Generation
-  /// The previous tables, which are kept.
-  public let replaced: Generation?
-  /// The next offset of each partition in the new tables.
-  public let positions: [PartitionID: LogOffset]
-}
-
 extension ReadModels {
-  /// Rebuilds a projection's tables next to the current ones, and then makes them current. An interrupted
-  /// rebuild resumes.
-  public func rebuild(
-    _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
-    progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
-  ) async throws(EngineError) -> RebuiltTables {
-    let replaced = try await current(of: projection.name)
-    let unfinished = try await generations(of: projection.name).last {
-      $0.number > (replaced?.number ?? 0) && $0.version == projection.version
-    }
-    let generation: Generation
-    if let unfinished {
-      generation = unfinished
-    } else {
-      generation = try await newGeneration(of: projection.name, version: projection.version)
-    }
-    let store = try await open(generation, on: loop)
-    let positions = try await store.closing { () throws(EngineError) in
-      try await Replay(projection, from: source).run(into: store, progress: progress)
-    }
-    try await makeCurrent(generation)
-    return RebuiltTables(generation: generation, replaced: replaced, positions: positions)
-  }
-
   /// Verifies that a replay of the log gives the same tables as live processing did. It compares a snapshot,
   /// and does not block a running node.
   public func verify(
@@ -272,6 +238,12 @@ extension ReadModels {
       } catch {
         throw .migration(error)
       }
+      do throws(DatabaseError) {
+        // The comparison reads rows only, and would miss a damaged index.
+        try await live.read { tables throws(DatabaseError) in try tables.checkIntegrity() }
+      } catch {
+        throw .database(error)
+      }
       return try await withScratch(of: projection.name, on: loop) { replayed throws(EngineError) in
         // Catches up before taking the snapshot, so that the snapshot is held only briefly.
         let positions = try await live.positions(of: partitions)
@@ -284,7 +256,7 @@ extension ReadModels {
 }
 
 extension ReadOnlyStore {
-  fileprivate func positions(
+  func positions(
     of partitions: [PartitionID]
   ) async throws(EngineError) -> [PartitionID: LogOffset] {
     do throws(DatabaseError) {
@@ -311,6 +283,14 @@ extension ReadOnlyStore {
           try await replay.run(into: replayed, to: .positions(positions), progress: progress)
         } catch {
           return .failure(error)
+        }
+        // A command that changes nothing leaves a row with the position 0, which means the same as no row.
+        for partition in partitions where try await EngineTables.position(partition, tables) == 0 {
+          _ = try await replayed.loop.run { () throws(DatabaseError) in
+            try await replayed.write { copy throws(DatabaseError) in
+              try await EngineTables.lockPosition(partition, copy)
+            }
+          }
         }
         return .success(try await Verification(of: projection, live: tables, replayed: replayed))
       }

@@ -8,6 +8,7 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
   var name: ProjectionName { projection.name }
   var version: Int { projection.version }
   let followsOwnLog: Bool
+  var initialEnds: [PartitionID: LogOffset] { tables.initialEnds }
   private let projection: Followed
   private let source: any EventSource
   let tables: ActiveReadModel
@@ -72,6 +73,7 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
         if Task.isCancelled { return }
         if case .log(.closed) = error { return }
         failures.withLock { $0[follower.partition] = error }
+        tables.damage.note(error)
         var next = RetryState(error, after: retryState)
         if next.isNewCause {
           metrics.failures.increment()
@@ -126,6 +128,12 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
   public var lastErrors: [PartitionID: EngineError] { failures.withLock { $0 } }
 
   // MARK: Swapping and shutdown
+
+  func rebuild(in engine: ProjectionEngine, because damage: EngineError?) async throws(EngineError)
+    -> Generation
+  {
+    try await engine.rebuild(projection, from: source, on: tables.loop, because: damage)
+  }
 
   func swap(for generation: Generation, in models: any ReadModels) async throws(EngineError) {
     await mutex.lock()

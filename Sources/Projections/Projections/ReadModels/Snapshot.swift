@@ -112,6 +112,14 @@ extension ReadModelDirectory: SnapshotStore {
     }
     return true
   }
+
+  public func setAsideSnapshots(before generation: Generation) throws(EngineError) {
+    let folder = snapshots(of: generation.projection)
+    try EngineError.wrapFileErrors { () throws(FileError) in
+      guard try files.exists(folder) else { return }
+      try files.renameDurably(folder, to: folder.parent / "snapshots-before-\(generation.number)")
+    }
+  }
 }
 
 /// The policy for taking and keeping snapshots.
@@ -160,7 +168,7 @@ extension ProjectionEngine {
   }
 
   /// Makes what domains appended without waiting for a sync durable.
-  private func syncLog(_ partitions: some Sequence<PartitionID>) async throws(EngineError) {
+  func syncLog(_ partitions: some Sequence<PartitionID>) async throws(EngineError) {
     do throws(LogError) {
       for id in partitions {
         // A log in another place has only durable events.

@@ -41,6 +41,13 @@ public struct DirectoryEventSource: EventSource {
     }
   }
 
+  public func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {
+    try await onPool { directory throws(LogError) in
+      try PartitionHistory(
+        topicID: try directory.topic(partition.topic).id, try directory.partition(partition).directory)
+    }
+  }
+
   private func onPool<Output: Sendable>(
     _ work: @escaping @Sendable (LogDirectory) throws(LogError) -> Output
   ) async throws(LogError) -> Output {

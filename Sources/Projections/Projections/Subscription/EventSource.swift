@@ -1,4 +1,5 @@
-import Core
+public import Core
+import Files
 public import Log
 import Runtime
 
@@ -15,6 +16,25 @@ public protocol EventSource: Sendable {
   /// Returns the batches from `offset` on, the first of which may start before it.
   func subscribe(to partition: PartitionID, from offset: LogOffset) async throws(LogError)
     -> any EventSubscription
+  /// Returns the identity and the known losses of a partition; nil if the log cannot tell.
+  func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory?
+}
+
+/// The facts that show whether a partition still has the events that it once had.
+public struct PartitionHistory: Sendable {
+  let topicID: UUID
+  /// The offsets that repairs have removed between other events.
+  var gaps: [Range<LogOffset>] = []
+  /// The error of a partition that is known to be damaged.
+  var damage: LogError?
+
+  public init(topicID: UUID) { self.topicID = topicID }
+
+  /// Reads the gaps from a partition's directory.
+  init(topicID: UUID, _ directory: SegmentDirectory) throws(LogError) {
+    self.topicID = topicID
+    do throws(FileError) { gaps = try KnownGaps.load(directory).gaps.ranges } catch { throw .file(error) }
+  }
 }
 
 extension EventSource {
@@ -27,12 +47,21 @@ extension EventSource {
     }
   }
 
+  func ends(of partitions: some Sequence<PartitionID>) async throws(EngineError) -> [PartitionID: LogOffset] {
+    var ends: [PartitionID: LogOffset] = [:]
+    for partition in partitions {
+      do throws(LogError) { ends[partition] = try await extent(of: partition).end } catch {
+        throw .log(error)
+      }
+    }
+    return ends
+  }
+
   /// Throws `.ahead` if the log ends before one of the tables' positions.
   func requireEnds(_ positions: [PartitionID: Int64]) async throws(EngineError) {
-    for (partition, position) in positions {
-      let end: LogOffset
-      do throws(LogError) { end = try await extent(of: partition).end } catch { throw .log(error) }
-      if end.value < position { throw .ahead(partition, tables: LogOffset(position), log: end) }
+    for (partition, end) in try await ends(of: positions.keys) {
+      guard let position = positions[partition], end.value < position else { continue }
+      throw .ahead(partition, tables: LogOffset(position), log: end)
     }
   }
 
@@ -89,5 +118,12 @@ public struct LocalEventSource: EventSource {
     to partition: PartitionID, from offset: LogOffset
   ) async throws(LogError) -> any EventSubscription {
     try await log.partition(partition).subscribe(from: .offset(offset))
+  }
+
+  public func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {
+    let open = try log.partition(partition)
+    var history = try PartitionHistory(topicID: try log.topic(partition.topic).id, open.directory)
+    if case .readOnly(let error) = open.status, case .damaged = error { history.damage = error }
+    return history
   }
 }

@@ -270,7 +270,8 @@ struct RetryState {
     case .log, .file, .event, .thread: return true
     // The log of a node with shared tables may catch up.
     case .ahead: return true
-    case .behind, .otherVersion, .damagedCatalogue, .noSnapshots, .unknown, .migration, .closed: return false
+    case .lost, .behind, .otherVersion, .damagedCatalogue, .noSnapshots, .unknown, .migration, .closed:
+      return false
     }
   }
 }

@@ -76,7 +76,8 @@ import Testing
     #expect(try await fixture.verify().holds)
   }
 
-  /// Opens accounts and then removes the last events from the log, but not from the tables.
+  /// Opens accounts and then removes the last events from the log, but not from the tables, as a power failure does
+  /// before they are synced.
   private func loseEnd(_ fixture: EngineFixture, snapshot: Bool) async throws {
     try await fixture.withEngine { engine, _ in
       let accounts = try await engine.open(fixture.domain)
@@ -85,11 +86,14 @@ import Testing
     }
     let files = FileManager.default
     try files.copyItem(at: fixture.folder.url("log"), to: fixture.folder.url("log-kept"))
+    let applied = fixture.folder.url("projections/accounts/applied-0")
+    let synced = try Data(contentsOf: applied)
     try await fixture.withAccounts { accounts, _ in
       try await accounts.submit(.open("lost", balance: 2), id: ByteBuffer("lost"))
     }
     try files.removeItem(at: fixture.folder.url("log"))
     try files.moveItem(at: fixture.folder.url("log-kept"), to: fixture.folder.url("log"))
+    try synced.write(to: applied)
   }
 
   @Test(

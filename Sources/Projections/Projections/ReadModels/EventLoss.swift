@@ -1,0 +1,188 @@
+import Core
+import Database
+import Files
+public import Log
+
+/// Events that a projection has applied, or needs, and that its log does not have any more. The tables may be the
+/// only copy of their effects, so only an operator may replace them.
+public enum EventLoss: Hashable, Sendable {
+  /// The log ends before events that were durable and applied.
+  case shortened(PartitionID, applied: LogOffset, end: LogOffset)
+  /// The topic has another id than the one whose events were applied.
+  case replaced(TopicName)
+  /// A repair has removed these offsets, and the tables would have to be computed without them.
+  case gap(PartitionID, Range<LogOffset>)
+}
+
+extension EventLoss: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .shortened(let partition, let applied, let end):
+      "\(partition) has lost events: it was applied up to offset \(applied), but now ends at \(end)"
+    case .replaced(let topic): "the topic \(topic) is not the one that the tables were computed from"
+    case .gap(let partition, let offsets):
+      "new tables would lack the offsets \(offsets.lowerBound) to \(offsets.upperBound.value - 1) of \(partition), which a repair has removed"
+    }
+  }
+}
+
+/// The part of a partition that a projection has applied and that the log has synced, so that no power failure can
+/// take it back. It is stored apart from the tables, because it is also needed when they are unreadable.
+public struct AppliedRange: Hashable, Sendable {
+  var topicID: UUID
+  /// The offset after the last such event.
+  var end: Int64
+  /// An operator has accepted the loss of the gaps before this offset.
+  var acceptedEnd: Int64
+
+  /// `VAR1`.
+  private static let magic: UInt32 = 0x5641_5231
+  static let byteCount = 40
+
+  init(topicID: UUID, end: Int64, acceptedEnd: Int64) {
+    self.topicID = topicID
+    self.end = end
+    self.acceptedEnd = acceptedEnd
+  }
+
+  /// The format of docs/formats/read-models.md.
+  public var bytes: [UInt8] {
+    var bytes = ByteBuffer(capacity: Self.byteCount)
+    bytes.append(bigEndian: Self.magic)
+    topicID.append(to: &bytes)
+    bytes.append(bigEndian: end)
+    bytes.append(bigEndian: acceptedEnd)
+    bytes.append(bigEndian: bytes.withReadableBytes { CRC32C.checksum(of: $0) })
+    return bytes.withReadableBytes { Array($0) }
+  }
+
+  /// Parses the format of `bytes`; nil for anything else.
+  public init?(parsing found: [UInt8]) {
+    guard found.count == Self.byteCount else { return nil }
+    func number(at start: Int) -> UInt64 { found[start..<start + 8].reduce(0) { $0 << 8 | UInt64($1) } }
+    self.init(
+      topicID: UUID(high: number(at: 4), low: number(at: 12)), end: Int64(bitPattern: number(at: 20)),
+      acceptedEnd: Int64(bitPattern: number(at: 28)))
+    // The format is unique, so this also verifies the magic number and the checksum.
+    if bytes != found || end < 0 || acceptedEnd < 0 { return nil }
+  }
+}
+
+extension ReadModelDirectory {
+  private func appliedFile(_ projection: ProjectionName, _ partition: PartitionID) -> FilePath {
+    path / projection.text / "applied-\(partition.index)"
+  }
+
+  public func appliedRange(
+    of projection: ProjectionName, in partition: PartitionID
+  ) throws(EngineError) -> AppliedRange? {
+    do throws(FileError) {
+      let content = try files.contents(
+        of: appliedFile(projection, partition), bytesMaximum: AppliedRange.byteCount)
+      return AppliedRange(parsing: content.withReadableBytes { Array($0) })
+    } catch .fileTooLarge {
+      return nil
+    } catch {
+      if error.isNotFound { return nil }
+      throw .file(error)
+    }
+  }
+
+  public func record(
+    _ range: AppliedRange, of projection: ProjectionName, in partition: PartitionID
+  ) throws(EngineError) {
+    let before = try appliedRange(of: projection, in: partition)
+    if range == before { return }
+    let path = appliedFile(projection, partition)
+    let content = ByteBuffer(range.bytes)
+    try EngineError.wrapFileErrors { () throws(FileError) in
+      guard let before, before.topicID == range.topicID, before.acceptedEnd == range.acceptedEnd,
+        before.end < range.end
+      else { return try files.replace(atomically: path, with: content) }
+      // An earlier end is still true after a power failure, so this frequent case needs neither a sync nor free space.
+      let file = try files.open(path, .write)
+      try file.write(content, at: 0)
+      try file.close()
+    }
+  }
+}
+
+/// A comparison of a projection's log with what its tables have applied. Each check throws `EngineError.lost`.
+struct LossCheck {
+  private struct Part {
+    let applied: AppliedRange?
+    let history: PartitionHistory?
+  }
+
+  let partitions: [PartitionID]
+  private let projection: ProjectionName
+  private let source: any EventSource
+  private var parts: [PartitionID: Part] = [:]
+
+  init(
+    of projection: some Projection, in models: any ReadModels, against source: any EventSource
+  ) async throws(EngineError) {
+    self.projection = projection.name
+    self.source = source
+    partitions = try await source.partitionList(of: projection.topic)
+    for partition in partitions {
+      let applied = try models.appliedRange(of: projection.name, in: partition)
+      do throws(LogError) {
+        parts[partition] = Part(applied: applied, history: try await source.history(of: partition))
+      } catch {
+        throw .log(error)
+      }
+    }
+  }
+
+  /// Nil if the log has no history.
+  var topicID: UUID? { parts.values.first?.history?.topicID }
+
+  /// True if the applied ranges are known, which tell lost events from those that were never durable.
+  var hasAppliedRanges: Bool { parts.values.allSatisfy { $0.applied != nil } }
+
+  /// Throws the error of a damaged partition.
+  func requireIntactLog() throws(EngineError) {
+    for partition in partitions {
+      if let damage = parts[partition]?.history?.damage { throw .log(damage) }
+    }
+  }
+
+  /// Requires the events of the applied ranges.
+  func requireAppliedRanges() async throws(EngineError) {
+    for (partition, part) in parts {
+      guard let applied = part.applied, applied.end > 0 else { continue }
+      if applied.topicID != topicID { throw .lost(projection, .replaced(partition.topic)) }
+      try await requireEvents(before: [partition: applied.end])
+    }
+  }
+
+  /// Requires that the log reaches the positions of some tables.
+  ///
+  /// - Parameter waitsForSync: true if a running node may be writing those tables.
+  func requireEvents(before positions: [PartitionID: Int64], waitsForSync: Bool = false)
+    async throws(EngineError)
+  {
+    do throws(EngineError) {
+      if waitsForSync {
+        try await source.awaitEnds(positions)
+      } else {
+        try await source.requireEnds(positions)
+      }
+    } catch .ahead(let partition, let tables, let log) {
+      // A repair may bring back the events that follow the damage.
+      try requireIntactLog()
+      throw .lost(projection, .shortened(partition, applied: tables, end: log))
+    }
+  }
+
+  /// Requires the events that tables at these positions have yet to apply.
+  func requireEvents(after positions: [PartitionID: Int64]) throws(EngineError) {
+    for (partition, part) in parts {
+      let start = max(positions[partition] ?? 0, part.applied?.acceptedEnd ?? 0)
+      if let gap = part.history?.gaps.first(where: { $0.upperBound.value > start }) {
+        throw .lost(projection, .gap(partition, gap))
+      }
+    }
+  }
+}

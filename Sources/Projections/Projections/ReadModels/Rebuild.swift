@@ -1,0 +1,121 @@
+import Database
+public import Log
+public import Runtime
+
+/// The result of a rebuild.
+public struct RebuiltTables: Hashable, Sendable {
+  /// The new tables, which are now current.
+  public let generation: Generation
+  /// The previous tables, which are kept.
+  public let replaced: Generation?
+  /// The next offset of each partition in the new tables.
+  public let positions: [PartitionID: LogOffset]
+}
+
+/// The origin of a rebuild's tables.
+public enum RebuildStart: Sendable {
+  /// The first event.
+  case beginning
+  /// The newest snapshot if it is usable, and otherwise the first event.
+  case snapshot
+  /// The first event, even if the log has lost events. Only an operator may choose this.
+  case beginningAcceptingLoss
+}
+
+extension ReadModels {
+  /// Rebuilds a projection's tables next to the current ones, and makes them current once they are complete. An
+  /// interrupted rebuild resumes.
+  ///
+  /// Throws `EngineError.lost` if the new tables would lack events, unless `start` accepts that.
+  public func rebuild(
+    _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
+    start: RebuildStart = .beginning, progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
+  ) async throws(EngineError) -> RebuiltTables {
+    let name = projection.name
+    let replaced: Generation?
+    do throws(EngineError) { replaced = try await current(of: name) } catch .damagedCatalogue {
+      replaced = nil
+    }
+    let check = try await LossCheck(of: projection, in: self, against: source)
+    let acceptsLoss = start == .beginningAcceptingLoss
+    try check.requireIntactLog()
+    // An unfinished generation may contain events that are now given up.
+    var unfinished: Generation?
+    if !acceptsLoss {
+      try await check.requireAppliedRanges()
+      unfinished = try await generations(of: name).last {
+        $0.number > (replaced?.number ?? 0) && $0.version == projection.version
+      }
+      if !check.hasAppliedRanges, let newest = replaced ?? unfinished {
+        let applied = try await positions(in: newest, of: check.partitions, on: loop)
+        try await check.requireEvents(before: applied, waitsForSync: true)
+      }
+    }
+    var snapshots = start == .snapshot ? snapshotStore : nil
+    while true {
+      let generation: Generation
+      var isEmpty = false
+      if let resumed = unfinished.take() {
+        generation = resumed
+      } else {
+        generation = try await newGeneration(of: name, version: projection.version)
+        isEmpty = try snapshots.take()?.restore(generation) != true
+      }
+      let positions: [PartitionID: LogOffset]
+      do throws(EngineError) {
+        let store = try await open(generation, on: loop)
+        positions = try await store.closing { () throws(EngineError) in
+          if !acceptsLoss { try await store.requireUsable(for: projection, from: source, check) }
+          return try await Replay(projection, from: source).run(into: store, progress: progress)
+        }
+      } catch {
+        // The next attempt begins with less, and the last one with nothing.
+        if !isEmpty && (error.isDamageOfTables || error.isAheadOfLog) { continue }
+        throw error
+      }
+      // Once the log has grown again, a snapshot with the lost events would look like a valid one.
+      if acceptsLoss { try snapshotStore?.setAsideSnapshots(before: generation) }
+      try await makeCurrent(generation)
+      if acceptsLoss, let topicID = check.topicID {
+        for (partition, end) in positions {
+          try record(
+            AppliedRange(topicID: topicID, end: end.value, acceptedEnd: end.value), of: name, in: partition)
+        }
+      }
+      return RebuiltTables(generation: generation, replaced: replaced, positions: positions)
+    }
+  }
+
+  /// Returns the positions of a generation's tables; none if they are unreadable, as such tables preserve nothing.
+  private func positions(
+    in generation: Generation, of partitions: [PartitionID], on loop: EventLoop
+  ) async throws(EngineError) -> [PartitionID: Int64] {
+    do throws(EngineError) {
+      let store = try await openForReading(generation, on: loop, allowsLongQueries: false)
+      return try await store.closing { () throws(EngineError) in
+        try await store.positions(of: partitions).mapValues(\.value)
+      }
+    } catch {
+      if case .database(let cause) = error, cause.isFaultOfRequest { return [:] }
+      if error.isDamageOfTables { return [:] }
+      throw error
+    }
+  }
+}
+
+extension Store {
+  /// Throws unless these tables are intact, and the log continues where they end.
+  fileprivate func requireUsable(
+    for projection: some Projection, from source: any EventSource, _ check: LossCheck
+  ) async throws(EngineError) {
+    do throws(DatabaseError) {
+      try await read { tables throws(DatabaseError) in try tables.checkIntegrity() }
+    } catch {
+      throw .database(error)
+    }
+    try await ProjectionEngine.migrate(self, for: projection, isBuilding: true)
+    let positions = try await ProjectionEngine.positions(in: self, of: check.partitions)
+    try await source.requireEnds(positions)
+    try check.requireEvents(after: positions)
+  }
+}
