@@ -10,6 +10,8 @@ struct Banner {
     let name: String
     let addresses: [SocketAddress]
     let isEncrypted: Bool
+    /// The page to link to; nil if the protocol is not HTTP.
+    var path: String? = "/"
   }
 
   let data: FilePath
@@ -19,12 +21,14 @@ struct Banner {
   let gateways: [Gateway]
   /// The command that starts this program, as `ProgramLocation.command` returns it.
   let program: String
+  var mounts: [String] = []
 
   func text(for console: Console) -> String {
     var rows = [("data", "\(data)\(isNew ? " (new)" : "")")]
     for gateway in [admin] + gateways where !gateway.addresses.isEmpty {
       rows.append((gateway.name, gateway.addresses.map(gateway.url).joined(separator: "  ")))
     }
+    if !mounts.isEmpty { rows.append(("files", mounts.joined(separator: "  "))) }
     let width = (rows.map { $0.0.count }.max() ?? 0) + 2
     return """
       \(console.styled("Varve \(VarveVersion.text)", .bold))
@@ -60,7 +64,7 @@ struct Banner {
 extension Banner.Gateway {
   fileprivate func url(_ address: SocketAddress) -> String {
     switch address {
-    case .ip: "\(isEncrypted ? "https" : "http")://\(address)/"
+    case .ip: path.map { "\(isEncrypted ? "https" : "http")://\(address)\($0)" } ?? "\(address)"
     case .unix, .unnamed: "\(address)"
     }
   }

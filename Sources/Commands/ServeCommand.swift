@@ -76,12 +76,15 @@ struct NodeRun {
             name: "grpc", addresses: dependencies.grpc.addresses,
             isEncrypted: configuration.grpc.tls.isEnabled),
           Banner.Gateway(
+            name: "kafka", addresses: dependencies.kafka.addresses, isEncrypted: false, path: nil),
+          Banner.Gateway(
             name: "sync", addresses: dependencies.sync.addresses,
             isEncrypted: configuration.sync.http.tls.isEnabled),
           Banner.Gateway(
             name: "bangumi", addresses: dependencies.catalogue.addresses,
-            isEncrypted: configuration.bangumi.http.tls.isEnabled),
-        ], program: ProgramLocation.command(environment: console.environment))
+            isEncrypted: configuration.bangumi.http.tls.isEnabled, path: "/docs"),
+        ], program: ProgramLocation.command(environment: console.environment),
+        mounts: dependencies.files.service == nil ? [] : configuration.files.mounts)
       do throws(CommandLineError) {
         try console.write(notice?(console, dependencies.sync.addresses) ?? banner.text(for: console))
       } catch {

@@ -35,7 +35,10 @@ extension ConsumerState {
 struct ConsumerListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the consumers with position and lag.",
-    purpose: "Works beside a running node. The lag counts durable records only.",
+    purpose: """
+      Works beside a running node. The lag counts durable records only. Kafka's consumer groups are not \
+      among them: list those with Kafka's tools.
+      """,
     examples: [CommandExample("varve log consumers list --json", "List all positions for programs.")],
     exitCodes: ExitCodes.readingLog)
 
