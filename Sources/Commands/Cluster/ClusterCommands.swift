@@ -27,11 +27,9 @@ enum ClusterCommands {
           .command(NodeReactivateCommand.self), .command(NodeRemoveCommand.self),
         ]),
       .group(
-        "disk", "Add, list, update and retire disks.",
-        [
-          .command(DiskAddCommand.self), .command(DiskListCommand.self), .command(DiskUpdateCommand.self),
-          .command(DiskRetireCommand.self),
-        ]),
+        "disk", "Add, list and update disks.",
+        purpose: "`varve files disk retire` retires a disk, after it has moved its chunks to others.",
+        [.command(DiskAddCommand.self), .command(DiskListCommand.self), .command(DiskUpdateCommand.self)]),
       .group(
         "policy", "Set, show and remove storage policies of paths.",
         [
@@ -102,7 +100,7 @@ struct ClusterInitCommand: DataCommand {
     "init", "Create the cluster.",
     purpose: """
       Creates the data directory and its log if they are missing. The given storage policy applies to all \
-      paths without their own. Needs the data directory's lock.
+      paths without their own; its defaults are files.data_chunks, files.parity_chunks and files.stripe. Needs the data directory's lock.
       """,
     examples: [
       CommandExample("varve cluster init lake --data ./data", "4+2 shards and stripes of 1 MiB."),
@@ -123,7 +121,10 @@ struct ClusterInitCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let command = ClusterCommand.create(name: name, policy: policy.coding)
+    let files = try options.configuration.load(console.environment).value.files
+    let defaults = ErasureCoding(
+      dataShards: files.dataChunks, parityShards: files.parityChunks, stripeBytes: files.stripeBytes)
+    let command = ClusterCommand.create(name: name, policy: policy.coding(defaults: defaults))
     // Validate before anything is created on disk.
     try command.check()
     try await options.submit(console, mayCreate: true) { _ in

@@ -147,35 +147,3 @@ struct DiskUpdateCommand: DataCommand {
     }
   }
 }
-
-struct DiskRetireCommand: DataCommand {
-  static let about = CommandDescription(
-    "retire", "Retire a disk.",
-    purpose:
-      "Its id is never used again; its name and path become available. Needs the data directory's lock.",
-    examples: [
-      CommandExample("varve cluster disk retire alpha main --reason 'bad sectors'", "Retire a broken disk.")
-    ],
-    exitCodes: ExitCodes.projections)
-
-  var options = ClusterOptions()
-  var reason = ""
-  var node = ""
-  var disk = ""
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.options)
-    arguments.option("reason", \.reason, .reason, "Reason, kept in the event log.")
-    arguments.argument("NODE", \.node, .clusterName, "Name or id of the node.")
-    arguments.argument("DISK", \.disk, .clusterName, "Name or id of the disk.")
-  }
-
-  func execute(_ console: Console) async throws {
-    try await options.submit(console) { cluster in
-      let node = try await cluster.node(self.node)
-      return .retireDisk(node.id, try await cluster.disk(disk, of: node).id, reason: reason)
-    } message: { _ in
-      "disk \(disk) of \(node) retired"
-    }
-  }
-}

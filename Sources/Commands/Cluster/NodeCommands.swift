@@ -1,7 +1,9 @@
+import Chunks
 import Cluster
 import CommandLine
 import Configuration
 import Database
+import Files
 
 struct NodeJoinCommand: DataCommand {
   static let about = CommandDescription(
@@ -236,7 +238,7 @@ struct NodeRemoveCommand: DataCommand {
     "remove", "Remove a node from the cluster.",
     purpose: """
       Its disks are retired, and its id is never used again. A node that was not drained needs --force; the \
-      last node cannot be removed. Needs the data directory's lock.
+      last node cannot be removed, nor the one whose disks hold the file system. Needs the data directory's lock.
       """,
     examples: [
       CommandExample("varve cluster node remove alpha", "Remove a drained node."),
@@ -258,7 +260,19 @@ struct NodeRemoveCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     try await options.submit(console) { cluster in
-      .remove(try await cluster.node(node).id, reason: reason, isForced: isForced)
+      let id = try await cluster.node(node).id
+      let disks = try await cluster.query { queries throws(DatabaseError) in try await queries.disks(of: id) }
+      // Draining a node moves no chunks, and the file system's disks are on the machine with the log.
+      for disk in disks where try LocalFileSystem().exists(FilePath(disk.path) / DiskMarker.fileName) {
+        guard try DiskMarker(at: FilePath(disk.path), in: LocalFileSystem()).nodeID == "\(id.uuid)" else {
+          continue
+        }
+        throw CommandFailure(
+          .data,
+          "the disk \(disk.name) of \(node) holds chunks of the file system, which would become unreadable",
+          hint: "`varve files disk retire` moves the chunks of a disk to others")
+      }
+      return .remove(id, reason: reason, isForced: isForced)
     } message: { _ in
       "node \(node) removed"
     }

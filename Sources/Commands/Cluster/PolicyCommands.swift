@@ -6,9 +6,9 @@ import JSON
 
 /// The options of a storage policy: `--data-shards`, `--parity-shards`, `--stripe`.
 struct CodingOptions: ArgumentGroup {
-  var dataShards = ErasureCoding.standard.dataShards
-  var parityShards = ErasureCoding.standard.parityShards
-  var stripe = ByteSize(bytes: ErasureCoding.standard.stripeBytes)
+  var dataShards: Int?
+  var parityShards: Int?
+  var stripe: ByteSize?
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     let maximum = ClusterLimits.shardsMaximum
@@ -24,8 +24,10 @@ struct CodingOptions: ArgumentGroup {
       "Bytes of a file per stripe; a power of two.")
   }
 
-  var coding: ErasureCoding {
-    ErasureCoding(dataShards: dataShards, parityShards: parityShards, stripeBytes: stripe.bytes)
+  func coding(defaults: ErasureCoding) -> ErasureCoding {
+    ErasureCoding(
+      dataShards: dataShards ?? defaults.dataShards, parityShards: parityShards ?? defaults.parityShards,
+      stripeBytes: stripe?.bytes ?? defaults.stripeBytes)
   }
 }
 
@@ -34,7 +36,7 @@ struct PolicySetCommand: DataCommand {
     "set", "Set the storage policy of a path.",
     purpose: """
       The policy applies to new data at the path and below it, except below paths with their own policy. \
-      Existing data is not changed. Needs the data directory's lock.
+      Existing data is not changed. The default is 4+2 with stripes of 1 MiB. Needs the data directory's lock.
       """,
     examples: [
       CommandExample("varve cluster policy set /photos -k 6 -m 3 --stripe '2 MiB'", "Store photos as 6+3."),
@@ -54,7 +56,7 @@ struct PolicySetCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     let scope = try ScopePath(path)
-    let coding = policy.coding
+    let coding = policy.coding(defaults: .standard)
     let command = ClusterCommand.setPolicy(scope, coding)
     try command.check()
     try await options.submit(console) { _ in

@@ -56,7 +56,8 @@ struct FileDiskAddCommand: DataCommand {
     "add", "Add a disk, or replace one.",
     purpose: """
       The node remembers the disk, so files.disks need not name it. With the name and path of a known disk, the \
-      directory is prepared as its replacement. Missing chunks are then written in the background.
+      directory is prepared as its replacement. Missing chunks are then written in the background. A retired \
+      disk that is added under its old name comes back with the chunks that it has.
       """,
     examples: [CommandExample("varve files disk add d /mnt/d/chunks", "Add a disk.")],
     exitCodes: ExitCodes.projections)

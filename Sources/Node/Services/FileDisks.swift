@@ -45,6 +45,12 @@ struct FileDisks {
         disks[disks.count - 1].minFreeBytes = UInt64(configured.minFreeBytes)
       }
     }
+    if disks.isEmpty {
+      throw CommandFailure(
+        .configuration, "all disks of files.disks are retired",
+        hint:
+          "add one with another name there; then `varve files disk add NAME PATH` brings a retired one back")
+    }
     return (registry, disks)
   }
 
@@ -75,7 +81,13 @@ struct FileDisks {
     _ name: String, _ disk: FileDiskConfiguration, _ known: [ClusterDisk], in registry: DiskRegistry
   ) async throws {
     if !known.isEmpty && known.allSatisfy({ $0.state == .retired }) {
-      return logger.warning("retired disk ignored", ["key": .string("files.disks.\(name)")])
+      return logger.warning(
+        "retired disk ignored",
+        [
+          "key": .string("files.disks.\(name)"),
+          "hint": .string(
+            "`varve files disk add \(name) \(disk.path)` brings it back, with the chunks that it has"),
+        ])
     }
     // A known disk without a marker is not mounted, and must not become an empty one.
     let path = try FilePath(absolute: disk.path)

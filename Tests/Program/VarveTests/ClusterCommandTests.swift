@@ -70,9 +70,9 @@ import Testing
     let status = try object(bench, "status")
     #expect(status["total_bytes"] as? Int == (1 << 40) + (10 << 30))
     #expect(status["writable_bytes"] as? Int == (3 << 30) - (1 << 20))
-    try must(bench, "disk", "retire", "beta", "fast")
-    #expect(try must(bench, "disk", "list", "beta", "--json").lines.isEmpty)
-    #expect(try must(bench, "disk", "list", "beta", "--all").lines.count == 2)
+    try must(bench, "node", "remove", "beta", "--force")
+    #expect(try must(bench, "disk", "list", "--json").lines.count == 1)
+    #expect(try must(bench, "disk", "list", "--all", "--json").lines.count == 2)
   }
 
   @Test func policiesAreInherited() throws {
@@ -106,7 +106,7 @@ import Testing
     (["node", "remove", "alpha"], 65, "has not been drained"),
     (["node", "remove", "alpha"], 65, "--force"),
     (["disk", "add", "alpha", "x", "srv"], 64, "an absolute path"),
-    (["disk", "retire", "alpha", "x"], 65, "node alpha has no disk x"),
+    (["disk", "update", "alpha", "x", "--state", "online"], 65, "node alpha has no disk x"),
     (["disk", "update", "alpha", "main", "--state", "retired"], 64, "offline"),
     (["disk", "update", "alpha", "main", "--free", "1 GiB"], 64, "at most the disk's 0"),
     (["policy", "set", "photos"], 64, "an absolute path"),
@@ -227,7 +227,7 @@ import Testing
     let bench = try LogCommandFixture()
     let commands = [
       "init", "status", "node join", "node list", "node show", "node update", "node drain", "node reactivate",
-      "node remove", "disk add", "disk list", "disk update", "disk retire", "policy set", "policy get",
+      "node remove", "disk add", "disk list", "disk update", "policy set", "policy get",
       "policy list", "policy remove",
     ]
     for command in commands {

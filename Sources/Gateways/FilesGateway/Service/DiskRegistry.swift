@@ -65,13 +65,39 @@ public struct DiskRegistry: Sendable {
   }
 
   public func configuration(of disk: ClusterDisk) async throws(FileOperationError) -> DiskConfiguration {
+    let numbered = try await numberedID(of: disk)
     do throws(CommandError<FileOperationError>) {
       return DiskConfiguration(
-        number: DiskNumber(try await namespace.submit(.numberDisk(disk.id.uuid)).reply.disk), id: disk.name,
+        number: DiskNumber(try await namespace.submit(.numberDisk(numbered)).reply.disk), id: disk.name,
         path: FilePath(disk.path), minFreeBytes: UInt64(clamping: disk.minFreeBytes))
     } catch {
       throw FileOperationError(.inputOutput, "\(error)")
     }
+  }
+
+  /// The reason with which a disk is retired that no stripe refers to any more.
+  static let drainedReason = "drained"
+
+  /// Returns the id under which stripes know a disk. A new disk takes the place of one with its name that was retired
+  /// without being drained, so that adding such a disk again makes its chunks readable.
+  private func numberedID(of disk: ClusterDisk) async throws(FileOperationError) -> UUID {
+    let numbered: Set<UUID>
+    do throws(QueryError) {
+      numbered = try await namespace.read { tables throws(DatabaseError) in
+        Set(try await NamespaceQueries(tables).disks().values)
+      }
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+    if numbered.contains(disk.id.uuid) { return disk.id.uuid }
+    let all = try await cluster.query { queries throws(DatabaseError) in
+      try await queries.disks(includingRetired: true)
+    }
+    let undrained = all.filter {
+      $0.name == disk.name && $0.state == .retired && $0.error != Self.drainedReason
+        && numbered.contains($0.id.uuid)
+    }
+    return (undrained.max { $0.added < $1.added } ?? disk).id.uuid
   }
 
   /// Records the disks whose state has changed, or whose free space has by a hundredth of their size.

@@ -179,7 +179,8 @@ public struct FileAdministrator: FileAdministration {
       guard error.number == .noSpace else { throw error }
       throw FileOperationError(.noSpace, "no other disk can take the chunks of \(name): add one first")
     }
-    try await disks.cluster.change(.retireDisk(node, id, reason: isForced ? "given up" : "drained"))
+    try await disks.cluster.change(
+      .retireDisk(node, id, reason: isForced ? "given up" : DiskRegistry.drainedReason))
     do throws(ChunkError) { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
     return report
   }

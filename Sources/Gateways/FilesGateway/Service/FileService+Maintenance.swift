@@ -61,7 +61,7 @@ extension FileService {
 
   func syncLog() async throws(FileOperationError) {
     do throws(LogError) { try await namespace.sync() } catch {
-      throw FileOperationError(.inputOutput, "\(error)")
+      throw FileOperationError(EngineError.log(error).isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
     }
   }
 

@@ -123,6 +123,9 @@ public final class FileService: Sendable {
       throw error
     } catch {
       logger.error("file system command failed", ["cause": .describing(error)])
+      if case .unavailable(let cause, _) = error, cause.isOutOfSpace {
+        throw FileOperationError(.noSpace, "\(error)")
+      }
       throw FileOperationError(.inputOutput, "\(error)")
     }
   }
