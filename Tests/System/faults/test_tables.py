@@ -1,0 +1,275 @@
+"""Tables against logs that have lost events, damaged table files, readiness, followers, and refused combinations."""
+
+import base64
+import http.client
+import json
+import os
+import shutil
+import sqlite3
+
+import pytest
+
+from ..bangumi.database import Database
+from ..bangumi.servers import BangumiNode, Client
+from ..capture.node import CaptureNode
+from ..files.files_node import BAD_CONFIGURATION, BAD_DATA, USAGE, FilesNode
+from ..harness import PATIENCE, ROOT, Node, free_port, is_listening, run
+from ..harness.mysql import MARIADB, MySQL
+from ..harness.postgres import Postgres
+
+CODING = {"files.data_chunks": 2, "files.parity_chunks": 1}
+CATALOGUE = ROOT / "docs/examples/catalogue.sql"
+TOKEN = "a-token-for-this-test"
+
+
+def request(port, method, path, body=None, headers=None):
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
+    connection.request(method, path, body, headers or {})
+    response = connection.getresponse()
+    result = response.status, response.read()
+    connection.close()
+    return result
+
+
+def readiness(node):
+    """The status of /readyz, and its body as a string."""
+    status, body = request(node.admin_port, "GET", "/readyz")
+    return status, body.decode()
+
+
+def wait_until_ready(node):
+    node.wait_until("the node to be ready", node.is_ready)
+
+
+def replace_folder(source, target):
+    shutil.rmtree(target, ignore_errors=True)
+    shutil.copytree(source, target)
+
+
+def flip(path, position):
+    with open(path, "r+b") as file:
+        os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, position)[0] ^ 0x40]), position)
+
+
+def leader_and_follower():
+    """The settings of both."""
+    address = f"127.0.0.1:{free_port()}"
+    leader = {"grpc.listen": address, "access.tokens": {"gateway": {"token": TOKEN, "right": "node"}}}
+    return leader, {"follow.node": address, "follow.token": TOKEN}
+
+
+# Lost events and damaged tables
+
+
+def test_a_shortened_log_stops_its_domain_until_the_operator_accepts_the_loss(folder):
+    kafka = free_port()
+    node = FilesNode.with_disks(folder, 3, CODING | {"kafka.listen": f"127.0.0.1:{kafka}"})
+    node.store("/kept", "kept")
+    replace_folder(node.data / "log", folder / "short")
+    node.store("/lost", "lost")
+    replace_folder(folder / "short", node.data / "log")
+    with node:
+        Node.start(node)
+        status, body = readiness(node)
+        assert status == 503 and "varve replay --projection files --accept-loss" in body
+        assert is_listening(kafka) and not node.lines("file system open")
+        assert "has lost events" in node.command("projections", "list").stdout
+        assert "--accept-loss" in node.command("replay", "--projection=files", code=BAD_DATA).stderr
+        assert len(list((node.data / "projections/files").glob("*.sqlite"))) == 1
+        node.command("replay", "--projection=files", "--accept-loss")
+        wait_until_ready(node)
+        assert node.paths() == ["/kept"] and node.retrieve("/kept") == b"kept"
+        node.stop()
+
+
+def test_damaged_tables_are_rebuilt_at_the_start_and_when_a_request_meets_them(folder):
+    with BangumiNode(folder) as node:
+        node.import_dumps(CATALOGUE)
+        tables = node.data / "projections/catalogue"
+        flip(tables / "1-v1.sqlite", 0)
+        node.start()
+        assert node.lines("rebuilding damaged read model")
+        subject = node.client.status(200, "GET", "/v0/subjects/1")
+        node.stop()
+        with sqlite3.connect(tables / "2-v1.sqlite") as database:
+            pages = database.execute("SELECT rootpage FROM sqlite_schema WHERE tbl_name = 'chii_subjects'").fetchall()
+        database.close()
+        for (page,) in pages:
+            flip(tables / "2-v1.sqlite", (page - 1) * 4096)
+        node.start()
+        node.wait_until("the rebuild", lambda: node.client("GET", "/v0/subjects/1")[0] == 200)
+        assert node.lines("switched to rebuilt read model")
+        assert node.client.status(200, "GET", "/v0/subjects/1") == subject
+        wait_until_ready(node)
+        node.verify_replay()
+
+
+def test_a_node_starts_without_postgresql_and_opens_its_domains_when_it_is_there(folder):
+    postgres, kafka = Postgres(folder / "postgres"), free_port()
+    settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+    with FilesNode.with_disks(folder / "node", 3, CODING | settings | {"kafka.listen": f"127.0.0.1:{kafka}"}) as node:
+        Node.start(node)
+        status, body = readiness(node)
+        assert status == 503 and f"127.0.0.1:{postgres.port}" in body
+        assert is_listening(kafka)
+        with postgres:
+            wait_until_ready(node)
+            assert node.retrieve(node.store("/file", "content")) == b"content"
+            node.stop()
+
+
+# Readiness
+
+
+def test_a_catalogue_without_tables_is_not_ready_and_disabled_components_are_not_listed(folder):
+    with BangumiNode(folder) as node:
+        Node.start(node)
+        status, body = readiness(node)
+        assert status == 503 and "varve catalogue import" in body
+        for name in ("sync", "grpc", "kafka", "canal", "bridges", "files", "files-http"):
+            assert f'"{name}"' not in body
+        assert "no tables" in node.run("catalogue", "export", code=BAD_DATA).stderr
+
+
+def test_a_capturing_node_is_ready_with_all_tables_and_its_follower_cannot_write(folder):
+    mysql = MySQL(folder / "mysql", MARIADB).start()
+    database = Database(mysql)
+    database.fill()
+    # Each of these is locked and read in a round of its own.
+    mysql.sql(*(f"CREATE TABLE bangumi.a{number} (a INT) ENGINE=MyISAM" for number in range(5)))
+    client, (as_leader, as_follower) = Client(free_port()), leader_and_follower()
+    settings = as_leader | {"bangumi.http.listen": f"127.0.0.1:{client.port}"}
+    with CaptureNode(folder / "leader", mysql, ["bangumi.*"], settings) as leader:
+        with mysql.connect("bangumi") as connection, connection.cursor() as cursor:
+            cursor.execute("LOCK TABLES a4 WRITE")
+            leader.start()
+            leader.wait_until("the tables before the locked one", lambda: len(leader.lines("table read")) == 4)
+            assert leader.metrics()["varve_canal_streaming"] == 0 and not leader.is_ready()
+        wait_until_ready(leader)
+        client.status(200, "GET", "/v0/subjects/7")
+
+        with BangumiNode(folder / "follower", as_follower).start() as follower:
+            status = follower.client("POST", "/v0/users/-/collections/7", {"type": 2}, token="token")[0]
+            assert status == 503
+            assert follower.client.status(200, "GET", "/v0/users/ni/collections")["data"] == []
+            client.status(202, "POST", "/v0/users/-/collections/8", {"type": 2}, token="token")
+            follower.wait_until("the change", lambda: follower.client("GET", "/v0/users/ni/collections")[2]["data"])
+            assert follower.is_ready()
+    mysql.stop()
+
+
+# Followers
+
+
+def test_a_follower_waits_for_its_leader_and_its_commands_use_the_log_of_that(folder):
+    as_leader, as_follower = leader_and_follower()
+    with BangumiNode(folder / "leader", as_leader) as leader, BangumiNode(folder / "follower", as_follower) as follower:
+        leader.import_dumps(CATALOGUE)
+        leader.run("cluster", "init", "lake")
+        Node.start(follower)
+        status, body = readiness(follower)
+        assert status == 503 and as_follower["follow.node"] in body
+        leader.start()
+        wait_until_ready(follower)
+        follower.client.status(200, "GET", "/v0/subjects/1")
+
+        def command(*words, code=0):
+            return follower.run(*words, *follower.arguments(), code=code)
+
+        assert "lake" in command("cluster", "status").stdout
+        listed = [json.loads(line) for line in command("projections", "list", "--json").stdout.splitlines()]
+        assert [(line["projection"], line["lag"]) for line in listed] == [("catalogue", 0), ("cluster", 0)]
+        with sqlite3.connect(follower.data / "projections/catalogue/1-v1.sqlite") as database:
+            database.execute("UPDATE chii_subjects SET subject_name = 'changed' WHERE subject_id = 1")
+        database.close()
+        assert "first difference, in catalogue.chii_subjects" in command("replay", "--verify", code=BAD_DATA).stdout
+        command("replay")
+        assert "catalogue.chii_subjects" in command("replay", "--verify").stdout
+        for words in (["replay", "--verify"], ["projections", "list"], ["cluster", "status"]):
+            assert "if the node follows another" in follower.run(*words, code=BAD_DATA).stderr
+        for words in (["cluster", "init", "other"], ["log", "verify"], ["catalogue", "import", CATALOGUE]):
+            assert "follow.node is set" in command(*words, code=BAD_CONFIGURATION).stderr
+
+
+FOLLOWER = {"follow.node": "127.0.0.1:1"}
+ON_KAFKA = {"event_log.engine": "kafka", "event_log.kafka.brokers": "127.0.0.1:1"}
+DISKS = {"files.disks": {"a": {"path": "a"}}}
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        (FOLLOWER | {"kafka.listen": "127.0.0.1:0"}, "kafka.listen cannot be set with follow.node"),
+        (FOLLOWER | {"canal.mysql.address": "127.0.0.1:1", "canal.mysql.user": "a"}, "canal cannot be set with follow.node"),
+        (FOLLOWER | DISKS, "files.disks cannot be set with follow.node"),
+        (ON_KAFKA | DISKS, "files.disks cannot be set with event_log.engine: kafka"),
+    ],
+)
+def test_combinations_that_do_not_work_are_refused(folder, settings, message):
+    assert message in Node(folder, settings).launch().process.finish(BAD_CONFIGURATION)
+
+
+def test_no_migration_leads_to_a_refused_combination(folder):
+    node = FilesNode.with_disks(folder, 3, {"event_log.kafka.brokers": "127.0.0.1:1"})
+    node.run("log", "topic", "create", "files")
+    assert "files.disks cannot be set" in node.command("log", "migrate", "to-kafka", code=BAD_CONFIGURATION).stderr
+
+
+# Commands
+
+
+def test_replay_verifies_and_builds_what_the_node_has(folder):
+    with Node(folder) as node:
+        node.run("log", "topic", "create", "jobs")
+        assert "nothing to verify" in node.run("replay", "--verify", code=BAD_DATA).stderr
+        node.run("catalogue", "import", CATALOGUE)
+        node.settings = {"sync.http.listen": f"127.0.0.1:{free_port()}", "sync.trial_accounts": True}
+        node.start()
+        # The first maintenance of the spaces is a command that changes nothing.
+        node.wait_until("a command", lambda: node.tables("sync").execute("SELECT * FROM varve_positions").fetchall())
+        node.stop()
+        assert "sync.varve_positions" in node.run("replay", "--verify").stdout
+        node.run("replay")
+        assert sorted(os.listdir(node.data / "projections")) == ["catalogue", "cluster", "sync"]
+        assert "only the node writes" in node.run("log", "append", "sync", "junk", code=USAGE).stderr
+
+
+def test_cluster_init_takes_the_coding_from_the_configuration(folder):
+    node = FilesNode.with_disks(folder, 3, CODING | {"files.node": "alpha"})
+    node.command("cluster", "init", "lake")
+    assert node.retrieve(node.store("/file", "content")) == b"content"
+    node.command("cluster", "node", "join", "beta", "--address=/dns4/beta/tcp/4001")
+    assert "holds chunks" in node.command("cluster", "node", "remove", "alpha", "--force", code=BAD_DATA).stderr
+    node.command("cluster", "disk", "retire", "alpha", "d0", code=USAGE)
+
+
+def test_disks_that_were_retired_with_their_chunks_come_back(folder):
+    with FilesNode.with_disks(folder, 3, CODING | {"files.read_cache": 0}).start() as node:
+        node.store("/file", "content")
+        # There is no other disk for their chunks, so they stay where they are.
+        for name in ("d0", "d1"):
+            node.files("disk", "retire", name, "--force")
+        for name in ("d0", "d1"):
+            node.files("disk", "add", name, name, "--min-free=0")
+        assert node.retrieve("/file") == b"content"
+        node.stop()
+        node.start()
+        node.verify_and_stop()
+
+
+@pytest.mark.needs("root")
+def test_webdav_reports_a_full_data_directory(folder):
+    port = free_port()
+    node = FilesNode.with_disks(folder, 3, CODING | {"files.http.listen": f"127.0.0.1:{port}"})
+    node.data.mkdir()
+    run(["mount", "-t", "tmpfs", "-o", "size=32m,mode=700", "tmpfs", node.data])
+    with node.start():
+        credentials = base64.b64encode(f"local:{node.key('local')}".encode()).decode()
+
+        def put():
+            return request(port, "PUT", f"/{os.urandom(8).hex()}", b"content", {"Authorization": f"Basic {credentials}"})[0]
+
+        assert put() == 201
+        run(["dd", "if=/dev/zero", f"of={node.data}/ballast", "bs=64k"], code=1)
+        assert node.wait_until("a refusal", lambda: (status := put()) != 201 and status) == 507
+        assert put() == 507
