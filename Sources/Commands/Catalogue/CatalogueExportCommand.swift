@@ -30,14 +30,16 @@ struct CatalogueExportCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     let creation = "`varve catalogue import` creates the tables"
+    let noTables = CommandFailure(.data, "the log has no tables", hint: creation)
     let access = DomainAccess(
       domain: try CatalogueStore.domain(), name: "the tables of the API", creation: creation,
       updater: "a node at start",
-      missing: CommandFailure(.data, "the log has no tables", hint: creation))
+      missing: noTables)
     let selected = Set(tables)
     let failure = LockedValue<CommandLineError?>(nil)
+    let names: [String]
     do {
-      try await access.read(options, console) { model in
+      names = try await access.read(options, console) { model in
         try await model.read { reader throws(DatabaseError) in
           try await TableExport(reader: reader, selected: selected) { text throws(DatabaseError) in
             do throws(CommandLineError) { try console.write(text) } catch {
@@ -50,5 +52,9 @@ struct CatalogueExportCommand: DataCommand {
     } catch {
       throw failure.withLock { $0 } ?? error
     }
+    if let missing = tables.first(where: { !names.contains($0) }) {
+      throw CommandFailure(.data, "the API has no table \(missing) on this log")
+    }
+    if names.isEmpty { throw noTables }
   }
 }

@@ -21,7 +21,8 @@ public struct TableExport {
     self.write = write
   }
 
-  public func run() async throws(DatabaseError) {
+  /// Returns the names of the exported tables.
+  public func run() async throws(DatabaseError) -> [String] {
     let described = try await CapturedTables(reading: reader).tables
     let names = try await reader.rows(
       "SELECT mirror FROM varve_canal_tables WHERE is_current = 1 AND mirror <> '' ORDER BY mirror"
@@ -34,10 +35,13 @@ public struct TableExport {
       throw .inconsistent(reason: "there is no table \(unknown)")
     }
     try write("SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = '\(Self.sqlMode)';\n")
+    var exported: [String] = []
     for name in names where selected.isEmpty || selected.contains(name) {
       guard let table = described.values.first(where: { $0.name == name }) else { continue }
       try await export(table)
+      exported.append(name)
     }
+    return exported
   }
 
   private func export(_ table: Varve_Canal_V1_TableDescribed) async throws(DatabaseError) {

@@ -54,6 +54,7 @@ def test_columns_of_an_imported_dump_and_their_export(folder, database):
     node.stop()
     export = node.run("catalogue", "export", text=False).stdout
     database.load(export)
+    assert "no table chii_typo" in node.run("catalogue", "export", "chii_typo", code=65).stderr
     assert database.sql("SELECT idx_title FROM chii_index ORDER BY idx_id DESC LIMIT 1") == [("😀" * 80,)]
 
 

@@ -616,7 +616,7 @@ UNUSUAL = {
         ),
         (
             "Names of members match in any case",
-            post("search/subjects", {"Keyword": "a&b", "FILTER": {"Type": [2]}}, 200, {"total": 1}),
+            post("search/subjects", {"Keyword": "a&b", "FILTER": {"Type": [4]}}, 200, {"total": 1}),
             patch(COLLECTION, {"Type": 3}, token="writer"),
             get("users/writer/collections/8", 200, {"type": 3}),
         ),
