@@ -51,7 +51,7 @@ struct OfferedCalls: Sendable {
       await broker.joinGroup(request, context)
     }
     offer(0...4, .init(group: .read)) { (broker, request: HeartbeatRequest, context) in
-      broker.heartbeat(request, context)
+      await broker.heartbeat(request, context)
     }
     offer(0...5, .init(group: .read)) { (broker, request: LeaveGroupRequest, context) in
       broker.leaveGroup(request, context)

@@ -69,8 +69,11 @@ extension KafkaBroker {
     return response ?? SyncGroupResponse { $0.errorCode = .notCoordinator }
   }
 
-  func heartbeat(_ request: HeartbeatRequest, _ context: CallContext) -> HeartbeatResponse {
-    HeartbeatResponse { $0.errorCode = refusal(request.groupID, context) ?? groups.heartbeat(request) }
+  func heartbeat(_ request: HeartbeatRequest, _ context: CallContext) async -> HeartbeatResponse {
+    let error = refusal(request.groupID, context) ?? groups.heartbeat(request)
+    // The members of a group on an idle topic may commit nothing for weeks, and it must stay theirs.
+    if error == .none { await context.rights.claim(.group(request.groupID)) }
+    return HeartbeatResponse { $0.errorCode = error }
   }
 
   func leaveGroup(_ request: LeaveGroupRequest, _ context: CallContext) -> LeaveGroupResponse {
