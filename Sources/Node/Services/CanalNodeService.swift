@@ -60,7 +60,7 @@ package final class CanalNodeService: Service {
     }
     let topic = try log.topic(TopicName(CanalProjection.topicText))
     guard let settings = try configuration.capture(log: topic.id, logger: logger) else { return }
-    updateHealth(progress.state.phase)
+    updateHealth(progress.state)
     let partition = topic.partitions[0]
     // An error of the topic does not end the node. The capture meets it too, reports it, and tries again.
     if let captured = try? await CapturedTables.current(readModel, partition),

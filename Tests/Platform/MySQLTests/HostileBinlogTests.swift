@@ -10,11 +10,11 @@ import Testing
 
   /// - Parameter size: the size that the header claims.
   private static func event(_ type: BinlogEventType, _ parts: [UInt8]..., size: Int? = nil) -> [UInt8] {
-    let body = Array(parts.joined())
+    let body = parts.reduce([], +)
     let header: [[UInt8]] = [
       [0, 0, 0, 0, type.rawValue, 1, 0, 0, 0], bytes(UInt32(size ?? body.count + 19)), [0, 0, 0, 0, 0, 0],
     ]
-    return header.joined() + body
+    return header.reduce([], +) + body
   }
 
   /// The id of the table, and flags.
@@ -45,7 +45,7 @@ import Testing
     let path = Array(("$" + String(repeating: "[0]", count: 200_000)).utf8)
     let difference: [[UInt8]] = [[0, 254], bytes(UInt64(path.count)), path, [2, 4, 0]]
     return event(
-      .partialUpdateRows, id, [2, 0, 1, 1, 1, 0], json([4, 0]), [1, 1, 0], json(Array(difference.joined())))
+      .partialUpdateRows, id, [2, 0, 1, 1, 1, 0], json([4, 0]), [1, 1, 0], json(difference.reduce([], +)))
   }
 
   private static func transaction(_ number: Int64, time: [UInt8] = []) -> [UInt8] {

@@ -316,11 +316,11 @@ def test_imported_tables_are_dropped_only_with_the_operators_word(shop):
     node = shop.node
     node.run("catalogue", "import", ROOT / "docs/examples/catalogue.sql")
     rows = node.run("catalogue", "export").stdout
-    node.launch().process.finish(code=78)
+    node.launch().process.finish(code=69)
     assert "tables that were imported" in node.process.output()
     refusal = node.run("canal", "snapshot", code=64).stderr
     assert "bangumi.chii_subjects" in refusal and "only copy" in refusal and "--yes" in refusal
-    node.launch().process.finish(code=78)
+    node.launch().process.finish(code=69)
     assert node.run("catalogue", "export").stdout == rows
     node.run("canal", "snapshot", "--yes")
     node.start_streaming()
@@ -333,7 +333,7 @@ def test_imported_tables_are_dropped_only_with_the_operators_word(shop):
 def test_settings_that_lose_events_of_a_domain_are_not_stored(folder, setting):
     ((key, value),) = setting.items()
     node = Node(folder, {"topics": {"cluster": setting}})
-    node.launch().process.finish(code=78)
+    node.launch().process.finish(code=69)
     assert f"topics.cluster.{key} is refused" in node.process.output()
     node.settings = {}
     node.start().stop()
