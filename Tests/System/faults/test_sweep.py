@@ -14,6 +14,7 @@ from ..harness.clock import Clock
 from ..harness.seaweedfs import Master, VolumeServer
 from ..sync.accounts import IdentityProvider
 from .sweep import new_name, sweep
+from .sweep_bangumi import sweep_api
 from .sweep_grpc import Files, Log, Volumes
 from .sweep_http import Needles, WebDAV
 from .sweep_kafka import Kafka
@@ -38,6 +39,7 @@ class SweptNode(FilesNode):
         settings = {f"{name}.listen": f"127.0.0.1:{port}" for name, port in self.ports.items()}
         settings |= {
             "access.anonymous": "manage",
+            "bangumi.requests.maximum": 100_000_000,
             "event_log.maintenance_interval": "1s",
             "files.disks": {name: {"path": name, "min_free": 0} for name in ("d0", "d1", "d2")},
             "files.data_chunks": 2,
@@ -85,6 +87,11 @@ def test_requests_at_the_ends_of_their_ranges(node, gateway, long, seed):
     sweep(node, lambda: GATEWAYS[gateway](node, long), PAIRS * long, seed)
 
 
+def test_requests_to_bangumi(node, long, seed):
+    node.swept.append("bangumi")
+    sweep_api(f"http://127.0.0.1:{node.ports['bangumi.http']}", long, seed)
+
+
 def run_timers(node):
     """Moves the clock a year ahead, and waits until retention has noticed."""
     log, topic = Log(node.ports["grpc"]), new_name()
@@ -92,7 +99,7 @@ def run_timers(node):
     log.call("Append", topic=topic, records=[{"value": b"v"}])
     log.close()
     node.clock.advance(366 * DAY)
-    node.wait_until("retention", lambda: node.metrics().get(f'varve_log_deleted_bytes_total{{topic="{topic}"}}'))
+    node.wait_until("retention", lambda: node.lines("expired segments deleted", partition=topic))
 
 
 def test_accepted_requests_do_not_end_the_node_later(node):

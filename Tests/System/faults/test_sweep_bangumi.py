@@ -1,4 +1,4 @@
-"""Bangumi's API and workers with input at the ends of its ranges: requests, rows, messages, and replies of their services."""
+"""Bangumi's API and workers with rows, messages and replies of their services at the ends of their ranges."""
 
 import contextlib
 import http.server
@@ -13,9 +13,8 @@ from ..bangumi import rows
 from ..bangumi.database import Database
 from ..bangumi.servers import BangumiNode, wait_for_search
 from ..bangumi.test_workers import Site
-from ..harness import ROOT
 from ..harness.mysql import MySQL
-from .sweep_bangumi import sweep_api, sweep_timeline
+from .sweep_bangumi import sweep_timeline
 
 pytestmark = pytest.mark.xdist_group("sweep-bangumi")
 
@@ -28,17 +27,6 @@ def mysql(module_folder):
 @pytest.fixture
 def site(folder, mysql):
     return Site(folder, Database(mysql))
-
-
-def test_requests(folder, long, seed):
-    node = BangumiNode(folder)
-    node.import_dumps(ROOT / "docs/examples/catalogue.sql")
-    node.start()
-    sweep_api(f"http://127.0.0.1:{node.port}", long, seed)
-    node.kill()
-    wait_for_search(node.start())
-    node.stop()
-    node.verify_replay()
 
 
 @pytest.mark.parametrize("number", [2**63 - 1, -(2**63)])
