@@ -71,7 +71,6 @@ extension CommandFailure {
     case .unknownConsumer: "`varve log consumers list` lists the consumers"
     case .file(.locked):
       "a log has one writer: stop the node, or use --node if this command has that option; reading needs no lock"
-    case .damaged(let damage): "`\(damage.repairCommand)` repairs it, and keeps a copy of what it removes"
     default: nil
     }
   }

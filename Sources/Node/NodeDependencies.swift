@@ -61,7 +61,7 @@ package struct NodeDependencies: Sendable {
 
     log = EventLogService(
       try Self.eventLog(configuration, group.descriptors), topics: configuration.topics,
-      reserved: configuration.reservedNames, pool: group.pool,
+      reserved: configuration.reservedNames, scrub: configuration.eventLog.scrub, pool: group.pool,
       logger: logs.logger("log"), metrics: metrics, health: health.component("log"), time: time)
     projections = ProjectionService(
       try ReadModelStorage(configuration),

@@ -4,6 +4,7 @@ import Core
 import Files
 import JSON
 import Log
+import Node
 import RecordStreams
 
 struct VerifyCommand: DataCommand {
@@ -42,6 +43,11 @@ struct VerifyCommand: DataCommand {
   func execute(_ console: Console) async throws {
     var acknowledged = try acks.map { try AcknowledgedOffsets(path: $0) }
     var (damaged, missing) = (0, 0)
+    if selection.topic == nil && selection.partitionDirectory == nil {
+      let log = try selection.location.directories(console).openForReading()
+      // A running node may be creating or deleting a topic.
+      if try log.holder() == nil { try log.checkDirectories() }
+    }
     for partition in try selection.inspectors(console, allowsAll: true) {
       let report = try verify(partition, console)
       if report.isDamaged { damaged += 1 }
@@ -59,7 +65,7 @@ struct VerifyCommand: DataCommand {
     if damaged > 0 {
       throw CommandFailure(
         .data, damaged == 1 ? "a partition is damaged" : "\(damaged) partitions are damaged",
-        hint: "`varve log repair TOPIC --partition N --dry-run` shows the repair")
+        hint: "`varve log repair TOPIC --partition N` shows what is lost and keeps all other records")
     }
     if missing > 0 { throw CommandFailure(.data, "\(missing) acknowledged records are missing") }
   }
@@ -128,94 +134,6 @@ struct VerifyCommand: DataCommand {
     writer.member("findings", report.issues.count + report.issuesOmitted)
     writer.member("was_live", report.wasLive)
     writer.endObject()
-  }
-}
-
-struct RepairCommand: DataCommand {
-  static let about = CommandDescription(
-    "repair", "Repair a damaged partition.",
-    purpose: """
-      Truncates the partition before the damage, rebuilds indexes and removes leftover files. Truncated \
-      segments are moved to the directory `aside` of the partition; nothing is deleted. --salvage also keeps \
-      valid batches after the damage, with a gap in the offsets. Needs the log's lock.
-      """,
-    examples: [
-      CommandExample("varve log repair jobs -p 0 --dry-run", "Show the repair without changes."),
-      CommandExample("varve log repair jobs -p 0", "Truncate at the damage."),
-      CommandExample("varve log repair jobs -p 0 --salvage", "Keep valid batches after the damage."),
-    ],
-    exitCodes: ExitCodes.writingLog)
-
-  var selection = LogSelection()
-  var isDryRun = false
-  var salvages = false
-  var isJSON = false
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.selection)
-    arguments.flag("dry-run", \.isDryRun, "Show the repair without changes; needs no lock.")
-    arguments.flag("salvage", \.salvages, "Keep valid batches after the damage, with a gap in the offsets.")
-    arguments.flag("json", \.isJSON, "Print JSON, one object per step and per partition.")
-  }
-
-  func execute(_ console: Console) async throws {
-    var options = PartitionRepair.Options()
-    options.salvage = salvages
-    for partition in try selection.inspectors(console) {
-      let repair = PartitionRepair(partition, options: options)
-      let plan = try ProgressTask.run("repair \(partition.id)", console) { progress in
-        try isDryRun ? repair.plan(progress: progress) : repair.run(progress: progress)
-      }
-      if isJSON { try write(plan, console) } else { try show(plan, console) }
-    }
-  }
-
-  private func show(_ plan: RepairPlan, _ console: Console) throws {
-    if plan.isEmpty { return try console.print("\(plan.partition): nothing to repair") }
-    for finding in plan.issues { try console.print("  \(TerminalText.sanitized(finding.description))") }
-    for step in plan.steps {
-      try console.print("  \(isDryRun ? "would " : "")\(TerminalText.sanitized(step.description))")
-    }
-    for lost in plan.lost { try console.print("  offsets \(lost.first) up to \(lost.end) are lost") }
-    if let aside = plan.aside { try console.print("  removed data is in \(aside)") }
-    try console.print(
-      "\(plan.partition): \(isDryRun ? "would hold" : "repaired, holds") offsets \(plan.extent.first) to "
-        + "\(plan.extent.end)")
-  }
-
-  private func write(_ plan: RepairPlan, _ console: Console) throws {
-    for finding in plan.issues {
-      try console.printJSON { VerificationIssueFormatter.write(finding, plan.partition, to: &$0) }
-    }
-    for step in plan.steps {
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("step", step.action.rawValue)
-        writer.member("file", step.file.string)
-        writer.member("reason", step.reason)
-        writer.endObject()
-      }
-    }
-    try console.printJSON { writer in
-      writer.beginObject()
-      writer.member("topic", plan.partition.topic.text)
-      writer.member("partition", plan.partition.index)
-      writer.member("done", !isDryRun)
-      writer.member("steps", plan.steps.count)
-      writer.member("first_offset", plan.extent.first.value)
-      writer.member("end_offset", plan.extent.end.value)
-      writer.key("lost")
-      writer.beginArray()
-      for lost in plan.lost {
-        writer.beginObject()
-        writer.member("first_offset", lost.first.value)
-        writer.member("end_offset", lost.end.value)
-        writer.endObject()
-      }
-      writer.endArray()
-      writer.member("aside", plan.aside?.string)
-      writer.endObject()
-    }
   }
 }
 

@@ -4,7 +4,6 @@ extension EventLog {
   /// Opens a topic in which a coordinator keeps its state, and creates it if it is missing.
   func openCoordinatorTopic(_ name: String) async throws(LogError) -> Topic {
     let name = try TopicName(name)
-    if let topic = topics.first(where: { $0.name == name }) { return topic }
     var settings = TopicSettings()
     settings.cleanup = .compact
     settings.segmentBytes = 100 << 20
@@ -12,7 +11,13 @@ extension EventLog {
     settings.recordBytesMaximum = 16 << 20
     settings.batchBytesMaximum = 17 << 20
     settings.queueBytesMaximum = 64 << 20
-    return try await createTopic(name, settings)
+    guard let topic = topics.first(where: { $0.name == name }) else {
+      return try await createTopic(name, settings)
+    }
+    if topic.settings.cleanup.compacts { return topic }
+    // A repair of the topic list has restored the topic without its settings.
+    settings.partitions = topic.partitions.count
+    return try await alterTopic(name) { [settings] in $0 = settings }
   }
 }
 
@@ -23,6 +28,7 @@ extension Partition {
   func forEachRecord(
     _ body: (StoredRecord, _ openTransactionOf: Int64?) -> Void
   ) async throws(LogError) {
+    if let damage { throw damage }
     let aborted = abortedTransactions(in: extent().first..<extent().end)
     var open: [Int64: Int64] = [:]
     for producer in producers where producer.currentTransactionFirstOffset >= 0 {

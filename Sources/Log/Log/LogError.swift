@@ -35,7 +35,7 @@ public enum LogError: FileErrorWrapper, Equatable, Sendable {
   case sequenceTooOld(producer: Int64, sequence: Int32)
 
   // MARK: Partition state
-  /// A write or a sync failed. The partition accepts no appends until it is reopened.
+  /// A write, a sync or the recovery failed. The partition accepts no appends until it is reopened.
   case stopped(PartitionID, cause: FileError)
   /// The partition is corrupt and can only be read.
   case damaged(Corruption)
@@ -86,13 +86,13 @@ public struct Corruption: Hashable, Sendable {
     self.found = found
   }
 
-  public var repairCommand: String { "varve log repair \(partition.topic) --partition \(partition.index)" }
+  var repairCommand: String { "varve log repair \(partition.topic) --partition \(partition.index)" }
 }
 
 extension Corruption: CustomStringConvertible {
   public var description: String {
     "\(partition) is damaged: \(segment) at \(position): expected \(expected), found \(found); "
-      + "records before it can be read; `\(repairCommand)` repairs it"
+      + "with the node stopped, `\(repairCommand)` shows what is lost and keeps all other records"
   }
 }
 
@@ -106,7 +106,7 @@ extension LogError: CustomStringConvertible {
       .producerFenced, .sequenceGap, .sequenceTooOld:
       appendDescription
     case .stopped(let partition, let cause):
-      "\(partition) is stopped because a write or sync failed: \(cause)"
+      "\(partition) is stopped because a file operation failed: \(cause)"
     case .damaged(let damage): damage.description
     case .readOnly(let partition): "\(partition) is opened read-only"
     case .closed: "the log is closed"

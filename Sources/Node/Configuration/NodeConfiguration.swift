@@ -102,6 +102,7 @@ package struct EventLogConfiguration: ConfigurationSection {
   package var kafka = KafkaLogConfiguration()
   package var writerThreads = 1
   package var maintenanceInterval = Duration.seconds(30)
+  package var scrub = LogScrubConfiguration()
 
   package init() {}
 
@@ -121,6 +122,23 @@ package struct EventLogConfiguration: ConfigurationSection {
       "maintenance_interval", \.maintenanceInterval, .duration(.seconds(1) ... .seconds(86_400)),
       "Interval of segment rolling, retention and compaction.")
     section.formerName("upkeep_interval", of: \.maintenanceInterval)
+    section.section(
+      "scrub", \.scrub, "Reading all segments in the background, in order to find damage early.")
+  }
+}
+
+package struct LogScrubConfiguration: ConfigurationSection {
+  /// In bytes per second.
+  package var rate = 8 << 20
+  package var interval = Duration.seconds(7 * 86_400)
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key("rate", \.rate, .bytes(0...1 << 40), "Bytes that are read per second; 0 turns scrubbing off.")
+    section.key(
+      "interval", \.interval, .duration(.seconds(1) ... .seconds(365 * 86_400)),
+      "Time from the beginning of one pass to that of the next.")
   }
 }
 

@@ -4,8 +4,8 @@ package import Log
 package import Observability
 package import Runtime
 
-/// The service that owns the node's event log. It applies the topics of the configuration at start and reports the
-/// health of the partitions.
+/// The service that owns the node's event log. It applies the topics of the configuration at start, scrubs the log,
+/// and reports the health of the partitions.
 package final class EventLogService: Service {
   private static let healthInterval = Duration.seconds(1)
 
@@ -13,6 +13,7 @@ package final class EventLogService: Service {
   private let configuration: EventLog.Configuration
   private let topics: [TopicName: TopicChange]
   private let reserved: ReservedNames
+  private let scrub: LogScrubConfiguration
   private let pool: BlockingPool
   private let logger: Logger
   private let metrics: MetricRegistry
@@ -22,12 +23,13 @@ package final class EventLogService: Service {
 
   package init(
     _ configuration: EventLog.Configuration, topics: [TopicName: TopicChange], reserved: ReservedNames,
-    pool: BlockingPool,
+    scrub: LogScrubConfiguration, pool: BlockingPool,
     logger: Logger, metrics: MetricRegistry, health: HealthComponent, time: any TimeSource
   ) {
     self.configuration = configuration
     self.topics = topics
     self.reserved = reserved
+    self.scrub = scrub
     self.pool = pool
     self.logger = logger
     self.metrics = metrics
@@ -54,17 +56,26 @@ package final class EventLogService: Service {
           .configuration, "topics.\(name).\(key) is refused: \(reason)", hint: "nothing of it was stored")
       }
     }
+    updateHealth(log)
     logger.info(
       "event log opened", ["path": .string(configuration.path.string), "topics": .int(log.topics.count)])
   }
 
   package func run() async throws {
-    while !Task.isCancelled {
-      if let log { updateHealth(log) }
-      do {
-        try await time.sleep(for: Self.healthInterval)
-      } catch {
-        return
+    guard let log else { return }
+    await withDiscardingTaskGroup { group in
+      if scrub.rate > 0 {
+        group.addTask { [scrub] in
+          await LogScrubber.run(log, bytesPerSecond: scrub.rate, interval: scrub.interval)
+        }
+      }
+      while !Task.isCancelled {
+        updateHealth(log)
+        do {
+          try await time.sleep(for: Self.healthInterval)
+        } catch {
+          return
+        }
       }
     }
   }
@@ -100,26 +111,31 @@ package final class EventLogService: Service {
   // MARK: Health
 
   private func updateHealth(_ log: EventLog) {
-    let state = Self.health(of: log.topics.flatMap(\.partitions).map { ($0.id, $0.status) })
+    let states = log.partitions.map { Self.health(of: $0) }.filter { $0 != .ready }
+    var state =
+      states.first { if case .failed = $0 { true } else { false } } ?? states.first { !$0.isReady } ?? states
+      .first ?? .ready
+    if case .degraded(let reason) = state, states.count > 1 {
+      state = .degraded(reason: "\(reason); \(states.count) partitions are damaged in all")
+    }
     if health.state != state { health.state = state }
   }
 
-  /// Ready when all partitions accept appends. A lack of space or descriptors resolves itself, and a restart does
-  /// not repair a damaged partition: both are only `notReady`. Any other failed write requires a restart: `failed`.
-  package static func health(of partitions: [(id: PartitionID, standing: Partition.Status)]) -> HealthState {
-    var state = HealthState.ready
-    for (id, standing) in partitions {
-      switch standing {
-      case .open: continue
-      case .stopped(let error):
-        if case .stopped(_, let cause) = error, !cause.isOutOfResources {
-          return .failed(reason: error.description)
-        }
-        state = .notReady(reason: error.description)
-      case .readOnly(let error):
-        if state == .ready { state = .notReady(reason: "\(id) is read-only: \(error)") }
+  /// A lack of space or descriptors resolves itself, while any other failed write requires a restart. A restart does
+  /// not repair damage, and the node goes on serving unless the damaged partition is one that it writes itself.
+  private static func health(of partition: Partition) -> HealthState {
+    let topic = partition.id.topic
+    switch partition.status {
+    case .open: return partition.damage.map { .degraded(reason: $0.description) } ?? .ready
+    case .stopped(let error) where partition.openingFailure == nil:
+      if case .stopped(_, let cause) = error, cause.isOutOfResources {
+        return .notReady(reason: error.description)
       }
+      return .failed(reason: error.description)
+    case .stopped(let error), .readOnly(let error):
+      let isNeeded =
+        topic.isInternal || ProjectionService.domainTopics.contains(topic.text) || partition.damage == nil
+      return isNeeded ? .notReady(reason: error.description) : .degraded(reason: error.description)
     }
-    return state
   }
 }

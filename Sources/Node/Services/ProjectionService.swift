@@ -39,6 +39,10 @@ package final class ProjectionService: Service {
   }
 
   private static let interval = Duration.seconds(1)
+  /// The topics without which the node's domains cannot accept changes.
+  static let domainTopics: Set<String> = [
+    CanalProjection.topicText, ClusterDomain.topicText, SyncDomain.topicText, NamespaceDomain.topicText,
+  ]
 
   package let name = "projections"
   private let storage: ReadModelStorage

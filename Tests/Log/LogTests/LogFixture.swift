@@ -13,10 +13,12 @@ struct LogFixture {
   let path: FilePath
   let pool: BlockingPool
 
-  init(_ files: any FileSystem = SimulatedFileSystem(), path: FilePath = "/log") throws {
+  init(_ files: any FileSystem = SimulatedFileSystem(), path: FilePath = "/log", pool: BlockingPool? = nil)
+    throws
+  {
     self.files = files
     self.path = path
-    pool = try BlockingPool(name: "test", threads: 2, queueLimit: 64)
+    self.pool = try pool ?? BlockingPool(name: "test", threads: 2, queueLimit: 64)
   }
 
   func open(registry: MetricRegistry = MetricRegistry()) async throws -> EventLog {

@@ -65,9 +65,10 @@ struct TopicTests {
     let fixture = try LogFixture()
     let name = try TopicName("events")
     try await fixture.withLog { log in
-      try await log.createTopic(name).partitions[0].append(Record("old"))
+      let topic = try await log.createTopic(name)
+      try await topic.partitions[0].append(Record("old"))
       // A crash between the event and the removal leaves this directory.
-      try await log.commit(.topicDeleted(name))
+      try await log.commit(.topicDeleted(name, id: topic.id))
     }
     try await fixture.withLog { log in
       #expect(log.topics.isEmpty)

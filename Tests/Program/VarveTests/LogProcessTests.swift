@@ -109,7 +109,7 @@ import Testing
     try bench.must("append", "jobs", "after the node")
   }
 
-  @Test func aDamagedPartitionMakesTheNodeUnreadyAndIsMended() throws {
+  @Test func aDamagedPartitionIsReportedAndRepaired() throws {
     let bench = try LogCommandFixture()
     try bench.must("topic", "create", "jobs")
     for value in ["first", "second", "third"] { try bench.must("append", "jobs", value) }
@@ -134,15 +134,18 @@ import Testing
     _ = try #require(node.waitForError(containing: "node ready"))
     let client = try RawClient(port: port)
     var ready = RawClient.Response(status: 200, head: "", body: "")
-    while ready.status == 200 {
+    while !ready.body.contains("degraded") {
       try client.send("GET /readyz HTTP/1.1\r\nHost: a\r\n\r\n")
       ready = try #require(try client.receive())
     }
+    #expect(ready.status == 200)
     #expect(ready.body.contains("varve log repair jobs --partition 0"))
     node.signal(SIGTERM)
     #expect(node.wait().ending == .exited(0))
     let dry = try bench.must("repair", "jobs", "--dry-run")
     #expect(dry.output.contains("would "))
+    let unconfirmed = try bench.log("repair", "jobs")
+    #expect(unconfirmed.code == 65 && unconfirmed.output.contains("offset 1 is lost"))
     #expect(try bench.log("append", "jobs", "x").code == 65)
     try bench.must("repair", "jobs", "--partition", "0", "--salvage")
     #expect(try bench.must("cat", "jobs", "--value-only").output == "first\nthird\n")

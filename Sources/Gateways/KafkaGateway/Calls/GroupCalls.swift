@@ -19,6 +19,11 @@ extension KafkaBroker {
           $0.errorMessage = "the group id is empty"
           return
         }
+        if (isGroup ? groups.failure : transactions.failure) != nil {
+          $0.errorCode = .coordinatorNotAvailable
+          $0.errorMessage = "the coordinator's topic is damaged: see the health of the node"
+          return
+        }
         $0.nodeID = Self.nodeID
         $0.host = advertised.host
         $0.port = Int32(advertised.port)
@@ -169,6 +174,16 @@ extension KafkaBroker {
     return OffsetFetchResponse {
       if let error = refusal(request.groupID, context) {
         $0.errorCode = error
+        // Version 1 has no error for the whole group, and clients take a missing partition for one without an offset.
+        if context.version >= 2 { return }
+        $0.topics = (request.topics ?? []).map { topic in
+          OffsetFetchResponse.Topic {
+            $0.name = topic.name
+            $0.partitions = topic.partitionIndexes.map { index in
+              OffsetFetchResponse.Topic.Partition { ($0.partition, $0.errorCode) = (index, error) }
+            }
+          }
+        }
         return
       }
       let requested = request.topics.map { $0.map { ($0.name, $0.partitionIndexes) } }
@@ -260,6 +275,7 @@ extension KafkaBroker {
   // MARK: Administration
 
   func listGroups(_ request: ListGroupsRequest, _ context: CallContext) -> ListGroupsResponse {
+    if groups.failure != nil { return ListGroupsResponse { $0.errorCode = .coordinatorNotAvailable } }
     let states = Set(request.statesFilter.map { $0.lowercased() })
     let types = Set(request.typesFilter.map { $0.lowercased() })
     let classic = groups.descriptions().map { group in

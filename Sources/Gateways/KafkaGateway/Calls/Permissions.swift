@@ -84,16 +84,16 @@ extension KafkaBroker {
 
   func allows(_ resource: LogResource, _ context: CallContext) -> Bool { denial(resource, context) == nil }
 
-  /// The error for a group that the client may not use.
+  /// The error for a group that the client may not use, or that is unavailable.
   func refusal(_ group: String, _ context: CallContext) -> KafkaError? {
     // Longer ones cannot be keys of Kafka's records.
     if group.isEmpty || group.utf8.count > Int16.max { return .invalidGroupID }
-    return loggedDenial(.group(group), context)
+    return loggedDenial(.group(group), context) ?? groups.failure.map { _ in .coordinatorNotAvailable }
   }
 
-  /// The error for a transactional ID that the client may not use.
+  /// The error for a transactional ID that the client may not use, or that is unavailable.
   func refusal(transactionalID id: String, _ context: CallContext) -> KafkaError? {
-    loggedDenial(.transactionalID(id), context)
+    loggedDenial(.transactionalID(id), context) ?? transactions.failure.map { _ in .coordinatorNotAvailable }
   }
 
   /// Most responses about groups and transactions have no field for a message, so the reason is logged, once for each connection.
@@ -133,7 +133,8 @@ extension KafkaBroker {
       guard topic.partitions.indices.contains(Int(index)) else {
         return .failure(CallFailure(.unknownTopicOrPartition))
       }
-      return .success(topic.partitions[Int(index)])
+      let partition = topic.partitions[Int(index)]
+      return partition.openingFailure.map { .failure(CallFailure($0)) } ?? .success(partition)
     }
   }
 }

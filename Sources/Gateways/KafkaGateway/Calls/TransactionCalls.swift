@@ -176,6 +176,9 @@ extension KafkaBroker {
   func listTransactions(_ request: ListTransactionsRequest, _ context: CallContext)
     -> ListTransactionsResponse
   {
+    if transactions.failure != nil {
+      return ListTransactionsResponse { $0.errorCode = .coordinatorNotAvailable }
+    }
     let now = time.wall.milliseconds
     let names = Set(ProducerTransaction.Status.allCases.map(\.name))
     return ListTransactionsResponse {

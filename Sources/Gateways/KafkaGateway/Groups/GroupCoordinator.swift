@@ -21,6 +21,9 @@ final class GroupCoordinator: Sendable {
 
   let state: LockedValue<State>
   let storage: GroupStorage
+  /// The reason why the stored groups could not be read. All groups are then unavailable, because consumers would take
+  /// a missing offset for a reason to start again.
+  let failure: LogError?
   private let limits: ClassicGroup.Limits
   let consumerLimits = ConsumerGroup.Limits()
   let log: EventLog
@@ -43,9 +46,17 @@ final class GroupCoordinator: Sendable {
     self.logger = logger
     loop = group.next()
     timer = AsyncCondition(loop)
-    state = LockedValue(
-      try await storage.restore(
-        limits, consumerLimits, now: time.monotonic, wall: time.wall.milliseconds))
+    var (restored, failure) = (State(), LogError?.none)
+    do throws(LogError) {
+      restored = try await storage.restore(
+        limits, consumerLimits, now: time.monotonic, wall: time.wall.milliseconds)
+    } catch {
+      guard storage.topic.partitions.contains(where: { $0.damage != nil }) else { throw error }
+      logger.error("consumer groups are unavailable", ["cause": .error(error)])
+      failure = error
+    }
+    state = LockedValue(restored)
+    self.failure = failure
   }
 
   // MARK: Timer

@@ -21,6 +21,8 @@ final class TransactionCoordinator: Sendable {
     init(_ state: ProducerTransaction) { self.state = LockedValue(state) }
   }
 
+  /// The reason why the stored transactions could not be read. They then stay as they are until a repair.
+  let failure: LogError?
   private let log: EventLog
   private let groups: GroupCoordinator
   private let topic: Topic
@@ -41,11 +43,21 @@ final class TransactionCoordinator: Sendable {
     self.logger = logger
     loop = group.next()
     topic = try await log.openCoordinatorTopic(Self.topicName)
-    producers = LockedValue(try await Self.restore(topic, logger: logger))
+    var (restored, failure) = ([String: Producer](), LogError?.none)
+    do throws(LogError) {
+      restored = try await Self.restore(topic, logger: logger)
+    } catch {
+      guard topic.partitions[0].damage != nil else { throw error }
+      logger.error("transactions are unavailable", ["cause": .error(error)])
+      failure = error
+    }
+    producers = LockedValue(restored)
+    self.failure = failure
   }
 
   /// Ends the transactions whose outcome was decided before a crash, and starts the timer of timeouts.
   func start() {
+    if failure != nil { return }
     let task = loop.spawn { [self] in
       await abortUnknownTransactions()
       while true {

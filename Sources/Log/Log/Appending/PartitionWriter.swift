@@ -354,8 +354,10 @@ final class PartitionWriter {
   private func reopen() {
     guard segment == nil, !hasClosed else { return }
     table.recordTruncation()
+    // The high watermark of a partition that was never open is unknown.
     let recovery = PartitionRecovery(
-      directory: directory, settings: settings, logger: shared.logger, cutAt: highWatermark)
+      directory: directory, settings: settings, logger: shared.logger,
+      cutAt: table.failure == nil ? highWatermark : nil)
     do throws(LogError) {
       let recovered = try recovery.run()
       if let damage = recovered.damage {

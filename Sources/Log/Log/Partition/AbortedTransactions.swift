@@ -78,20 +78,42 @@ struct AbortedTransactionFiles {
     try directory.files.replace(atomically: directory.transactionIndex(base), with: bytes)
   }
 
+  /// Replaces all files, after the transactions were read from the segments with these base offsets.
+  func replaceAll(_ aborted: AbortedTransactions, bases: [Int64]) throws(FileError) {
+    let bySegment = Dictionary(grouping: aborted.entries) { entry in
+      bases[max(0, bases.partitionPoint { $0 <= entry.lastOffset } - 1)]
+    }
+    for (base, entries) in bySegment { try write(entries, base: base) }
+    for file in try read() where bySegment[file.base] == nil {
+      try directory.files.removeDurably(directory.transactionIndex(file.base))
+    }
+  }
+
+  /// The content of all files; nil for a malformed one.
+  func read() throws(FileError) -> [(base: Int64, entries: [AbortedTransaction]?)] {
+    var found: [(base: Int64, entries: [AbortedTransaction]?)] = []
+    for entry in try directory.files.list(directory.path) {
+      guard let name = SegmentFileName.parse(entry.name), name.kind == .txnindex else { continue }
+      // Retention in another process may have removed it meanwhile.
+      let bytes = try FileError.nilIfNotFound { () throws(FileError) in
+        try directory.files.contents(of: directory.path / entry.name, bytesMaximum: Self.bytesMaximum)
+      }
+      if let bytes { found.append((name.base, Self.parse(bytes))) }
+    }
+    return found
+  }
+
   /// Reads all files, and removes those without a transaction at or after `first`.
   ///
   /// - Returns: nil if a file is unreadable, so that the segments must be read.
   func load(first: Int64) throws(FileError) -> AbortedTransactions? {
     var found: [AbortedTransaction] = []
-    for entry in try directory.files.list(directory.path) {
-      guard let name = SegmentFileName.parse(entry.name), name.kind == .txnindex else { continue }
-      let path = directory.path / entry.name
-      guard let entries = Self.parse(try directory.files.contents(of: path, bytesMaximum: Self.bytesMaximum))
-      else { return nil }
+    for file in try read() {
+      guard let entries = file.entries else { return nil }
       if entries.contains(where: { $0.lastOffset >= first }) {
         found += entries
       } else {
-        try directory.files.remove(path)
+        try directory.files.remove(directory.transactionIndex(file.base))
       }
     }
     return AbortedTransactions(found.filter { $0.lastOffset >= first })

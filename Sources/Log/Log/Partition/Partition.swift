@@ -15,6 +15,8 @@ public final class Partition: Sendable {
   let maintenance = PartitionMaintenance()
   /// True if an append of another process conflicted.
   let hasLateAppend = Atomic<Bool>(false)
+  /// The damage that the scrubber has found, by the base offset of the segment.
+  let scrubFindings = LockedValue<[Int64: LogError]>([:])
   private let thread: WriterThread
   private let preallocator: SegmentPreallocator
   /// Used by the thread that opens the partition, then by its writer thread, and after that has ended by the
@@ -30,26 +32,31 @@ public final class Partition: Sendable {
   }
 
   /// The directory must exist.
+  ///
+  /// - Parameter isRequired: false if an error stops the partition instead of being thrown.
   init(
-    _ directory: SegmentDirectory, settings: TopicSettings, shared: EventLogDependencies, thread: WriterThread
+    _ directory: SegmentDirectory, settings: TopicSettings, shared: EventLogDependencies,
+    thread: WriterThread,
+    isRequired: Bool
   ) throws(LogError) {
     id = directory.partition
     self.shared = shared
     self.thread = thread
-    let recovered = try PartitionRecovery(
-      directory: directory, settings: settings, logger: shared.logger
-    ).run()
+    let recovery = PartitionRecovery(directory: directory, settings: settings, logger: shared.logger)
+    let recovered = isRequired ? try recovery.run() : recovery.runOrStop()
     var queue = AppendQueue(
       directory.partition, settings: settings, nextOffset: recovered.end, producers: recovered.producers,
       leaderEpoch: 0)
     if let damage = recovered.damage { queue.status = .refusing(.damaged(damage)) }
+    if let failure = recovered.failure { queue.status = .refusing(failure) }
     self.queue = LockedValue(queue)
     let damaged = CorruptionReporter(queue: self.queue, logger: shared.logger)
     table = SegmentTable(
       directory, settings: settings, segments: recovered.segments, active: recovered.writer?.index,
       first: recovered.first, end: recovered.end,
       firstOpenTransaction: recovered.producers.openTransactions.values.min(), aborted: recovered.aborted,
-      damage: recovered.damage, readerFiles: shared.readerFiles, onDamage: { damaged.note($0) })
+      damage: recovered.damage, failure: recovered.failure, readerFiles: shared.readerFiles,
+      onDamage: { damaged.note($0) })
     metrics = shared.metrics.partitionMetrics(for: directory.partition.topic)
     preallocator = SegmentPreallocator(scheduler: shared.scheduler, time: shared.time, logger: shared.logger)
     writer = ThreadConfined(
@@ -69,6 +76,9 @@ public final class Partition: Sendable {
       }
     }
   }
+
+  /// The error that has kept the partition from opening so far. Its offsets are unknown, and it cannot be read.
+  public var openingFailure: LogError? { table.failure }
 
   public var settings: TopicSettings { queue.withLock { $0.settings } }
 

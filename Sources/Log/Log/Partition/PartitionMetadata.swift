@@ -32,6 +32,12 @@ public struct PartitionMetadata: Equatable, Sendable {
     return "version: 0\ntopic_id: \(Base64.url.encode(id.readable) as String)"
   }
 
+  /// True if the text differs from that for `id` in one character. The file has no checksum, and random ids are
+  /// never so close.
+  func isDamagedCopy(of id: UUID) -> Bool {
+    zip(text.utf8, PartitionMetadata(topicID: id).text.utf8).count { $0 != $1 } == 1
+  }
+
   private static func topicID(_ text: Substring) -> UUID? {
     do throws(TextError) {
       let bytes = try Base64.url.decode(String(text))

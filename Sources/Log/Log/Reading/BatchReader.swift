@@ -12,6 +12,8 @@ public struct BatchReader: Sendable {
     public var checksums = true
     /// Control batches contain no records of users.
     public var controlBatches = false
+    /// False if corruption is only thrown, and does not make the partition read-only.
+    var stopsDamagedPartition = true
 
     public init() {}
   }
@@ -29,6 +31,8 @@ public struct BatchReader: Sendable {
   private var block = ByteBuffer()
   /// Position of the block's first readable byte in the segment.
   private var position = 0
+  /// The offset after the batch before `position`, or the base of the segment.
+  private var expected: Int64 = 0
   /// End of the partition when it was last checked.
   private var knownEnd: LogOffset
 
@@ -44,6 +48,7 @@ public struct BatchReader: Sendable {
 
   /// `offset` must be between the first retained offset and the end.
   init(_ source: any BatchSource, from offset: LogOffset, options: Options) throws(LogError) {
+    if let failure = source.failure { throw failure }
     self.source = source
     self.options = options
     nextOffset = offset
@@ -102,7 +107,7 @@ public struct BatchReader: Sendable {
     guard let segment else { return batches }
     while nextOffset < min(limit, knownEnd), let header = nextHeader,
       batches.count + header.totalBytes <= bytesMaximum, header.totalBytes <= block.count,
-      position + header.totalBytes <= segment.info.bytes ?? .max, header.baseOffset >= nextOffset.value,
+      position + header.totalBytes <= segment.info.bytes ?? .max, hasPlausibleOffset(header),
       !options.checksums || block.withReadableBytes({ RecordBatch.checksumIsRight(header, $0) })
     {
       // Anything else than a valid batch in memory is left to `next`.
@@ -110,6 +115,7 @@ public struct BatchReader: Sendable {
       batches = joined
       block.consume(header.totalBytes)
       position += header.totalBytes
+      expected = header.nextOffset
       nextOffset = LogOffset(header.nextOffset)
     }
     return batches
@@ -117,6 +123,18 @@ public struct BatchReader: Sendable {
 
   /// The header at the beginning of the block, if it is whole and valid.
   private var nextHeader: RecordBatchHeader? { BatchDetector.header(block) }
+
+  /// The header after the batch at the beginning of the block, if it is whole and valid.
+  private func header(after header: RecordBatchHeader) -> RecordBatchHeader? {
+    guard block.count > header.totalBytes else { return nil }
+    return BatchDetector.header(block.slice(from: header.totalBytes, count: block.count - header.totalBytes))
+  }
+
+  /// True if the block alone confirms the base offset of its first batch.
+  private func hasPlausibleOffset(_ header: RecordBatchHeader) -> Bool {
+    header.baseOffset == expected
+      || header.baseOffset > expected && self.header(after: header)?.baseOffset ?? -1 >= header.nextOffset
+  }
 
   // MARK: Truncation
 
@@ -158,7 +176,10 @@ public struct BatchReader: Sendable {
   private var hasWholeBatch: Bool {
     block.withReadableBytes { bytes in
       do throws(RecordError) {
-        return try RecordBatchHeader(parsing: bytes).totalBytes <= bytes.count
+        let header = try RecordBatchHeader(parsing: bytes)
+        // After a gap the following header is read too.
+        return header.totalBytes + (header.baseOffset == expected ? 0 : RecordBatchHeader.byteCount)
+          <= bytes.count
       } catch {
         return false
       }
@@ -170,14 +191,16 @@ public struct BatchReader: Sendable {
   private mutating func open(_ candidate: ReadableSegment?) throws(LogError) {
     var candidate = candidate
     var attempts = 0
+    var entry: OffsetIndexEntry?
     while true {
       guard let found = candidate else {
+        if let damage = source.damage(inSegment: 0) { throw .damaged(damage) }
         let extent = try source.extent(options.isolation)
         throw .offsetOutOfRange(
           source.directory.partition, requested: nextOffset, first: extent.first, end: extent.end)
       }
       do throws(FileError) {
-        try openFile(of: found)
+        entry = try openFile(of: found)
         break
       } catch {
         if source.isRetired { break }
@@ -197,43 +220,42 @@ public struct BatchReader: Sendable {
       segment = nil
       throw .unknownTopic(source.directory.partition.topic)
     }
+    if let entry { try seek(to: entry) }
   }
 
-  private mutating func openFile(of found: ReadableSegment) throws(FileError) {
+  /// Opens a segment at its beginning, and returns the entry of its index for the next offset.
+  private mutating func openFile(of found: ReadableSegment) throws(FileError) -> OffsetIndexEntry? {
     let file = try source.directory.files.open(found.path(in: source.directory), .read)
     let status = try file.status()
     // A sealed segment is as long as its file, which may have been replaced since the lookup.
     let info = ReadableSegment(
       base: found.base, bytes: found.bytes == nil ? nil : status.bytes, activeIndex: found.activeIndex,
       version: found.version, isSwap: found.isSwap)
-    position = try startPosition(in: info, file)
+    let entry = try indexEntry(in: info)
     segment = OpenSegment(info: info, file: ReaderFile(file, in: source.readerFiles), inode: status.inode)
-    block = ByteBuffer()
+    (block, position, expected) = (ByteBuffer(), 0, info.base)
+    return entry
   }
 
-  /// The position at which to start in a segment; 0 if its index is invalid.
-  private func startPosition(in found: ReadableSegment, _ file: File) throws(FileError) -> Int {
-    if nextOffset.value <= found.base { return 0 }
-    if let active = found.activeIndex { return active.position(of: nextOffset.value) }
+  private func indexEntry(in found: ReadableSegment) throws(FileError) -> OffsetIndexEntry? {
+    if nextOffset.value <= found.base { return nil }
+    if let active = found.activeIndex { return active.entry(of: nextOffset.value) }
     // The index files belong to the replaced segment.
-    if found.isSwap { return 0 }
-    let position = try SegmentIndexReader(directory: source.directory, base: found.base)
-      .position(of: nextOffset.value)
-    return try isBatch(at: position, in: found, file) ? position : 0
+    if found.isSwap { return nil }
+    return try SegmentIndexReader(directory: source.directory, base: found.base).entry(of: nextOffset.value)
   }
 
-  private func isBatch(at position: Int, in found: ReadableSegment, _ file: File) throws(FileError) -> Bool {
-    if position == 0 { return true }
-    if let bytes = found.bytes, position >= bytes { return false }
-    var bytes = ByteBuffer()
-    try file.read(into: &bytes, count: RecordBatchHeader.byteCount, at: position)
-    guard let header = BatchDetector.header(bytes), header.baseOffset >= found.base,
-      header.baseOffset <= nextOffset.value
-    else { return false }
-    try file.read(into: &bytes, count: header.totalBytes - bytes.count, at: position + bytes.count)
-    let batch = bytes
-    return batch.count == header.totalBytes
-      && batch.withReadableBytes { RecordBatch.checksumIsRight(header, $0) }
+  /// Moves to the batch that an entry of the index names. If that batch is not there, either of the two may be
+  /// damaged, and the reader stays at the beginning of the segment.
+  private mutating func seek(to entry: OffsetIndexEntry) throws(LogError) {
+    guard let open = segment else { return }
+    var isFound = false
+    defer { if !isFound { (block, position) = (ByteBuffer(), 0) } }
+    position = Int(entry.position)
+    guard try makeReadable(RecordBatchHeader.byteCount, in: open), let header = nextHeader,
+      header.lastOffset - open.info.base == Int64(entry.relativeOffset)
+    else { return }
+    (isFound, expected) = (true, header.baseOffset)
   }
 
   private mutating func openFollowing() throws(LogError) -> Bool {
@@ -304,11 +326,33 @@ public struct BatchReader: Sendable {
       }
       if !isRight { throw damaged(segment, .malformedHeader("the checksum does not fit the bytes")) }
     }
-    if header.baseOffset < segment.info.base {
-      throw damaged(segment, .malformedHeader("base offset \(header.baseOffset) before the segment's first"))
+    if header.baseOffset != expected {
+      _ = try makeReadable(header.totalBytes + RecordBatchHeader.byteCount, in: segment)
+      if self.segment == nil { return nil }
+      guard try mayFollowGap(header, in: segment) else {
+        throw damaged(
+          segment, .malformedHeader("base offset \(header.baseOffset) where \(expected) should be"))
+      }
     }
     position += header.totalBytes
+    expected = header.nextOffset
     return RecordBatch(trusted: header, bytes: block.split(header.totalBytes))
+  }
+
+  /// The checksum does not cover the base offset. Compaction and repair leave gaps, but a batch whose offset has
+  /// changed overlaps the one before it or the one after it, unless it has only moved within a gap.
+  private func mayFollowGap(_ header: RecordBatchHeader, in segment: OpenSegment) throws(LogError) -> Bool {
+    if header.baseOffset < expected || source.damage(inSegment: segment.info.base)?.position == position {
+      return false
+    }
+    if header.nextOffset > knownEnd.value, try header.nextOffset > source.extent(.written).end.value {
+      return false
+    }
+    // A following batch that begins before the gap is the damaged one.
+    if let following = self.header(after: header), following.baseOffset >= expected {
+      return header.nextOffset <= following.baseOffset
+    }
+    return try header.nextOffset <= source.segment(after: segment.info.base)?.base ?? .max
   }
 
   /// Handles invalid data at the current position: the end of the segment, or corruption.
@@ -328,7 +372,7 @@ public struct BatchReader: Sendable {
     let damage = Corruption(
       partition: source.directory.partition, segment: segment.file.path, position: position,
       expected: "a batch with offset \(nextOffset) or after", found: error.description)
-    if !wasTruncated { source.note(damage) }
+    if !wasTruncated && options.stopsDamagedPartition { source.note(damage) }
     return .damaged(damage)
   }
 

@@ -20,6 +20,8 @@ protocol BatchSource: Sendable {
   func segment(after base: Int64) throws(LogError) -> ReadableSegment?
   /// The first segment with a record at or after a time.
   func segment(notBefore timestamp: Int64) throws(LogError) -> ReadableSegment?
+  /// The reason why the partition cannot be read at all.
+  var failure: LogError? { get }
   /// Reports corruption that a reader found.
   func note(_ damage: Corruption)
   /// Number of times that records which were not durable were truncated.
@@ -36,6 +38,8 @@ extension BatchSource {
   var truncations: Int { 0 }
   var readerFiles: ReaderFiles? { nil }
   var isRetired: Bool { false }
+
+  var failure: LogError? { nil }
 
   func damage(inSegment base: Int64) -> Corruption? { nil }
 }

@@ -15,6 +15,8 @@ struct RecoveredPartition {
   var damage: Corruption?
   /// True if the marker of a clean shutdown exists, which the first write removes.
   var hasMarker: Bool
+  /// The error that ended the recovery. Nothing is known about the records then.
+  var failure: LogError?
 }
 
 /// Opens a partition's directory for writing.
@@ -45,6 +47,21 @@ struct PartitionRecovery {
       return recovered
     } catch {
       throw .file(error)
+    }
+  }
+
+  /// Like `run`, but an error stops only this partition.
+  func runOrStop() -> RecoveredPartition {
+    do throws(LogError) {
+      return try run()
+    } catch {
+      logger.error("opening partition failed, now stopped", ["partition": name, "cause": .error(error)])
+      let failure: LogError =
+        if case .file(let cause) = error { .stopped(directory.partition, cause: cause) } else { error }
+      return RecoveredPartition(
+        segments: [], writer: nil, first: 0, end: 0,
+        producers: ProducerTable(entriesMaximum: settings.producersMaximum),
+        damage: nil, hasMarker: false, failure: failure)
     }
   }
 
@@ -136,14 +153,20 @@ struct PartitionRecovery {
     let durableEnd = try HighWatermark.read(directory) ?? 0
     guard let active = segments.last else { return try openEmpty(durableEnd) }
     let gaps = try acceptedGaps()
-    if let damage = try damageBefore(active, in: segments, gaps) { return try openDamaged(segments, damage) }
+    // After a repair the last segment may be a compacted one.
+    let scanner = SegmentScanner(
+      isContiguous: !settings.cleanup.compacts, acceptedGaps: gaps, durableEnd: durableEnd)
+    if let damage = try damageBefore(active, in: segments, gaps) {
+      let valid = try scanner.run(try files.open(directory.log(active.base), .read), offset: active.base) {
+        _, _ in
+      }
+      return try openDamaged(segments, damage, validEnd: valid.nextOffset, durableEnd: durableEnd)
+    }
 
     var builder = IndexBuilder(base: active.base)
     let file = try files.open(directory.log(active.base), [.read, .write])
     let cut = cutAt
     var cutPosition: Int?
-    // After a repair the last segment may be a compacted one.
-    let scanner = SegmentScanner(isContiguous: !settings.cleanup.compacts, acceptedGaps: gaps)
     var end = try scanner.run(file, offset: active.base) { header, position in
       if let cut, header.nextOffset > cut {
         if cutPosition == nil { cutPosition = position }
@@ -161,7 +184,7 @@ struct PartitionRecovery {
         found: end.remainder.description)
       try file.close()
       segments[segments.count - 1].bytes = end.position
-      return try openDamaged(segments, damage, end: end.nextOffset)
+      return try openDamaged(segments, damage, validEnd: end.nextOffset, durableEnd: durableEnd)
     }
     let writer: SegmentWriter
     if end.position == 0 {
@@ -174,7 +197,10 @@ struct PartitionRecovery {
       )
     }
     segments[segments.count - 1].bytes = end.position
-    let (producers, aborted) = try producers(segments, end: end.nextOffset)
+    let (producers, aborted, isRebuilt) = try producers(segments, end: end.nextOffset)
+    if isRebuilt {
+      try AbortedTransactionFiles(directory: directory).replaceAll(aborted, bases: segments.map(\.base))
+    }
     return RecoveredPartition(
       segments: segments, writer: writer, first: segments[0].base, end: end.nextOffset, producers: producers,
       aborted: aborted, damage: nil, hasMarker: false)
@@ -196,7 +222,8 @@ struct PartitionRecovery {
         partition: directory.partition, segment: directory.log(0), position: 0,
         expected: "segments with all records before offset \(durableEnd)", found: "no segment")
       return RecoveredPartition(
-        segments: [], writer: nil, first: 0, end: 0, producers: producers, damage: damage, hasMarker: false)
+        segments: [], writer: nil, first: 0, end: durableEnd, producers: producers, damage: damage,
+        hasMarker: false)
     }
     let writer = try SegmentWriter.begin(directory, base: 0, preallocated: nil)
     if settings.preallocation == .segment { try writer.preallocate(settings.segmentBytes) }
@@ -205,25 +232,22 @@ struct PartitionRecovery {
       damage: nil, hasMarker: false)
   }
 
+  /// - Parameter validEnd: the offset after the last valid batch of the last segment.
   private func openDamaged(
-    _ segments: ContiguousArray<SegmentInfo>, _ damage: Corruption, end: Int64? = nil
+    _ segments: ContiguousArray<SegmentInfo>, _ damage: Corruption, validEnd: Int64, durableEnd: Int64
   ) throws(FileError) -> RecoveredPartition {
     logger.error(
       "partition corrupt, now read-only",
       [
         "partition": name, "damage": .string(damage.description),
       ])
-    var last = end ?? segments[segments.count - 1].base
-    if end == nil, let active = segments.last {
-      // Readers may read up to the last valid batch of the last segment.
-      let file = try files.open(directory.log(active.base), .read)
-      last = try SegmentScanner(isContiguous: !settings.cleanup.compacts, acceptedGaps: try acceptedGaps())
-        .run(file, offset: active.base) { _, _ in }.nextOffset
-      try file.close()
-    }
+    // Consumers of committed records still have to skip aborted ones.
+    let (producers, aborted, _) = try producers(segments, end: validEnd)
+    // The end stays where it was, so that readers meet the damage and do not take the partition for a shorter one.
     return RecoveredPartition(
-      segments: segments, writer: nil, first: segments[0].base, end: last,
-      producers: ProducerTable(entriesMaximum: settings.producersMaximum), damage: damage, hasMarker: false)
+      segments: segments, writer: nil, first: segments[0].base, end: max(validEnd, durableEnd),
+      producers: producers,
+      aborted: aborted, damage: damage, hasMarker: false)
   }
 
   /// Replaces an empty segment by a new file. The directory sync after its creation may have failed, and the
@@ -281,10 +305,11 @@ struct PartitionRecovery {
 
   // MARK: Producers
 
-  /// The producers and the aborted transactions, from the last snapshot and the batches after it.
+  /// The producers and the aborted transactions, from the last snapshot and the batches after it. `isRebuilt` is true
+  /// if all batches were read, because there is no snapshot or a `.txnindex` file is unreadable.
   private func producers(
     _ segments: ContiguousArray<SegmentInfo>, end: Int64
-  ) throws(FileError) -> (ProducerTable, AbortedTransactions) {
+  ) throws(FileError) -> (ProducerTable, AbortedTransactions, isRebuilt: Bool) {
     var table = ProducerTable(entriesMaximum: settings.producersMaximum)
     var from = segments[0].base
     let stored = try AbortedTransactionFiles(directory: directory).load(first: segments[0].base)
@@ -321,7 +346,7 @@ struct PartitionRecovery {
       if let failure { throw failure }
       try file.close()
     }
-    return (table, AbortedTransactions(aborted))
+    return (table, AbortedTransactions(aborted), from == segments[0].base)
   }
 }
 

@@ -13,6 +13,7 @@ extension EventLog {
       case .open: partition.updateWriterRequests { $0.roll = true }
       case .stopped(.stopped(_, let cause)) where cause.isOutOfResources:
         partition.updateWriterRequests { $0.reopen = true }
+      case .stopped where partition.openingFailure != nil: partition.updateWriterRequests { $0.reopen = true }
       case .stopped, .readOnly: break
       }
     }
@@ -199,6 +200,14 @@ extension EventLog {
     ) { [weak self] in
       self?.partitions.prefix(MetricLimits.seriesMaximum).map {
         ([$0.id.topic.text, String($0.id.index)], $0.status == .open ? 0 : 1)
+      } ?? []
+    }
+    registry.gauge(
+      "varve_log_partition_damaged", help: "1 for each partition with records that cannot be read.",
+      labels: ["topic", "partition"]
+    ) { [weak self] in
+      self?.partitions.filter { $0.damage != nil }.prefix(MetricLimits.seriesMaximum).map {
+        ([$0.id.topic.text, String($0.id.index)], 1)
       } ?? []
     }
     registry.gauge(

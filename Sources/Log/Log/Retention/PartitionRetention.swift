@@ -22,9 +22,8 @@ struct PartitionRetention {
       partition: table.directory.partition, first: table.extent(.durable).first)
     try delete(unreadableSegments(), &history, &part)
     guard settings.cleanup.deletes else { return part }
-    let plan = RetentionPlan(
-      try table.agedSegments(withTimes: settings.retentionAge != nil), settings, now: now,
-      lowestPosition: force ? nil : lowest?.position.value)
+    var plan = try plan()
+    if settings.retentionAge != nil, try rebuildTimeIndexes(of: plan.expired) { plan = try self.plan() }
     try delete(plan.expired, &history, &part)
     if let lowest, !plan.retained.isEmpty {
       part.heldBack = RetentionBlocker(lowest)
@@ -32,6 +31,34 @@ struct PartitionRetention {
       part.heldBackBytes = plan.retained.reduce(0) { $0 + $1.bytes }
     }
     return part
+  }
+
+  private func plan() throws(FileError) -> RetentionPlan {
+    RetentionPlan(
+      try table.agedSegments(withTimes: settings.retentionAge != nil), settings, now: now,
+      lowestPosition: force ? nil : lowest?.position.value)
+  }
+
+  /// Rebuilds the time indexes that make their segments look older than they are. They have no checksum, and one
+  /// changed bit must not delete a segment.
+  ///
+  /// - Returns: true if there was such an index.
+  private func rebuildTimeIndexes(of segments: [SegmentInfo]) throws(FileError) -> Bool {
+    var hasRebuilt = false
+    for segment in segments {
+      let index = SegmentIndexReader(directory: table.directory, base: segment.base)
+      guard let entry = try index.latest() else { continue }
+      let start = try index.position(of: segment.base + Int64(entry.relativeOffset))
+      let file = try table.directory.files.open(table.directory.log(segment.base), .read)
+      var latest = Int64.min
+      _ = try SegmentScanner(isContiguous: false).run(file, from: start, offset: segment.base) { header, _ in
+        latest = max(latest, header.maxTimestamp)
+      }
+      if latest <= entry.timestamp { continue }
+      _ = try table.rebuildIndex(of: segment)
+      hasRebuilt = true
+    }
+    return hasRebuilt
   }
 
   /// The segments before the log start, which only a request to delete records leaves.
@@ -99,13 +126,17 @@ extension SegmentTable {
   func latestTimestamp(_ segment: SegmentInfo) throws(FileError) -> Int64? {
     let index = SegmentIndexReader(directory: directory, base: segment.base)
     if let latest = try index.latestTimestamp() { return latest }
+    return try rebuildIndex(of: segment).latest?.timestamp
+  }
+
+  fileprivate func rebuildIndex(of segment: SegmentInfo) throws(FileError) -> IndexBuilder {
     var builder = IndexBuilder(base: segment.base)
     let file = try directory.files.open(directory.log(segment.base), .read)
     _ = try SegmentScanner(isContiguous: false).run(file, offset: segment.base) { builder.note($0, at: $1) }
     try file.close()
     builder.seal()
     try IndexFiles.replace(directory, with: builder)
-    return builder.latest?.timestamp
+    return builder
   }
 }
 

@@ -74,10 +74,10 @@ public struct IndexBuilder: Sendable {
         timestamp: latest.timestamp, relativeOffset: UInt32(truncatingIfNeeded: latest.offset - base)))
   }
 
-  /// The position from which a search for `offset` starts: at or before its batch.
-  func position(of offset: Int64) -> Int {
+  /// The entry from which a search for `offset` starts: at or before its batch.
+  func entry(of offset: Int64) -> OffsetIndexEntry? {
     let index = offsets.partitionPoint { Int64($0.relativeOffset) + base <= offset }
-    return index == 0 ? 0 : Int(offsets[index - 1].position)
+    return index == 0 ? nil : offsets[index - 1]
   }
 
   /// The offset from which a search for the first record at or after a time starts.
@@ -127,7 +127,7 @@ final class ActiveIndex: Sendable {
   /// The arrays are copied on write, so the files can be written from this without the lock.
   var entries: IndexBuilder { builder.withLock { $0 } }
 
-  func position(of offset: Int64) -> Int { builder.withLock { $0.position(of: offset) } }
+  func entry(of offset: Int64) -> OffsetIndexEntry? { builder.withLock { $0.entry(of: offset) } }
   func offset(before timestamp: Int64) -> Int64 { builder.withLock { $0.offset(before: timestamp) } }
   var latestTimestamp: Int64? { builder.withLock { $0.latest?.timestamp } }
 }

@@ -228,13 +228,16 @@ struct SegmentIndexReader {
   let directory: SegmentDirectory
   let base: Int64
 
-  /// The position from which a search for `offset` starts.
-  func position(of offset: Int64) throws(FileError) -> Int {
-    let target = offset - base
-    let entry = try last(in: directory.index(base), of: OffsetIndexEntry.self) {
-      Int64($0.relativeOffset) <= target
+  /// The entry from which a search for `offset` starts.
+  func entry(of offset: Int64) throws(FileError) -> OffsetIndexEntry? {
+    try last(in: directory.index(base), of: OffsetIndexEntry.self) {
+      Int64($0.relativeOffset) <= offset - base
     }
-    return entry.map { Int($0.position) } ?? 0
+  }
+
+  /// The position of that entry.
+  func position(of offset: Int64) throws(FileError) -> Int {
+    try entry(of: offset).map { Int($0.position) } ?? 0
   }
 
   /// The offset from which a search for the first record at or after a time starts.

@@ -10,6 +10,8 @@ public struct SegmentDirectory: Sendable {
   public static let leaderEpochName = LeaderEpochCheckpoint.fileName
   /// Kafka's file with the topic's id.
   public static let metadataName = PartitionMetadata.fileName
+  /// The copy of the topic's record in the topic list. Only the first partition has it.
+  public static let topicName = "topic"
   /// The marker of a clean shutdown.
   public static let cleanShutdownName = "clean-shutdown"
   /// The file with the high watermark, for recovery and other processes.
@@ -29,6 +31,7 @@ public struct SegmentDirectory: Sendable {
   public func snapshot(_ offset: Int64) -> FilePath { file(offset, ".snapshot") }
   /// The aborted transactions that end in the segment.
   public func transactionIndex(_ base: Int64) -> FilePath { file(base, ".txnindex") }
+  var topic: FilePath { path / Self.topicName }
   public var cleanShutdown: FilePath { path / Self.cleanShutdownName }
   public var highWatermark: FilePath { path / Self.durableEndName }
   public var logStart: FilePath { path / Self.logStartName }

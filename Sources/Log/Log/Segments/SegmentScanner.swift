@@ -36,6 +36,8 @@ struct SegmentScanner {
   var isContiguous = true
   /// Gaps that are accepted nevertheless.
   var acceptedGaps = KnownGaps.none
+  /// The high watermark, if this is the last segment. No gap leads beyond it.
+  var durableEnd: Int64 = 0
   var blockBytes = 1 << 20
 
   /// Scans `file` from a position on.
@@ -52,6 +54,8 @@ struct SegmentScanner {
     var scanner = BatchScanner(
       expectedOffset: offset, batchBytesMaximum: batchBytesMaximum, checksums: checksums)
     var needed = RecordBatchHeader.byteCount
+    // Set while the last batch follows a gap among durable records.
+    var beforeGap: End?
     while true {
       let remaining = fileBytes - end.position
       if remaining == 0 { return end }
@@ -61,9 +65,10 @@ struct SegmentScanner {
       let isAtEnd = block.count >= remaining
       switch block.withReadableBytes({ scanner.next($0, atEnd: isAtEnd) }) {
       case .batch(let header, let byteCount):
-        if isContiguous && header.baseOffset != end.nextOffset
+        let isMisplaced =
+          isContiguous && header.baseOffset != end.nextOffset
           && !acceptedGaps.allow(LogOffset(header.baseOffset), after: LogOffset(end.nextOffset))
-        {
+        if isMisplaced || header.jumps(from: end.nextOffset, beyond: durableEnd) {
           end.remainder = .broken(
             .malformedHeader("base offset \(header.baseOffset) where \(end.nextOffset) should be"))
           return end
@@ -75,6 +80,7 @@ struct SegmentScanner {
             .malformedHeader("last offset \(header.lastOffset), too far from \(offset) to be in the segment"))
           return end
         }
+        beforeGap = header.baseOffset > end.nextOffset && end.nextOffset < durableEnd ? end : nil
         visit(header, end.position)
         end.position += byteCount
         end.nextOffset = header.nextOffset
@@ -90,6 +96,10 @@ struct SegmentScanner {
         end.remainder = .zeros
         return end
       case .invalid(let error):
+        // If this batch belongs into the gap, the offset of the previous one is damaged, and this is no torn write.
+        if case .offsetOutOfOrder(_, let found) = error, let beforeGap, found >= beforeGap.nextOffset {
+          end = beforeGap
+        }
         end.remainder = .broken(error)
         return end
       }
@@ -166,6 +176,14 @@ public struct BatchScanner: Sendable {
     }
     while index < bytes.count, base.load(fromByteOffset: index, as: UInt8.self) == 0 { index += 1 }
     return index
+  }
+}
+
+extension RecordBatchHeader {
+  /// True if a gap before the batch leads from durable records to some that are not. Compaction and repair leave gaps
+  /// only among durable records, so the base offset, which no checksum covers, is damaged.
+  func jumps(from expected: Int64, beyond durableEnd: Int64) -> Bool {
+    baseOffset > expected && expected < durableEnd && nextOffset > durableEnd
   }
 }
 

@@ -23,6 +23,8 @@ final class SegmentTable: BatchSource {
     /// The first offset of the oldest open transaction.
     var firstOpenTransaction: Int64?
     var aborted: AbortedTransactions
+    /// Set until the partition has been opened.
+    var failure: LogError?
     /// By their tickets.
     var tails: [UInt64: TailWaiter] = [:]
     var nextTicket: UInt64 = 0
@@ -56,7 +58,7 @@ final class SegmentTable: BatchSource {
     _ directory: SegmentDirectory, settings: TopicSettings, segments: ContiguousArray<SegmentInfo>,
     active: ActiveIndex?, first: Int64, end: Int64, firstOpenTransaction: Int64? = nil,
     aborted: AbortedTransactions = AbortedTransactions(), damage: Corruption? = nil,
-    readerFiles: ReaderFiles? = nil,
+    failure: LogError? = nil, readerFiles: ReaderFiles? = nil,
     onDamage: @escaping @Sendable (Corruption) -> Void
   ) {
     self.directory = directory
@@ -66,7 +68,7 @@ final class SegmentTable: BatchSource {
     state = LockedValue(
       State(
         settings: settings, segments: segments, active: active, first: first, writtenEnd: end,
-        highWatermark: end, firstOpenTransaction: firstOpenTransaction, aborted: aborted))
+        highWatermark: end, firstOpenTransaction: firstOpenTransaction, aborted: aborted, failure: failure))
   }
 
   // MARK: For readers
@@ -86,6 +88,8 @@ final class SegmentTable: BatchSource {
       LogOffset(max(state.first, min(state.firstOpenTransaction ?? .max, state.highWatermark)))
     }
   }
+
+  var failure: LogError? { state.withLock { $0.failure } }
 
   var abortedTransactions: AbortedTransactions { state.withLock { $0.aborted } }
 
@@ -210,6 +214,7 @@ final class SegmentTable: BatchSource {
       state.highWatermark = recovered.end
       state.firstOpenTransaction = recovered.producers.openTransactions.values.min()
       state.aborted = recovered.aborted
+      state.failure = nil
       state.truncations += 1
       // The last sync may have succeeded although its result was lost.
       return Self.wake(.durable, in: &state) + Self.wake(.written, in: &state)

@@ -1,5 +1,6 @@
 public import Core
 public import Files
+import Runtime
 
 /// Read-only access to a log's directory, without a lock. Works beside the process that owns the log, and on
 /// read-only media.
@@ -62,6 +63,38 @@ public struct LogDirectory: Sendable {
       try files.list(path).filter { $0.kind == .directory }
         .compactMap { PartitionID(directoryName: $0.name) }.sorted()
     }
+  }
+
+  // MARK: Missing and unknown directories
+
+  var directories: TopicDirectories { TopicDirectories(path: path, files: files) }
+
+  /// Throws the error with which opening the log refuses a missing or an unknown directory.
+  public func checkDirectories() throws(LogError) {
+    try directories.requireAgreement(try survey(catalogue()))
+  }
+
+  /// The partitions of a topic that have no directory.
+  public func missingPartitions(of topic: TopicName) throws(LogError) -> [PartitionID] {
+    topic.isInternal ? [] : try survey(catalogue()).missing.filter { $0.topic == topic }
+  }
+
+  /// Creates missing partitions without records. Throws `FileError.locked` if the log is open.
+  public func createMissing(_ partitions: [PartitionID]) throws(LogError) {
+    let lock = try LogError.wrapFileErrors { () throws(FileError) in
+      try FileLock(files, at: lockPath, as: .current(time: SystemTime()))
+    }
+    let catalogue = try catalogue()
+    let missing = Set(try survey(catalogue).missing)
+    for partition in partitions where missing.contains(partition) {
+      guard let entry = catalogue.topic(partition.topic) else { continue }
+      try directories.create(partition, topicID: entry.id, catalogue)
+    }
+    do throws(FileError) { try lock.release() } catch { throw .file(error) }
+  }
+
+  private func survey(_ catalogue: EventLogCatalogue) throws(LogError) -> TopicDirectories.Survey {
+    do throws(FileError) { return try directories.survey(catalogue) } catch { throw .file(error) }
   }
 
   // MARK: Owner

@@ -27,6 +27,7 @@ struct PartitionAnalysis {
   /// Limit for reading the active segment.
   private let liveEnd: Int64?
   private let progress: (WorkProgress) -> Void
+  private var transactions: TransactionCheck
   private var bytesDone = 0
   private var bytesTotal = 0
   private var bytesReported = 0
@@ -48,6 +49,7 @@ struct PartitionAnalysis {
     logStart = try LogError.wrapFileErrors { () throws(FileError) in try LogStart.load(directory) }
     loadedGaps = try LogError.wrapFileErrors { () throws(FileError) in try KnownGaps.load(directory) }
     gaps = loadedGaps.gaps
+    transactions = try LogError.wrapFileErrors { () throws(FileError) in try TransactionCheck(directory) }
     if !isLive {
       closed = try LogError.wrapFileErrors { () throws(FileError) in try CleanShutdown.read(directory) }
     }
@@ -56,6 +58,9 @@ struct PartitionAnalysis {
   }
 
   var directory: SegmentDirectory { partition.directory }
+
+  /// Nil beside a writer, which may add files meanwhile.
+  var transactionIssue: VerificationIssue? { isLive ? nil : transactions.issue }
 
   /// All records before this offset were durable; nil if unknown.
   var durableEnd: Int64? {
@@ -149,7 +154,7 @@ struct PartitionAnalysis {
   ) throws(FileError) {
     let scope = SegmentIterator.Scope(
       base: analysis.base, bound: bound ?? .max, isContiguous: options.isContiguous, acceptedGaps: gaps,
-      records: options.records)
+      durableEnd: analysis.isActive ? durableEnd ?? 0 : 0, records: options.records, restoresOffsets: true)
     let end = analysis.isActive ? liveEnd ?? .max : .max
     var iterator = SegmentIterator(file, fileBytes: analysis.fileBytes, scope)
     var index: IndexCheck?
@@ -159,20 +164,30 @@ struct PartitionAnalysis {
         directory, base: analysis.base, isFinal: !analysis.isActive || closed != nil,
         isEmpty: analysis.fileBytes == 0)
     }
+    var previousEnd = self.end
     while iterator.expected < end, let step = try iterator.next() {
       switch step {
       case .batch(let batch, let position):
+        if gaps.allow(LogOffset(batch.header.baseOffset), after: LogOffset(previousEnd)) {
+          transactions.noteGap()
+        }
+        // The file of the active segment is written when the log is closed.
+        if !analysis.isActive || closed != nil { transactions.note(batch, inSegment: analysis.base) }
+        previousEnd = batch.header.nextOffset
         analysis.note(batch.header, at: position, isContiguous: options.isContiguous)
         index?.note(batch.header, at: position)
       case .unreadable(let batch, let position, let error):
         analysis.note(batch.header, at: position, isContiguous: options.isContiguous)
         analysis.recordUnreadable(error, at: position)
         index?.note(batch.header, at: position)
-      case .bad(let range, let expected, let error): analysis.note(.bad(range, expected: expected, error))
+      case .bad(let range, let expected, let error):
+        analysis.note(.bad(range, expected: expected, error))
+        transactions.noteGap()
       case .zeros(let range): analysis.note(.zeros(range))
       }
       report(analysis.path, at: iterator.position)
     }
+    analysis.misplaced = iterator.misplaced
     index?.finish()
     analysis.indexIssues = index?.issues ?? []
   }
@@ -232,6 +247,11 @@ extension PartitionAnalysis {
         VerificationIssue(
           .unsupported, segment.path, at: $0.position, expected: "records that can be read",
           found: $0.error.description)
+      }
+      issues += segment.misplaced.map {
+        VerificationIssue(
+          .damage, segment.path, at: $0.position, expected: "base offset \($0.offset)",
+          found: "\($0.stored) in a batch that is otherwise intact")
       }
       issues += segment.indexIssues
       expected = max(segment.end, segment.base)

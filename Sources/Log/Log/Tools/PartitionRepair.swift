@@ -3,7 +3,7 @@ public import Runtime
 
 /// Makes a corrupt partition writable again.
 ///
-/// Valid batches before the corruption are kept and, with `salvage`, those after it. Removed data is
+/// All valid batches are kept, unless `salvage` is turned off. Removed data is
 /// preserved in the partition's directory `aside`.
 ///
 /// The steps are planned first, without changes; a dry run ends there. They are executed in an order in which
@@ -13,7 +13,9 @@ public struct PartitionRepair: Sendable {
   public struct Options: Hashable, Sendable {
     /// Keeps valid batches after the corruption, with a gap before them; otherwise the partition is
     /// truncated.
-    public var salvage = false
+    public var salvage = true
+    /// False leaves the partition as it is if the repair would lose records.
+    public var allowsLoss = true
     /// Treats missing offsets as corruption. The default is true unless the topic is compacted or its
     /// settings are unknown.
     public var contiguous: Bool?
@@ -43,7 +45,7 @@ public struct PartitionRepair: Sendable {
   /// Throws `FileError.locked` with the lock's holder if the log is open. After any other error nothing is
   /// lost, the partition is still corrupt, and the repair can be repeated.
   ///
-  /// - Returns: the executed plan.
+  /// - Returns: the plan, which says whether it was executed.
   public func run(progress: @escaping (WorkProgress) -> Void = { _ in }) throws(LogError) -> RepairPlan {
     let files = partition.directory.files
     let lock = try LogError.wrapFileErrors { () throws(FileError) in
@@ -51,10 +53,9 @@ public struct PartitionRepair: Sendable {
     }
     let swaps = try finishSwaps()
     var plan = try plan(ownsLock: true, progress)
-    if !plan.isEmpty {
-      plan.aside = try LogError.wrapFileErrors { () throws(FileError) in
-        try RepairExecution(plan, partition.directory, at: time.wall).run()
-      }
+    plan.isExecuted = options.allowsLoss || plan.lost.isEmpty
+    if plan.isExecuted && !plan.isEmpty {
+      plan.aside = try RepairExecution(plan, partition.directory, at: time.wall).run()
     }
     do throws(FileError) { try lock.release() } catch { throw .file(error) }
     return plan.adding(swaps)
@@ -90,6 +91,7 @@ extension RepairPlan {
   func adding(_ earlier: [RepairStep]) -> RepairPlan {
     RepairPlan(
       partition: partition, issues: issues, steps: earlier + steps, aside: aside, lost: lost,
-      extent: extent, segmentActions: segmentActions, gaps: gaps, endBefore: endBefore, isCutting: isCutting)
+      extent: extent, isExecuted: isExecuted, segmentActions: segmentActions, gaps: gaps,
+      endBefore: endBefore, isCutting: isCutting)
   }
 }

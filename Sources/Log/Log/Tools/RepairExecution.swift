@@ -26,7 +26,15 @@ struct RepairExecution {
   }
 
   /// Returns the directory with the removed data; nil if nothing was removed.
-  func run() throws(FileError) -> FilePath? {
+  func run() throws(LogError) -> FilePath? {
+    var emptyBatch: RecordBatch?
+    if let end = plan.segmentActions.last?.emptyBatchBefore {
+      emptyBatch = try RecordBatch(read: [], before: end)
+    }
+    do throws(FileError) { return try run(emptyBatch) } catch { throw .file(error) }
+  }
+
+  private func run(_ emptyBatch: RecordBatch?) throws(FileError) -> FilePath? {
     try removeMarker()
     let end = plan.extent.end.value
     // Even if the file has this value already, because its writer never syncs it.
@@ -35,7 +43,7 @@ struct RepairExecution {
     if plan.isCutting || isUpdated(directory.acceptedGaps) { try plan.gaps.store(in: directory) }
     try updateEpochs(end)
     try removeOriginals()
-    try rewriteSegments()
+    try rewriteSegments(endingWith: emptyBatch)
     try rebuildIndexes()
     if plan.isCutting || isUpdated(directory.highWatermark) {
       try HighWatermark.replace(with: end, in: directory)
@@ -57,15 +65,24 @@ struct RepairExecution {
   /// Files that are removed from the partition's directory.
   private func moved() throws(FileError) -> [FilePath] {
     var moved = plan.steps.filter { $0.action == .moveAside }.map(\.file)
-    if !plan.isCutting { return moved }
     let gone = Set(plan.segmentActions.filter { $0.action == .moveAside }.map(\.base))
+    let rebuildsTransactions = plan.steps.contains { SegmentFileName.parse($0.file.name)?.kind == .txnindex }
+    let end = plan.isCutting ? plan.extent.end.value : .max
     for entry in try files.list(directory.path) where entry.kind == .file {
-      guard let (base, kind) = SegmentFileName.parse(entry.name), kind != .log else { continue }
-      // A snapshot beyond the end would be used once the partition reaches its offset again.
+      guard let (base, kind) = SegmentFileName.parse(entry.name) else { continue }
       let isStale =
-        kind == .snapshot || kind == .keys ? base > plan.extent.end.value : false
+        switch kind {
+        case .log: false
+        case .index, .timeindex: gone.contains(base)
+        case .keys: gone.contains(base) || base > end
+        // A snapshot beyond the end would be used once the partition reaches its offset again. Without any
+        // snapshot, recovery reads the transactions from the segments.
+        case .snapshot: base > end || rebuildsTransactions
+        // The records of a transaction may be in earlier segments than its lost end.
+        case .txnindex: base >= end
+        }
       let path = directory.path / entry.name
-      if isStale || (gone.contains(base) && kind != .snapshot), !moved.contains(path) { moved.append(path) }
+      if isStale && !moved.contains(path) { moved.append(path) }
     }
     return moved
   }
@@ -136,7 +153,7 @@ struct RepairExecution {
 
   // MARK: Segments
 
-  private func rewriteSegments() throws(FileError) {
+  private func rewriteSegments(endingWith emptyBatch: RecordBatch?) throws(FileError) {
     for action in plan.segmentActions.reversed() {
       guard case .rewrite(let runs) = action.action else { continue }
       let source = try files.open(action.path, .read)
@@ -145,8 +162,14 @@ struct RepairExecution {
       var end = 0
       for run in runs {
         try source.copy(at: run.positions.lowerBound, length: run.positions.count, to: file, at: end)
+        for batch in action.misplaced where run.positions.contains(batch.position) {
+          var offset = ByteBuffer()
+          offset.append(bigEndian: batch.offset)
+          try file.write(offset, at: end + batch.position - run.positions.lowerBound)
+        }
         end += run.positions.count
       }
+      if let emptyBatch, action.emptyBatchBefore != nil { try file.write(emptyBatch.bytes, at: end) }
       try file.sync()
       try file.close()
       try source.close()

@@ -14,6 +14,9 @@ public struct RepairPlan: Sendable {
   /// The range of offsets after the repair.
   public let extent: OffsetRange
 
+  /// False after a dry run, and if the repair would lose records without the permission to do so.
+  public internal(set) var isExecuted = false
+
   public var isEmpty: Bool { steps.isEmpty }
 
   let segmentActions: [SegmentAction]
@@ -40,6 +43,9 @@ struct SegmentAction {
   /// The reason for a change.
   var reason = ""
   var rebuildsIndex = false
+  var misplaced: [SegmentIterator.Misplaced] = []
+  /// The end of the partition, if a batch without records has to mark it.
+  var emptyBatchBefore: Int64?
 }
 
 /// A change to one file by a repair.
@@ -51,7 +57,7 @@ public struct RepairStep: Hashable, Sendable {
     case rewrite
     /// Creates an empty segment, so that offsets continue.
     case begin
-    /// Rebuilds an index from its segment.
+    /// Rebuilds an index from its segment. Opening the log does it for an index of transactions.
     case rebuild
     case update
     /// Removes a file without information of its own.

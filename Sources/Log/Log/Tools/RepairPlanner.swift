@@ -2,15 +2,15 @@ import Files
 
 /// Decides which segments of a corrupt partition are kept, rewritten or removed. It is free of I/O.
 ///
-/// Invalid bytes are dropped if no offset is missing after them. Otherwise the partition is truncated or, in
-/// a salvage, continues after a known gap.
+/// Invalid bytes are dropped. If offsets are missing after them, a salvage continues after a known gap, and
+/// otherwise the partition is truncated.
 struct RepairPlanner {
   private let analysis: PartitionAnalysis
   private let salvages: Bool
 
   private(set) var segmentActions: [SegmentAction] = []
   private(set) var newGaps: [Range<LogOffset>] = []
-  private(set) var lost: [OffsetRange] = []
+  private var lostEnd: Range<LogOffset>?
   private var end: Int64?
   /// The offset at which the partition is truncated.
   private(set) var cut: Int64?
@@ -21,6 +21,7 @@ struct RepairPlanner {
     self.analysis = analysis
     self.salvages = salvages
     for segment in analysis.segments { plan(segment) }
+    if salvages { keepEnd() }
     keepFirstSegment()
     recordLostEnd()
   }
@@ -28,12 +29,20 @@ struct RepairPlanner {
   /// The offset of the next record after the repair.
   var nextOffset: Int64 { end ?? analysis.segments.first?.base ?? analysis.durableEnd ?? 0 }
 
+  /// The offsets that are missing after the repair.
+  var lost: [OffsetRange] {
+    KnownGaps(newGaps + [lostEnd].compactMap { $0 }).ranges.map {
+      OffsetRange(first: $0.lowerBound, end: $0.upperBound)
+    }
+  }
+
   /// The highest end of the segments and the high watermark.
   var endBefore: Int64 { max(analysis.segments.map(\.end).max() ?? 0, analysis.durableEnd ?? 0) }
 
   private mutating func plan(_ segment: SegmentAnalysis) {
     var action = SegmentAction(base: segment.base, path: segment.path, action: .keep)
     action.rebuildsIndex = !segment.indexIssues.isEmpty
+    action.misplaced = segment.misplaced
     defer { segmentActions.append(action) }
     // The invalid bytes cannot hide records, because no offset is missing.
     if end == segment.base { followsInvalidData = false }
@@ -59,7 +68,7 @@ struct RepairPlanner {
   /// The runs of a segment to keep; `isWhole` if that is all of it.
   private mutating func keep(_ segment: SegmentAnalysis) -> (runs: [SegmentAnalysis.Run], isWhole: Bool) {
     var kept: [SegmentAnalysis.Run] = []
-    var isWhole = true
+    var isWhole = segment.misplaced.isEmpty
     var expected = max(end ?? segment.base, segment.base)
     for region in segment.regions {
       switch region {
@@ -90,7 +99,21 @@ struct RepairPlanner {
       return
     }
     newGaps.append(LogOffset(expected)..<LogOffset(offset))
-    lost.append(OffsetRange(first: LogOffset(expected), end: LogOffset(offset)))
+  }
+
+  /// Ends the partition with an empty batch if its last records are lost. Otherwise new records would get their
+  /// offsets, and consumers and tables that have seen the lost ones would skip them.
+  private mutating func keepEnd() {
+    guard let last = analysis.segments.last, nextOffset < endBefore, last.base < endBefore,
+      endBefore - last.base <= Int64(Int32.max)
+    else { return }
+    newGaps.append(LogOffset(nextOffset)..<LogOffset(endBefore))
+    end = endBefore
+    segmentActions[segmentActions.count - 1] = SegmentAction(
+      base: last.base, path: last.path, action: .rewrite(last.runs),
+      reason:
+        "\(last.runs.reduce(0) { $0 + $1.batches }) of its batches are kept, and the next offset stays \(endBefore)",
+      rebuildsIndex: true, misplaced: last.misplaced, emptyBatchBefore: endBefore)
   }
 
   /// Keeps an empty first segment, without which the partition would restart at offset 0.
@@ -103,9 +126,9 @@ struct RepairPlanner {
 
   private mutating func recordLostEnd() {
     if segmentActions.isEmpty && endBefore > 0 {
-      lost.append(OffsetRange(first: .zero, end: LogOffset(endBefore)))
+      lostEnd = .zero..<LogOffset(endBefore)
     } else if nextOffset < endBefore {
-      lost.append(OffsetRange(first: LogOffset(nextOffset), end: LogOffset(endBefore)))
+      lostEnd = LogOffset(nextOffset)..<LogOffset(endBefore)
     }
   }
 }
@@ -163,7 +186,7 @@ struct RepairPlanBuilder {
     if gaps.ranges.count > KnownGaps.rangesMaximum {
       throw .malformedFile(
         path: directory.acceptedGaps,
-        reason: "would exceed \(KnownGaps.rangesMaximum) gaps: repair without salvage")
+        reason: "would exceed \(KnownGaps.rangesMaximum) gaps: replace the partition by a backup")
     }
   }
 
@@ -197,12 +220,15 @@ struct RepairPlanBuilder {
       case SegmentDirectory.acceptedGapsName:
         return RepairStep(.update, file, "\(gaps.ranges.count) gaps are accepted")
       case LeaderEpochCheckpoint.fileName: return RepairStep(.update, file, "it is malformed")
-      // Opening the log writes it again, or removes the directory.
+      // Opening the log writes it again, or explains why it does not.
       case SegmentDirectory.metadataName: return nil
       default: break
       }
       if file.name.hasSuffix(InterruptedCompactions.swapSuffix) {
         return RepairStep(.finishSwap, file, "a compaction was interrupted")
+      }
+      if SegmentFileName.parse(file.name)?.kind == .txnindex {
+        return RepairStep(.rebuild, file, "it does not match the ends of transactions")
       }
       if issue.severity == .leftover { return RepairStep(.remove, file, issue.found) }
       return RepairStep(.moveAside, file, issue.found)

@@ -32,6 +32,8 @@ struct SegmentAnalysis {
   var latestTimestamp: Int64?
   /// Valid batches in a format that is not supported.
   var unreadable: [(position: Int, error: RecordError)] = []
+  /// Batches of the runs whose base offsets have to be corrected.
+  var misplaced: [SegmentIterator.Misplaced] = []
   var indexIssues: [VerificationIssue] = []
 
   /// Regions of one segment that are recorded.

@@ -23,8 +23,19 @@ struct SegmentIterator {
     /// True if missing offsets are corruption, unless the gap is accepted.
     var isContiguous: Bool
     var acceptedGaps = KnownGaps.none
+    /// The high watermark, if this is the last segment.
+    var durableEnd: Int64 = 0
     /// Validates records too.
     var records = true
+    /// Returns a batch whose base offset has one changed bit with its true offset, and lists it in `misplaced`.
+    var restoresOffsets = false
+  }
+
+  /// An intact batch with a damaged base offset.
+  struct Misplaced: Equatable {
+    let position: Int
+    let stored: Int64
+    let offset: Int64
   }
 
   private let scope: Scope
@@ -36,6 +47,7 @@ struct SegmentIterator {
   private(set) var expected: Int64
   /// True after invalid bytes, which explain missing offsets.
   private var followsInvalidData = false
+  private(set) var misplaced: [Misplaced] = []
 
   init(_ file: File, fileBytes: Int, _ scope: Scope) {
     self.scope = scope
@@ -109,6 +121,7 @@ struct SegmentIterator {
   /// The checksum does not cover the base offset, so a gap may be a corrupt offset. In that case the
   /// following batch continues from a lower one.
   private mutating func isConfirmedByNextBatch(_ header: RecordBatchHeader) throws(FileError) -> Bool {
+    if !followsInvalidData && header.jumps(from: expected, beyond: scope.durableEnd) { return false }
     let end = position + header.totalBytes
     let following = BatchDetector.header(try bytes.window(at: end, minimum: RecordBatchHeader.byteCount))
     if let following, following.baseOffset >= expected { return following.baseOffset >= header.nextOffset }
@@ -117,8 +130,39 @@ struct SegmentIterator {
       || scope.acceptedGaps.allow(LogOffset(header.baseOffset), after: LogOffset(expected))
   }
 
+  /// The batch at the position with the expected base offset, if one bit of that offset is all that is wrong with it:
+  /// its checksum is right, and it ends exactly where the following records begin.
+  private mutating func restoreOffset() throws(FileError) -> RecordBatch? {
+    let (headerBytes, offsetBytes) = (RecordBatchHeader.byteCount, MemoryLayout<Int64>.size)
+    var window = try bytes.window(at: position, minimum: headerBytes)
+    if window.count < headerBytes { return nil }
+    let stored = window.withReadableBytes { Int64(bigEndian: $0.loadUnaligned(as: Int64.self)) }
+    if (stored ^ expected).nonzeroBitCount != 1 { return nil }
+    var restored = ByteBuffer()
+    restored.append(bigEndian: expected)
+    restored.append(window.slice(from: offsetBytes, count: headerBytes - offsetBytes))
+    guard let header = BatchDetector.header(restored), header.nextOffset <= bound else { return nil }
+    window = try bytes.window(at: position, minimum: header.totalBytes + headerBytes)
+    guard window.count >= header.totalBytes,
+      window.withReadableBytes({ RecordBatch.checksumIsRight(header, $0) })
+    else { return nil }
+    let following = BatchDetector.header(
+      window.slice(from: header.totalBytes, count: window.count - header.totalBytes))
+    guard header.nextOffset == following?.baseOffset ?? (scope.bound == .max ? scope.durableEnd : scope.bound)
+    else { return nil }
+    restored.append(window.slice(from: headerBytes, count: header.totalBytes - headerBytes))
+    let batch = RecordBatch(trusted: header, bytes: restored)
+    if BatchDetector.validate(batch) != nil { return nil }
+    misplaced.append(Misplaced(position: position, stored: stored, offset: expected))
+    return batch
+  }
+
   /// Skips invalid bytes up to the next batch or the end.
   private mutating func bad(_ error: RecordError, from start: Int) throws(FileError) -> Step {
+    if scope.restoresOffsets, let batch = try restoreOffset() {
+      defer { advance(batch.header) }
+      return .batch(batch, at: position)
+    }
     let begin = position
     var search = BatchSearch(expected: expected, bound: bound, fileBytes: bytes.count)
     var next: Int?

@@ -19,7 +19,7 @@ struct SideFileCheck {
       for entry in try files.list(directory.path) where entry.kind == .file {
         if let issue = try check(entry.name, bases) { issues.append(issue) }
       }
-      return issues
+      return issues + [analysis.transactionIssue].compactMap { $0 }
     }
   }
 
@@ -86,6 +86,10 @@ struct SideFileCheck {
         _ = try LeaderEpochCheckpoint.parse(bytes.readable)
       }
     case SegmentDirectory.metadataName: return try checkMetadata(path)
+    case SegmentDirectory.topicName:
+      return try check(path, "a copy of the topic's settings") { bytes throws(RecordError) in
+        _ = try RecordBatch(validating: bytes)
+      }
     default: break
     }
     guard let (base, kind) = SegmentFileName.parse(name) else { return nil }
@@ -132,9 +136,7 @@ struct SideFileCheck {
     }
     if let malformed { return malformed }
     guard let expected = analysis.partition.topicID?.description, let id, id != expected else { return nil }
-    return VerificationIssue(
-      .leftover, path, expected: "topic \(expected)",
-      found: "topic \(id): the directory is of a deleted topic of the same name")
+    return VerificationIssue(.rebuildable, path, expected: "topic \(expected)", found: "topic \(id)")
   }
 
   private func check(

@@ -5,8 +5,8 @@ public import Runtime
 
 /// An event log in a directory: topics with partitions, and consumers with positions. One process owns it.
 ///
-/// Topics and positions are events in the internal topic. Each change is appended there before it is applied,
-/// so opening the log completes a change that a crash interrupted.
+/// Topics and positions are events in the internal topic. Directories are created before their event is appended,
+/// and removed after it, so that opening the log can undo or complete a change that a crash interrupted.
 public final class EventLog: Sendable {
   public struct Configuration: Sendable {
     /// Created if it does not exist.
@@ -25,6 +25,8 @@ public final class EventLog: Sendable {
     public var openFilesMaximum = 256
     /// The settings that new topics of users start from.
     public var topicDefaults = TopicSettings()
+    /// False opens only the internal topic, in order to repair it.
+    var opensTopics = true
 
     public init(path: FilePath) { self.path = path }
   }
@@ -36,6 +38,8 @@ public final class EventLog: Sendable {
   /// Serializes changes of topics.
   let mutex = AsyncMutex()
   private let lock: LockedValue<FileLock?>
+  /// Changes that were prepared, but that the internal topic did not have when the log was opened.
+  private let interruptedChanges: [TopicEntry]
 
   struct State {
     var catalogue: EventLogCatalogue
@@ -56,9 +60,19 @@ public final class EventLog: Sendable {
     time: any TimeSource = SystemTime(), logger: Logger = .disabled,
     registry: MetricRegistry = MetricRegistry()
   ) async throws(LogError) -> EventLog {
-    try await pool.perform { () throws(LogError) in
+    let log = try await pool.perform { () throws(LogError) in
       try EventLog(configuration, files: files, pool: pool, time: time, logger: logger, registry: registry)
     }
+    for entry in log.interruptedChanges {
+      logger.warning("completing an interrupted change of a topic", ["topic": .string(entry.name.text)])
+      do throws(LogError) {
+        try await log.commit(.topicSet(entry))
+      } catch {
+        // The change is in force nevertheless, and the next start tries again.
+        logger.warning("storing a change of a topic failed", ["cause": .error(error)])
+      }
+    }
+    return log
   }
 
   private init(
@@ -78,9 +92,16 @@ public final class EventLog: Sendable {
     do throws(LogError) {
       let opener = EventLogOpener(path: configuration.path, shared: shared)
       metadata = try opener.openMetadata()
-      let catalogue = try opener.replay(metadata)
-      let topics = try opener.openTopics(catalogue)
-      state = LockedValue(State(catalogue: catalogue, topics: topics))
+      var initial = State(catalogue: try opener.replay(metadata))
+      var interrupted: [TopicEntry] = []
+      for (entry, topic) in configuration.opensTopics ? try opener.openTopics(initial.catalogue) : [] {
+        initial.topics[entry.name] = topic
+        if entry == initial.catalogue.topic(entry.name) { continue }
+        initial.catalogue.apply(.topicSet(entry), at: metadata.nextOffset.value)
+        interrupted.append(entry)
+      }
+      interruptedChanges = interrupted
+      state = LockedValue(initial)
     } catch {
       for writer in shared.writers { writer.stop() }
       shared.scheduler.stop()
@@ -152,16 +173,17 @@ public final class EventLog: Sendable {
   /// The directory of the log.
   public var path: FilePath { configuration.path }
 
-  /// The internal topic has a partition too, which can be read.
+  /// The internal topic has a partition too, which can be read. Throws for a partition that could not be opened.
   public func partition(_ id: PartitionID) throws(LogError) -> Partition {
     if id == metadata.id { return metadata }
     let topic = try topic(id.topic)
     guard id.index < topic.partitions.count else { throw .unknownPartition(id) }
+    if let failure = topic.partitions[id.index].openingFailure { throw failure }
     return topic.partitions[id.index]
   }
 
   /// All partitions, including the internal topic's.
-  var partitions: [Partition] {
+  public var partitions: [Partition] {
     [metadata] + topics.flatMap(\.partitions)
   }
 
@@ -241,8 +263,7 @@ extension EventLog {
       if try self.entry(name) != nil { throw .topicExists(name) }
       var random = SystemRandomNumberGenerator()
       let entry = TopicEntry(name: name, id: id ?? UUID(version4: &random), settings: settings)
-      try await self.commit(.topicSet(entry))
-      return try await self.open(entry, keeping: [])
+      return try await self.set(entry, keeping: [])
     }
   }
 
@@ -263,24 +284,21 @@ extension EventLog {
           reason: "it cannot be decreased from \(old.settings.partitions)")
       }
       if settings == old.settings { return try self.topic(name) }
-      let entry = TopicEntry(name: name, id: old.id, settings: settings)
-      try await self.commit(.topicSet(entry))
-      let open = try self.topic(name).partitions
-      for partition in open { partition.alter(settings) }
-      return try await self.open(entry, keeping: open)
+      let entry = TopicEntry(name: name, id: old.id, settings: settings, revision: old.revision + 1)
+      return try await self.set(entry, keeping: try self.topic(name).partitions)
     }
   }
 
   /// Deletes a topic with its records and consumer positions.
   public func deleteTopic(_ name: TopicName) async throws(LogError) {
     try await withLock { () throws(LogError) in
-      guard try self.entry(name) != nil else { throw .unknownTopic(name) }
+      guard let entry = try self.entry(name) else { throw .unknownTopic(name) }
       let positions = self.consumers.filter { $0.partition.topic == name }
       for position in positions {
         try await self.commit(
           .consumerDeleted(EventLogCatalogue.ConsumerKey(name: position.name, partition: position.partition)))
       }
-      try await self.commit(.topicDeleted(name))
+      try await self.commit(.topicDeleted(name, id: entry.id))
       guard let topic = self.state.withLock({ $0.topics.removeValue(forKey: name) }) else { return }
       for partition in topic.partitions { await partition.retire() }
       try await self.shared.pool.perform {
@@ -289,13 +307,14 @@ extension EventLog {
     }
   }
 
+  private var opener: EventLogOpener { EventLogOpener(path: configuration.path, shared: shared) }
+
   private func remove(_ topic: Topic) throws(LogError) {
-    let opener = EventLogOpener(path: configuration.path, shared: shared)
-    for partition in topic.partitions {
-      partition.maintenance.retire()
-      do throws(FileError) { try opener.quarantine(partition.directory) } catch { throw .file(error) }
+    for partition in topic.partitions { partition.maintenance.retire() }
+    let deleted = topic.partitions.map {
+      TopicDirectories.Found(path: $0.directory.path, partition: $0.id, topicID: topic.id)
     }
-    try opener.removeDeleted()
+    do throws(FileError) { try opener.directories.remove(deleted: deleted) } catch { throw .file(error) }
   }
 
   private func entry(_ name: TopicName) throws(LogError) -> TopicEntry? {
@@ -306,11 +325,27 @@ extension EventLog {
     }
   }
 
-  private func open(_ entry: TopicEntry, keeping open: [Partition]) async throws(LogError) -> Topic {
-    let opener = EventLogOpener(path: configuration.path, shared: shared)
-    let topic = try await shared.pool.perform {
-      () throws(LogError) in try opener.openTopic(entry, keeping: open)
+  /// Prepares a new or changed topic, commits it, and makes it visible. Nothing can fail after the commit.
+  private func set(_ entry: TopicEntry, keeping open: [Partition]) async throws(LogError) -> Topic {
+    // A stopped partition may still hold the record of an earlier attempt, whose directories must stay.
+    switch metadata.status {
+    case .open: break
+    case .stopped(let error), .readOnly(let error): throw error
     }
+    let added = try await shared.pool.perform { [self] () throws(LogError) in
+      try opener.prepare(entry, state.withLock { $0.catalogue })
+    }
+    do throws(LogError) {
+      try await commit(.topicSet(entry))
+    } catch {
+      // The record may be on the disk although its sync failed, so the next start decides about the directories.
+      if let old = state.withLock({ $0.catalogue.topic(entry.name) }) {
+        _ = try await shared.pool.perform { [self] () throws(LogError) in opener.restoreCopy(of: old) }
+      }
+      throw error
+    }
+    for partition in open { partition.alter(entry.settings) }
+    let topic = Topic(entry, partitions: open + added)
     state.withLock { $0.topics[entry.name] = topic }
     return topic
   }

@@ -34,7 +34,11 @@ public struct ConsumerPosition: Hashable, Sendable {
 struct TopicEntry: Hashable, Sendable {
   let name: TopicName
   let id: UUID
-  let settings: TopicSettings
+  var settings: TopicSettings
+  /// Counts the changes of the topic, so that its record and the copy of it can be ordered.
+  var revision = 0
+
+  var partitions: [PartitionID] { (0..<settings.partitions).map { PartitionID(name, $0) } }
 }
 
 /// The topics and consumer positions of a log, a projection of its internal topic `__varve`. Changes may be
@@ -47,6 +51,8 @@ struct EventLogCatalogue: Sendable {
   }
 
   private var topicsByName: [TopicName: Versioned<TopicEntry>] = [:]
+  /// The ids of the deleted topics of each name, as far as their tombstones still exist.
+  private var deletedIDs: [TopicName: Set<UUID>] = [:]
   private var positions: [ConsumerKey: Versioned<ConsumerPosition>] = [:]
 
   struct ConsumerKey: Hashable, Sendable {
@@ -57,15 +63,20 @@ struct EventLogCatalogue: Sendable {
   /// A change recorded in the internal topic.
   enum Change: Hashable, Sendable {
     case topicSet(TopicEntry)
-    case topicDeleted(TopicName)
+    /// The tombstones of earlier versions have no id.
+    case topicDeleted(TopicName, id: UUID?)
     case consumerSet(ConsumerPosition)
     case consumerDeleted(ConsumerKey)
   }
 
   mutating func apply(_ change: Change, at offset: Int64) {
     switch change {
-    case .topicSet(let entry): set(entry, for: entry.name, at: offset)
-    case .topicDeleted(let name): set(nil, for: name, at: offset)
+    case .topicSet(let entry):
+      deletedIDs[entry.name]?.remove(entry.id)
+      set(entry, for: entry.name, at: offset)
+    case .topicDeleted(let name, let id):
+      if let id = id ?? topic(name)?.id { deletedIDs[name, default: []].insert(id) }
+      set(nil, for: name, at: offset)
     case .consumerSet(let position):
       set(position, for: ConsumerKey(name: position.name, partition: position.partition), at: offset)
     case .consumerDeleted(let key): set(nil, for: key, at: offset)
@@ -84,8 +95,10 @@ struct EventLogCatalogue: Sendable {
 
   var topics: [TopicEntry] { topicsByName.values.compactMap(\.value).sorted { $0.name < $1.name } }
 
-  /// Deleted topics whose tombstones still exist.
-  var deletedTopics: Set<TopicName> { Set(topicsByName.filter { $0.value.value == nil }.keys) }
+  /// True if a tombstone records the deletion of this very topic.
+  func isDeleted(_ name: TopicName, id: UUID?) -> Bool {
+    id.flatMap { deletedIDs[name]?.contains($0) } ?? false
+  }
 
   func topic(_ name: TopicName) -> TopicEntry? { topicsByName[name]?.value }
 
@@ -110,16 +123,19 @@ extension EventLogCatalogue {
   init(replaying reader: BatchReader) throws(LogError) {
     self.init()
     var reader = reader
-    while let batch = try reader.next() {
-      let records: [StoredRecord]
-      do throws(RecordError) {
-        records = try batch.records()
-      } catch {
-        throw .record(PartitionID(.metadata, 0), LogOffset(batch.header.baseOffset), error)
-      }
-      for record in records {
-        if let change = try Change(record) { apply(change, at: record.offset) }
-      }
+    while let batch = try reader.next() { try apply(batch) }
+  }
+
+  /// Applies a batch of the internal topic.
+  mutating func apply(_ batch: RecordBatch) throws(LogError) {
+    let records: [StoredRecord]
+    do throws(RecordError) {
+      records = try batch.records()
+    } catch {
+      throw .record(PartitionID(.metadata, 0), LogOffset(batch.header.baseOffset), error)
+    }
+    for record in records {
+      if let change = try Change(record) { apply(change, at: record.offset) }
     }
   }
 }
@@ -127,6 +143,8 @@ extension EventLogCatalogue {
 extension EventLogCatalogue.Change {
   private static let topicPrefix = "topic/"
   private static let consumerPrefix = "consumer/"
+  private static let revisionHeader = "revision"
+  private static let topicIDHeader = "topic_id"
 
   /// The key names the topic or the consumer's position, the value is its complete new state, and a tombstone
   /// deletes it.
@@ -139,8 +157,15 @@ extension EventLogCatalogue.Change {
       entry.id.append(to: &id)
       event.topicID = id
       event.settings = entry.settings.event
-      return try Self.record(Self.key(entry.name), event)
-    case .topicDeleted(let name): return Self.tombstone(Self.key(name))
+      var record = try Self.record(Self.key(entry.name), event)
+      record.headers.append(RecordHeader(key: Self.revisionHeader, value: ByteBuffer(String(entry.revision))))
+      return record
+    case .topicDeleted(let name, let id):
+      var record = Self.tombstone(Self.key(name))
+      if let id {
+        record.headers = [RecordHeader(key: Self.topicIDHeader, value: ByteBuffer(id.description))]
+      }
+      return record
     case .consumerSet(let position):
       var event = Varve_Log_V1_ConsumerSet()
       event.name = position.name.text
@@ -181,8 +206,12 @@ extension EventLogCatalogue.Change {
   /// Parses a record of the internal topic; nil for one that this version does not know.
   init?(_ stored: StoredRecord) throws(LogError) {
     guard let keyBytes = stored.record.key, let key = String(validating: keyBytes) else { return nil }
+    func header(_ name: String) -> String? {
+      stored.record.headers.first { $0.key == name }?.value.flatMap { String(validating: $0) }
+    }
     guard let value = stored.record.value else {
-      guard let deletion = try Self.deletion(of: key) else { return nil }
+      let id = header(Self.topicIDHeader).flatMap { UUID($0) }
+      guard let deletion = try Self.deletion(of: key, topicID: id) else { return nil }
       self = deletion
       return
     }
@@ -193,7 +222,8 @@ extension EventLogCatalogue.Change {
         self = .topicSet(
           TopicEntry(
             name: try TopicName(event.name), id: id,
-            settings: try TopicSettings(event.settings, topic: event.name)))
+            settings: try TopicSettings(event.settings, topic: event.name),
+            revision: header(Self.revisionHeader).flatMap { Int($0) } ?? 0))
       } else if key.hasPrefix(Self.consumerPrefix) {
         self = .consumerSet(try Self.position(Varve_Log_V1_ConsumerSet(serializedBytes: value)))
       } else {
@@ -216,9 +246,9 @@ extension EventLogCatalogue.Change {
       committedAt: event.committedAt.seconds * 1000 + Int64(event.committedAt.nanos) / 1_000_000)
   }
 
-  private static func deletion(of key: String) throws(LogError) -> EventLogCatalogue.Change? {
+  private static func deletion(of key: String, topicID: UUID?) throws(LogError) -> EventLogCatalogue.Change? {
     if key.hasPrefix(topicPrefix) {
-      return .topicDeleted(try TopicName(String(key.dropFirst(topicPrefix.count))))
+      return .topicDeleted(try TopicName(String(key.dropFirst(topicPrefix.count))), id: topicID)
     }
     guard key.hasPrefix(consumerPrefix) else { return nil }
     let parts = key.dropFirst(consumerPrefix.count).split(separator: "/")

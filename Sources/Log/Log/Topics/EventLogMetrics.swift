@@ -14,8 +14,13 @@ struct EventLogMetrics: Sendable {
   private let deletedBytes: MetricFamily<Counter>
   private let compactedBytes: MetricFamily<Counter>
   let openFiles: Gauge
+  let scrubbedBytes: Counter
+  let scrubPasses: Counter
 
   init(_ registry: MetricRegistry) {
+    scrubbedBytes = registry.counter(
+      "varve_log_scrubbed_bytes_total", help: "Bytes of batches that were scrubbed.")
+    scrubPasses = registry.counter("varve_log_scrub_passes_total", help: "Complete passes of the scrubber.")
     openFiles = registry.gauge(
       "varve_log_open_files", help: "Files that the log keeps open for writers and readers.")
     appendSeconds = registry.histogram(

@@ -17,103 +17,123 @@ struct EventLogOpener {
   /// The id of the internal topic, the same in every log.
   static let metadataID = UUID(high: 0x7661_7276_655f_6c6f, low: 0x675f_746f_7069_6373)
 
-  /// Suffix of the directories of deleted topics until they are removed.
-  static let deletedSuffix = "-delete"
+  var directories: TopicDirectories { TopicDirectories(path: path, files: shared.files) }
 
+  // MARK: At the start
+
+  /// Creates the internal topic if it is missing.
   func openMetadata() throws(LogError) -> Partition {
-    try openPartition(PartitionID(.metadata, 0), topicID: Self.metadataID, settings: Self.metadataSettings)
+    let id = PartitionID(.metadata, 0)
+    try directories.createOrLabel(id, topicID: Self.metadataID)
+    return try open(id, settings: Self.metadataSettings, isRequired: true)
   }
 
-  /// Replays the internal topic.
+  /// Replays the internal topic, which must be intact: a part of the list would deny that topics exist.
   func replay(_ metadata: Partition) throws(LogError) -> EventLogCatalogue {
-    try EventLogCatalogue(replaying: try metadata.reader(from: .beginning))
+    if case .readOnly(let error) = metadata.status { throw error }
+    return try EventLogCatalogue(replaying: try metadata.reader(from: .beginning))
   }
 
-  func openTopics(_ catalogue: EventLogCatalogue) throws(LogError) -> [TopicName: Topic] {
-    try quarantineDeleted(catalogue.deletedTopics)
-    try removeDeleted()
-    var topics: [TopicName: Topic] = [:]
-    for entry in catalogue.topics { topics[entry.name] = try openTopic(entry) }
+  /// Opens all topics, unless the list and the directories disagree. A partition that cannot be opened is stopped.
+  ///
+  /// - Returns: the topics with their entries, which are ahead of the list if a change was interrupted.
+  func openTopics(_ catalogue: EventLogCatalogue) throws(LogError) -> [(entry: TopicEntry, topic: Topic)] {
+    let survey = try LogError.wrapFileErrors { () throws(FileError) in try directories.survey(catalogue) }
+    try directories.requireAgreement(survey)
+    cleanUp(survey)
+    let replaced = Set(survey.deleted.filter { !$0.isSetAside }.map(\.partition))
+    var topics: [(entry: TopicEntry, topic: Topic)] = []
+    for entry in survey.topics {
+      var partitions: [Partition] = []
+      for id in entry.partitions {
+        if replaced.contains(id) { try directories.create(id, topicID: entry.id, catalogue) }
+        partitions.append(try open(id, settings: entry.settings, isRequired: false))
+      }
+      topics.append((entry, Topic(entry, partitions: partitions)))
+    }
+    for entry in survey.withoutCopy {
+      attempt("storing the copy of a topic's settings") { try directories.storeCopy(of: entry) }
+    }
     return topics
   }
 
-  func openTopic(_ entry: TopicEntry, keeping open: [Partition] = []) throws(LogError) -> Topic {
-    var partitions = open
-    for index in open.count..<max(open.count, entry.settings.partitions) {
-      partitions.append(
-        try openPartition(PartitionID(entry.name, index), topicID: entry.id, settings: entry.settings))
+  /// Finishes deletions, undoes creations that were not committed, and rewrites damaged topic ids.
+  private func cleanUp(_ survey: TopicDirectories.Survey) {
+    attempt("removing deleted topics") { try directories.remove(deleted: survey.deleted) }
+    for found in survey.unused {
+      attempt("removing an unused partition") { try directories.removeUnused(found.path) }
     }
-    return Topic(name: entry.name, id: entry.id, settings: entry.settings, partitions: partitions)
+    for entry in survey.topics {
+      for id in entry.partitions where survey.withoutID.contains(id) {
+        shared.logger.warning("rewriting damaged partition metadata", ["partition": .string(id.description)])
+        attempt("rewriting partition metadata") { try directories.storeID(entry.id, of: id) }
+      }
+    }
   }
 
-  /// Creates the directory if it does not exist.
-  private func openPartition(
-    _ id: PartitionID, topicID: UUID, settings: TopicSettings
-  ) throws(LogError) -> Partition {
-    let directory = SegmentDirectory(files: shared.files, path: path / id.directoryName, partition: id)
-    try LogError.wrapFileErrors { () throws(FileError) in
-      if try isOfAnotherTopic(directory, topicID) { try quarantine(directory) }
-      try makeDirectory(directory, topicID)
-    }
-    let thread = shared.writers[
-      Int(UInt(bitPattern: id.directoryName.hashValue) % UInt(shared.writers.count))]
-    return try Partition(directory, settings: settings, shared: shared, thread: thread)
-  }
-
-  /// True if the directory belongs to a deleted topic of the same name.
-  private func isOfAnotherTopic(_ directory: SegmentDirectory, _ topicID: UUID) throws(FileError) -> Bool {
-    let file = directory.path / SegmentDirectory.metadataName
-    guard try shared.files.exists(file) else { return false }
-    let bytes = try shared.files.contents(of: file, bytesMaximum: 4096)
-    do throws(RecordError) {
-      return try PartitionMetadata.parse(bytes.readable).topicID != topicID
+  /// Runs a step that the next start repeats, so that a full disk does not keep the log from opening.
+  ///
+  /// - Returns: false if it failed.
+  @discardableResult
+  func attempt(_ step: String, _ body: () throws -> Void) -> Bool {
+    do {
+      try body()
+      return true
     } catch {
-      shared.logger.warning(
-        "rewriting unreadable partition metadata",
-        ["partition": .string(directory.partition.description), "cause": .error(error)])
-      try shared.files.remove(file)
+      shared.logger.warning("log cleanup failed", ["step": .string(step), "cause": .error(error)])
       return false
     }
   }
 
-  /// Renames the directory of a deleted topic.
-  func quarantine(_ directory: SegmentDirectory) throws(FileError) {
-    let unique = shared.files.backend.makeUniqueName()
-    try shared.files.renameDurably(
-      directory.path, to: path / "\(directory.partition.directoryName).\(unique)\(Self.deletedSuffix)")
-  }
+  // MARK: Changing topics
 
-  private func makeDirectory(_ directory: SegmentDirectory, _ topicID: UUID) throws(FileError) {
-    let metadata = directory.path / SegmentDirectory.metadataName
-    if try shared.files.exists(metadata) { return }
-    // An empty directory is left from a failed creation, and its name may not be durable.
-    if try shared.files.exists(directory.path), try shared.files.list(directory.path).isEmpty {
-      try shared.files.removeDirectory(directory.path)
-    }
-    try shared.files.createDirectories(directory.path)
-    let epochs = LeaderEpochCheckpoint(entries: [LeaderEpochCheckpoint.Entry(epoch: 0, startOffset: 0)])
-    try shared.files.replace(
-      atomically: directory.path / SegmentDirectory.leaderEpochName, with: ByteBuffer(epochs.text))
-    try shared.files.replace(
-      atomically: metadata, with: ByteBuffer(PartitionMetadata(topicID: topicID).text))
-  }
-
-  /// Completes deletions of topics that a crash interrupted.
-  private func quarantineDeleted(_ names: Set<TopicName>) throws(LogError) {
-    try LogError.wrapFileErrors { () throws(FileError) in
-      for entry in try shared.files.list(path) where entry.kind == .directory {
-        guard let id = PartitionID(directoryName: entry.name), names.contains(id.topic) else { continue }
-        try quarantine(SegmentDirectory(files: shared.files, path: path / entry.name, partition: id))
+  /// Prepares a new or changed topic: everything that needs space or descriptors happens here, before the commit.
+  /// After an error nothing is left of it.
+  ///
+  /// - Returns: the added partitions.
+  func prepare(_ entry: TopicEntry, _ catalogue: EventLogCatalogue) throws(LogError) -> [Partition] {
+    let old = catalogue.topic(entry.name)
+    let added = entry.partitions.dropFirst(old?.settings.partitions ?? 0)
+    var mayHaveCopy = false
+    do throws(LogError) {
+      var partitions: [Partition] = []
+      for id in added {
+        try directories.create(id, topicID: entry.id, catalogue)
+        partitions.append(try open(id, settings: entry.settings, isRequired: true))
       }
+      mayHaveCopy = true
+      try directories.storeCopy(of: entry)
+      return partitions
+    } catch {
+      // While the new copy exists, the next start completes the change and needs the directories.
+      if mayHaveCopy, let old, !restoreCopy(of: old) { throw error }
+      attempt("removing an unused partition") {
+        for id in added { try directories.removeUnused(directories.directory(of: id).path) }
+      }
+      throw error
     }
   }
 
-  func removeDeleted() throws(LogError) {
-    try LogError.wrapFileErrors { () throws(FileError) in
-      for entry in try shared.files.list(path)
-      where entry.kind == .directory && entry.name.hasSuffix(Self.deletedSuffix) {
-        try shared.files.removeTree(path / entry.name)
-      }
-    }
+  /// Takes back the copy of a change that failed.
+  @discardableResult
+  func restoreCopy(of entry: TopicEntry) -> Bool {
+    directories.copy(of: entry.name) == entry
+      || attempt("restoring the copy of a topic's settings") { try directories.storeCopy(of: entry) }
+  }
+
+  private func open(_ id: PartitionID, settings: TopicSettings, isRequired: Bool) throws(LogError)
+    -> Partition
+  {
+    let thread = shared.writers[
+      Int(UInt(bitPattern: id.directoryName.hashValue) % UInt(shared.writers.count))]
+    return try Partition(
+      directories.directory(of: id), settings: settings, shared: shared, thread: thread,
+      isRequired: isRequired)
+  }
+}
+
+extension Topic {
+  init(_ entry: TopicEntry, partitions: [Partition]) {
+    self.init(name: entry.name, id: entry.id, settings: entry.settings, partitions: partitions)
   }
 }

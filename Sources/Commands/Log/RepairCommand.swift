@@ -1,0 +1,195 @@
+import CommandLine
+import Files
+import JSON
+import Log
+import Node
+import Runtime
+
+struct RepairCommand: DataCommand {
+  static let about = CommandDescription(
+    "repair", "Repair a damaged partition, or the topic list.",
+    purpose: """
+      Keeps every intact batch at its offset, rebuilds indexes and removes leftover files. If records are lost, \
+      the command shows their offsets and changes nothing until it is repeated with --yes. The original of each \
+      changed segment stays in the directory `aside` of the partition. A missing partition is created without \
+      records. The repair of __varve also rebuilds the topic list from the partitions. Needs the log's lock.
+      """,
+    examples: [
+      CommandExample("varve log repair jobs -p 0 --dry-run", "Show the repair without changes."),
+      CommandExample("varve log repair jobs -p 0", "Repair the partition unless records are lost."),
+      CommandExample("varve log repair jobs -p 0 --yes", "Accept the loss of the damaged batches."),
+      CommandExample("varve log repair __varve", "Rebuild the topic list."),
+    ],
+    exitCodes: ExitCodes.writingLog)
+
+  var selection = LogSelection()
+  var isDryRun = false
+  var isConfirmed = false
+  var salvages = false
+  var truncates = false
+  var isJSON = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.selection)
+    arguments.flag("dry-run", \.isDryRun, "Show the repair without changes; needs no lock.")
+    arguments.flag(
+      "yes", short: "y", \.isConfirmed, "Confirm that the records which the command names are lost.")
+    arguments.flag("salvage", \.salvages, "The same as --yes, but never together with --truncate.")
+    arguments.flag(
+      "truncate", \.truncates,
+      "Also drop all intact batches after the damage, so that the offsets have no gap.")
+    arguments.flag("json", \.isJSON, "Print JSON, one object per step and per partition.")
+    arguments.rule("--salvage and --truncate exclude each other") { !$0.salvages || !$0.truncates }
+  }
+
+  private var allowsLoss: Bool { isConfirmed || salvages }
+
+  func execute(_ console: Console) async throws {
+    let topic = try selection.topic.map { try TopicName(readable: $0) }
+    let log = try topic.map { _ in try selection.location.directories(console).openForReading() }
+    if let log, let topic, try !createMissing(of: topic, in: log, console) {
+      return try requireConfirmation()
+    }
+    var options = PartitionRepair.Options()
+    options.salvage = !truncates
+    options.allowsLoss = allowsLoss
+    var isComplete = true
+    for partition in try selection.inspectors(console) {
+      let repair = PartitionRepair(partition, options: options)
+      let plan = try ProgressTask.run("repair \(partition.id)", console) { progress in
+        try isDryRun ? repair.plan(progress: progress) : repair.run(progress: progress)
+      }
+      if isJSON { try write(plan, console) } else { try show(plan, console) }
+      if let log, partition.id.topic.isInternal { try await repairTopicList(of: log, after: plan, console) }
+      isComplete = isComplete && plan.isExecuted
+    }
+    if !isComplete { try requireConfirmation() }
+  }
+
+  private func requireConfirmation() throws(CommandFailure) {
+    if isDryRun { return }
+    throw CommandFailure(
+      .data, "records are lost, so the repair has not been made",
+      hint:
+        "restore the partition from a backup, or repeat the command with --yes to go on without these records"
+    )
+  }
+
+  // MARK: Missing partitions and the topic list
+
+  /// Returns false if some partitions remain missing.
+  private func createMissing(of topic: TopicName, in log: LogDirectory, _ console: Console) throws -> Bool {
+    let missing = try log.missingPartitions(of: topic).filter { selection.partition ?? $0.index == $0.index }
+    if missing.isEmpty { return true }
+    let creates = allowsLoss && !isDryRun
+    if creates { try log.createMissing(missing) }
+    for partition in missing {
+      guard isJSON else {
+        try console.print(
+          "\(partition): the directory is missing, so all its records are lost; "
+            + (creates ? "created" : "would create") + " an empty one, whose offsets begin at 0")
+        continue
+      }
+      try console.printJSON { writer in
+        writer.beginObject()
+        writer.member("topic", topic.text)
+        writer.member("partition", partition.index)
+        writer.member("missing", true)
+        writer.member("done", creates)
+        writer.endObject()
+      }
+    }
+    return creates
+  }
+
+  private func repairTopicList(of log: LogDirectory, after plan: RepairPlan, _ console: Console) async throws
+  {
+    let repair = TopicListRepair(log, hasLostRecords: !plan.lost.isEmpty)
+    for restoration in plan.isExecuted ? try await run(repair) : try repair.plan() {
+      let topic = restoration.topic
+      guard isJSON else {
+        let settings =
+          restoration.hasSettings
+          ? "with its settings"
+          : "but its settings are unknown: it keeps all records until `varve log topic alter` sets them"
+        try console.print(
+          "topic \(topic.name): \(plan.isExecuted ? "restored" : "would be restored") \(settings)")
+        continue
+      }
+      try console.printJSON { writer in
+        writer.beginObject()
+        writer.member("restored_topic", topic.name.text)
+        writer.member("partitions", topic.partitionCount)
+        writer.member("has_settings", restoration.hasSettings)
+        writer.member("done", plan.isExecuted)
+        writer.endObject()
+      }
+    }
+    if !plan.lost.isEmpty && !isJSON {
+      try console.print("the lost records may be positions of consumers: see `varve log consumers list`")
+    }
+  }
+
+  private func run(_ repair: TopicListRepair) async throws -> [TopicListRepair.Restoration] {
+    let pool = try BlockingPool(name: "log-pool", threads: 1, queueLimit: 16)
+    return try await withCleanup {
+      try await repair.run(pool: pool)
+    } cleanup: {
+      await pool.shutdown()
+    }
+  }
+
+  // MARK: Output
+
+  private func show(_ plan: RepairPlan, _ console: Console) throws {
+    if plan.isEmpty { return try console.print("\(plan.partition): nothing to repair") }
+    for finding in plan.issues { try console.print("  \(TerminalText.sanitized(finding.description))") }
+    for step in plan.steps {
+      try console.print("  \(plan.isExecuted ? "" : "would ")\(TerminalText.sanitized(step.description))")
+    }
+    for lost in plan.lost {
+      let offsets =
+        lost.count == 1 ? "offset \(lost.first) is" : "offsets \(lost.first) to \(lost.end.value - 1) are"
+      try console.print("  \(offsets) lost")
+    }
+    if let aside = plan.aside { try console.print("  removed data is in \(aside)") }
+    try console.print(
+      "\(plan.partition): \(plan.isExecuted ? "repaired, holds" : "would hold") offsets \(plan.extent.first) to "
+        + "\(plan.extent.end)")
+  }
+
+  private func write(_ plan: RepairPlan, _ console: Console) throws {
+    for finding in plan.issues {
+      try console.printJSON { VerificationIssueFormatter.write(finding, plan.partition, to: &$0) }
+    }
+    for step in plan.steps {
+      try console.printJSON { writer in
+        writer.beginObject()
+        writer.member("step", step.action.rawValue)
+        writer.member("file", step.file.string)
+        writer.member("reason", step.reason)
+        writer.endObject()
+      }
+    }
+    try console.printJSON { writer in
+      writer.beginObject()
+      writer.member("topic", plan.partition.topic.text)
+      writer.member("partition", plan.partition.index)
+      writer.member("done", plan.isExecuted)
+      writer.member("steps", plan.steps.count)
+      writer.member("first_offset", plan.extent.first.value)
+      writer.member("end_offset", plan.extent.end.value)
+      writer.key("lost")
+      writer.beginArray()
+      for lost in plan.lost {
+        writer.beginObject()
+        writer.member("first_offset", lost.first.value)
+        writer.member("end_offset", lost.end.value)
+        writer.endObject()
+      }
+      writer.endArray()
+      writer.member("aside", plan.aside?.string)
+      writer.endObject()
+    }
+  }
+}

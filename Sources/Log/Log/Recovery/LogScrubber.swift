@@ -1,0 +1,160 @@
+import Core
+import Files
+import Observability
+import Runtime
+
+/// Reads all segments of a log in the background, so that damage is found while a backup still has the records,
+/// and not on the day that they are needed.
+///
+/// It reads as every reader does, which checks the checksum and the base offset of each batch. A finding is
+/// reported as `Partition.damage`. It does not stop appends, since they do not need the damaged batch.
+public struct LogScrubber: Sendable {
+  /// The unread part of a segment.
+  private struct Section: Sendable {
+    let partition: Partition
+    let base: Int64
+    var next: LogOffset
+    let end: LogOffset
+  }
+
+  private let log: EventLog
+  /// The rest of the pass, which is taken from the end.
+  private var sections: [Section] = []
+
+  /// The limit of one step, after which the maintenance thread is free for other work.
+  private static let stepBytesMaximum = 1 << 20
+  /// The size of a read. A step counts as at least one, which limits the rate for small segments too.
+  private static let blockBytes = 64 << 10
+
+  /// Begins a pass over the records that are durable now.
+  init(_ log: EventLog) {
+    self.log = log
+    for partition in log.partitions {
+      let bases = partition.table.segments.map(\.base)
+      for (base, end) in zip(bases, bases.dropFirst() + [partition.extent().end.value]) where base < end {
+        sections.append(Section(partition: partition, base: base, next: LogOffset(base), end: LogOffset(end)))
+      }
+    }
+    // A node that restarts more often than a pass takes would otherwise never reach the last segments.
+    sections.shuffle()
+  }
+
+  /// Scrubs until the task is cancelled or the log is closed.
+  ///
+  /// - Parameter interval: the time from the beginning of one pass to that of the next.
+  public static func run(_ log: EventLog, bytesPerSecond: Int, interval: Duration) async {
+    let time = log.shared.time
+    do {
+      // A node has more urgent reading to do right after its start.
+      try await time.sleep(for: log.configuration.maintenanceInterval)
+      while true {
+        let start = time.monotonic
+        var (pass, total) = (LogScrubber(log), 0)
+        while let bytes = try await pass.step(bytesMaximum: min(bytesPerSecond, stepBytesMaximum)) {
+          total += bytes
+          try await time.sleep(for: .seconds(max(bytes, blockBytes)) / bytesPerSecond)
+        }
+        log.shared.metrics.scrubPasses.increment()
+        log.shared.logger.info(
+          "scrub finished",
+          ["bytes": .int(total), "damaged_partitions": .int(log.partitions.count { $0.damage != nil })])
+        try await time.sleep(for: max(.zero, interval - time.monotonic.since(start)))
+      }
+    } catch {
+      // Only a cancellation and the closing of the log end a pass early.
+      return
+    }
+  }
+
+  /// Reads about `bytesMaximum` bytes of one segment.
+  ///
+  /// - Returns: the bytes that were read; nil at the end of the pass.
+  mutating func step(bytesMaximum: Int) async throws(LogError) -> Int? {
+    guard let section = sections.popLast() else { return nil }
+    let shared = log.shared
+    // On the maintenance thread, so that retention and compaction do not change the segment meanwhile.
+    let result = await suspend { (waiter: Waiter<(rest: Section?, bytes: Int)?>) in
+      shared.scheduler.submitLong {
+        let result = section.partition.maintenance.perform { _ in Self.scrub(section, bytesMaximum) }
+        waiter.resume(returning: result ?? (rest: nil, bytes: 0))
+      } orElse: {
+        waiter.resume(returning: nil)
+      }
+    }
+    guard let result else { throw .closed }
+    if let rest = result.rest { sections.append(rest) }
+    shared.metrics.scrubbedBytes.increment(by: UInt64(result.bytes))
+    return result.bytes
+  }
+
+  private static func scrub(_ section: Section, _ bytesMaximum: Int) -> (rest: Section?, bytes: Int) {
+    var (section, bytes) = (section, 0)
+    let partition = section.partition
+    section.next = max(section.next, partition.extent().first)
+    // A partition that refuses appends is reported already.
+    guard partition.status == .open, section.next < section.end else { return (nil, 0) }
+    do throws(LogError) {
+      var options = BatchReader.Options()
+      options.blockBytes = blockBytes
+      options.controlBatches = true
+      options.stopsDamagedPartition = false
+      var reader = try BatchReader(partition.table, from: section.next, options: options)
+      while reader.nextOffset < section.end, let batch = try reader.next() {
+        bytes += batch.bytes.count
+        section.next = reader.nextOffset
+        if bytes >= bytesMaximum && section.next < section.end { return (section, bytes) }
+      }
+      try checkEnd(of: section)
+    } catch {
+      report(error, in: section)
+    }
+    return (nil, bytes)
+  }
+
+  /// Throws if a sealed segment has lost its last batches, which a reader takes for compaction.
+  private static func checkEnd(of section: Section) throws(LogError) {
+    let (directory, segments) = (section.partition.directory, section.partition.table.segments)
+    let index = segments.partitionPoint { $0.base < section.base }
+    guard index + 1 < segments.count, segments[index].base == section.base, !segments[index].isSwap else {
+      return
+    }
+    let damage = try LogError.wrapFileErrors { () throws(FileError) in
+      try SealedSegmentCheck(
+        directory: directory, segment: segments[index],
+        isCompacted: section.partition.settings.cleanup.compacts,
+        acceptedGaps: try KnownGaps.load(directory).gaps
+      ).run(nextBase: segments[index + 1].base)
+    }
+    if let damage { throw .damaged(damage) }
+  }
+
+  private static func report(_ error: LogError, in section: Section) {
+    let (partition, name) = (section.partition, LoggingValue.string(section.partition.id.description))
+    let isDamage =
+      switch error {
+      case .damaged: true
+      case .file(let cause): cause.number == .inputOutput || cause.isNotFound
+      default: false
+      }
+    guard isDamage else {
+      return partition.shared.logger.warning(
+        "scrubbing a segment failed", ["partition": name, "cause": .error(error)])
+    }
+    partition.scrubFindings.withLock { $0[section.base] = error }
+    partition.shared.logger.error(
+      "scrub found damage", ["partition": name, "damage": .string(error.description)])
+  }
+}
+
+extension Partition {
+  /// The reason why records cannot be read: damage that recovery, a reader or the scrubber has found, or the error
+  /// that kept the partition from opening. Nil if there is none.
+  public var damage: LogError? {
+    if case .readOnly(.damaged(let damage)) = status { return .damaged(damage) }
+    if let openingFailure { return openingFailure }
+    let findings = scrubFindings.withLock { $0 }
+    if findings.isEmpty { return nil }
+    // Retention may have deleted the damaged segment.
+    return table.segments.lazy.compactMap { findings[$0.base] }.first
+  }
+}

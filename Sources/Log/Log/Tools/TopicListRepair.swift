@@ -1,0 +1,113 @@
+import Core
+import Files
+public import Runtime
+
+/// Rebuilds the topic list from the partitions, after records of the internal topic were lost.
+public struct TopicListRepair: Sendable {
+  /// A topic that the repair adds to the list, or corrects.
+  public struct Restoration: Hashable, Sendable {
+    let entry: TopicEntry
+    /// False if no copy of the topic's settings survived. It then keeps all records until they are set again.
+    public let hasSettings: Bool
+
+    public var topic: TopicDescription {
+      TopicDescription(name: entry.name, id: entry.id, settings: entry.settings)
+    }
+  }
+
+  private let log: LogDirectory
+  private let hasLostRecords: Bool
+
+  /// - Parameter hasLostRecords: true if the repair of the internal topic's partition drops records.
+  public init(_ log: LogDirectory, hasLostRecords: Bool) {
+    self.log = log
+    self.hasLostRecords = hasLostRecords
+  }
+
+  /// Plans the repair without changing anything. The internal topic may still be damaged.
+  public func plan() throws(LogError) -> [Restoration] {
+    var catalogue = EventLogCatalogue()
+    for segment in try log.partition(PartitionID(.metadata, 0)).segmentFiles() {
+      var iterator = try LogError.wrapFileErrors { () throws(FileError) in
+        let file = try log.files.open(segment.path, .read)
+        return SegmentIterator(
+          file, fileBytes: try file.status().bytes,
+          SegmentIterator.Scope(base: segment.base, isContiguous: false))
+      }
+      while let step = try LogError.wrapFileErrors({ () throws(FileError) in try iterator.next() }) {
+        if case .batch(let batch, _) = step { try catalogue.apply(batch) }
+      }
+    }
+    return try plan(catalogue)
+  }
+
+  /// Appends the missing records. The partition of the internal topic must have been repaired before.
+  public func run(pool: BlockingPool) async throws(LogError) -> [Restoration] {
+    var configuration = EventLog.Configuration(path: log.path)
+    configuration.opensTopics = false
+    let list = try await EventLog.open(configuration, files: log.files, pool: pool)
+    let result: Result<[Restoration], LogError>
+    do throws(LogError) {
+      let restorations = try plan(list.state.withLock { $0.catalogue })
+      for restoration in restorations { try await list.commit(.topicSet(restoration.entry)) }
+      result = .success(restorations)
+    } catch {
+      result = .failure(error)
+    }
+    try await list.close()
+    return try result.get()
+  }
+
+  private func plan(_ catalogue: EventLogCatalogue) throws(LogError) -> [Restoration] {
+    let survey = try LogError.wrapFileErrors { () throws(FileError) in try log.directories.survey(catalogue) }
+    let unknown = Dictionary(grouping: survey.unknown.filter { !$0.isSetAside }, by: \.partition.topic)
+    let unused = Dictionary(grouping: survey.unused.filter { !$0.isSetAside }, by: \.partition.topic)
+    var restorations: [Restoration] = []
+    for entry in survey.topics {
+      let restoration = restore(entry, unknown[entry.name] ?? [], survey)
+      if restoration.entry != catalogue.topic(entry.name) { restorations.append(restoration) }
+    }
+    for name in Set(unknown.keys).union(unused.keys) where catalogue.topic(name) == nil {
+      restorations.append(restore(name, from: (unknown[name] ?? []) + (unused[name] ?? [])))
+    }
+    // A directory with the id of another topic is a copy that an operator has made.
+    return restorations.filter { new in
+      !survey.topics.contains { $0.id == new.entry.id && $0.name != new.entry.name }
+    }.sorted { $0.entry.name < $1.entry.name }
+  }
+
+  /// Corrects a topic that the list has.
+  private func restore(
+    _ listed: TopicEntry, _ unknown: [TopicDirectories.Found], _ survey: TopicDirectories.Survey
+  ) -> Restoration {
+    let count = listed.settings.partitions
+    let absent =
+      survey.missing.count { $0.topic == listed.name } + unknown.count { $0.partition.index < count }
+    // No directory has the listed id, so the topic was deleted and created again.
+    if absent == count && !unknown.isEmpty { return restore(listed.name, from: unknown) }
+    var entry = listed
+    for found in unknown where found.topicID ?? listed.id == listed.id {
+      entry.settings.partitions = max(entry.settings.partitions, found.partition.index + 1)
+    }
+    // A lost record may have raised the retention.
+    let hasSettings = !hasLostRecords || log.directories.copy(of: listed.name)?.id == listed.id
+    if !hasSettings {
+      entry.settings.retentionAge = nil
+      entry.settings.retentionBytes = nil
+    }
+    if entry != listed { entry.revision += 1 }
+    return Restoration(entry: entry, hasSettings: hasSettings)
+  }
+
+  /// Describes a topic by its directories alone.
+  private func restore(_ name: TopicName, from directories: [TopicDirectories.Found]) -> Restoration {
+    var random = SystemRandomNumberGenerator()
+    let copy = log.directories.copy(of: name)
+    let id = directories.compactMap(\.topicID).first ?? UUID(version4: &random)
+    var entry = copy ?? TopicEntry(name: name, id: id, settings: TopicSettings())
+    for found in directories {
+      entry.settings.partitions = max(entry.settings.partitions, found.partition.index + 1)
+    }
+    return Restoration(entry: entry, hasSettings: copy != nil)
+  }
+}

@@ -1,0 +1,50 @@
+import Core
+import Files
+
+/// Checks the `.txnindex` files of a partition against its end markers. The files have no checksum, and a wrong
+/// entry would show aborted records to consumers, or hide committed ones.
+struct TransactionCheck {
+  /// The batches of a transaction so far, by what the files say about them.
+  private struct OpenTransaction {
+    var hasAborted = false
+    var hasCommitted = false
+  }
+
+  private let directory: SegmentDirectory
+  private let stored: AbortedTransactions
+  private var open: [Int64: OpenTransaction] = [:]
+  /// The first contradiction. One is enough, because all files are rebuilt together.
+  private(set) var issue: VerificationIssue?
+
+  init(_ directory: SegmentDirectory) throws(FileError) {
+    self.directory = directory
+    stored = AbortedTransactions(
+      try AbortedTransactionFiles(directory: directory).read().flatMap { $0.entries ?? [] })
+  }
+
+  /// Checks the next valid batch.
+  ///
+  /// - Parameter base: the base offset of its segment.
+  mutating func note(_ batch: RecordBatch, inSegment base: Int64) {
+    let header = batch.header
+    guard header.attributes.isTransactional, issue == nil else { return }
+    guard header.attributes.isControl else {
+      // Compaction may keep an empty batch of a transaction for its producer's sequence.
+      if header.recordCount == 0 { return }
+      let side = stored.contains(header) ? \OpenTransaction.hasAborted : \OpenTransaction.hasCommitted
+      open[header.producerID, default: OpenTransaction()][keyPath: side] = true
+      return
+    }
+    guard let transaction = open.removeValue(forKey: header.producerID) else { return }
+    let isAbort = batch.bytes.withReadableBytes { ControlRecord.isAbort($0) }
+    guard isAbort ? transaction.hasCommitted : transaction.hasAborted else { return }
+    issue = VerificationIssue(
+      .rebuildable, directory.transactionIndex(base),
+      expected:
+        "the transaction that ends at offset \(header.baseOffset) as \(isAbort ? "aborted" : "committed")",
+      found: "the opposite")
+  }
+
+  /// Forgets the open transactions, since their markers may have been among missing records.
+  mutating func noteGap() { open.removeAll() }
+}

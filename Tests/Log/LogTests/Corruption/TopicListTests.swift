@@ -1,0 +1,281 @@
+import Core
+import Files
+import FilesTesting
+import Runtime
+import TestKit
+import Testing
+
+@testable import Log
+
+/// The topic list against the directories: only a tombstone removes records, and the list can be rebuilt.
+@Suite("Topic list")
+struct TopicListTests {
+  private let files = SimulatedFileSystem()
+  private let fixture: LogFixture
+  private let orders: TopicName
+  private let list = PartitionID(.metadata, 0)
+  private let listSegment: FilePath = "/log/__varve-0/00000000000000000000.log"
+
+  init() throws {
+    fixture = try LogFixture(files)
+    orders = try TopicName("orders")
+  }
+
+  /// Creates a topic with two partitions, of which the second has a record, and then raises its retention.
+  @discardableResult
+  private func fill(_ name: TopicName) async throws -> TopicEntry {
+    try await fixture.withLog { log in
+      var settings = smallSegments()
+      settings.partitions = 2
+      settings.retentionAge = .seconds(60)
+      try await log.createTopic(name, settings).partitions[1].append(Record("kept"))
+      try await log.alterTopic(name) { $0.retentionAge = .seconds(86_400) }
+      return try #require(log.state.withLock { $0.catalogue.topic(name) })
+    }
+  }
+
+  /// The error with which the log refuses to open.
+  private func refusal() async throws -> String {
+    let error = await #expect(throws: LogError.self) { try await fixture.withLog { _ in } }
+    return try #require(error).description
+  }
+
+  /// Repairs the list as `varve log repair __varve --yes` does, and compares the result with the plan.
+  @discardableResult
+  private func repairList() async throws -> [TopicListRepair.Restoration] {
+    let directory = try LogDirectory(path: fixture.path, files: files)
+    let partition = PartitionRepair(try directory.partition(list), time: ManualTime())
+    let repair = TopicListRepair(directory, hasLostRecords: try !partition.plan().lost.isEmpty)
+    let planned = try repair.plan()
+    _ = try partition.run()
+    #expect(try await repair.run(pool: fixture.pool) == planned)
+    return planned
+  }
+
+  private func expectIntact(_ entry: TopicEntry) async throws {
+    try await fixture.withLog { log in
+      let topic = try log.topic(entry.name)
+      #expect(topic.id == entry.id && topic.settings == entry.settings)
+      #expect(try topic.partitions[1].contents().map(\.text) == ["kept"])
+    }
+  }
+
+  private func names() throws -> [String] {
+    try files.list(fixture.path).filter { $0.kind == .directory && $0.name != list.directoryName }.map(\.name)
+  }
+
+  private func damageRecord(_ index: Int) throws {
+    try files.flipBit(in: listSegment, at: try files.batchPositions(in: listSegment)[index] + 80)
+  }
+
+  // MARK: A damaged list
+
+  @Test(arguments: 0..<4)
+  func anyRecordOfTheListCanBeLost(_ index: Int) async throws {
+    let entries = [try await fill(orders), try await fill(TopicName("users"))]
+    try damageRecord(index)
+    #expect(try await refusal().contains("`varve log repair __varve --partition 0`"))
+    try await repairList()
+    for entry in entries { try await expectIntact(entry) }
+  }
+
+  @Test func lostListIsRebuilt() async throws {
+    let entry = try await fill(orders)
+    try files.removeTree("/log/__varve-0")
+    let message = try await refusal()
+    #expect(
+      message.contains("/log/orders-1 has the topic id \(entry.id)") && message.contains("repair __varve`"))
+    #expect(try names() == ["orders-0", "orders-1"])
+    #expect(try await repairList().map(\.hasSettings) == [true])
+    try await expectIntact(entry)
+  }
+
+  /// Earlier versions kept no copy of the settings.
+  @Test(arguments: [false, true])
+  func topicWithUnknownSettingsKeepsAllRecords(isListLost: Bool) async throws {
+    let entry = try await fill(orders)
+    try files.remove("/log/orders-0/topic")
+    if isListLost { try files.removeTree("/log/__varve-0") } else { try damageRecord(1) }
+    _ = try await refusal()
+    #expect(try await repairList().map(\.hasSettings) == [false])
+    try await fixture.withLog { log in
+      let topic = try log.topic(orders)
+      #expect(topic.id == entry.id && topic.settings.retentionAge == nil)
+      #expect(try topic.partitions[1].contents().count == 1)
+    }
+  }
+
+  @Test func olderListTakesNewerSettingsFromTheCopy() async throws {
+    let entry = try await fill(orders)
+    try damageRecord(1)
+    // The repair is interrupted before it has restored the topic.
+    _ = try PartitionRepair(try LogDirectory(path: fixture.path, files: files).partition(list)).run()
+    try await expectIntact(entry)
+    #expect(try LogDirectory(path: fixture.path, files: files).topic(orders).settings == entry.settings)
+  }
+
+  // MARK: Directories
+
+  @Test func everyBitOfTheSideFilesIsHarmless() async throws {
+    let entry = try await fill(orders)
+    let paths: [FilePath] = [
+      "/log/orders-1/partition.metadata", "/log/__varve-0/partition.metadata", "/log/orders-0/topic",
+    ]
+    for path in paths {
+      let intact = try files.contents(of: path, bytesMaximum: 4096)
+      // The offset and the leader epoch of the copy's batch mean nothing.
+      for position in stride(from: 16, to: intact.count, by: TestLength.isLong ? 1 : 7) {
+        try files.flipBit(in: path, at: position)
+        try await expectIntact(entry)
+        #expect(try files.contents(of: path, bytesMaximum: 4096) == intact, "\(path) at \(position)")
+      }
+    }
+  }
+
+  @Test func missingDirectoryStopsTheStartUntilItIsGivenUp() async throws {
+    try await fill(orders)
+    try files.removeTree("/log/orders-1")
+    let message = try await refusal()
+    #expect(message.contains("/log/orders-1 is missing") && message.contains("`varve log repair orders`"))
+    let directory = try LogDirectory(path: fixture.path, files: files)
+    #expect(try directory.missingPartitions(of: orders) == [PartitionID(orders, 1)])
+    try directory.createMissing([PartitionID(orders, 1)])
+    let ends = try await fixture.withLog { try $0.topic(orders).partitions.map { $0.extent().end } }
+    #expect(ends == [0, 0])
+  }
+
+  @Test func directoryThatAnEarlierVersionSetAsideCanBeBroughtBack() async throws {
+    let entry = try await fill(orders)
+    for index in 0..<2 {
+      try files.rename(fixture.path / "orders-\(index)", to: FilePath("/old-\(index)"))
+    }
+    try files.removeTree("/log/__varve-0")
+    try await fixture.withLog { try await $0.createTopic(orders) }
+    try files.rename("/old-1", to: "/log/orders-1.77-1-delete")
+    #expect(try await refusal().contains("An earlier version meant to remove it"))
+    #expect(try await repairList().isEmpty)
+    // As the message advises.
+    try files.rename("/log/orders-0", to: "/new-0")
+    try files.rename("/old-0", to: "/log/orders-0")
+    try files.rename("/log/orders-1.77-1-delete", to: "/log/orders-1")
+    try await repairList()
+    try await expectIntact(entry)
+  }
+
+  @Test func copyOfAnotherTopicIsNeitherRemovedNorRestored() async throws {
+    let entry = try await fill(orders)
+    try files.createDirectory("/log/backup-1")
+    for file in try files.list("/log/orders-1") {
+      try files.link(FilePath("/log/orders-1") / file.name, to: FilePath("/log/backup-1") / file.name)
+    }
+    #expect(try await repairList().isEmpty)
+    #expect(try await refusal().contains("move it out of /log"))
+    try files.rename("/log/backup-1", to: "/backup-1")
+    try await expectIntact(entry)
+  }
+
+  // MARK: Deleting
+
+  @Test func longestNameCanBeDeleted() async throws {
+    let name = try TopicName(String(repeating: "t", count: TopicName.bytesMaximum))
+    try await fill(name)
+    try await fixture.withLog { try await $0.deleteTopic(name) }
+    #expect(try names().isEmpty)
+  }
+
+  /// An earlier version wrote a tombstone without an id, failed to rename the directories, and perhaps committed a
+  /// new topic of the same name.
+  @Test(arguments: [false, true])
+  func finishesDeletionOfAnEarlierVersion(isCreatedAgain: Bool) async throws {
+    let name = try TopicName(String(repeating: "t", count: TopicName.bytesMaximum))
+    try await fill(name)
+    try await fill(orders)
+    try await fixture.withLog { log in
+      for topic in [name, orders] { try await log.commit(.topicDeleted(topic, id: nil)) }
+      if isCreatedAgain {
+        try await log.commit(
+          .topicSet(TopicEntry(name: name, id: UUID(high: 1, low: 2), settings: TopicSettings())))
+      }
+    }
+    try files.rename("/log/orders-1", to: "/log/orders-1.77-1-delete")
+    let ends = try await fixture.withLog { $0.topics.flatMap(\.partitions).map { $0.extent().end } }
+    #expect(ends == (isCreatedAgain ? [0] : []))
+    #expect(try names().count == ends.count)
+  }
+
+  @Test func tombstoneOfAnotherIDRemovesNothing() async throws {
+    try await fill(orders)
+    try await fixture.withLog { try await $0.commit(.topicDeleted(orders, id: UUID(high: 1, low: 2))) }
+    _ = try await refusal()
+    #expect(try names() == ["orders-0", "orders-1"])
+  }
+
+  // MARK: Failing changes
+
+  private func change(_ log: EventLog, creates: Bool) async throws(LogError) {
+    var settings = smallSegments()
+    settings.partitions = 3
+    if creates {
+      try await log.createTopic(TopicName("new"), settings)
+    } else {
+      try await log.alterTopic(orders) { $0.partitions = 4 }
+    }
+  }
+
+  @Test(arguments: [false, true], [ErrorNumber.noSpace, .tooManyOpenFiles])
+  func failedChangeLeavesNothingThatStopsTheStart(creates: Bool, _ number: ErrorNumber) async throws {
+    try await fill(orders)
+    let (before, after) = (2, creates ? 5 : 4)
+    let step = TestLength.isLong ? 1 : 5
+    for call in stride(from: Int.random(in: 1...step), to: .max, by: step) {
+      let disk = files.copy()
+      let log = try await LogFixture(disk, pool: fixture.pool).open()
+      disk.faults.add(FaultRule(.fail(number), at: .call(call)))
+      let start = disk.faults.calls
+      var hasFailed = false
+      do throws(LogError) { try await change(log, creates: creates) } catch { hasFailed = true }
+      let isDone = disk.faults.calls - start < call
+      disk.faults.removeAll()
+      #expect(log.topics.flatMap(\.partitions).count == (hasFailed ? before : after), "call \(call)")
+      for survival in [Survival.everything, .nothing] {
+        let counts = try await LogFixture(disk.afterCrash(survival), pool: fixture.pool).withLog { log in
+          #expect(log.partitions.allSatisfy { $0.status == .open })
+          return log.topics.flatMap(\.partitions).count
+        }
+        // A commit whose sync has failed may be durable all the same.
+        let allowed = !hasFailed ? [after] : log.metadata.status == .open ? [before] : [before, after]
+        #expect(allowed.contains(counts), "call \(call), \(survival)\n\(disk.faults.transcript(last: 20))")
+      }
+      if hasFailed {
+        try await waitUntil {
+          log.runMaintenance()
+          return log.metadata.status == .open
+        }
+        try await change(log, creates: creates)
+      }
+      try await log.close()
+      if isDone { return #expect(call > 50) }
+    }
+  }
+}
+
+extension FileSystem {
+  func flipBit(_ bit: Int = 0, in path: FilePath, at position: Int) throws {
+    let file = try open(path, [.read, .write])
+    var bytes = ByteBuffer()
+    try file.read(exactly: 1, into: &bytes, at: position)
+    try file.write(ByteBuffer([bytes.withReadableBytes { $0[0] } ^ (1 << bit)]), at: position)
+    try file.sync()
+    try file.close()
+  }
+
+  /// The positions of the valid batches at the beginning of a segment.
+  func batchPositions(in segment: FilePath) throws -> [Int] {
+    var positions: [Int] = []
+    let base = try #require(SegmentFileName.parse(segment.name)).base
+    _ = try SegmentScanner(isContiguous: false).run(try open(segment, .read), offset: base) {
+      positions.append($1)
+    }
+    return positions
+  }
+}
