@@ -184,8 +184,8 @@ struct CanalSnapshotCommand: DataCommand {
   private static func refuse(replacing captured: CapturedTables) throws(CommandFailure) {
     if captured.tables.isEmpty { return }
     let origin =
-      captured.areImported
-      ? "They were imported, so this log may have the only copy of their rows"
+      captured.hasOwnRows
+      ? "They were imported into this log or changed there, so it may have the only copy of their rows"
       : "They were captured from \(captured.position?.server ?? "")"
     throw CommandFailure(
       .usage,

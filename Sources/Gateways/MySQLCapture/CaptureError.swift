@@ -14,7 +14,7 @@ enum CaptureError: Error, Sendable {
   /// Another server than before, and no global ids to find the position there.
   case otherServer(was: String, is: String)
   /// The log has the only copy of its tables, which a source would replace.
-  case importedTables(ImportedTablesError)
+  case ownRows(OwnRowsError)
   case kafka(KafkaClientError)
   /// The cluster no longer has the messages after the position.
   case messagesLost(position: String, first: Int64)
@@ -33,7 +33,7 @@ enum CaptureError: Error, Sendable {
     switch self {
     case .mysql(let error): error.isTransient
     case .interrupted, .cancelled, .log, .kafka: true
-    case .setting, .binlogLost, .otherServer, .importedTables, .messagesLost, .malformedMessage, .privilege:
+    case .setting, .binlogLost, .otherServer, .ownRows, .messagesLost, .malformedMessage, .privilege:
       false
     }
   }
@@ -49,24 +49,25 @@ enum CaptureError: Error, Sendable {
   }
 }
 
-/// The refusal to capture a source into a log whose tables were imported: all tables of a node are in one topic, and those that the
+/// The refusal to capture a source into a log that has the only copy of its rows: all tables of a node are in one topic, and those that the
 /// source lacks would be dropped.
-public struct ImportedTablesError: Error, Sendable, CustomStringConvertible {
+public struct OwnRowsError: Error, Sendable, CustomStringConvertible {
   private let tables: Int
 
   /// Nil if the source may be captured.
   public init?(_ captured: CapturedTables) {
-    guard captured.areImported && !captured.areAllRequested else { return nil }
+    guard captured.hasOwnRows && !captured.areAllRequested else { return nil }
     tables = captured.tables.count
   }
 
   public var reason: String {
-    "the data directory has \(tables) tables that were imported into its log, such as Bangumi's catalogue, "
-      + "and capturing a server would drop or replace them"
+    "the data directory has \(tables) tables that were imported into its log or changed there, such as Bangumi's "
+      + "catalogue, and capturing a server would drop or overwrite them"
   }
 
   public var remedy: String {
-    "give the capture a data directory of its own with --data, or remove canal from the configuration"
+    "give the capture a data directory of its own with --data, or remove canal from the configuration; "
+      + "if the server already has these rows from `varve catalogue export`, see `\(CaptureError.snapshotCommand)`"
   }
 
   public var description: String { "\(reason): \(remedy)" }
@@ -82,7 +83,7 @@ extension CaptureError: CustomStringConvertible {
       "the server no longer has the binlog after \(position) (\(reason)): read all tables again with `\(Self.snapshotCommand)`"
     case .otherServer(let old, let new):
       "the server is \(new), but the position is of \(old), and there are no global transaction ids: read all tables again with `\(Self.snapshotCommand)`"
-    case .importedTables(let error): "\(error)"
+    case .ownRows(let error): "\(error)"
     case .kafka(let error): "\(error)"
     case .messagesLost(let position, let first):
       "the cluster no longer has \(position), but begins at \(first): `\(Self.snapshotCommand)` continues there; let Debezium make a snapshot for the rows that are missing"

@@ -93,7 +93,7 @@ public struct MySQLCapture: Sendable {
       let rows = progress.state.rows
       do {
         let captured = try await captured()
-        if let refusal = ImportedTablesError(captured) { throw CaptureError.importedTables(refusal) }
+        if let refusal = OwnRowsError(captured) { throw CaptureError.ownRows(refusal) }
         switch configuration.source {
         case .binlog(let source):
           let session = try await CaptureSession(

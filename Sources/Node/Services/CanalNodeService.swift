@@ -64,7 +64,7 @@ package final class CanalNodeService: Service {
     let partition = topic.partitions[0]
     // An error of the topic does not end the node. The capture meets it too, reports it, and tries again.
     if let captured = try? await CapturedTables.current(readModel, partition),
-      let refusal = ImportedTablesError(captured)
+      let refusal = OwnRowsError(captured)
     {
       throw CommandFailure(.configuration, refusal.reason, hint: refusal.remedy)
     }

@@ -43,8 +43,11 @@ public struct CapturedTables: Sendable {
 
   public init() {}
 
-  /// True if the tables were imported into this log rather than captured, so that no server has their rows.
-  public var areImported: Bool { !tables.isEmpty && (position?.server ?? "").isEmpty }
+  /// True if the tables were imported into this log or changed on it, so that no server has their rows.
+  public var hasOwnRows: Bool {
+    guard let position, !tables.isEmpty else { return false }
+    return position.server.isEmpty || position.hasOwnChanges
+  }
 
   /// True if an operator has asked to read all tables again, and to drop those that the source does not have.
   public var areAllRequested: Bool { requests.contains(where: \.event.tables.isEmpty) }

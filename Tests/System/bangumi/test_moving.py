@@ -28,8 +28,7 @@ def test_the_api_moves_from_mysql_to_the_log_and_back(folder, database):
     wait("the counter for others", lambda: client("GET", "/v0/subjects/7")[2]["collection"]["collect"] == 1)
     node.stop()
     # The log has the truth.
-    for name in [name for name in node.settings if name.startswith("canal.")]:
-        del node.settings[name]
+    source = {name: node.settings.pop(name) for name in list(node.settings) if name.startswith("canal.")}
     node.start()
     node.wait_until("the node to be ready", node.is_ready)
     assert rates() == [(7, 8)], "the collections after moving"
@@ -40,4 +39,14 @@ def test_the_api_moves_from_mysql_to_the_log_and_back(folder, database):
     # Back again.
     database.load(node.run("catalogue", "export", text=False).stdout)
     assert collections() == [(7, 1), (8, 9)], "the rows of the server after moving back"
+    node.stop()
+    # The node cannot know that the server has the rows of its log, so it captures again only with the operator's word.
+    node.settings |= source
+    node.launch().process.finish(code=69)
+    assert "capturing a server would drop or overwrite them" in node.process.output()
+    assert "only copy" in node.run("canal", "snapshot", code=64).stderr
+    node.run("canal", "snapshot", "--yes")
+    node.start_streaming()
+    node.wait_until("the node to be ready", node.is_ready)
+    assert rates() == [(7, 1), (8, 9)], "the collections after capturing again"
     node.stop()

@@ -329,6 +329,9 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
   /// Tables whose changes are left out until they are read again.
   public var failures: [Varve_Canal_V1_FailedTable] = []
 
+  /// True if the rows before this event were changed on the log itself, so that the source does not have them.
+  public var hasOwnChanges: Bool = false
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.PositionReached", [
@@ -341,6 +344,7 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
     .plain(7, .int64, MemoryLayout<Self>.offset(of: \.requestsOffset)),
     .repeated(8, Varve_Canal_V1_TopicPosition.self, MemoryLayout<Self>.offset(of: \.topics)),
     .repeated(9, Varve_Canal_V1_FailedTable.self, MemoryLayout<Self>.offset(of: \.failures)),
+    .plain(10, .bool, MemoryLayout<Self>.offset(of: \.hasOwnChanges)),
   ])
 }
 

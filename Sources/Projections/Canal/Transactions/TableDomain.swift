@@ -139,9 +139,10 @@ private struct RowEvents {
     if events.isEmpty { return [] }
     var began = Varve_Canal_V1_TransactionBegan()
     began.timeUs = time * 1000
-    // The position in the source remains, in case that changes are captured again.
+    // The position remains, since it names the source from which the tables came.
     var reached = try await CapturedTables.position(reading: tables) ?? Varve_Canal_V1_PositionReached()
     reached.rows = 0
+    reached.hasOwnChanges = true
     return ([.transactionBegan(began)] + events + [.positionReached(reached)]).map {
       NewEvent($0, about: ByteBuffer())
     }
