@@ -109,7 +109,8 @@ final class WorkerStatus: Sendable {
 
   /// Logs only the first of several failures in a row.
   func recordFailure(of action: String, cause: String) {
-    health.state = .notReady(reason: "\(action) failed: \(cause)")
+    // Requests do not wait for workers, so load balancers should keep sending them.
+    health.state = .degraded(reason: "\(action) failed: \(cause)")
     let isNew = failing.withLock { failing in
       defer { failing = action }
       return failing != action

@@ -376,16 +376,16 @@ def test_a_message_of_the_largest_size_becomes_a_dead_letter(folder, database):
 
 def test_a_worker_that_fails_is_reported_until_it_works_again(folder, database):
     site = Site(folder, database)
-    node, gauge = site.node, 'varve_component_ready{component="bangumi-timeline"}'
+    node, gauge = site.node, 'varve_component_degraded{component="bangumi-timeline"}'
     node.settings["bangumi.timeline"] = True
     node.start_streaming()
     site.sql("ALTER TABLE chii_timeline RENAME COLUMN tml_img TO other")
     produce(site, post("late"))
     node.wait_until("the failure", lambda: node.lines("updating the timeline failed", cause="tml_img"))
-    assert node.metrics()[gauge] == 0 and not node.is_ready()
+    assert node.metrics()[gauge] == 1 and node.is_ready()
     site.sql("ALTER TABLE chii_timeline RENAME COLUMN other TO tml_img")
     node.wait_until("the post", lambda: posts(site) == ["late"])
-    node.wait_until("the node to be ready", node.is_ready)
+    node.wait_until("the worker to recover", lambda: node.metrics()[gauge] == 0)
     node.stop()
 
 
