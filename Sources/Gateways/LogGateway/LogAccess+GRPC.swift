@@ -19,10 +19,23 @@ extension LogAccess {
 extension LogAccess.Rights {
   /// Throws unless the caller may perform an operation on a resource.
   func check(_ operation: LogOperation, on resource: LogResource) throws(GRPCStatus) {
+    switch resource {
+    case .cluster: break
+    case .topic(let name), .group(let name), .transactionalID(let name): try checkLengths(of: name)
+    case .position(let consumer, let topic): try checkLengths(of: consumer, topic)
+    }
     guard let denial = denial(of: operation, on: resource) else { return }
     if name == nil, case .lacks = denial.reason {
       throw GRPCStatus(.unauthenticated, "the call needs a token: authorization: Bearer …")
     }
     throw GRPCStatus(.permissionDenied, denial.description)
+  }
+}
+
+/// Refuses names that no topic or consumer can have, before they are hashed, compared or repeated in a message.
+func checkLengths(of names: String...) throws(GRPCStatus) {
+  for name in names where name.utf8.count > TopicName.bytesMaximum {
+    throw GRPCStatus(
+      .invalidArgument, "a name has \(name.utf8.count) bytes; the limit is \(TopicName.bytesMaximum)")
   }
 }

@@ -146,6 +146,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     _ request: Varve_Log_V1_PositionsRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_PositionsResponse {
     let (log, rights) = try authorize(call, .describe, on: .cluster)
+    try checkLengths(of: request.consumer)
     var response = Varve_Log_V1_PositionsResponse()
     let positions = log.consumers.filter { rights.allows(.describe, on: $0.resource) }
     for position in positions where request.consumer.isEmpty || position.name.text == request.consumer {
@@ -188,6 +189,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     _ request: Varve_Log_V1_RemovePositionRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_RemovePositionResponse {
     let (log, rights) = try authorize(call, .append, on: .cluster)
+    try checkLengths(of: request.consumer, request.topic)
     if request.hasPartition && request.topic.isEmpty {
       throw GRPCStatus(.invalidArgument, "a partition requires a topic")
     }

@@ -34,6 +34,8 @@ package final class GRPCNodeService: Service {
     var router = GRPCRouter.Configuration(name: "grpc")
     // The largest batch and its envelope.
     router.limits.receivedMessageBytesMaximum = 64 << 20
+    // A record or a header takes two bytes in a request, and about 200 while it is appended.
+    router.limits.requestElementsMaximum = 250_000
     handler = GRPCRouter(services, router, metrics: metrics, logger: logger)
   }
 

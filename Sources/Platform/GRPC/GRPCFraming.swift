@@ -74,10 +74,14 @@ extension Message {
     return frame
   }
 
-  init(received bytes: ByteBuffer) throws(GRPCStatus) {
+  init(received bytes: ByteBuffer, _ limits: GRPCLimits = GRPCLimits()) throws(GRPCStatus) {
     do throws(ProtobufError) {
-      try self.init(serializedBytes: bytes)
+      try self.init(
+        serializedBytes: bytes, limits: ProtobufDecodingLimits(elements: limits.requestElementsMaximum))
     } catch {
+      if case .tooManyElements = error {
+        throw GRPCStatus(.resourceExhausted, "\(Self.protoMessageName): \(error)")
+      }
       throw GRPCStatus(.internal, "malformed \(Self.protoMessageName): \(error)")
     }
   }
@@ -153,6 +157,8 @@ public enum GRPCCompression: String, CaseIterable, Sendable {
 public struct GRPCLimits: Hashable, Sendable {
   /// Applies to compressed and decompressed messages. 4 MiB is the default of other implementations.
   public var receivedMessageBytesMaximum = 4 << 20
+  /// Limit of the elements of all repeated fields in a request that a server receives.
+  public var requestElementsMaximum = ProtobufDecodingLimits.standard.elements
   public var sentMessageBytesMaximum = Int(Int32.max)
 
   public init() {}

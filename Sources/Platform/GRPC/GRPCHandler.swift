@@ -100,13 +100,16 @@ public final class GRPCCall: Sendable {
   /// The task of the handler is cancelled at the deadline; nil for none.
   public let deadline: MonotonicInstant?
   public let loop: EventLoop
+  let limits: GRPCLimits
   private let stream: any GRPCServerStream
   private let response = LockedValue(ResponseState())
 
   package init(
     path: GRPCPath, metadata: GRPCMetadata, peer: SocketAddress?, deadline: MonotonicInstant?,
-    loop: EventLoop, stream: any GRPCServerStream, connection: HTTPServerConnection? = nil
+    loop: EventLoop, stream: any GRPCServerStream, connection: HTTPServerConnection? = nil,
+    limits: GRPCLimits = GRPCLimits()
   ) {
+    self.limits = limits
     self.path = path
     self.metadata = metadata
     self.peer = peer
@@ -172,7 +175,7 @@ public struct GRPCRequestStream<Request: Message>: AsyncSequence, Sendable {
 
     public mutating func next() async throws(GRPCStatus) -> Request? {
       guard let bytes = try await call.receive() else { return nil }
-      return try Request(received: bytes)
+      return try Request(received: bytes, call.limits)
     }
 
     public mutating func next(
@@ -194,7 +197,7 @@ public struct GRPCRequestStream<Request: Message>: AsyncSequence, Sendable {
     guard try await call.receive() == nil else {
       throw GRPCStatus(.unimplemented, "\(call.path.path) accepts only one request")
     }
-    return try Request(received: bytes)
+    return try Request(received: bytes, call.limits)
   }
 }
 

@@ -85,7 +85,8 @@ final class GRPCServerCall: @unchecked Sendable {
   ) throws(GRPCStatus) -> GRPCCall {
     GRPCCall(
       path: path, metadata: try GRPCMetadata(head.fields), peer: peer, deadline: try deadline(),
-      loop: exchange.loop, stream: messages, connection: exchange.connection)
+      loop: exchange.loop, stream: messages, connection: exchange.connection,
+      limits: core.configuration.limits)
   }
 
   private func deadline() throws(GRPCStatus) -> MonotonicInstant? {

@@ -365,6 +365,8 @@ import Testing
       #expect(await append { $0.durability = .UNRECOGNIZED(9) } == .invalidArgument)
       #expect(await append { $0.producer.epoch = 1 << 20 } == .invalidArgument)
       #expect(await append { $0.producer.id = -1 } == .invalidArgument)
+      #expect(await append { $0.expectedNext = -1 } == .invalidArgument)
+      #expect(await append { $0.topic = String(repeating: "\u{301}", count: 1 << 20) } == .invalidArgument)
       #expect(
         await append { $0.records[0].value = ByteBuffer([UInt8](repeating: 0, count: 2 << 20)) }
           == .invalidArgument)
