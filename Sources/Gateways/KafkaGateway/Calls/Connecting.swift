@@ -50,7 +50,9 @@ extension KafkaBroker {
     var lifetime: Int64 = 0
     if case .succeeded(let rights, let expires) = next {
       session.authentication.expires = expires
-      if let expires { lifetime = max(1, expires * 1000 - time.wall.milliseconds) }
+      if let expires {
+        lifetime = max(1, Int64(clamping: Int128(expires) * 1000 - Int128(time.wall.milliseconds)))
+      }
       session.authentication.rights = rights
       session.authentication.user = rights.name
       session.authentication.isComplete = rights.allows(.describe, on: .cluster)

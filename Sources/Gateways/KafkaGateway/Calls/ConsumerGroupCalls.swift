@@ -15,11 +15,8 @@ extension KafkaBroker {
       await context.rights.claim(.group(request.groupID))
       return try await groups.heartbeat(
         request, clientID: context.session.clientID, clientHost: context.session.host
-      ) { pattern in
-        Set(
-          log.topics.map(\.name.text).filter {
-            pattern.matches($0) && allows(.topic($0), context)
-          })
+      ) { pattern throws(CallFailure) in
+        try pattern.matches(in: log.topics.map(\.name.text).filter { allows(.topic($0), context) })
       }
     } catch {
       return ConsumerGroupHeartbeatResponse {

@@ -111,27 +111,21 @@ extension KafkaBroker {
       ?? groups.validateCommit(
         request.groupID, memberID: request.memberID, instanceID: request.groupInstanceID,
         generation: request.generationID, requested)
-    let now = time.wall.milliseconds
     var commits: [GroupCoordinator.Commit] = []
     var errors: [TopicPartition: KafkaError] = [:]
     for topic in request.topics {
       let found = self.topic(topic.name, context)
       for partition in topic.partitions {
         let key = TopicPartition(topic: topic.name, partition: partition.partition)
-        if refused != .none {
-          errors[key] = refused
-        } else if case .failure(let failure) = self.partition(partition.partition, of: found) {
-          errors[key] = failure.error
-        } else if partition.committedMetadata?.utf8.count ?? 0 > GroupCoordinator.metadataBytesMaximum {
-          errors[key] = .offsetMetadataTooLarge
-        } else {
-          let value = OffsetCommitValue {
-            $0.offset = partition.committedOffset
-            $0.leaderEpoch = partition.committedLeaderEpoch
-            $0.metadata = partition.committedMetadata ?? ""
-            $0.commitTimestamp = now
-          }
-          commits.append(GroupCoordinator.Commit(partition: key, value: value))
+        do throws(CallFailure) {
+          if refused != .none { throw CallFailure(refused) }
+          commits.append(
+            try offsetCommit(
+              partition.committedOffset, epoch: partition.committedLeaderEpoch,
+              metadata: partition.committedMetadata,
+              in: partition.partition, of: found))
+        } catch {
+          errors[key] = error.error
         }
       }
     }
@@ -151,6 +145,26 @@ extension KafkaBroker {
         }
       }
     }
+  }
+
+  /// Checks an offset that a client commits.
+  func offsetCommit(
+    _ offset: Int64, epoch: Int32, metadata: String?, in index: Int32, of found: Result<Topic, CallFailure>
+  ) throws(CallFailure) -> GroupCoordinator.Commit {
+    let topic = try found.get()
+    _ = try partition(index, of: found).get()
+    if metadata?.utf8.count ?? 0 > GroupCoordinator.metadataBytesMaximum {
+      throw CallFailure(.offsetMetadataTooLarge)
+    }
+    let value = OffsetCommitValue {
+      $0.offset = offset
+      $0.leaderEpoch = epoch
+      $0.metadata = metadata ?? ""
+      $0.commitTimestamp = time.wall.milliseconds
+      $0.topicID = topic.id
+    }
+    return GroupCoordinator.Commit(
+      partition: TopicPartition(topic: topic.name.text, partition: index), value: value)
   }
 
   func fetchOffsets(_ request: OffsetFetchRequest, _ context: CallContext) -> OffsetFetchResponse {
@@ -213,7 +227,8 @@ extension KafkaBroker {
   private func offsets(
     of group: String, _ requested: [(String, [Int32])]?, isStable: Bool, _ context: CallContext
   ) -> [OffsetFetchResponse.Group.Topic] {
-    let committed = groups.offsets(of: group)
+    // With the offset of a deleted topic, a consumer would skip the first records of a new one with the same name.
+    let committed = groups.offsets(of: group).filter { $1.topicID.map { log.topic(id: $0) != nil } ?? true }
     let unstable = isStable ? groups.unstableOffsets(of: group) : []
     let all = Dictionary(grouping: committed.keys, by: \.topic).mapValues { $0.map(\.partition).sorted() }
     let listed =

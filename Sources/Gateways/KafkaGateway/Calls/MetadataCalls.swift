@@ -9,7 +9,8 @@ extension KafkaBroker {
     var topics: [MetadataResponse.Topic] = []
     // Without names all topics are meant: an empty list in version 0, null later.
     if let named = request.topics, !(named.isEmpty && context.version == 0) {
-      for topic in named { topics.append(await describe(topic, request, context)) }
+      var createdPartitions = 0
+      for topic in named { topics.append(await describe(topic, request, &createdPartitions, context)) }
     } else {
       for topic in log.topics where allows(.topic(topic.name.text), context) {
         topics.append(describe(topic, request, context))
@@ -32,8 +33,12 @@ extension KafkaBroker {
     }
   }
 
+  /// A request creates no further topics after this many partitions, each of which takes several syncs.
+  private static let createdPartitionsMaximum = 100
+
   private func describe(
-    _ named: MetadataRequest.Topic, _ request: MetadataRequest, _ context: CallContext
+    _ named: MetadataRequest.Topic, _ request: MetadataRequest, _ createdPartitions: inout Int,
+    _ context: CallContext
   ) async -> MetadataResponse.Topic {
     // Java's client sends an empty name with an id.
     let name = named.topicID == .zero ? named.name ?? "" : ""
@@ -43,8 +48,15 @@ extension KafkaBroker {
       configuration.createsTopics
     {
       // As Kafka does it: a producer would otherwise wait in vain for the topic.
-      let isAllowed = context.rights.allows(.append, on: .topic(name))
-      found = isAllowed ? await createTopic(name) : .failure(CallFailure(.topicAuthorizationFailed))
+      if !context.rights.allows(.append, on: .topic(name)) {
+        found = .failure(CallFailure(.topicAuthorizationFailed))
+      } else if createdPartitions >= Self.createdPartitionsMaximum {
+        // Kafka responds like this while it creates a topic, so clients repeat the request.
+        found = .failure(CallFailure(.leaderNotAvailable))
+      } else {
+        found = await createTopic(name)
+        createdPartitions += newTopicSettings.partitions
+      }
     }
     switch found {
     case .success(let topic): return describe(topic, request, context)

@@ -86,8 +86,7 @@ extension KafkaBroker {
 
   /// The error for a group that the client may not use, or that is unavailable.
   func refusal(_ group: String, _ context: CallContext) -> KafkaError? {
-    // Longer ones cannot be keys of Kafka's records.
-    if group.isEmpty || group.utf8.count > Int16.max { return .invalidGroupID }
+    if group.isEmpty { return .invalidGroupID }
     return loggedDenial(.group(group), context) ?? groups.failure.map { _ in .coordinatorNotAvailable }
   }
 

@@ -43,7 +43,7 @@ extension KafkaBroker {
     if let failure = denial(.topic(requested.name), context) { throw failure }
     do throws(LogError) {
       let name = try TopicName(requested.name)
-      if log.topics.contains(where: { $0.name == name }) { throw .topicExists(name) }
+      if log.hasTopic(name) { throw .topicExists(name) }
     } catch {
       throw CallFailure(error)
     }

@@ -116,22 +116,24 @@ extension KafkaBroker {
         request.groupID, memberID: request.memberID, instanceID: request.groupInstanceID,
         generation: request.generationID, partitions)
     }
+    var refused: [TopicPartition: KafkaError] = [:]
     if error == .none {
-      let now = time.wall.milliseconds
-      let commits = request.topics.flatMap { topic in
-        topic.partitions.map { partition in
-          let value = OffsetCommitValue {
-            $0.offset = partition.committedOffset
-            $0.leaderEpoch = partition.committedLeaderEpoch
-            $0.metadata = partition.committedMetadata ?? ""
-            $0.commitTimestamp = now
+      var commits: [GroupCoordinator.Commit] = []
+      for topic in request.topics {
+        let found = self.topic(topic.name, context)
+        for partition in topic.partitions {
+          do throws(CallFailure) {
+            commits.append(
+              try offsetCommit(
+                partition.committedOffset, epoch: partition.committedLeaderEpoch,
+                metadata: partition.committedMetadata,
+                in: partition.partition, of: found))
+          } catch {
+            refused[TopicPartition(topic: topic.name, partition: partition.partition)] = error.error
           }
-          return GroupCoordinator.Commit(
-            partition: TopicPartition(topic: topic.name, partition: partition.partition), value: value)
         }
       }
-      let tooLong = commits.contains { $0.value.metadata.utf8.count > GroupCoordinator.metadataBytesMaximum }
-      error = tooLong ? .offsetMetadataTooLarge : await commit(commits, request)
+      error = await commit(commits, request)
       if error == .none && !commits.isEmpty { await context.rights.claim(.group(request.groupID)) }
     }
     return TxnOffsetCommitResponse {
@@ -141,7 +143,8 @@ extension KafkaBroker {
           $0.partitions = topic.partitions.map { partition in
             TxnOffsetCommitResponse.Topic.Partition {
               $0.partition = partition.partition
-              $0.errorCode = error
+              $0.errorCode =
+                refused[TopicPartition(topic: topic.name, partition: partition.partition)] ?? error
             }
           }
         }
@@ -181,12 +184,13 @@ extension KafkaBroker {
     }
     let now = time.wall.milliseconds
     let names = Set(ProducerTransaction.Status.allCases.map(\.name))
+    let (states, producers) = (Set(request.stateFilters), Set(request.producerIDFilters))
     return ListTransactionsResponse {
       $0.unknownStateFilters = request.stateFilters.filter { !names.contains($0) }
       $0.transactions = transactions.descriptions().filter { transaction in
         allows(.transactionalID(transaction.id), context)
-          && (request.stateFilters.isEmpty || request.stateFilters.contains(transaction.status.name))
-          && (request.producerIDFilters.isEmpty || request.producerIDFilters.contains(transaction.producerID))
+          && (states.isEmpty || states.contains(transaction.status.name))
+          && (producers.isEmpty || producers.contains(transaction.producerID))
           && (request.durationFilter < 0
             || transaction.startedAt >= 0 && now - transaction.startedAt >= request.durationFilter)
       }.map { transaction in

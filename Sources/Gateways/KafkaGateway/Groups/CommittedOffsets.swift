@@ -14,6 +14,8 @@ struct CommittedOffsets: Sendable {
     let offset: Int64
     let leaderEpoch: Int32
     let metadata: String
+    /// Nil for offsets that an earlier version has stored.
+    let topicID: UUID?
     /// In milliseconds since 1970.
     let committedAt: Int64
     /// The offset of the commit's record. Of two commits, the one stored later holds.
@@ -23,6 +25,7 @@ struct CommittedOffsets: Sendable {
       offset = value.offset
       leaderEpoch = value.leaderEpoch
       metadata = value.metadata
+      topicID = value.topicID
       committedAt = value.commitTimestamp
       self.position = position
     }

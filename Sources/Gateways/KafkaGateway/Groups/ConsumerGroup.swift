@@ -14,6 +14,8 @@ struct ConsumerGroup: Sendable {
     /// For members that wait for partitions of others.
     var waitingHeartbeatInterval = Duration.milliseconds(200)
     var membersMaximum = 10_000
+    /// Limit of the topics of all members together, which every heartbeat looks at.
+    var subscriptionsMaximum = 250_000
   }
 
   struct Member: Sendable {
@@ -44,6 +46,7 @@ struct ConsumerGroup: Sendable {
     var isAway = false
 
     var subscription: Set<String> { topics.union(matchedTopics) }
+    var subscriptionCount: Int { topics.count + matchedTopics.count }
   }
 
   /// Finds a topic by its name; nil if there is none.
@@ -104,7 +107,8 @@ struct ConsumerGroup: Sendable {
   ///   - matchingTopics: returns the topics that match a pattern and that the member may read.
   mutating func heartbeat(
     _ request: ConsumerGroupHeartbeatRequest, clientID: String, clientHost: String, newID: String,
-    now: MonotonicInstant, topics lookup: TopicLookup, matchingTopics: (TopicPattern) -> Set<String>
+    now: MonotonicInstant, topics lookup: TopicLookup,
+    matchingTopics: (TopicPattern) throws(CallFailure) -> Set<String>
   ) throws(CallFailure) -> ConsumerGroupHeartbeatResponse {
     if request.memberEpoch < 0 { return try leave(request, now: now, lookup) }
     var member = try findMember(request, newID: newID, now: now)
@@ -197,7 +201,7 @@ struct ConsumerGroup: Sendable {
   /// Takes over the fields that the client has sent, which are those that have changed.
   private func update(
     _ member: inout Member, _ request: ConsumerGroupHeartbeatRequest,
-    _ matchingTopics: (TopicPattern) -> Set<String>
+    _ matchingTopics: (TopicPattern) throws(CallFailure) -> Set<String>
   ) throws(CallFailure) {
     if request.memberEpoch == 0 {
       let hasSubscription = request.subscribedTopicNames != nil || request.subscribedTopicRegex != nil
@@ -222,7 +226,15 @@ struct ConsumerGroup: Sendable {
     if let text = request.subscribedTopicRegex, text != member.pattern?.text ?? "" {
       member.pattern = text.isEmpty ? nil : try TopicPattern(text)
     }
-    member.matchedTopics = member.pattern.map(matchingTopics) ?? []
+    member.matchedTopics = try member.pattern.map(matchingTopics) ?? []
+    let known = members[member.id]?.subscriptionCount ?? 0
+    guard member.subscriptionCount > known else { return }
+    let others = members.values.reduce(-known) { $0 + $1.subscriptionCount }
+    if others + member.subscriptionCount > limits.subscriptionsMaximum {
+      throw CallFailure(
+        .groupMaximumSizeReached,
+        "the members have more than \(limits.subscriptionsMaximum) subscriptions together")
+    }
   }
 
   // MARK: Leaving
@@ -276,7 +288,7 @@ struct ConsumerGroup: Sendable {
 
   /// Begins an epoch with new targets.
   private mutating func beginEpoch(_ lookup: TopicLookup) {
-    epoch += 1
+    epoch = epoch == .max ? 1 : epoch + 1
     changes.hasNewEpoch = true
     topics = [:]
     for name in members.values.reduce(into: Set<String>(), { $0.formUnion($1.subscription) }) {

@@ -10,7 +10,7 @@ extension GroupCoordinator {
   /// - Parameter matchingTopics: returns the topics that match a pattern and that the member may read.
   func heartbeat(
     _ request: ConsumerGroupHeartbeatRequest, clientID: String, clientHost: String,
-    matchingTopics: (TopicPattern) -> Set<String>
+    matchingTopics: (TopicPattern) throws(CallFailure) -> Set<String>
   ) async throws(CallFailure) -> ConsumerGroupHeartbeatResponse {
     var random = SystemRandomNumberGenerator()
     let newID = UUID(version4: &random).text()

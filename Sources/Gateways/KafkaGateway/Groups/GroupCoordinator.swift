@@ -111,7 +111,7 @@ final class GroupCoordinator: Sendable {
 
   // MARK: Members
 
-  /// Limit of the characters of a client's name in the ids of its members.
+  /// Limit of the Unicode scalars of a client's name in the ids of its members.
   private static let namePrefixMaximum = 255
 
   /// Joins a group. The result comes once its members are known.
@@ -122,7 +122,7 @@ final class GroupCoordinator: Sendable {
     _ completion: @escaping @Sendable (JoinGroupResponse) -> Void
   ) -> ClassicGroup.Ticket {
     var random = SystemRandomNumberGenerator()
-    let name = (request.instanceID ?? request.clientID).prefix(Self.namePrefixMaximum)
+    let name = String((request.instanceID ?? request.clientID).unicodeScalars.prefix(Self.namePrefixMaximum))
     let newID = "\(name)-\(UUID(version4: &random))"
     let now = time.monotonic
     return change(id) { group, state in

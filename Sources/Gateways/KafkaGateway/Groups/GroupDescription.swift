@@ -1,5 +1,6 @@
 import Core
 import KafkaProtocol
+import Log
 
 extension ClassicGroup {
   /// The topics to which members subscribe; nil if the members are no consumers, or their subscription is unreadable.
@@ -18,7 +19,10 @@ extension ClassicGroup {
       let metadata = protocols.first(where: { $0.name == protocolName })?.metadata
     else { return nil }
     do throws(MessageCodingError) {
-      return try ConsumerProtocolSubscription(decoding: metadata).map { Set($0.topics) }
+      // The limits of requests do not reach into this field, and hashing long names can be slow.
+      return try ConsumerProtocolSubscription(decoding: metadata).map { subscription in
+        Set(subscription.topics.filter { $0.utf8.count <= TopicName.bytesMaximum })
+      }
     } catch {
       return nil
     }

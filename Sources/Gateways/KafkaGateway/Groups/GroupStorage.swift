@@ -8,8 +8,8 @@ import Runtime
 struct GroupStorage: Sendable {
   static let topicName = "__consumer_offsets"
 
-  /// The versions that are written. Kafka 2.1 and later read them.
-  private static let offsetVersion: Int16 = 3
+  /// The versions that are written. Offsets have the ID of their topic from version 4 on.
+  private static let offsetVersion: Int16 = 4
   private static let groupVersion: Int16 = 3
   private static let offsetKeyVersion: Int16 = 1
   private static let groupKeyVersion: Int16 = 2

@@ -122,14 +122,14 @@ struct ProducerTransaction: Sendable {
     updatedAt = now
   }
 
-  func hasTimedOut(now: Int64) -> Bool { status == .ongoing && startedAt + Int64(timeoutMs) < now }
+  func hasTimedOut(now: Int64) -> Bool { status == .ongoing && startedAt < now - Int64(timeoutMs) }
 
   /// Time after which an unused transactional id is forgotten: 7 days.
   private static let retentionMs: Int64 = 7 * 86_400_000
 
   func hasExpired(now: Int64) -> Bool {
     switch status {
-    case .empty, .completeCommit, .completeAbort: updatedAt + Self.retentionMs < now
+    case .empty, .completeCommit, .completeAbort: updatedAt < now - Self.retentionMs
     case .ongoing, .prepareCommit, .prepareAbort: false
     }
   }
@@ -157,9 +157,11 @@ struct ProducerTransaction: Sendable {
     }
   }
 
-  /// Nil for a state that this version does not know.
+  /// Nil for a state that this version does not know, or that no coordinator can have written.
   init?(id: String, _ stored: TransactionLogValue) {
-    guard let status = Status(rawValue: stored.status) else { return nil }
+    guard let status = Status(rawValue: stored.status), stored.producerID >= 0, stored.producerEpoch >= 0,
+      (stored.partitions ?? []).allSatisfy({ $0.partitionIDs.allSatisfy { $0 >= 0 } })
+    else { return nil }
     self.id = id
     self.status = status
     producerID = stored.producerID

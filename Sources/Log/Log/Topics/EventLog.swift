@@ -43,7 +43,9 @@ public final class EventLog: Sendable {
 
   struct State {
     var catalogue: EventLogCatalogue
-    var topics: [TopicName: Topic] = [:]
+    var topics: [TopicName: Topic] = [:] { didSet { namesByID = nil } }
+    /// An index of `topics`, which the first lookup after a change builds.
+    var namesByID: [UUID: TopicName]?
     var isClosed = false
   }
 
@@ -143,6 +145,8 @@ public final class EventLog: Sendable {
     state.withLock { $0.topics.values.sorted { $0.name < $1.name } }
   }
 
+  public func hasTopic(_ name: TopicName) -> Bool { state.withLock { $0.topics[name] != nil } }
+
   public func topic(_ name: TopicName) throws(LogError) -> Topic {
     try state.withLock { state throws(LogError) in
       if state.isClosed { throw .closed }
@@ -164,7 +168,11 @@ public final class EventLog: Sendable {
 
   /// The topic with an id; nil if it does not exist.
   public func topic(id: UUID) -> Topic? {
-    state.withLock { state in state.topics.values.first { $0.id == id } }
+    state.withLock { state in
+      let names = state.namesByID ?? Dictionary(state.topics.map { ($1.id, $0) }) { first, _ in first }
+      state.namesByID = names
+      return names[id].flatMap { state.topics[$0] }
+    }
   }
 
   /// The settings that new topics of users start from.

@@ -28,7 +28,8 @@ private struct ConsumerGroupFixture {
     defer { store() }
     return try group.heartbeat(
       request, clientID: "client", clientHost: "/127.0.0.1", newID: "m\(nextID)", now: now,
-      topics: { topics[$0] }, matchingTopics: { pattern in Set(topics.keys.filter { pattern.matches($0) }) })
+      topics: { topics[$0] },
+      matchingTopics: { pattern throws(CallFailure) in try pattern.matches(in: topics.keys) })
   }
 
   mutating func expire() {
@@ -267,9 +268,38 @@ private struct Client {
       ("\\d{2}\\.x", "12.x", true), ("[^a]*", "bcd", true), ("a\\(", "a(", true),
     ]
     for (pattern, name, matches) in cases {
-      #expect(try TopicPattern(pattern).matches(name) == matches, "\(pattern)")
+      #expect(try TopicPattern(pattern).matches(in: [name]).contains(name) == matches, "\(pattern)")
     }
+  }
+
+  @Test func theEffortOfAPatternIsLimitedForAllNamesTogether() throws {
     // It would take years without a limit.
-    #expect(try !TopicPattern("(a*)*b").matches(String(repeating: "a", count: 249)))
+    let exponential = try TopicPattern("(a*)*[bc]")
+    #expect(throws: CallFailure.self) { try exponential.matches(in: [String(repeating: "a", count: 249)]) }
+    let names = (0..<2000).map { String(repeating: "a", count: 14) + "\($0)" }
+    #expect(try exponential.matches(in: names.prefix(3) + ["aab"]) == ["aab"])
+    #expect(throws: CallFailure.self) { try exponential.matches(in: names) }
+    #expect(try TopicPattern(".*a.*1.*99").matches(in: names).count == 11)
+  }
+
+  @Test func subscriptionsOfAllMembersAreLimited() throws {
+    var limits = ConsumerGroup.Limits()
+    limits.subscriptionsMaximum = 3
+    // The next epoch is beyond the largest.
+    var group = ConsumerGroup(id: "g", epoch: .max, [], limits: limits)
+    func join(_ id: String, _ topics: [String]) throws(CallFailure) -> Int32 {
+      let request = ConsumerGroupHeartbeatRequest {
+        ($0.memberID, $0.memberEpoch, $0.rebalanceTimeoutMs) = (id, 0, 1000)
+        $0.subscribedTopicNames = topics
+      }
+      return try group.heartbeat(
+        request, clientID: "", clientHost: "", newID: id, now: MonotonicInstant(nanoseconds: 0),
+        topics: { _ in nil },
+        matchingTopics: { _ in [] }
+      ).memberEpoch
+    }
+    #expect(try join("a", ["x", "y"]) == 1)
+    #expect(throws: CallFailure.self) { try join("b", ["x", "y"]) }
+    #expect(try join("a", ["x", "y", "z"]) == 2)
   }
 }

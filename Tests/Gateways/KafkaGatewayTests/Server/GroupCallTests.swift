@@ -2,6 +2,7 @@ import Core
 import KafkaProtocol
 import KafkaTestKit
 import Log
+import TestKit
 import Testing
 
 /// Calls of consumer groups beyond those that the group's state machine answers.
@@ -32,12 +33,30 @@ import Testing
         #expect(unnamed.errorCode == .invalidGroupID)
         let short = JoinGroupRequest(group: "g") { $0.sessionTimeoutMs = 1000 }
         #expect(try await client.call(short, 5).errorCode == .invalidSessionTimeout)
-        // Its key could not be stored.
-        let long = String(repeating: "g", count: 40_000)
-        #expect(try await client.call(JoinGroupRequest(group: long), 6).errorCode == .invalidGroupID)
-        #expect(error(try await client.call(commit(long), 8)) == .invalidGroupID)
-        #expect(try await client.call(ListGroupsRequest(), 0).groups.isEmpty)
       }
+      // Every offset of a group is stored with its name.
+      let long = JoinGroupRequest(group: String(repeating: "g", count: 2049))
+      await #expect(throws: (any Error).self) { try await node.connect { try await $0.call(long, 6) } }
+      #expect(node.lines.contains { $0.contains("the length of group_id is 2049") })
+      #expect(try await node.connect { try await $0.call(ListGroupsRequest(), 0) }.groups.isEmpty)
+    }
+  }
+
+  @Test func offsetsEndWithTheirTopic() async throws {
+    let fetch = OffsetFetchRequest { $0.groupID = "g" }
+    let folder = try TemporaryFolder()
+    try await KafkaNode.with(in: folder) { node in
+      for name in ["kept", "t"] {
+        try await node.createTopic(name)
+        #expect(try await node.connect { error(try await $0.call(commit("g", name), 7)) } == KafkaError.none)
+      }
+      try await node.log.deleteTopic(TopicName("t"))
+      try await node.createTopic("t")
+      #expect(try await node.connect { try await $0.call(fetch, 5) }.topics.map(\.name) == ["kept"])
+    }
+    try await KafkaNode.with(in: folder) { node in
+      let response = try await node.connect { try await $0.call(fetch, 5) }
+      #expect(response.topics.map(\.name) == ["kept"])
     }
   }
 
