@@ -39,6 +39,8 @@ private func checkRecords(_ batch: RecordBatch) {
     law(batch.header.attributes.compressionCode == 0 || payload.count <= limit, "the limit was not kept")
     let records = try read(batch.header, payload)
     law(records.count == Int(batch.header.recordCount), "the count was not kept")
+    var cursor = try RecordCursor(batch)
+    for record in records { law(try cursor.next() == record, "the cursor has read another record") }
     if batch.header.attributes.isLogAppendTime { return }
     let again = try read(batch.header, write(records, batch.header))
     law(again == records, "written again, the records are others")

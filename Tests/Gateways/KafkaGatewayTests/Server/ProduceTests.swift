@@ -12,6 +12,13 @@ import Testing
     encodedBatch(values.map { Record(value: ByteBuffer($0)) }, change)
   }
 
+  /// A compressed batch with one value.
+  private func zeros(_ count: Int) throws -> ByteBuffer {
+    var value = ByteBuffer()
+    value.append(repeating: 0, count: count)
+    return try RecordBatch(validating: encodedBatch([Record(value: value)])).compressed(.zstd).bytes
+  }
+
   // MARK: Acknowledgements
 
   @Test func appendsWithoutAcknowledgementHaveNoResponse() async throws {
@@ -79,6 +86,13 @@ import Testing
       ("no record", encodedBatch([]), .invalidRecord),
       ("a control batch", batch("a") { $0.attributes.isControl = true }, .invalidRecord),
       ("an unknown compression", batch("a") { $0.attributes.rawValue |= 5 }, .invalidRecord),
+      ("the largest offset delta", batch("a") { $0.lastOffsetDelta = .max }, .invalidRecord),
+      ("records that are not gzip", batch("a") { $0.attributes.compression = .gzip }, .invalidRecord),
+      (
+        "a producer without a sequence", batch("a") { ($0.producerID, $0.producerEpoch) = (7, 0) },
+        .invalidRecord
+      ),
+      ("17 MiB after decompression", try zeros(17 << 20), .messageTooLarge),
     ]
     try await KafkaNode.with { node in
       try await node.createTopic("t")
@@ -91,6 +105,19 @@ import Testing
         #expect(try await client.call(ProduceRequest("t", valid), 9).result.baseOffset == 0)
       }
       #expect(try node.values("t") == ["a", "b"])
+    }
+  }
+
+  @Test func aRequestIsOnlyDecompressedUpToALimit() async throws {
+    try await KafkaNode.with { node in
+      try await node.createTopic("t")
+      var repeated = ProduceRequest("t", try zeros(15 << 20))
+      repeated.topics[0].partitions = Array(repeating: repeated.topics[0].partitions[0], count: 7)
+      let request = repeated
+      let errors = try await node.connect {
+        try await $0.call(request, 9).topics[0].partitions.map(\.errorCode)
+      }
+      #expect(errors == Array(repeating: KafkaError.none, count: 5) + [.requestTimedOut, .requestTimedOut])
     }
   }
 

@@ -1,0 +1,145 @@
+"""Requests to the Kafka port and the log's gRPC service that must neither damage a topic nor take the node's memory."""
+
+import os
+import socket
+import struct
+from contextlib import closing, suppress
+from pathlib import Path
+
+import grpc
+import pytest
+
+from ..harness import PATIENCE, Node, free_port
+from .sweep_grpc import Log
+from .sweep_kafka import CALLS, GZIP, TOPIC_RESOURCE, Coder, Kafka
+
+INVALID_RECORD = 87
+
+
+class Client(Kafka):
+    """Sends requests for the topic `t`."""
+
+    VALUES = {
+        **dict.fromkeys(["name", "resource_name"], "t"),
+        **dict.fromkeys(["timeout_ms", "max_bytes", "partition_max_bytes"], 60_000),
+        **dict.fromkeys(["assignments", "configs"], []),
+        **dict.fromkeys(["transactional_id", "configuration_keys"], None),
+        "topic_names": ["t"],
+        "resource_type": TOPIC_RESOURCE,
+        "group_id": "g",
+        "acks": 1,
+    }
+
+    def filled(self, name, version, **values):
+        return Coder(CALLS[name], version).fill(CALLS[name].request, self.VALUES | values)
+
+    def ask(self, name, version, **values):
+        return self.call(name, version, self.VALUES | values)
+
+    def produce(self, value=b"v", form=None, **header):
+        """Returns the error codes."""
+        batch = self.batch(form) | header
+        batch[form or "plain"][0]["value"] = value
+        return self.exchange("Produce", 3, self.filled("Produce", 3, records=batch), PATIENCE)[1]
+
+    def fetch(self, offset, **values):
+        return self.ask("Fetch", 4, fetch_offset=offset, **values)["topics"][0]["partitions"][0]["records"]
+
+
+@pytest.fixture
+def node(folder):
+    ports = {name: free_port() for name in ("kafka", "grpc")}
+    settings = {f"{name}.listen": f"127.0.0.1:{port}" for name, port in ports.items()}
+    with Node(folder, settings | {"access.anonymous": "manage", "event_log.maintenance_interval": "1s"}) as node:
+        node.ports = ports
+        yield node.start()
+
+
+@pytest.fixture
+def client(node):
+    with closing(Client(node.ports["kafka"], all_versions=False)) as client:
+        client.ask("CreateTopics", 2)
+        yield client
+
+
+def test_a_segment_with_the_earliest_timestamp_is_rolled_after_a_restart(node, client):
+    assert not client.produce(timestamp=-(2**63) + 1)
+    node.stop()
+    node.start()
+    node.wait_until("the next segment", lambda: list(node.data.glob("log/t-0/*1.log")))
+    node.stop()
+    node.run("log", "verify")
+
+
+@pytest.mark.parametrize(
+    "defect",
+    [{"attributes": GZIP}, {"form": "compressed", "count": 2**31 - 1}, {"form": "compressed", "count": 2}],
+    ids=["not gzip", "the largest count", "a false count"],
+)
+def test_records_after_an_unreadable_batch_are_kept(node, client, defect):
+    assert client.produce(**defect) == [INVALID_RECORD]
+    assert not client.produce(b"acknowledged")
+    client.close()
+    node.kill()
+    node.start()
+    assert b"acknowledged" in client.fetch(0)
+    node.stop()
+    node.run("log", "verify")
+
+
+def test_any_timestamps_of_an_append_are_read_back(node, client):
+    times = [1, -(2**63), 2**63 - 1]
+    with closing(Log(node.ports["grpc"])) as log:
+        log.call("Append", topic="t", records=[{"value": b"v", "timestamp_ms": time} for time in times])
+        assert [record.timestamp_ms for record in log.call("Read", topic="t").records] == times
+
+
+@pytest.mark.parametrize(
+    "fields, code",
+    [({"records": [{}], "expected_next": -1}, "INVALID_ARGUMENT"), ({"records": [{}] * 250_001}, "RESOURCE_EXHAUSTED")],
+    ids=["a negative offset", "too many records"],
+)
+def test_an_append_out_of_range_is_refused(node, client, fields, code):
+    with closing(Log(node.ports["grpc"])) as log, pytest.raises(grpc.RpcError) as refusal:
+        log.call("Append", topic="t", **fields)
+    assert refusal.value.code().name == code
+
+
+def test_a_repeated_name_gets_one_response(client):
+    for name, version, field in [("Metadata", 1, "topics"), ("DescribeConfigs", 1, "resources"), ("OffsetCommit", 2, "topics")]:
+        request = client.filled(name, version)
+        request[field] *= 100
+        response, errors = client.exchange(name, version, request, PATIENCE)
+        assert (len(response[field]), errors) == (1, []), name
+
+
+def test_an_idle_consumer_keeps_nothing_of_a_deleted_topic(node, client):
+    for _ in range(5):
+        assert not client.produce(b"old")
+    assert b"old" in client.fetch(0, max_bytes=1)
+    client.ask("DeleteTopics", 1)
+    for descriptor in Path(f"/proc/{node.process.pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            assert not os.readlink(descriptor).endswith(".log (deleted)")
+    client.ask("CreateTopics", 2)
+    for _ in range(5):
+        assert not client.produce(b"new")
+    assert b"new" in client.fetch(1, max_bytes=1)
+
+
+def test_answered_requests_are_freed_while_others_wait(node, client):
+    def resident_bytes():
+        return int(Path(f"/proc/{node.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+    # Each request waits a moment for records, so that the next ones are read meanwhile. Bytes after a message are ignored.
+    message = client.frame("Fetch", 4, client.filled("Fetch", 4, min_bytes=1, max_wait_ms=5))[4:] + bytes(500_000)
+    frame, before = struct.pack(">i", len(message)) + message, resident_bytes()
+    with socket.create_connection(("127.0.0.1", node.ports["kafka"]), PATIENCE) as connection:
+        connection.sendall(frame * 32)
+        with connection.makefile("rb") as responses:
+            growth = 0
+            for _ in range(600):
+                connection.sendall(frame)
+                responses.read(struct.unpack(">i", responses.read(4))[0])
+                growth = max(growth, resident_bytes() - before)
+    assert growth < 150_000_000
