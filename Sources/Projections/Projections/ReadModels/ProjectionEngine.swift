@@ -88,7 +88,7 @@ public final class ProjectionEngine: Sendable {
     let service = await domain.start(
       OpenTables(engine: self, model: tables, source: source, followsOwnLog: isOwnLog), appendingTo: appenders
     )
-    register(service)
+    await register(service)
     return service
   }
 
@@ -102,13 +102,14 @@ public final class ProjectionEngine: Sendable {
     let tables = try await openTables(of: projection, from: events)
     let service = await projection.start(
       OpenTables(engine: self, model: tables, source: events, followsOwnLog: source == nil))
-    register(service)
+    await register(service)
     return service
   }
 
-  private func register(_ service: any RunningProjection) {
+  private func register(_ service: any RunningProjection) async {
     running.withLock { $0.append(service) }
     recordAppliedRanges(of: service)
+    await snapshotGaps(of: service)
     keepSnapshots(of: service)
   }
 

@@ -193,6 +193,26 @@ extension ProjectionEngine {
     for name in gone { try await log.removeConsumer(name) }
   }
 
+  /// Takes a snapshot if the log has a gap that none contains. The tables are then the only copy of the removed events'
+  /// effects, and the rebuild after a power failure would lose them.
+  func snapshotGaps(of service: any RunningProjection) async {
+    guard service.followsOwnLog, configuration.readModels.snapshotStore != nil else { return }
+    let name = LoggingValue.string(service.name.text)
+    do {
+      for partition in service.tables.partitions {
+        guard let end = try await LocalEventSource(log).history(of: partition)?.gaps.last?.upperBound else { continue }
+        let isContained = log.consumers.contains {
+          $0.partition == partition && $0.position >= end && Snapshot.isConsumer($0.name, of: service.name)
+        }
+        if isContained { continue }
+        let snapshot = try await takeSnapshot(of: service.name)
+        logger.info("snapshot taken after a repair", ["projection": name, "file": .string(snapshot.fileName)])
+      }
+    } catch {
+      logger.error("taking snapshot failed", ["projection": name, "cause": .error(error)])
+    }
+  }
+
   /// Takes snapshots of a projection according to the policy, until the projection is closed.
   func keepSnapshots(of service: any RunningProjection) {
     if configuration.readModels.snapshotStore == nil { return }

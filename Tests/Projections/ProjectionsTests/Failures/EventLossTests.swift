@@ -124,11 +124,20 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
     }
   }
 
+  @Test func snapshotPreservesTheEffectsOfGap() async throws {
+    let fixture = try EngineFixture()
+    try await fixture.openAccounts("a", "b", "c")
+    try fixture.removeSecondBatch()
+    for _ in 0..<2 { #expect(try await fixture.accountNames() == ["a", "b", "c"]) }
+    #expect(try fixture.directory.snapshotList(of: "accounts").count == 1)
+    try fixture.change(firstTables) { $0[0] ^= 1 }
+    #expect(try await fixture.accountNames() == ["a", "b", "c"])
+  }
+
   @Test func gapIsAcceptedOnce() async throws {
     let fixture = try EngineFixture()
     try await fixture.openAccounts("a", "b", "c")
     try fixture.removeSecondBatch()
-    #expect(try await fixture.accountNames() == ["a", "b", "c"])
     let loss = EngineError.lost("accounts", .gap(fixture.partition, LogOffset(1)..<LogOffset(2)))
     await #expect(throws: loss) { try await fixture.rebuildTables(.beginning) }
     try fixture.change(firstTables) { $0[0] ^= 1 }
