@@ -4,6 +4,7 @@ public import Core
 import Database
 import Files
 import FilesProtocol
+import Log
 public import Namespace
 public import Observability
 public import Projections
@@ -118,7 +119,14 @@ public final class FileService: Sendable {
     }
     defer { commands.release() }
     do throws(CommandError<FileOperationError>) {
-      return try await namespace.submit(command).reply
+      let accepted = try await namespace.submit(command)
+      // The event is in the log, but the tables could not take it: the caller's next step would not find what it has made.
+      if let reached = namespace.positions.first, reached.next < accepted.position.next,
+        let cause = namespace.refusal
+      {
+        throw CommandError<FileOperationError>.unavailable(cause, isCertain: false)
+      }
+      return accepted.reply
     } catch .refused(let error) {
       throw error
     } catch {

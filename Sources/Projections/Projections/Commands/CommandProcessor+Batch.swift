@@ -247,7 +247,8 @@ extension CommandProcessor {
       logger.error(
         "read model recovery failed",
         ["projection": .string(domain.name.text), "cause": .error(error)])
-      // No command may be decided on outdated tables.
+      // No command may be decided on outdated tables, and the callers of this batch can see why they lack its events.
+      halt(error)
       return error
     }
   }

@@ -200,13 +200,16 @@ extension ProjectionEngine {
     let name = LoggingValue.string(service.name.text)
     do {
       for partition in service.tables.partitions {
-        guard let end = try await LocalEventSource(log).history(of: partition)?.gaps.last?.upperBound else { continue }
+        guard let end = try await LocalEventSource(log).history(of: partition)?.gaps.last?.upperBound else {
+          continue
+        }
         let isContained = log.consumers.contains {
           $0.partition == partition && $0.position >= end && Snapshot.isConsumer($0.name, of: service.name)
         }
         if isContained { continue }
         let snapshot = try await takeSnapshot(of: service.name)
-        logger.info("snapshot taken after a repair", ["projection": name, "file": .string(snapshot.fileName)])
+        logger.info(
+          "snapshot taken after a repair", ["projection": name, "file": .string(snapshot.fileName)])
       }
     } catch {
       logger.error("taking snapshot failed", ["projection": name, "cause": .error(error)])
