@@ -61,6 +61,28 @@ import Testing
     #expect(volume.statistics.readOnly == .quarantined)
   }
 
+  @Test(arguments: 1...16)
+  func vacuumWithoutDescriptorsLeavesVolumeWritable(open: Int) async throws {
+    let files = SimulatedFileSystem()
+    let volume = try VolumeFixture(files).create()
+    for id in [1, 2] as [NeedleID] { _ = try await volume.write(needle(id, "old"), isDurable: true) }
+    _ = try await volume.delete(2)
+    try await volume.compact()
+    files.faults.add(FaultRule(.fail(.tooManyOpenFiles), on: [.open], at: .calls(from: open, count: 3)))
+    do throws(NeedleError) {
+      try await volume.commitCompaction()
+    } catch {
+      #expect(volume.statistics.compactionRevision == 0, "\(error)")
+    }
+    files.faults.removeAll()
+    _ = try await volume.write(needle(3, "new"), isDurable: true)
+    let survivor = try VolumeFixture(files.afterCrash(.nothing))
+    let store = try await VolumeStore.open(
+      VolumeStore.Configuration(locations: [DiskLocationSettings(path: "/data")]), survivor.parts)
+    #expect(try await store.existingVolume(7).read(1).text == "old")
+    #expect(try await store.existingVolume(7).read(3).text == "new")
+  }
+
   @Test(arguments: 1...6)
   func failedVacuumLeavesVolumeUnchanged(sync: Int) async throws {
     let files = SimulatedFileSystem()

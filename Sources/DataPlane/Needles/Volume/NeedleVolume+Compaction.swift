@@ -100,21 +100,49 @@ extension NeedleVolume {
       } catch {
         // The old files are still the volume. With a commit marker, the next start would replace them by an
         // incomplete copy. If the marker cannot be removed, nothing more may be written.
-        do throws(FileError) {
-          try paths.rollBackCompaction(files)
+        do throws(NeedleError) {
+          try waitingForDescriptors { () throws(NeedleError) in
+            try NeedleError.wrapFileErrors { () throws(FileError) in try paths.rollBackCompaction(files) }
+          }
         } catch {
           quarantine()
         }
         throw error
       }
       do throws(NeedleError) {
-        try NeedleError.wrapFileErrors { () throws(FileError) in try paths.finishCompaction(files) }
-        try reload()
+        try waitingForDescriptors { () throws(NeedleError) in
+          try NeedleError.wrapFileErrors { () throws(FileError) in try paths.recoverCompaction(files) }
+          try reload()
+        }
       } catch {
         // Some files may be renamed already. Readers have the old ones open, and the next start completes the
         // commit.
         quarantine()
         throw error
+      }
+    }
+  }
+
+  /// Attempts of `waitingForDescriptors`, and the pause between them: 30 s in all.
+  private static let attemptsMaximum = 600
+  private static let attemptPause = Duration.milliseconds(50)
+
+  /// Repeats a step of a commit while descriptors are lacking, because its failure would make the volume
+  /// read-only until the next start. Blocks.
+  private func waitingForDescriptors(_ step: () throws(NeedleError) -> Void) throws(NeedleError) {
+    var attempts = 0
+    while true {
+      do throws(NeedleError) {
+        // The last attempt may have changed a name and failed to open the directory for its sync.
+        for directory in [paths.directory, paths.indexDirectory] where attempts > 0 {
+          try NeedleError.wrapFileErrors { () throws(FileError) in try parts.files.syncDirectory(directory) }
+        }
+        return try step()
+      } catch {
+        attempts += 1
+        guard case .file(let cause) = error, cause.isOutOfDescriptors, attempts < Self.attemptsMaximum
+        else { throw error }
+        if !parts.time.isManual { ThreadSemaphore().wait(for: Self.attemptPause) }
       }
     }
   }
