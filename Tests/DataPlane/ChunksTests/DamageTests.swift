@@ -147,6 +147,19 @@ struct DamageTests {
     for number in 1...6 { #expect(try files.list(FilePath("/disks/\(number)/434")).isEmpty) }
   }
 
+  @Test(arguments: [ErrorNumber.tooManyOpenFiles, .tooManyOpenFilesInSystem])
+  func `disks stay online while no file can be opened`(number: ErrorNumber) async throws {
+    let files = SimulatedFileSystem()
+    let fixture = try await StoreFixture(disks: 6, files: files)
+    let stripe = try await fixture.write(content(1000), .fourPlusTwo)
+    files.faults.add(FaultRule(.fail(number), on: [.open]))
+    for _ in 0..<5 { await fixture.store.checkDisks() }
+    await #expect(throws: ChunkError.self) { try await fixture.store.read(stripe, range: 0..<1000) }
+    #expect(fixture.store.disks.allSatisfy { $0.state == .online })
+    files.faults.removeAll()
+    #expect(try await fixture.store.read(stripe, range: 0..<1000).damage.isEmpty)
+  }
+
   @Test func `T-DM disks deleted during writes are avoided, go offline, and nothing stops`() async throws {
     let fixture = try await StoreFixture(disks: 7)
     let (store, files) = (fixture.store, fixture.files)

@@ -93,7 +93,9 @@ import Testing
   }
 
   @Test func addressesShareConnectionLimit() async throws {
+    // The clock stands still, so that the first connection is never closed as idle.
     try await ServerFixture.with(
+      time: ManualTime(),
       configure: {
         $0.addresses = [.ip(.loopbackV4, port: 0), .ip(.loopbackV6, port: 0)]
         $0.connections.connectionsMaximum = 1

@@ -20,27 +20,27 @@ import Testing
 
   @Test(.timeLimit(.minutes(10))) func limitsConnections() async throws {
     try await DoSTargetServer.with(["connections=50"]) { server in
+      // It has a request in progress: between requests, a pause could get it closed as idle.
       let inside = try BlockingClient(server.port)
-      let (request, hello) = ("GET /hello HTTP/1.1\r\nHost: a\r\n\r\n", Array("\r\n\r\nhello".utf8))
-      func sendRequest() throws {
-        #expect(inside.send(request))
-        var response: [UInt8] = []
-        while !response.suffix(hello.count).elementsEqual(hello) {
+      #expect(inside.send("GET /endless HTTP/1.1\r\nHost: a\r\n\r\n"))
+      func receiveMoreThanIsBuffered() throws {
+        var count = 0
+        while count < 16 << 20 {
           let piece = try inside.receive()
           try #require(!piece.isEmpty)
-          response += piece
+          count += piece.count
         }
       }
-      try sendRequest()
+      try receiveMoreThanIsBuffered()
       let before = try server.residentBytes()
       var flood = try (0..<400).map { _ in try BlockingClient(server.port, from: 2) }
-      for _ in 0..<100 { try sendRequest() }
+      try receiveMoreThanIsBuffered()
       try server.expectGrowth(since: before, atMost: 4 << 20)
       flood = []
       #expect(flood.isEmpty)
       // A new client waits until the server has accepted and closed those before it in the kernel's queue.
       try server.expectService()
-      try sendRequest()
+      try receiveMoreThanIsBuffered()
     }
   }
 

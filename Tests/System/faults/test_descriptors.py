@@ -9,7 +9,7 @@ import sys
 import uuid
 
 import pytest
-from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from ..files.files_node import FilesNode
@@ -70,7 +70,8 @@ class LimitedNode(FilesNode):
     def consume(self, partitions, count):
         """The first `count` values of each partition, read by one consumer."""
         values, consumer = {key: [] for key in partitions}, Consumer(self.kafka | {"group.id": "unused"})
-        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for topic, partition in partitions])
+        # With OFFSET_BEGINNING, librdkafka needs minutes to look up 10,000 offsets one by one.
+        consumer.assign([TopicPartition(topic, partition, 0) for topic, partition in partitions])
         for _ in range(count * len(partitions)):
             message = consumer.poll(PATIENCE)
             assert message is not None and not message.error()

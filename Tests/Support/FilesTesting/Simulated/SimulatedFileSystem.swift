@@ -13,6 +13,8 @@ public final class SimulatedFileSystem: FileSystem {
   public let faults: FaultPlan
   public var backend: any FileSystemBackend { simulated }
   public var model: CrashModel { simulated.model }
+  /// The number of open files and directories.
+  public var openDescriptors: Int { simulated.disk.withLock { $0.handles.count } }
 
   /// The default size of a disk: enough for tests, and bounded for the machine's memory.
   public static let capacityBytesDefault = 4 << 30
