@@ -167,14 +167,15 @@ def test_tables_with_unusual_names_and_shapes_are_mirrored(shop):
 def test_the_binlog_and_the_catalogue_agree_on_a_table(shop):
     """Otherwise each change would make the node read the whole table again."""
     shop.sql(
-        "CREATE TABLE unique_key (a int NOT NULL, b int NOT NULL, UNIQUE (b, a))",
+        "CREATE TABLE unique_key (a int NOT NULL, c int, b int NOT NULL, UNIQUE (b, a))",
         "CREATE TABLE places (g geometry, name varchar(9) CHARACTER SET latin1, other varchar(9))",
     )
     shop.node.start_streaming()
-    shop.sql("INSERT INTO unique_key VALUES (1, 2)", "INSERT INTO places VALUES (NULL, 'é', '汉')")
+    shop.sql("INSERT INTO unique_key VALUES (1, 2, 3)", "INSERT INTO places VALUES (NULL, 'é', '汉')")
     shop.catch_up()
     assert shop.query("SELECT name, other FROM places") == "é|汉"
     assert len(shop.node.lines("table read")) == 3
+    shop.verify()
 
 
 @STORES

@@ -48,9 +48,13 @@ extension SQLiteConnection {
   func check(_ depth: CheckDepth) throws(DatabaseError) {
     var findings: [String] = []
     let pragma = depth == .quick ? "quick_check" : "integrity_check"
-    try statement(dynamic: "PRAGMA \(pragma)(\(Limit.findings))").query([]) { row throws(DatabaseError) in
+    // SQLite 3.40 reports a NULL in each row of some intact tables without row ids, whose keys are not their first columns. Such
+    // findings are left out and must not use up its limit. A real NULL differs from a replay, as any other changed value does.
+    try statement(dynamic: "PRAGMA \(pragma)(\(Int32.max))").query([]) { row throws(DatabaseError) in
       guard case .text(let finding) = try row.value(at: 0), finding != "ok" else { return }
-      findings.append(finding)
+      if finding.hasPrefix("NULL value in ") || findings.count == Limit.findings { return }
+      // All faults of the pages are lines of one finding.
+      findings.append(finding.split(separator: "\n").prefix(Limit.findings + 1).joined(separator: "\n"))
     }
     if depth == .full && findings.isEmpty {
       try statement("SELECT \"table\", rowid, parent FROM pragma_foreign_key_check LIMIT 10").query([]) {
