@@ -52,8 +52,8 @@ def test_data_directory_remembers_that_its_events_have_moved(folder, cluster):
     command(node, "serve", code=CONFIGURATION_ERROR)
 
     command(node, "log", "migrate", "from-kafka")
-    assert "/on-kafka" in command(node, "cluster", "policy", "list")
     node.start().stop()
+    assert "/on-kafka" in command(node, "cluster", "policy", "list")
 
     # Now it is the cluster that is out of date.
     add_policy(node, "/on-segments")

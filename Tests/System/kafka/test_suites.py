@@ -74,6 +74,9 @@ def test_librdkafka(librdkafka, node, folder, name):
     number, _, part = test.partition(":")
     if scenario == "noautocreate":
         node.settings["kafka.create_topics"] = False
+    if number == "0077":
+        # It allows 20 seconds for a compaction.
+        node.settings["event_log.maintenance_interval"] = "1s"
     address = node.start().settings["kafka.listen"]
     (folder / "test.conf").write_text(f"bootstrap.servers={address}\n")
     environment = {
