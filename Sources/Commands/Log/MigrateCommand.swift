@@ -13,8 +13,9 @@ struct MigrateCommand: DataCommand {
     "migrate", "Copy the events of the node's domains to a Kafka cluster, or back, and compare them.",
     purpose: """
       Moves the cluster, the volume map and the spaces of the sync server between the log in the data \
-      directory and the cluster under event_log.kafka. Afterwards set event_log.engine to the other engine. The node \
-      must be stopped. An interrupted migration goes on where it ended. Other topics are moved by `varve \
+      directory and the cluster under event_log.kafka. Afterwards set event_log.engine to the other \
+      engine: once its events are in Kafka, the data directory refuses to work without it. The node must be \
+      stopped. An interrupted migration goes on where it ended. Other topics are moved by `varve \
       bridge run --until-end`.
       """,
     examples: [
@@ -45,7 +46,7 @@ struct MigrateCommand: DataCommand {
       try afterwards.checkCombinations()
       let unsupported = [CanalProjection.topicText, NamespaceDomain.topicText]
       domains.removeAll { unsupported.contains($0.topic.text) }
-      let log = try LogDirectories(data: FilePath(configuration.data)).openForReading()
+      let log = try LogDirectories(anyEngineIn: FilePath(configuration.data)).openForReading()
       for topic in try log.topics() where unsupported.contains(topic.name.text) {
         try console.note(
           "varve: warning: \(topic.name) is not copied: a node with the engine kafka has no file system, capture or catalogue"

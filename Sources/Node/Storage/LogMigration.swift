@@ -27,8 +27,8 @@ package struct LogMigration {
   /// The number of copied events for each topic.
   package typealias Report = [(topic: TopicName, events: Int)]
 
-  /// Locks the node's log, copies the topics of all domains, and compares the copies. From then on the data directory
-  /// refuses the engine of the source.
+  /// Locks the node's log, copies the topics of all domains, and compares the copies. Only then does it set or remove the
+  /// data directory's `KafkaEngineMarker`.
   ///
   /// - Parameter progress: is called with offsets of the source.
   package static func run(

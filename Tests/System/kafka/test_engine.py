@@ -37,6 +37,7 @@ def test_data_directory_remembers_that_its_events_have_moved(folder, cluster):
     node = node_of(cluster.address, folder)
     command(node, "cluster", "init", "home")
     command(node, "log", "migrate", "to-kafka")
+    assert "0 events copied" in command(node, "log", "migrate", "to-kafka")
     assert "`varve log migrate from-kafka`" in command(node, "cluster", "status", code=CONFIGURATION_ERROR)
     add_policy(node, "/on-kafka", ON_KAFKA)
     for words in [["serve"], ["cluster", "init", "again"], ["replay", "--verify"], ["catalogue", "import", "-"]]:
