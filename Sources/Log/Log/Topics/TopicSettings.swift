@@ -166,7 +166,7 @@ extension TopicSettings {
     queueBytesMaximum = number(event.queueBytesMaximum, queueBytesMaximum)
     keysMaximum = number(event.keysMaximum, keysMaximum)
     producersMaximum = number(event.producersMaximum, producersMaximum)
-    kafkaConfigs = event.kafkaConfigs
+    for config in event.kafkaConfigs { kafkaConfigs[config.name] = config.value }
     try validate(topic: topic)
   }
 
@@ -209,7 +209,11 @@ extension TopicSettings {
     event.queueBytesMaximum = UInt64(queueBytesMaximum)
     event.keysMaximum = UInt64(keysMaximum)
     event.producersMaximum = UInt64(producersMaximum)
-    event.kafkaConfigs = kafkaConfigs
+    event.kafkaConfigs = kafkaConfigs.sorted { $0.key < $1.key }.map { name, value in
+      var config = Varve_Log_V1_KafkaConfig()
+      (config.name, config.value) = (name, value)
+      return config
+    }
     return event
   }
 }

@@ -217,8 +217,8 @@ public struct Varve_Log_V1_TopicSettings: Protobuf.Message {
   public var hasCompactionLagMaximumMs: Bool { self._compactionLagMaximumMs != nil }
   public mutating func clearCompactionLagMaximumMs() { self._compactionLagMaximumMs = nil }
 
-  /// The settings that Kafka clients have set, by Kafka's names and with the values that they sent.
-  public var kafkaConfigs: [String: String] = [:]
+  /// The settings that Kafka clients have set, sorted by name.
+  public var kafkaConfigs: [Varve_Log_V1_KafkaConfig] = []
 
   private var _retentionMs: UInt64?
   private var _retentionBytes: UInt64?
@@ -246,7 +246,25 @@ public struct Varve_Log_V1_TopicSettings: Protobuf.Message {
     .plain(17, .uint64, MemoryLayout<Self>.offset(of: \.producersMaximum)),
     .plain(18, .bool, MemoryLayout<Self>.offset(of: \.appendTime)),
     .optional(19, .uint64, MemoryLayout<Self>.offset(of: \._compactionLagMaximumMs)),
-    .map(20, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.kafkaConfigs)),
+    .repeated(20, Varve_Log_V1_KafkaConfig.self, MemoryLayout<Self>.offset(of: \.kafkaConfigs)),
+  ])
+}
+
+/// A topic setting by its name in Kafka, with the value that a client has sent.
+public struct Varve_Log_V1_KafkaConfig: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// For example `min.insync.replicas`.
+  public var name: String = ""
+
+  /// The text of the request, unchanged.
+  public var value: String = ""
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.log.v1.KafkaConfig", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.name)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.value)),
   ])
 }
 
