@@ -4,6 +4,7 @@ import FilesTesting
 import Observability
 import Runtime
 import TestKit
+import Testing
 
 @testable import Log
 
@@ -65,4 +66,25 @@ func smallSegments(_ bytes: Int = 4096) -> TopicSettings {
   settings.queueBytesMaximum = 64 << 10
   settings.flushBytes = 4096
   return settings
+}
+
+extension FileSystem {
+  func flipBit(_ bit: Int = 0, in path: FilePath, at position: Int) throws {
+    let file = try open(path, [.read, .write])
+    var bytes = ByteBuffer()
+    try file.read(exactly: 1, into: &bytes, at: position)
+    try file.write(ByteBuffer([bytes.withReadableBytes { $0[0] } ^ (1 << bit)]), at: position)
+    try file.sync()
+    try file.close()
+  }
+
+  /// The positions of the valid batches at the beginning of a segment.
+  func batchPositions(in segment: FilePath) throws -> [Int] {
+    var positions: [Int] = []
+    let base = try #require(SegmentFileName.parse(segment.name)).base
+    _ = try SegmentScanner(isContiguous: false).run(try open(segment, .read), offset: base) {
+      positions.append($1)
+    }
+    return positions
+  }
 }

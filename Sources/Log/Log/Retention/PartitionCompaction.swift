@@ -301,12 +301,15 @@ struct SegmentBatchIterator: ~Copyable {
   private var block = ByteBuffer()
   /// Position of the next batch.
   private(set) var position = 0
+  /// The offsets that the remaining batches may have.
+  private var offsets: Range<Int64>
 
   private static let blockBytes = 1 << 20
 
   init(_ segment: SegmentInfo, of table: SegmentTable) throws(LogError) {
     self.table = table
     end = segment.bytes
+    offsets = segment.base..<(table.segment(after: segment.base)?.base ?? .max)
     file = try LogError.wrapFileErrors { () throws(FileError) in
       try table.directory.files.open(table.directory.log(segment.base), .read)
     }
@@ -326,6 +329,11 @@ struct SegmentBatchIterator: ~Copyable {
         throw .truncated(needed: header.totalBytes, got: block.count)
       }
       let batch = try RecordBatch(validating: block.split(header.totalBytes))
+      // With a damaged base offset, which no checksum covers, an old record could replace a newer one.
+      guard header.baseOffset >= offsets.lowerBound, header.nextOffset <= offsets.upperBound else {
+        throw .malformedHeader("base offset \(header.baseOffset) where \(offsets.lowerBound) should be")
+      }
+      offsets = header.nextOffset..<offsets.upperBound
       position += header.totalBytes
       return batch
     } catch {

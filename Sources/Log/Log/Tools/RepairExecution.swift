@@ -45,6 +45,9 @@ struct RepairExecution {
     try removeOriginals()
     try rewriteSegments(endingWith: emptyBatch)
     try rebuildIndexes()
+    if plan.steps.contains(where: { SegmentFileName.parse($0.file.name)?.kind == .txnindex }) {
+      try rebuildTransactionIndexes()
+    }
     if plan.isCutting || isUpdated(directory.highWatermark) {
       try HighWatermark.replace(with: end, in: directory)
     }
@@ -65,9 +68,9 @@ struct RepairExecution {
   /// Files that are removed from the partition's directory.
   private func moved() throws(FileError) -> [FilePath] {
     var moved = plan.steps.filter { $0.action == .moveAside }.map(\.file)
+    if !plan.isCutting { return moved }
     let gone = Set(plan.segmentActions.filter { $0.action == .moveAside }.map(\.base))
-    let rebuildsTransactions = plan.steps.contains { SegmentFileName.parse($0.file.name)?.kind == .txnindex }
-    let end = plan.isCutting ? plan.extent.end.value : .max
+    let end = plan.extent.end.value
     for entry in try files.list(directory.path) where entry.kind == .file {
       guard let (base, kind) = SegmentFileName.parse(entry.name) else { continue }
       let isStale =
@@ -75,9 +78,8 @@ struct RepairExecution {
         case .log: false
         case .index, .timeindex: gone.contains(base)
         case .keys: gone.contains(base) || base > end
-        // A snapshot beyond the end would be used once the partition reaches its offset again. Without any
-        // snapshot, recovery reads the transactions from the segments.
-        case .snapshot: base > end || rebuildsTransactions
+        // A snapshot beyond the end would be used once the partition reaches its offset again.
+        case .snapshot: base > end
         // The records of a transaction may be in earlier segments than its lost end.
         case .txnindex: base >= end
         }
@@ -196,6 +198,29 @@ struct RepairExecution {
       try index.store(in: directory)
       try file.close()
     }
+  }
+
+  private func rebuildTransactionIndexes() throws(FileError) {
+    let bases = plan.segmentActions.filter { $0.action != .moveAside }.map(\.base)
+    var producers = ProducerTable(entriesMaximum: RecordLimits.producersMaximum)
+    var aborted: [AbortedTransaction] = []
+    for base in bases {
+      let file = try files.open(directory.log(base), .read)
+      let scope = SegmentIterator.Scope(base: base, isContiguous: false, records: false)
+      var iterator = SegmentIterator(file, fileBytes: try file.status().bytes, scope)
+      while let step = try iterator.next() {
+        guard case .batch(let batch, _) = step, batch.header.attributes.isTransactional else { continue }
+        if batch.header.attributes.isControl,
+          let ended = batch.bytes.withReadableBytes({
+            producers.abortedTransaction(endedBy: batch.header, $0)
+          })
+        {
+          aborted.append(ended)
+        }
+        producers.note(batch.header)
+      }
+    }
+    try AbortedTransactionFiles(directory: directory).replaceAll(AbortedTransactions(aborted), bases: bases)
   }
 
   // MARK: Side files

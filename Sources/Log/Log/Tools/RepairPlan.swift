@@ -57,7 +57,7 @@ public struct RepairStep: Hashable, Sendable {
     case rewrite
     /// Creates an empty segment, so that offsets continue.
     case begin
-    /// Rebuilds an index from its segment. Opening the log does it for an index of transactions.
+    /// Rebuilds an index from its segment.
     case rebuild
     case update
     /// Removes a file without information of its own.

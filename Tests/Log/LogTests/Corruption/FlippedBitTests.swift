@@ -128,6 +128,19 @@ struct FlippedBitTests {
     }
   }
 
+  @Test func compactionDoesNotTakeAnOldRecordForTheLatest() async throws {
+    let (files, segments) = try await filled { $0.cleanup = .compact }
+    try await withPartition(on: files) { partition, log in
+      for key in ["3"] + (100..<110).map(String.init) {
+        try await partition.append(Record(String(repeating: "x", count: 900), key: key))
+      }
+      // The offset 3 becomes 35, which is after the new record of its key.
+      try files.flipBit(5, in: segments[0], at: try files.batchPositions(in: segments[0])[3] + 7)
+      await #expect(throws: LogError.self) { try await log.compact(id.topic) }
+      #expect(try partition.contents(from: .offset(30)).first?.offset == 30)
+    }
+  }
+
   // MARK: Scrubbing
 
   @Test func scrubberReadsEverythingInSmallSteps() async throws {
@@ -206,6 +219,7 @@ struct FlippedBitTests {
     try files.flipBit(
       position == 25 ? 5 : 0, in: directory / SegmentFileName.name(base, .txnindex), at: position)
     #expect(try repair(files, allowsLoss: false).steps.map(\.action) == [.rebuild])
+    #expect(try repair(files).isEmpty)
     #expect(
       try await withPartition(on: files) { partition, _ in partition.abortedTransactions(in: 0..<100) }
         == aborted)

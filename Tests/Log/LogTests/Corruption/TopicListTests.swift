@@ -258,24 +258,3 @@ struct TopicListTests {
     }
   }
 }
-
-extension FileSystem {
-  func flipBit(_ bit: Int = 0, in path: FilePath, at position: Int) throws {
-    let file = try open(path, [.read, .write])
-    var bytes = ByteBuffer()
-    try file.read(exactly: 1, into: &bytes, at: position)
-    try file.write(ByteBuffer([bytes.withReadableBytes { $0[0] } ^ (1 << bit)]), at: position)
-    try file.sync()
-    try file.close()
-  }
-
-  /// The positions of the valid batches at the beginning of a segment.
-  func batchPositions(in segment: FilePath) throws -> [Int] {
-    var positions: [Int] = []
-    let base = try #require(SegmentFileName.parse(segment.name)).base
-    _ = try SegmentScanner(isContiguous: false).run(try open(segment, .read), offset: base) {
-      positions.append($1)
-    }
-    return positions
-  }
-}
