@@ -50,6 +50,8 @@ extension ReadModels {
         let applied = try await positions(in: newest, of: check.partitions, on: loop)
         try await check.requireEvents(before: applied, waitsForSync: true)
       }
+      // Refusing here leaves no empty generation, which a later rebuild would resume instead of a snapshot.
+      if start == .beginning && unfinished == nil { try check.requireEvents(after: [:]) }
     }
     var snapshots = start == .snapshot ? snapshotStore : nil
     while true {

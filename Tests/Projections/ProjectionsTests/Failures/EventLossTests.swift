@@ -130,6 +130,7 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
     try fixture.removeSecondBatch()
     for _ in 0..<2 { #expect(try await fixture.accountNames() == ["a", "b", "c"]) }
     #expect(try fixture.directory.snapshotList(of: "accounts").count == 1)
+    await #expect(throws: EngineError.self) { try await fixture.rebuildTables(.beginning) }
     try fixture.change(firstTables) { $0[0] ^= 1 }
     #expect(try await fixture.accountNames() == ["a", "b", "c"])
   }

@@ -134,6 +134,22 @@ import Testing
 }
 
 @Suite("Projection status") struct ProjectionStatusTests {
+  @Test func backlogEndsWhereTheLogEndedAtTheStart() async throws {
+    let fixture = try EngineFixture()
+    try await fixture.withEngine { engine, _ in
+      let accounts = try await engine.open(fixture.domain)
+      for name in ["a", "b"] { try await accounts.submit(.open(name, balance: 100)) }
+      // The second transfer holds the totals back until it is skipped.
+      for cents in [1, 13, 2] { try await accounts.submit(.move(from: "a", to: "b", cents: Int64(cents))) }
+      let totals = try await engine.follow(MoveTotals(topic: fixture.topic))
+      try await accounts.submit(.move(from: "a", to: "b", cents: 3))
+      try await waitUntil { !totals.lastErrors.isEmpty }
+      #expect(engine.statuses.map(\.backlog) == [0, 2])
+      try await engine.skip("move_totals", past: 3, of: PartitionID(fixture.topic, 0), reason: "a test")
+      try await waitUntil { engine.statuses.map(\.backlog) == [0, 0] }
+    }
+  }
+
   @Test(arguments: StoreKind.allCases)
   func reportsPositionLagAndStopPerPartition(_ kind: StoreKind) async throws {
     let fixture = try EngineFixture(kind)
