@@ -17,7 +17,7 @@ RUNS = 9
 
 def ask(port):
     with socket.create_connection(("127.0.0.1", port)) as client:
-        client.sendall(b"GET /readyz HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n")
+        client.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         answer = b""
         while part := client.recv(65536):
             answer += part

@@ -203,7 +203,7 @@ import Testing
     #expect(refused.code == 75)
     #expect(refused.errors.contains("locked by process \(node.pid) "))
     let client = try RawClient(port: try #require(UInt16(match.1)))
-    try client.send("GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n")
+    try client.send("GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
     let health = try #require(try client.receive())
     #expect(health.status == 200 && health.body.contains("projections"))
     node.signal(SIGTERM)

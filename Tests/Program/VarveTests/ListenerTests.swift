@@ -107,7 +107,7 @@ import Testing
   private func client(_ node: Running, _ arguments: [String]) throws -> String {
     // Its own end is what it waits for; the answer says that the connection closes.
     let script =
-      "printf 'GET /version HTTP/1.1\\r\\nHost: a\\r\\nConnection: close\\r\\n\\r\\n' "
+      "printf 'GET /version HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n' "
       + "| timeout 20 openssl s_client -connect 127.0.0.1:\"$0\" -ign_eof \"$@\" 2>&1 || true"
     return String(
       decoding: try InteropProgram.run("bash", ["-c", script, "\(node.port)"] + arguments), as: UTF8.self)
@@ -157,22 +157,24 @@ import Testing
     arguments: [
       (
         "limits.line_bytes_maximum=64",
-        "GET /\(String(repeating: "x", count: 80)) HTTP/1.1\r\nHost: a\r\n\r\n", 414
+        "GET /\(String(repeating: "x", count: 80)) HTTP/1.1\r\nHost: localhost\r\n\r\n", 414
       ),
-      ("limits.fields_maximum=1", "GET /version HTTP/1.1\r\nHost: a\r\nX: y\r\n\r\n", 431),
+      ("limits.fields_maximum=1", "GET /version HTTP/1.1\r\nHost: localhost\r\nX: y\r\n\r\n", 431),
       (
         "limits.field_bytes_maximum=256",
-        "GET / HTTP/1.1\r\nHost: a\r\nX: \(String(repeating: "y", count: 300))\r\n\r\n", 431
+        "GET / HTTP/1.1\r\nHost: localhost\r\nX: \(String(repeating: "y", count: 300))\r\n\r\n", 431
       ),
       (
-        "limits.body_bytes_maximum=2", "POST /version HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabc",
+        "limits.body_bytes_maximum=2",
+        "POST /version HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\nabc",
         413
       ),
       (
-        "limits.body_bytes_maximum=3", "POST /version HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabc",
+        "limits.body_bytes_maximum=3",
+        "POST /version HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\nabc",
         405
       ),
-      ("timeouts.head=100ms", "GET /version HTTP/1.1\r\nHost: a\r\n", 408),
+      ("timeouts.head=100ms", "GET /version HTTP/1.1\r\nHost: localhost\r\n", 408),
     ])
   func limits(setting: String, request: String, status: Int) throws {
     let node = try Running(["admin.\(setting)"])
@@ -187,7 +189,7 @@ import Testing
       "admin.timeouts.idle=100ms",
     ])
     let client = try RawClient(port: node.port)
-    let request = "GET /version HTTP/1.1\r\nHost: a\r\n\r\n"
+    let request = "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n"
     try client.send(request)
     #expect(try client.receive()?.head.contains("Connection: close") == false)
     try client.send(request)
@@ -200,7 +202,7 @@ import Testing
   @Test func countsConnectionsByAddress() throws {
     let node = try Running(["admin.connections.per_address_maximum=1"])
     let first = try RawClient(port: node.port)
-    try first.send("GET /version HTTP/1.1\r\nHost: a\r\n\r\n")
+    try first.send("GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
     #expect(try first.receive()?.status == 200)
     #expect(curl(node, version).hasPrefix("curl: "))
   }

@@ -99,7 +99,7 @@ import Testing
     #expect(settings.compactMap { $0["partitions"] as? Int } == [1, 1, 2, 1])
     #expect(settings.compactMap { $0["retention_age"] as? String } == ["30d", "forever", "1d", "forever"])
     let client = try RawClient(port: port)
-    try client.send("GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n")
+    try client.send("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
     let metrics = try #require(try client.receive())
     #expect(metrics.body.contains("varve_log_partition_stopped{topic=\"jobs\",partition=\"1\"} 0"))
     #expect(metrics.body.contains("varve_component_ready{component=\"log\"} 1"))
@@ -135,7 +135,7 @@ import Testing
     let client = try RawClient(port: port)
     var ready = RawClient.Response(status: 200, head: "", body: "")
     while !ready.body.contains("degraded") {
-      try client.send("GET /readyz HTTP/1.1\r\nHost: a\r\n\r\n")
+      try client.send("GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
       ready = try #require(try client.receive())
     }
     #expect(ready.status == 200)

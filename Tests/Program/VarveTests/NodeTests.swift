@@ -26,7 +26,7 @@ import Testing
 
     func get(_ path: String, headers: String = "") throws -> RawClient.Response {
       let client = try RawClient(port: port)
-      try client.send("GET \(path) HTTP/1.1\r\nHost: test\r\n\(headers)\r\n")
+      try client.send("GET \(path) HTTP/1.1\r\nHost: localhost\r\n\(headers)\r\n")
       return try #require(try client.receive())
     }
   }
@@ -59,11 +59,12 @@ import Testing
   @Test func headMethodsAndRequestIDsAreHonoured() throws {
     let node = try Running()
     let client = try RawClient(port: node.port)
-    try client.send("HEAD /healthz HTTP/1.1\r\nHost: a\r\n\r\nGET /healthz HTTP/1.1\r\nHost: a\r\n\r\n")
+    try client.send(
+      "HEAD /healthz HTTP/1.1\r\nHost: localhost\r\n\r\nGET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
     let head = try #require(try client.receive(bodyless: true))
     #expect(head.status == 200 && head.head.contains("Content-Length: "))
     #expect(try client.receive()?.body.isEmpty == false)
-    try client.send("DELETE /healthz HTTP/1.1\r\nHost: a\r\nX-Request-Id: abc-123\r\n\r\n")
+    try client.send("DELETE /healthz HTTP/1.1\r\nHost: localhost\r\nX-Request-Id: abc-123\r\n\r\n")
     let refused = try #require(try client.receive())
     #expect(refused.status == 405)
     #expect(refused.head.contains("Allow: GET, HEAD\r\n"))
@@ -74,11 +75,12 @@ import Testing
   @Test(
     "A hostile request is refused and harms nobody else",
     arguments: [
-      ("GET / HTTP/1.1\r\n\r\n", 400), ("GET / HTTP/1.1\nHost: a\n\n", 400), ("\u{0}\u{1}\u{2}\r\n\r\n", 400),
-      ("GET / HTTP/3.0\r\nHost: a\r\n\r\n", 505),
-      ("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabc", 413),
+      ("GET / HTTP/1.1\r\n\r\n", 400), ("GET / HTTP/1.1\nHost: localhost\n\n", 400),
+      ("\u{0}\u{1}\u{2}\r\n\r\n", 400),
+      ("GET / HTTP/3.0\r\nHost: localhost\r\n\r\n", 505),
+      ("POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\nabc", 413),
       ("GET /\(String(repeating: "x", count: 9000)) HTTP/1.1\r\n", 414),
-      ("GET / HTTP/1.1\r\nHost: a\r\nX: \(String(repeating: "y", count: 50_000))\r\n", 431),
+      ("GET / HTTP/1.1\r\nHost: localhost\r\nX: \(String(repeating: "y", count: 50_000))\r\n", 431),
     ])
   func hostile(request: String, status: Int) throws {
     let node = try Running()
@@ -119,10 +121,10 @@ import Testing
     ])
     let inFlight = try RawClient(port: node.port)
     let idle = try RawClient(port: node.port)
-    try idle.send("GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n")
+    try idle.send("GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
     #expect(try idle.receive()?.status == 200)
     // A second answer on another connection proves that the first half of this request was taken in.
-    try inFlight.send("GET /version HTTP/1.1\r\nHost: a\r\n")
+    try inFlight.send("GET /version HTTP/1.1\r\nHost: localhost\r\n")
     #expect(try node.get("/healthz").status == 200)
     node.process.signal(SIGTERM)
     _ = try #require(node.process.waitForError(containing: "msg=stopping"))
@@ -137,7 +139,7 @@ import Testing
   @Test func aSecondSignalEndsItAtOnce() throws {
     let node = try Running(["shutdown.deadline=1h", "admin.timeouts.head=10m"])
     let stuck = try RawClient(port: node.port)
-    try stuck.send("GET /version HTTP/1.1\r\nHost: a\r\n")
+    try stuck.send("GET /version HTTP/1.1\r\nHost: localhost\r\n")
     #expect(try node.get("/healthz").status == 200)
     node.process.signal(SIGTERM)
     _ = try #require(node.process.waitForError(containing: "msg=stopping"))
@@ -148,7 +150,7 @@ import Testing
   @Test func whatIsNotDoneAtTheDeadlineIsCut() throws {
     let node = try Running(["shutdown.deadline=4s", "admin.timeouts.head=10m"])
     let stuck = try RawClient(port: node.port)
-    try stuck.send("GET /version HTTP/1.1\r\nHost: a\r\n")
+    try stuck.send("GET /version HTTP/1.1\r\nHost: localhost\r\n")
     #expect(try node.get("/healthz").status == 200)
     node.process.signal(SIGTERM)
     let (ending, _) = node.process.wait()
@@ -167,7 +169,9 @@ import Testing
           var answered = 0
           // Ends when the node closes; `receive` throws when an answer is cut in the middle.
           while true {
-            do { try client.send("GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n") } catch { return answered }
+            do { try client.send("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n") } catch {
+              return answered
+            }
             guard let response = try client.receive() else { return answered }
             #expect(response.status == 200)
             answered += 1

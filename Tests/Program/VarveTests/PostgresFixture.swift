@@ -65,7 +65,7 @@ struct PostgresFixture {
 
   static func get(_ path: String, _ port: UInt16) throws -> RawClient.Response {
     let client = try RawClient(port: port)
-    try client.send("GET \(path) HTTP/1.1\r\nHost: test\r\n\r\n")
+    try client.send("GET \(path) HTTP/1.1\r\nHost: localhost\r\n\r\n")
     guard let answer = try client.receive() else { throw TestFailure("no answer to \(path)") }
     return answer
   }
