@@ -137,7 +137,8 @@ private struct AdminPages: Sendable {
           "components",
           .array(
             of: .object([
-              .required("name", .string()), .required("state", .oneOf(["ready", "not ready", "failed"])),
+              .required("name", .string()),
+              .required("state", .oneOf(["ready", "degraded", "not ready", "failed"])),
               .optional("reason", .string()),
             ]))),
       ]))

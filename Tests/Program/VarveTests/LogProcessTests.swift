@@ -133,12 +133,9 @@ import Testing
     let port = try #require(UInt16(match.1))
     _ = try #require(node.waitForError(containing: "node ready"))
     let client = try RawClient(port: port)
-    var ready = RawClient.Response(status: 200, head: "", body: "")
-    while !ready.body.contains("degraded") {
-      try client.send("GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-      ready = try #require(try client.receive())
-    }
-    #expect(ready.status == 200)
+    try client.send("GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    let ready = try #require(try client.receive())
+    #expect(ready.status == 200 && ready.body.contains("degraded"))
     #expect(ready.body.contains("varve log repair jobs --partition 0"))
     node.signal(SIGTERM)
     #expect(node.wait().ending == .exited(0))
