@@ -382,7 +382,8 @@ def test_a_worker_that_fails_is_reported_until_it_works_again(folder, database):
     site.sql("ALTER TABLE chii_timeline RENAME COLUMN tml_img TO other")
     produce(site, post("late"))
     node.wait_until("the failure", lambda: node.lines("updating the timeline failed", cause="tml_img"))
-    assert node.metrics()[gauge] == 1 and node.is_ready()
+    node.wait_until("the node to be ready", node.is_ready)
+    assert node.metrics()[gauge] == 1
     site.sql("ALTER TABLE chii_timeline RENAME COLUMN other TO tml_img")
     node.wait_until("the post", lambda: posts(site) == ["late"])
     node.wait_until("the worker to recover", lambda: node.metrics()[gauge] == 0)

@@ -20,7 +20,7 @@ from .sweep_http import Needles, WebDAV
 from .sweep_kafka import Kafka
 from .sweep_sync import Sync
 
-pytestmark = pytest.mark.xdist_group("sweep")
+on_one_node = pytest.mark.xdist_group("sweep")
 
 UID = 1000
 DAY = 86_400
@@ -81,12 +81,14 @@ GATEWAYS = {
 }
 
 
+@on_one_node
 @pytest.mark.parametrize("gateway", GATEWAYS)
 def test_requests_at_the_ends_of_their_ranges(node, gateway, long, seed):
     node.swept.append(gateway)
     sweep(node, lambda: GATEWAYS[gateway](node, long), PAIRS * long, seed)
 
 
+@on_one_node
 def test_requests_to_bangumi(node, long, seed):
     node.swept.append("bangumi")
     sweep_api(f"http://127.0.0.1:{node.ports['bangumi.http']}", long, seed)
@@ -102,6 +104,7 @@ def run_timers(node):
     node.wait_until("retention", lambda: node.lines("expired segments deleted", partition=topic))
 
 
+@on_one_node
 def test_accepted_requests_do_not_end_the_node_later(node):
     assert node.swept, "this test follows the sweep of a gateway"
     run_timers(node)
