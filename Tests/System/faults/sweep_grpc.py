@@ -219,7 +219,7 @@ class Volumes(Service):
     FAULTS = ()
     OMITTED = ("VolumeServerLeave", "SetState")
     # There is no remote storage and no other server.
-    REFUSED = ("FetchAndWriteNeedle", "VolumeTierMoveDatToRemote", "VolumeTierMoveDatFromRemote", "Ping")
+    REFUSED = ("FetchAndWriteNeedle", "VolumeTierMoveDatToRemote", "VolumeTierMoveDatFromRemote", "VolumeCopy", "Ping")
 
     def __init__(self, server, with_shards=True):
         super().__init__(grpc.insecure_channel(f"127.0.0.1:{server.port + 10_000}"), "volume_server_pb.VolumeServer")

@@ -9,7 +9,7 @@ import itertools
 import pytest
 
 from ..files.files_node import FilesNode
-from ..harness import ROOT, VARVE, Process, free_port, get, wait
+from ..harness import PATIENCE, ROOT, VARVE, Process, free_port, get, wait
 from ..harness.clock import Clock
 from ..harness.seaweedfs import Master, VolumeServer
 from ..sync.accounts import IdentityProvider
@@ -139,3 +139,11 @@ def test_volume_server(folder, long, seed):
     server.process.kill()
     server.start()
     server.process.stop()
+
+
+def test_a_volume_server_does_not_copy_a_volume_from_itself(folder):
+    server = SweptVolumeServer(folder)
+    volumes = Volumes(server)
+    request = volumes.request(("VolumeCopy", 0))
+    assert "from itself" in volumes.send(("VolumeCopy", 0), request, PATIENCE)
+    assert get(server.port, f"/{request['volume_id']},01637037d6")

@@ -23,7 +23,9 @@ extension VolumeService {
       statusRequest.volumeID = request.volumeID
       let status: VolumeServerPb_ReadVolumeFileStatusResponse
       do throws(GRPCStatus) {
-        status = try await peer.readVolumeFileStatus(statusRequest, .betweenServers(.seconds(60)))
+        var options = GRPCCallOptions.betweenServers(.seconds(60))
+        try options.metadata.append(Self.copierMetadata, instance)
+        status = try await peer.readVolumeFileStatus(statusRequest, options)
       } catch {
         throw GRPCStatus(error.code, "read volume file status failed, \(error.message)")
       }

@@ -46,6 +46,9 @@ extension VolumeService {
   public func readVolumeFileStatus(
     _ request: VolumeServerPb_ReadVolumeFileStatusRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> VolumeServerPb_ReadVolumeFileStatusResponse {
+    if call.metadata.text(Self.copierMetadata) == instance {
+      throw GRPCStatus(.invalidArgument, "a server cannot copy a volume from itself")
+    }
     let volume = try volume(request.volumeID)
     let (files, path) = (server.store.parts.files, volume.paths.path(.data))
     let isRemote = volume.isRemote

@@ -14,6 +14,10 @@ public struct VolumeService: VolumeServerPb_VolumeServerServiceProvider {
   let rebuilds: RebuildMetrics
   let scrubs: ScrubMetrics
   let fetching: RemoteObjectFetcher
+  /// A random name that is sent to the source of a copy. A copy first deletes the local volume, so a server has to recognize
+  /// itself as the source under any of its addresses.
+  let instance = String(UInt64.random(in: .min ... .max))
+  static let copierMetadata = "varve-copier"
 
   public init(_ server: VolumeServer, fetching: RemoteObjectFetcher, metrics: MetricRegistry) {
     self.server = server
