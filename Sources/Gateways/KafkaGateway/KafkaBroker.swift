@@ -40,7 +40,8 @@ public final class KafkaBroker: Sendable {
     self.time = time
     self.logger = logger
     groups = try await GroupCoordinator(log, ClassicGroup.Limits(), on: group, time: time, logger: logger)
-    transactions = try await TransactionCoordinator(log, groups, on: group, time: time, logger: logger)
+    transactions = try await TransactionCoordinator(
+      log, groups, authenticator.access.producers, on: group, time: time, logger: logger)
     var id = ByteBuffer(capacity: 16)
     groups.storage.topic.id.append(to: &id)
     clusterID = Base64.url.encode(id.readable)

@@ -14,7 +14,8 @@ extension LogRPCService {
   public func append(
     _ request: Varve_Log_V1_AppendRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_AppendResponse {
-    try await append(request, to: try authorize(call, .append, on: .topic(request.topic)).log)
+    let (log, rights) = try authorize(call, .append, on: .topic(request.topic))
+    return try await append(request, to: log, rights)
   }
 
   public func appendAll(
@@ -24,12 +25,12 @@ extension LogRPCService {
     let (log, rights) = try authorize(call, .append, on: .cluster)
     for try await request in requests {
       try rights.check(.append, on: .topic(request.topic))
-      try await responses.send(try await append(request, to: log))
+      try await responses.send(try await append(request, to: log, rights))
     }
   }
 
   private func append(
-    _ request: Varve_Log_V1_AppendRequest, to log: EventLog
+    _ request: Varve_Log_V1_AppendRequest, to log: EventLog, _ rights: LogAccess.Rights
   ) async throws(GRPCStatus) -> Varve_Log_V1_AppendResponse {
     var options = AppendOptions()
     switch request.durability {
@@ -54,6 +55,9 @@ extension LogRPCService {
       options.producer = ProducerSequence(id: producer.id, epoch: epoch, sequence: producer.sequence)
     }
     let topic = try await topic(request.topic, in: log)
+    if let producer = options.producer, let denial = rights.claim(producerID: producer.id, in: topic.name) {
+      throw GRPCStatus(.permissionDenied, denial.description)
+    }
     let records = request.records.map { Record($0) }
     let index = try partition(for: request, records, of: topic)
     guard topic.partitions.indices.contains(index) else {

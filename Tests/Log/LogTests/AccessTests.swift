@@ -107,6 +107,8 @@ import Testing
         ("follower", .append, .topic("files"), nil),
         ("follower", .append, position, nil),
         ("follower", .append, .topic("__varve"), .reserved),
+        ("writer", .append, .position(consumer: "c", topic: "__varve"), .lacks(.manage)),
+        ("operator", .append, .position(consumer: "c", topic: "__varve"), nil),
       ])
     access.servesNodes = false
     try check(access, [("follower", .append, .topic("files"), .reserved)])
@@ -138,6 +140,29 @@ import Testing
         ("monitor", .read, .group("billing"), nil),
         ("narrow", .read, .group("new"), nil),
       ])
+  }
+
+  @Test func aProducerIDBelongsToTheUserThatGotItOrUsedItFirst() throws {
+    let access = Self.access(anonymous: .append)
+    try rights("writer", access).assign(producerID: 1)
+    access.producers.addTransactional(2)
+    let rows: [(String, Int64, String, ProducerDenial?)] = [
+      ("narrow", 1, "a", .otherOwner), ("", 1, "a", .otherOwner), ("writer", 1, "a", nil),
+      ("writer", 2, "a", .transactional),
+      ("writer", 3, "a", nil), ("narrow", 3, "a", .otherOwner), ("narrow", 3, "b", nil),
+      ("", 4, "a", nil), ("narrow", 4, "a", nil), ("", 4, "a", nil),
+    ]
+    for (user, id, topic, expected) in rows {
+      let denial = try rights(user, access).claim(producerID: id, in: TopicName(topic))
+      #expect(denial == expected, "\(user): \(id) in \(topic)")
+    }
+    // A user with many IDs displaces only its own.
+    let (writer, narrow) = (try rights("writer", access), try rights("narrow", access))
+    for id in Int64(100)..<20_100 { narrow.assign(producerID: id) }
+    let topic = try TopicName("a")
+    #expect(narrow.claim(producerID: 1, in: topic) == .otherOwner)
+    #expect(writer.claim(producerID: 10_100, in: topic) == .otherOwner)
+    #expect(writer.claim(producerID: 100, in: topic) == nil)
   }
 
   @Test func listedNamesBelongToTheGrantsThatListThem() throws {

@@ -138,6 +138,9 @@ def test_each_grpc_call_is_refused_without_the_right(node):
             is_refused = code in ("UNAUTHENTICATED", "PERMISSION_DENIED") or (name, code) == ("RemovePosition", "NOT_FOUND")
             if is_refused == (name in ALLOWED[user]) or (user == "narrow" and code == "OK" and "consumer" in text):
                 wrong.append(f"{name} by {user}: {code} {text}")
+        if name in APPENDING:
+            # The neighbour has appended with this ID, and owns it now.
+            request["producer"]["id"] += 1
         if (outcome := owner.attempt(name, request))[0] != "OK":
             wrong.append(f"{name} by the owner: {outcome}")
     assert wrong == []
@@ -171,6 +174,49 @@ def test_a_limited_user_keeps_its_own_names_and_gets_no_others(folder):
     listed = narrow.attempt("DescribeTopicPartitions", 0, topics=[], response_partition_limit=100, cursor=None)[0]
     assert [topic["name"] for topic in listed["topics"]] == ["public.a"]
     assert reader.attempt("DeleteGroups", 0, group_ids=["reports"])[1] == []
+
+
+def begin_transaction(client, topic):
+    """Creates a topic and adds it to a new transaction. Returns the values that name both."""
+    client.call(
+        "CreateTopics", 2, {"name": topic, "num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": []}
+    )
+    values = {"transactional_id": topic, "transaction_timeout_ms": 600_000, "name": topic}
+    producer = client.call("InitProducerId", 0, values)
+    values |= {name: producer[name] for name in ("producer_id", "producer_epoch")}
+    client.call("AddPartitionsToTxn", 0, values | {"partitions": [0]})
+    return values
+
+
+def test_a_user_cannot_append_with_the_producer_id_of_another(folder):
+    node = Node(folder, access_settings("none")).start()
+    owner, topic = KafkaUser(node, "owner"), "public.shared"
+    transactional = begin_transaction(owner, topic)["producer_id"]
+    assigned = owner.call("InitProducerId", 0, {"transactional_id": None})["producer_id"]
+
+    def outcomes(user, producer):
+        kafka = KafkaUser(node, user)
+        batch = kafka.batch() | {"producer_id": producer, "producer_epoch": 0, "sequence": 0}
+        errors = kafka.attempt("Produce", 3, transactional_id=None, acks=1, timeout_ms=60_000, name=topic, records=batch)[1]
+        request = {"topic": topic, "records": [{"value": b"v"}], "producer": {"id": producer, "epoch": 1}}
+        return errors, LogUser(node, user).attempt("Append", request)[0]
+
+    accepted, refused = ([], "OK"), ([CLUSTER_DENIED], "PERMISSION_DENIED")
+    assert outcomes("narrow", transactional) == outcomes("narrow", assigned) == refused
+    assert outcomes("owner", assigned) == outcomes("owner", 7) == accepted
+    assert outcomes("narrow", 7) == refused
+    node.kill()
+    # New ports, because gRPC would use its connection to the killed node again.
+    node = Node(folder, access_settings("none")).start()
+    assert outcomes("narrow", transactional) == refused
+
+
+def test_a_small_size_limit_does_not_keep_a_transaction_from_ending(node):
+    owner = KafkaUser(node, "owner")
+    values = begin_transaction(owner, "public.tiny")
+    settings = {"batch_bytes_maximum": 64, "record_bytes_maximum": 64}
+    LogUser(node, "narrow").call("AlterTopic", name="public.tiny", settings=settings)
+    assert owner.attempt("EndTxn", 0, committed=True, **values)[1] == []
 
 
 # A node with all ports

@@ -24,7 +24,7 @@ public final class KafkaAuthenticator: Sendable {
   /// Verifies a token of an identity provider; nil if it is refused.
   public typealias TokenVerifier = @Sendable (String) async -> TokenIdentity?
 
-  private let access: LogAccess
+  let access: LogAccess
   private let verifyToken: TokenVerifier?
   private let users: [String: User]
   /// Credentials of users that do not exist, whose passwords nobody knows. Checking them takes as long as others.

@@ -47,6 +47,12 @@ extension KafkaBroker {
       return produce.refuse(position, failure)
     }
     let header = admitted.batch.header
+    // The coordinator checks the producers of transactional batches.
+    if header.producerID >= 0 && !header.attributes.isTransactional,
+      let denial = session.rights.claim(producerID: header.producerID, in: partition.id.topic)
+    {
+      return produce.refuse(position, CallFailure(.clusterAuthorizationFailed, denial.description))
+    }
     let loop = session.loop
     while true {
       let append = {

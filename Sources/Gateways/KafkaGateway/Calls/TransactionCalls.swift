@@ -15,6 +15,7 @@ extension KafkaBroker {
         } else {
           $0.producerID = TransactionCoordinator.newProducerID
           $0.producerEpoch = 0
+          context.rights.assign(producerID: $0.producerID)
         }
       }
     }

@@ -17,6 +17,8 @@ final class TransactionCoordinator: Sendable {
     let mutex = AsyncMutex()
     /// Appends to the partitions of a transaction happen under this lock, so that none follows the end marker.
     let state: LockedValue<ProducerTransaction>
+    /// The partitions that have the marker of the decided transaction already.
+    let marked = LockedValue<Set<TopicPartition>>([])
 
     init(_ state: ProducerTransaction) { self.state = LockedValue(state) }
   }
@@ -25,6 +27,7 @@ final class TransactionCoordinator: Sendable {
   let failure: LogError?
   private let log: EventLog
   private let groups: GroupCoordinator
+  private let owners: ProducerOwners
   private let topic: Topic
   private let producers: LockedValue<[String: Producer]>
   private let loop: EventLoop
@@ -34,11 +37,12 @@ final class TransactionCoordinator: Sendable {
 
   /// Reads the transactions that the log has.
   init(
-    _ log: EventLog, _ groups: GroupCoordinator, on group: EventLoopGroup, time: any TimeSource,
-    logger: Logger
+    _ log: EventLog, _ groups: GroupCoordinator, _ owners: ProducerOwners, on group: EventLoopGroup,
+    time: any TimeSource, logger: Logger
   ) async throws(LogError) {
     self.log = log
     self.groups = groups
+    self.owners = owners
     self.time = time
     self.logger = logger
     loop = group.next()
@@ -51,6 +55,7 @@ final class TransactionCoordinator: Sendable {
       logger.error("transactions are unavailable", ["cause": .error(error)])
       failure = error
     }
+    for producer in restored.values { owners.addTransactional(producer.state.withLock { $0.producerID }) }
     producers = LockedValue(restored)
     self.failure = failure
   }
@@ -117,6 +122,9 @@ final class TransactionCoordinator: Sendable {
     _ state: ProducerTransaction, of producer: Producer
   ) async -> Result<(producerID: Int64, epoch: Int16), CallFailure> {
     if let failure = await store(state) { return .failure(failure) }
+    let formerID = producer.state.withLock { $0.producerID }
+    if formerID != state.producerID { owners.removeTransactional(formerID) }
+    owners.addTransactional(state.producerID)
     producer.state.withLock { $0 = state }
     return .success((state.producerID, state.epoch))
   }
@@ -228,11 +236,12 @@ final class TransactionCoordinator: Sendable {
     }
     guard state.isDecided else { return nil }
     // The outcome holds. If a partition cannot take its marker now, the timer tries again.
-    guard await writeMarkers(of: state) else {
+    guard await writeMarkers(of: state, producer) else {
       return CallFailure(
         .concurrentTransactions, "a partition does not accept the end of the transaction yet")
     }
     state.complete(now: time.wall.milliseconds)
+    producer.marked.withLock { $0 = [] }
     let completed = state
     producer.state.withLock { $0 = completed }
     // Without this record, a restart writes the markers again, which changes nothing.
@@ -241,14 +250,17 @@ final class TransactionCoordinator: Sendable {
 
   // MARK: Markers
 
-  /// Writes the end of a transaction to all its partitions; false if one of them fails.
-  private func writeMarkers(of state: ProducerTransaction) async -> Bool {
+  /// Writes the end of a transaction to the partitions that lack it; false if one of them fails.
+  private func writeMarkers(of state: ProducerTransaction, _ producer: Producer) async -> Bool {
     let committing = state.status == .prepareCommit
+    let unmarked = state.partitions.subtracting(producer.marked.withLock { $0 })
     return await withTaskGroup(of: Bool.self) { tasks in
-      for partition in state.partitions {
+      for partition in unmarked {
         tasks.addTask { [self] in
-          await writeMarker(
+          let isWritten = await writeMarker(
             committing, to: partition, producerID: state.producerID, epoch: state.epoch)
+          if isWritten { producer.marked.withLock { _ = $0.insert(partition) } }
+          return isWritten
         }
       }
       return await tasks.reduce(true) { $0 && $1 }
@@ -310,6 +322,7 @@ final class TransactionCoordinator: Sendable {
     guard state.hasExpired(now: time.wall.milliseconds) else { return }
     if await append(Record(key: Self.key(of: id), value: nil), .durable) == nil {
       producers.withLock { $0[id] = nil }
+      owners.removeTransactional(state.producerID)
     }
   }
 

@@ -64,6 +64,8 @@ public struct LogAccess: Sendable {
   public var servesNodes = true
   /// Shared by all ports of a node.
   public var owners = ResourceOwners()
+  /// Shared by all ports of a node.
+  public let producers = ProducerOwners()
   private(set) var grants: [Grant] = []
 
   /// Denies all calls.

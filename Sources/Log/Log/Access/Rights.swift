@@ -125,6 +125,17 @@ extension LogAccess {
       if owner(of: resource) ?? user == user { await access.owners.record(user, asOwnerOf: resource) }
     }
 
+    /// Makes the client the owner of a producer ID that the node gives to it.
+    public func assign(producerID: Int64) {
+      if !access.grants.isEmpty { access.producers.assign(producerID, to: name ?? anonymous.name) }
+    }
+
+    /// Makes the client the owner of the producer ID of a batch outside transactions, or returns the reason why it may not use the ID.
+    public func claim(producerID: Int64, in topic: TopicName) -> ProducerDenial? {
+      if access.grants.isEmpty { return nil }
+      return access.producers.claim(producerID, in: topic.text, for: name ?? anonymous.name)
+    }
+
     // MARK: Rules
 
     private func refusal(
@@ -137,10 +148,12 @@ extension LogAccess {
       case .topic(let name) where isChange:
         if access.reserved.internalTopics.contains(name) { return .reserved }
         if access.reserved.contains(topic: name) && !isNode { return .reserved }
-      case .position(let consumer, _) where isChange:
+      case .position(let consumer, let topic) where isChange:
         if access.reserved.consumerPrefixes.contains(where: { consumer.hasPrefix($0) }) && !isNode {
           return .reserved
         }
+        // A position holds back the cleanup of a topic, and all users depend on these.
+        if access.reserved.internalTopics.contains(topic) { needed = .manage }
       case .group(let id) where isChange:
         // A consumer may delete its own group.
         if grant.groups?.covers(id) ?? (owner(of: resource) == grant.name) { needed = .read }

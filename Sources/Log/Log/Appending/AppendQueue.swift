@@ -183,7 +183,8 @@ struct AppendQueue: ~Copyable {
           AppendReceipt(first: LogOffset(first), count: count, isDuplicate: true), completion, now)
       }
     }
-    if header.totalBytes > settings.batchBytesMaximum {
+    // No setting may keep a transaction from ending.
+    if header.totalBytes > settings.batchBytesMaximum && !header.attributes.isControl {
       return .refused(.batchTooLarge(bytes: header.totalBytes, bytesMaximum: settings.batchBytesMaximum))
     }
     if !arena.isEmpty && arena.usedBytes + header.totalBytes > settings.queueBytesMaximum {
