@@ -76,6 +76,9 @@ package final class CanalNodeService: Service {
     if let prefix = configuration.debeziumPrefix {
       let topics = DebeziumTopics(
         topicPrefix: prefix, readModel, of: projection, in: log, logger: logger, time: time)
+      do { try await topics.rewindAfterLoss() } catch {
+        logger.error("comparing the Debezium topics with canal failed", ["cause": .string("\(error)")])
+      }
       debezium.withLock { $0 = topics }
     }
   }

@@ -18,7 +18,7 @@ struct DerivedPartition {
   private var records: [Record] = []
   private var bytes = 0
 
-  /// Opens a partition to which clients append too. Its headers may be forged, so `last` is not read from them.
+  /// Opens a partition without reading `last` from its headers, which clients may have forged, or which name lost events.
   init(shared partition: Partition) { self.partition = partition }
 
   /// Opens a partition to which only the node appends, so that its last record names the last event.

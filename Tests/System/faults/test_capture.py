@@ -1,6 +1,7 @@
 """Change data capture with unusual tables, unusual settings of the server, and the data directory of another use."""
 
 import json
+import shutil
 import socket
 import sqlite3
 import threading
@@ -295,6 +296,29 @@ def test_a_debezium_topic_that_refuses_messages_fails_alone_and_loses_none(shop)
     shop.catch_up()
     assert [len(row["note"]) for row in shop.messages("dbz.shop.notes")] == [1, 5000, 2]
     assert [row["id"] for row in shop.messages("dbz.shop.good")] == list(range(1, shop.marker + 1))
+
+
+def test_debezium_topics_miss_no_change_after_canal_is_restored_from_an_older_copy(shop):
+    node, topic, backup = shop.node, shop.node.data / "log/canal-0", shop.node.folder / "backup"
+    node.start_streaming()
+    shop.catch_up()
+    node.stop()
+    shutil.copytree(topic, backup)
+    node.start_streaming()
+    shop.catch_up()
+    # The events of a snapshot are not captured again, so that new changes get their offsets.
+    shop.sql("INSERT INTO good VALUES " + ", ".join(f"({-number})" for number in range(1, 50)))
+    shop.remote("canal", "snapshot", "shop.good")
+    node.wait_until("the snapshot", lambda: shop.messages("dbz.shop.good").count({"id": -1}) == 2)
+    shop.catch_up()
+    node.stop()
+    shutil.rmtree(topic)
+    backup.rename(topic)
+    shop.command("replay", "--projection", "canal", "--accept-loss")
+    node.start_streaming()
+    shop.catch_up()
+    assert {row["id"] for row in shop.messages("dbz.shop.good")} >= set(range(1, shop.marker + 1))
+    assert node.lines("Debezium topic is ahead of canal, changes may be sent again", topic="dbz.shop.good")
 
 
 def test_rows_without_names_or_values_of_columns_make_the_node_read_their_table_again(shop):

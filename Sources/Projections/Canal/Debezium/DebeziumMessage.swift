@@ -27,7 +27,7 @@ public struct DebeziumEncoder: Sendable {
     case read = "r"
   }
 
-  private let topicPrefix: String
+  let topicPrefix: String
 
   /// - Parameter topicPrefix: the connector's `topic.prefix`.
   public init(topicPrefix: String) { self.topicPrefix = topicPrefix }

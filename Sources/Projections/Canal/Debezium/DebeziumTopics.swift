@@ -13,6 +13,8 @@ public import Runtime
 /// once more from there.
 public struct DebeziumTopics: Sendable {
   private static let consumer = "canal:debezium"
+  /// Marks the end of a topic whose last header names an event that `canal` has lost.
+  private static let rewindMarker = "canal:debezium-rewound"
   private static let storingInterval = Duration.seconds(1)
   private static let retryInterval = Duration.seconds(5)
 
@@ -50,6 +52,28 @@ public struct DebeziumTopics: Sendable {
   public static func stalledTable(markedBy consumer: ConsumerName) -> UInt32? {
     consumer.text.hasPrefix("\(Self.consumer):")
       ? UInt32(consumer.text.dropFirst(Self.consumer.count + 1)) : nil
+  }
+
+  /// Goes back to the end of `canal` if that has lost events, since new changes get their offsets and would be skipped. Must be called
+  /// before the capture appends, after which the loss cannot be seen.
+  public func rewindAfterLoss() async throws {
+    let source = PartitionID(projection.topic, 0)
+    let end = try log.partition(source).extent(.written).end
+    for topic in log.topics where topic.name.text.hasPrefix("\(encoder.topicPrefix).") {
+      let target: DerivedPartition
+      do throws(LogError) { target = try await DerivedPartition(topic.partitions[0]) } catch {
+        logger.error("reading a Debezium topic failed", ["cause": .string("\(error)")])
+        continue
+      }
+      guard target.last >= end.value else { continue }
+      try await log.commit(ConsumerName(Self.rewindMarker), target.id, position: target.end)
+      logger.warning(
+        "Debezium topic is ahead of canal, changes may be sent again", ["topic": .string(topic.name.text)])
+    }
+    let consumer = try ConsumerName(Self.consumer)
+    if let stored = log.position(of: consumer, in: source), stored.position > end {
+      try await log.commit(consumer, source, position: end)
+    }
   }
 
   /// Writes messages until the task is cancelled.
@@ -129,6 +153,10 @@ public struct DebeziumTopics: Sendable {
         try await target.add(messages, of: change.position.offset)
       }
       try await target.append()
+      let marker = try ConsumerName(Self.rewindMarker)
+      if let rewound = log.position(of: marker, in: target.id), rewound.position < target.end {
+        try await log.removeConsumer(marker, target.id)
+      }
       return target
     } catch {
       try Task.checkCancellation()
@@ -147,7 +175,7 @@ public struct DebeziumTopics: Sendable {
   }
 
   /// Opens a topic, and finds the last change that it has.
-  private func open(_ name: String) async throws(LogError) -> DerivedPartition {
+  private func open(_ name: String) async throws -> DerivedPartition {
     let topicName = try TopicName(name)
     let existing = log.topics.first { $0.name == topicName }
     let topic: Topic
@@ -161,6 +189,9 @@ public struct DebeziumTopics: Sendable {
       settings.queueBytesMaximum = 100 << 20
       topic = try await log.createTopic(topicName, settings)
     }
-    return try await DerivedPartition(topic.partitions[0])
+    let partition = topic.partitions[0]
+    let target = try await DerivedPartition(partition)
+    let rewound = log.position(of: try ConsumerName(Self.rewindMarker), in: target.id)
+    return rewound?.position == target.end ? DerivedPartition(shared: partition) : target
   }
 }
