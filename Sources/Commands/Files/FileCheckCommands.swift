@@ -149,7 +149,12 @@ struct FileCheckRun: ArgumentGroup {
     }
     if last.lostStripes > 0 {
       throw CommandFailure(
-        .lost, "\(last.lostStripes) stripes have lost more chunks than their parity can replace")
+        .lost,
+        "\(last.lostStripes) stripes have lost more chunks than their parity can replace"
+          + (removesOrphans ? "; no orphans were removed, since they may be these chunks" : ""),
+        hint:
+          "bring back missing disks; if the log was damaged or restored, stop the node and run: varve files recover"
+      )
     }
     if unrepaired == 0 { return }
     throw CommandFailure(

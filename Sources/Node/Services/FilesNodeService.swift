@@ -170,12 +170,18 @@ package final class FilesNodeService: Service {
     let scrubbing = group.next().spawn { await Scrubber(running.service).run() }
     self.running.withLock { $0?.tasks.append(scrubbing) }
     while !Task.isCancelled {
-      let statistics = running.chunks.diskStatistics
-      let state: HealthState =
-        statistics.online == 0 ? .notReady(reason: "all \(statistics.offline) disks are offline") : .ready
+      let state = Self.state(running.chunks.diskStatistics, lostStripes: running.service.lostStripes)
       if health.state != state { health.state = state }
       do throws(CancellationError) { try await time.sleep(for: .seconds(1)) } catch { return }
     }
+  }
+
+  private static func state(_ disks: DiskStatistics, lostStripes: Int) -> HealthState {
+    if disks.online == 0 { return .notReady(reason: "all \(disks.offline) disks are offline") }
+    var reasons: [String] = []
+    if disks.offline > 0 { reasons.append("\(disks.offline) disks are offline, see `varve files disk list`") }
+    if lostStripes > 0 { reasons.append("\(lostStripes) stripes are lost, see `varve files verify`") }
+    return reasons.isEmpty ? .ready : .degraded(reason: reasons.joined(separator: "; "))
   }
 
   package func stop(deadline: MonotonicInstant) async {

@@ -6,8 +6,12 @@ public import FilesProtocol
 public import Namespace
 import Observability
 import Runtime
+import Synchronization
 
 extension FileService {
+  /// The stripes that the last scrub or check of all files could not read.
+  public var lostStripes: Int { counters.lostStripes.load(ordering: .relaxed) }
+
   /// Examines the disks and the chunks of files.
   ///
   /// - Parameters:
@@ -58,8 +62,13 @@ extension FileService {
       if Task.isCancelled { report.stopped = "it was cancelled" }
       await progress(report)
     }
+    if report.stopped == nil && only == nil {
+      counters.lostStripes.store(report.lostStripes, ordering: .relaxed)
+    }
     if report.stopped == nil && (options.removesOrphans || options.depth == .deep && only == nil) {
-      try await findOrphans(removing: options.removesOrphans ? .all : .none, found: add)
+      // Lost stripes suggest that the log is behind the disks, so that it cannot tell what is an orphan.
+      let removes = options.removesOrphans && report.lostStripes == 0
+      try await findOrphans(removing: removes ? .all : .none, found: add)
     }
     return report
   }
@@ -161,6 +170,7 @@ extension FileService {
     case none
     /// Older versions and copies of readable stripes. Others may be all that is left of writes that the log has lost.
     case superseded
+    /// Also chunks that the log does not know, unless their stripe needs them.
     case all
   }
 
@@ -205,17 +215,19 @@ extension FileService {
     await relocating.lock(id)
     defer { relocating.unlock(id) }
     var isRemoved = removal == .all
-    if let listed = try await stripe(id), listed.stripe.version >= chunk.name.version {
-      let disks = listed.stripe.disks
-      if listed.stripe.version == chunk.name.version && disks.indices.contains(chunk.name.chunk)
+    if let listed = try await stripe(id) {
+      let (disks, isCurrent) = (listed.stripe.disks, listed.stripe.version == chunk.name.version)
+      if isCurrent && disks.indices.contains(chunk.name.chunk)
         && disks[chunk.name.chunk] == chunk.disk.rawValue
       {
         return nil
       }
-      if removal == .superseded {
-        let damage = try await damage(of: location(of: listed.stripe, in: listed.file), .shallow)
-        isRemoved = damage.count <= listed.stripe.parityChunks
-      }
+      if removal == .none || listed.stripe.isPlaceholder { return false }
+      if removal == .superseded && listed.stripe.version < chunk.name.version { return false }
+      let damage = try await damage(of: location(of: listed.stripe, in: listed.file), .shallow)
+      // The log may name the wrong disk for a chunk, and then this is its only copy.
+      let isLacked = isCurrent && damage.contains { $0.chunk == chunk.name.chunk }
+      isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
     }
     guard isRemoved else { return false }
     // A power failure must not bring back an event that refers to it.

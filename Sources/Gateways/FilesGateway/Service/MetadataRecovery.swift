@@ -81,15 +81,17 @@ public struct MetadataRecovery {
     func isNew(_ index: UInt64) -> Bool {
       logged[index] == nil && index < end && file.stripeTimes[index].map { $0 > attributes.changed } == true
     }
-    var added: [FileStripe] = []
+    var (added, isRelinked) = ([FileStripe](), false)
     for stripe in file.stripes where stripe.fits(stripeBytes) && stripe.index < end {
       if isNew(stripe.index) { added.append(FileStripe(stripe)) }
       guard let old = logged[stripe.index] else { continue }
+      if try await relink(old, of: known, to: stripe) { isRelinked = true }
       guard old.version < stripe.version else { continue }
       let damage =
         old.isPlaceholder ? nil : try await service.damage(of: service.location(of: old, in: known), .shallow)
       if damage.map({ $0.count > old.parityChunks }) ?? true { added.append(FileStripe(stripe)) }
     }
+    if isRelinked || !added.isEmpty { report.files += 1 }
     if added.isEmpty { return }
     let lost = file.lostStripes.filter(isNew)
     added += lost.map { FileStripe(placeholder: $0, size: size, stripeBytes: stripeBytes) }
@@ -97,8 +99,25 @@ public struct MetadataRecovery {
       added, to: attributes.inode, size: size, stripeBytes: stripeBytes,
       removedFrom: size < attributes.size ? end : nil,
       modified: newer ?? attributes.modified)
-    report.files += 1
     report.lostStripes += lost.count
+  }
+
+  /// Records the disks on which the missing chunks of a stripe were found, and returns whether there were any. The log names
+  /// other disks if it has lost a move, or if the disks have new numbers.
+  private func relink(_ logged: FileStripe, of file: StoredInode, to found: StoredStripe)
+    async throws(FileOperationError) -> Bool
+  {
+    let before = service.location(of: logged, in: file)
+    guard before.version == found.version, before.checksum == found.checksum,
+      before.disks.count == found.disks.count, before.disks != found.disks
+    else { return false }
+    var after = before
+    for damage in try await service.damage(of: before, .shallow) {
+      if let disk = found.disks[damage.chunk] { after.disks[damage.chunk] = disk }
+    }
+    if after == before { return false }
+    _ = try await service.submit(.moveStripes([FileStripe(after)], file.attributes.inode))
+    return true
   }
 
   private func commit(

@@ -73,7 +73,7 @@ public struct Scrubber: Sendable {
       _ = try await service.submit(.recordScrub(cursor))
     }
     var (removed, kept) = (0, 0)
-    try await service.findOrphans(removing: .superseded) { issue in
+    try await service.findOrphans(removing: service.lostStripes == 0 ? .superseded : .none) { issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
     } pace: { count in
       await pause(stripes: count, bytes: 0)
@@ -84,7 +84,8 @@ public struct Scrubber: Sendable {
         "chunks found that the log does not know",
         [
           "chunks": .int(kept),
-          "hint": "varve files recover restores lost files, repair --orphans removes the chunks",
+          "hint":
+            "varve files recover restores lost files; when all are readable, repair --orphans removes the chunks",
         ])
     }
     cursor.last = .start
