@@ -22,6 +22,9 @@ package struct GRPCFrameDecoder: Sendable {
     self.bytesMaximum = bytesMaximum
   }
 
+  /// The bytes that have arrived and were not yet returned.
+  var pendingCount: Int { pending.count }
+
   /// Appends body data.
   package mutating func receive(_ piece: ByteBuffer) {
     if pending.isEmpty { pending = piece } else { pending.append(piece) }
@@ -46,7 +49,14 @@ package struct GRPCFrameDecoder: Sendable {
     guard pending.count >= Self.prefixBytes + length else { return nil }
     let isCompressed = pending[0] == 1
     pending.consume(Self.prefixBytes)
-    return GRPCFrame(isCompressed: isCompressed, bytes: pending.split(length))
+    let bytes = pending.split(length)
+    // A short remainder must not keep the memory of a large message while the stream is idle.
+    if length > GRPCMemoryBudget.uncountedBytes && pending.count < length {
+      var remainder = ByteBuffer()
+      if !pending.isEmpty { remainder.append(pending) }
+      pending = remainder
+    }
+    return GRPCFrame(isCompressed: isCompressed, bytes: bytes)
   }
 
   /// Throws when the body ended within a message.
@@ -157,6 +167,8 @@ public enum GRPCCompression: String, CaseIterable, Sendable {
 public struct GRPCLimits: Hashable, Sendable {
   /// Applies to compressed and decompressed messages. 4 MiB is the default of other implementations.
   public var receivedMessageBytesMaximum = 4 << 20
+  /// Limit of the unfinished requests of all calls of a server. It is never less than `receivedMessageBytesMaximum`.
+  public var unfinishedRequestBytesMaximum = 256 << 20
   /// Limit of the elements of all repeated fields in a request that a server receives.
   public var requestElementsMaximum = ProtobufDecodingLimits.standard.elements
   public var sentMessageBytesMaximum = Int(Int32.max)

@@ -7,7 +7,9 @@ public import Runtime
 public struct GRPCHandler: Sendable {
   public let path: GRPCPath
   public let kind: GRPCMethodKind
-  package let respond: @Sendable (GRPCCall) async throws(GRPCStatus) -> Void
+  package fileprivate(set) var respond: @Sendable (GRPCCall) async throws(GRPCStatus) -> Void
+  /// Anybody may call the method, so its requests must be small, and its calls do not protect their connection from eviction.
+  fileprivate(set) var isForAnybody = false
 
   private init(
     _ path: GRPCPath, _ kind: GRPCMethodKind, _ expected: GRPCMethodKind,
@@ -80,6 +82,26 @@ public struct GRPCService: Sendable {
     self.name = name
     self.handlers = handlers
     self.descriptors = descriptors
+  }
+
+  /// The service with an interceptor of its own, which can refuse a call before any of its requests is read.
+  public func intercepted(by interceptor: some GRPCInterceptor) -> GRPCService {
+    changingHandlers { handler in
+      let respond = handler.respond
+      handler.respond = { call throws(GRPCStatus) in
+        try await interceptor.intercept(call)
+        try await respond(call)
+      }
+    }
+  }
+
+  /// The service with `GRPCHandler.isForAnybody` set for all methods.
+  var forAnybody: GRPCService { changingHandlers { $0.isForAnybody = true } }
+
+  private func changingHandlers(_ change: (inout GRPCHandler) -> Void) -> GRPCService {
+    var changed = handlers
+    for index in changed.indices { change(&changed[index]) }
+    return GRPCService(name: name, handlers: changed, descriptors: descriptors)
   }
 }
 

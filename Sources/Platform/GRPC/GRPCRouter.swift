@@ -72,6 +72,7 @@ final class GRPCRouterCore: Sendable {
 
   let configuration: GRPCRouter.Configuration
   let logger: Logger
+  let unfinishedRequests: GRPCMemoryBudget
   private let methods: [String: Method]
   private let services: Set<String>
   private let unknown: Counter
@@ -83,6 +84,9 @@ final class GRPCRouterCore: Sendable {
     precondition(Set(services.map(\.name)).count == services.count, "duplicate service name")
     self.configuration = configuration
     self.logger = logger
+    let limits = configuration.limits
+    unfinishedRequests = GRPCMemoryBudget(
+      bytesMaximum: max(limits.unfinishedRequestBytesMaximum, limits.receivedMessageBytesMaximum))
     let calls = metrics.counter(
       "varve_grpc_calls_total", help: "gRPC calls completed, by server, method and status code.",
       labels: ["server", "method", "code"], seriesMaximum: 16_384)

@@ -37,12 +37,14 @@ final class GRPCServerCall: @unchecked Sendable {
   ///
   /// - Throws: when the client cannot receive the status.
   func run(_ method: GRPCRouterCore.Method?) async throws(HTTPError) {
+    exchange.isDispensable = method?.handler.isForAnybody ?? false
+    defer { exchange.isDispensable = false }
     var stream: GRPCServerExchange?
     var metadata = GRPCMetadata()
     var status: GRPCStatus?
     do throws(GRPCStatus) {
       guard let method else { throw core.unimplemented(head.target) }
-      let messages = try GRPCServerExchange(self, method.handler.kind, head.fields)
+      let messages = try GRPCServerExchange(self, method.handler, head.fields)
       stream = messages
       let call = try call(method.handler.path, messages)
       messages.call = call
@@ -156,26 +158,35 @@ final class GRPCServerExchange: GRPCServerStream, @unchecked Sendable {
     "content-type": GRPCContentType.protobuf, "grpc-accept-encoding": GRPCCompression.accepted,
   ]
 
+  /// The limit for a request to a method that anybody may call.
+  private static let smallRequestBytes = 16 << 10
+
   /// The source of the response metadata.
   weak var call: GRPCCall?
   /// The response head was sent.
   private(set) var hasBegun = false
   private let exchange: DuplexExchange
   private let limits: GRPCLimits
-  /// The method has a single request, which the caller must send promptly.
-  private let takesOneRequest: Bool
+  private let kind: GRPCMethodKind
+  private let requestBytesMaximum: Int
+  private let memory: GRPCMemoryBudget.Reservation
+  /// The size of the request that a method without request streaming has received.
+  private var heldBytes = 0
   private let received: GRPCCompression
   private let sent: GRPCCompression
   private var decoder: GRPCFrameDecoder
   private var hasEnded = false
 
   /// - Throws: `unimplemented` for an unsupported compression.
-  init(_ serverCall: GRPCServerCall, _ kind: GRPCMethodKind, _ fields: HTTPFields) throws(GRPCStatus) {
+  init(_ serverCall: GRPCServerCall, _ handler: GRPCHandler, _ fields: HTTPFields) throws(GRPCStatus) {
     exchange = serverCall.exchange
-    takesOneRequest = !kind.streamsRequests
+    kind = handler.kind
+    memory = GRPCMemoryBudget.Reservation(serverCall.core.unfinishedRequests)
     let configuration = serverCall.core.configuration
     limits = configuration.limits
-    decoder = GRPCFrameDecoder(bytesMaximum: limits.receivedMessageBytesMaximum)
+    requestBytesMaximum = min(
+      limits.receivedMessageBytesMaximum, handler.isForAnybody ? Self.smallRequestBytes : .max)
+    decoder = GRPCFrameDecoder(bytesMaximum: requestBytesMaximum)
     received = try Self.compression(of: fields)
     let preferred = configuration.compression ?? received
     sent =
@@ -199,11 +210,20 @@ final class GRPCServerExchange: GRPCServerStream, @unchecked Sendable {
   func receive() async throws(GRPCStatus) -> ByteBuffer? {
     while true {
       if let frame = try decoder.next() {
-        return try received.message(of: frame, bytesMaximum: limits.receivedMessageBytesMaximum)
+        let message = try received.message(of: frame, bytesMaximum: requestBytesMaximum)
+        if !kind.streamsRequests { heldBytes = message.count }
+        memory.resize(to: heldBytes + decoder.pendingCount)
+        return message
       }
-      if hasEnded { return nil }
+      if hasEnded {
+        // A method that streams responses keeps its request for as long as the client likes.
+        if kind != .serverStreaming { memory.resize(to: 0) }
+        return nil
+      }
+      try reserve(heldBytes + decoder.pendingCount)
       do throws(HTTPError) {
-        if let piece = try await exchange.nextChunk(isPrompt: takesOneRequest) {
+        // The caller of a method with a single request must send it promptly.
+        if let piece = try await exchange.nextChunk(isPrompt: !kind.streamsRequests) {
           decoder.receive(piece)
           continue
         }
@@ -216,6 +236,14 @@ final class GRPCServerExchange: GRPCServerStream, @unchecked Sendable {
       hasEnded = true
       try decoder.finish()
     }
+  }
+
+  /// Counts the bytes that the call holds while it waits for its client.
+  private func reserve(_ bytes: Int) throws(GRPCStatus) {
+    guard bytes <= GRPCMemoryBudget.uncountedBytes || memory.hasRoom else {
+      throw GRPCStatus(.resourceExhausted, "the server is receiving too many large requests: retry later")
+    }
+    memory.resize(to: bytes)
   }
 
   // MARK: Responses

@@ -44,6 +44,13 @@ package final class DuplexExchange: @unchecked Sendable {
   /// True while the server shuts down.
   package var isDraining: Bool { httpStream.connection.isDraining }
 
+  /// A connection with only dispensable streams may be closed at the limit of connections. This must be false again before the handler returns.
+  package var isDispensable = false {
+    didSet {
+      if isDispensable != oldValue { httpStream.connection.dispensableStreams += isDispensable ? 1 : -1 }
+    }
+  }
+
   /// Registers a callback for when the client disconnects or resets the stream. It is called at most once.
   package func onDisconnect(_ body: @escaping () -> Void) {
     if httpStream.stream.wasReset { return body() }

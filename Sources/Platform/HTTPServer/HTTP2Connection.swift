@@ -31,6 +31,8 @@ final class HTTP2Connection: @unchecked Sendable {
   var stage = Stage.serving
   /// The number of streams with a task or waiting for one.
   var tasks = 0
+  /// The number of those that do not keep the connection busy: see `DuplexExchange.isDispensable`.
+  var dispensableStreams = 0
   /// Requests without a task, at most one per allowed stream; those before `pendingTaken` are consumed.
   var pending: ContiguousArray<HTTP2Stream> = []
   var pendingTaken = 0
@@ -253,7 +255,8 @@ extension HTTP2Connection {
       // After GOAWAY a client may still send frames, even without open streams.
       if case .serving = stage, !session.wantsToReceive { return .graceful }
       let isIdle = tasks == 0 && session.streams.isEmpty
-      if isIdle { activity?.markIdle() } else { idleSince = loop.now }
+      if !isIdle { idleSince = loop.now }
+      if tasks == dispensableStreams && session.streams.count <= dispensableStreams { activity?.markIdle() }
       if isIdle, case .shuttingDown = stage { return .graceful }
       do throws(NetworkError) {
         let deadline = nextDeadline(began, idleSince: isIdle ? idleSince : nil)

@@ -119,7 +119,10 @@ public final class FilesServer: Service {
   private func router(_ service: FilesRPCService) throws -> GRPCRouter {
     let described = [service.service, health.service]
     let services = described + (try GRPCReflection(of: described)).services
-    return GRPCRouter(services, GRPCRouter.Configuration(name: name), metrics: metrics, logger: logger)
+    var router = GRPCRouter.Configuration(name: name)
+    // All clients have logged in, and each may be sending many parts of content at once.
+    router.limits.unfinishedRequestBytesMaximum = 1024 * FilesRPCService.partBytes
+    return GRPCRouter(services, router, metrics: metrics, logger: logger)
   }
 
   private static func reload(_ identities: IdentityDirectory, every interval: Duration, _ logger: Logger)

@@ -34,7 +34,9 @@ public final class GRPCHealth: Sendable {
   }
 
   /// The service to register.
-  public var service: GRPCService { Grpc_Health_V1_HealthService.service(HealthRPCService(health: self)) }
+  public var service: GRPCService {
+    Grpc_Health_V1_HealthService.service(HealthRPCService(health: self)).forAnybody
+  }
 
   // MARK: Setting
 
