@@ -16,6 +16,15 @@ extension LogAccess {
   }
 }
 
+/// Refuses clients without any right before their requests take memory.
+struct LogAccessInterceptor: GRPCInterceptor {
+  let access: LogAccess
+
+  func intercept(_ call: GRPCCall) async throws(GRPCStatus) {
+    try access.rights(of: call).check(.describe, on: .cluster)
+  }
+}
+
 extension LogAccess.Rights {
   /// Throws unless the caller may perform an operation on a resource.
   func check(_ operation: LogOperation, on resource: LogResource) throws(GRPCStatus) {

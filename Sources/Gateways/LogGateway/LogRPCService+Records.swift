@@ -8,6 +8,8 @@ import Runtime
 extension LogRPCService {
   /// Approximate size of the records in one response.
   private static let responseBytes = 256 << 10
+  /// The same while the memory for reads is used up.
+  private static let smallResponseBytes = 16 << 10
 
   // MARK: Appending
 
@@ -106,7 +108,7 @@ extension LogRPCService {
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
     let partition = try await partition(request, call)
-    var stream = try await RecordStream(request, partition)
+    var stream = try await RecordStream(request, partition, readMemory)
     stream.end = min(stream.end, partition.extent().end.value)
     while let response = try await stream.next() { try await responses.send(response) }
     // An empty read returns the position too.
@@ -119,7 +121,7 @@ extension LogRPCService {
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
     let partition = try await partition(request, call)
-    var stream = try await RecordStream(request, partition)
+    var stream = try await RecordStream(request, partition, readMemory)
     // The first response reports the position, even if no record follows for a long time.
     try await responses.send(stream.emptyResponse)
     while true {
@@ -167,8 +169,14 @@ extension LogRPCService {
     /// The records of the last batch that did not fit into a response.
     private var pending: RecordCursor?
     private var position: Int64
+    /// Covers `pending` and the last response, until the next one is asked for.
+    private let memory: GRPCMemoryBudget.Reservation
+    /// The uncompressed or stored sizes of the batches that were read for the current response: their sum, and the largest.
+    private var batchBytes = (sum: 0, largest: 0)
 
-    init(_ request: Varve_Log_V1_ReadRequest, _ partition: Partition) async throws(GRPCStatus) {
+    init(_ request: Varve_Log_V1_ReadRequest, _ partition: Partition, _ budget: GRPCMemoryBudget)
+      async throws(GRPCStatus)
+    {
       let start: ReadStart =
         switch request.from {
         case .offset(let offset): .offset(try LogOffset(offset, field: "offset"))
@@ -182,6 +190,7 @@ extension LogRPCService {
       case .UNRECOGNIZED(let number): throw GRPCStatus(.invalidArgument, "unknown form \(number)")
       }
       self.partition = partition
+      memory = GRPCMemoryBudget.Reservation(budget)
       subscription = try await mapError { () throws(LogError) in try await partition.subscribe(from: start) }
       position = subscription.nextOffset.value
       recordsLeft = request.recordsMaximum == 0 ? .max : request.recordsMaximum
@@ -209,17 +218,32 @@ extension LogRPCService {
     /// The next response; nil at the current end.
     mutating func next() async throws(GRPCStatus) -> Varve_Log_V1_ReadResponse? {
       if isDone { return nil }
+      let size = memory.hasRoom ? LogRPCService.responseBytes : LogRPCService.smallResponseBytes
+      // Records are slices of their batch, so a response keeps all the batches from which it has any.
+      batchBytes = (pending?.byteCount ?? 0, 0)
+      let response: Varve_Log_V1_ReadResponse?
       do throws(LogError) {
-        return givesBatches ? try await nextBatches() : try await nextRecords()
+        response = givesBatches ? try await nextBatches(size) : try await nextRecords(size)
       } catch {
         throw GRPCStatus(error)
       }
+      guard batchBytes.largest <= GRPCMemoryBudget.uncountedBytes || memory.hasRoom else {
+        throw GRPCStatus(
+          .unavailable, "the memory for reading large batches is held by other reads: retry later")
+      }
+      memory.resize(to: response.map { batchBytes.sum + $0.serializedSize } ?? 0)
+      return response
     }
 
-    private mutating func nextBatches() async throws(LogError) -> Varve_Log_V1_ReadResponse? {
+    private mutating func countBatch(bytes: Int) {
+      batchBytes = (batchBytes.sum + bytes, max(batchBytes.largest, bytes))
+    }
+
+    private mutating func nextBatches(_ size: Int) async throws(LogError) -> Varve_Log_V1_ReadResponse? {
       var bytes = ByteBuffer()
-      while !isDone && bytes.count < LogRPCService.responseBytes {
+      while !isDone && bytes.count < size {
         guard let batch = try await subscription.nextIfAny() else { break }
+        countBatch(bytes: batch.bytes.count)
         // Most responses have one batch, which is not copied.
         if bytes.isEmpty { bytes = batch.bytes } else { bytes.append(batch.bytes) }
         position = batch.header.nextOffset
@@ -232,9 +256,9 @@ extension LogRPCService {
       return response
     }
 
-    private mutating func nextRecords() async throws(LogError) -> Varve_Log_V1_ReadResponse? {
+    private mutating func nextRecords(_ size: Int) async throws(LogError) -> Varve_Log_V1_ReadResponse? {
       var (records, bytes) = ([Varve_Log_V1_Record](), 0)
-      while !isDone && bytes < LogRPCService.responseBytes {
+      while !isDone && bytes < size {
         let stored: StoredRecord?
         do throws(RecordError) { stored = try pending?.next() } catch {
           throw .record(partition.id, LogOffset(position), error)
@@ -245,6 +269,7 @@ extension LogRPCService {
           do throws(RecordError) { pending = try RecordCursor(batch) } catch {
             throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
           }
+          countBatch(bytes: pending?.byteCount ?? 0)
           continue
         }
         // Batches are returned whole, so the first records may be before the requested offset.

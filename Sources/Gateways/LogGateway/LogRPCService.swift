@@ -12,6 +12,8 @@ public struct LogRPCService: Sendable {
     public var readOnlyForGateways: [String: String] = [:]
     /// The interval at which a tail without new records reports its position, and checks for a shutdown.
     public var tailInterval = Duration.seconds(2)
+    /// Limit of the batches and unsent responses that all reads and tails hold together.
+    public var readBytesMaximum = 256 << 20
 
     /// Denies all calls.
     public init() {}
@@ -20,14 +22,18 @@ public struct LogRPCService: Sendable {
   /// Nil while the log is not open.
   private let source: @Sendable () -> EventLog?
   let configuration: Configuration
+  let readMemory: GRPCMemoryBudget
 
   /// - Parameter source: returns the log; nil while it is not open.
   public init(_ configuration: Configuration, _ source: @escaping @Sendable () -> EventLog?) {
     self.configuration = configuration
     self.source = source
+    readMemory = GRPCMemoryBudget(bytesMaximum: configuration.readBytesMaximum)
   }
 
-  public var service: GRPCService { Varve_Log_V1_LogService.service(self) }
+  public var service: GRPCService {
+    Varve_Log_V1_LogService.service(self).intercepted(by: LogAccessInterceptor(access: configuration.access))
+  }
 
   /// The log and the caller's rights, if the caller may perform an operation on a resource. Calls have no other way to the log. Those
   /// that find their resources in the log or in a stream begin with the cluster, and then check each of them.

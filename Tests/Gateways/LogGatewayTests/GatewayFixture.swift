@@ -44,7 +44,9 @@ struct GatewayFixture: Sendable {
     }
   }
 
-  static func serve(_ log: EventLog, on group: EventLoopGroup, port: UInt16) throws -> HTTPServer {
+  static func serve(
+    _ log: EventLog, on group: EventLoopGroup, port: UInt16, readBytesMaximum: Int = 256 << 20
+  ) throws -> HTTPServer {
     var configuration = LogRPCService.Configuration()
     for (permission, token) in tokens {
       configuration.access.grant(permission, to: permission.rawValue, token: token)
@@ -55,6 +57,7 @@ struct GatewayFixture: Sendable {
     configuration.access.reserved.topics = ["events-of-nodes"]
     configuration.tailInterval = .milliseconds(50)
     let logs = try LoggingPipeline(sink: MemorySink(), levels: try LogLevels(parsing: "debug"))
+    configuration.readBytesMaximum = readBytesMaximum
     let router = GRPCRouter(
       [LogRPCService(configuration) { log }.service], GRPCRouter.Configuration(name: "test"),
       metrics: MetricRegistry(), logger: logs.logger("grpc"))

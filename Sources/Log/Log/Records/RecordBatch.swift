@@ -98,6 +98,9 @@ public struct RecordCursor: Sendable {
     payload = try batch.payload()
   }
 
+  /// The size of all records of the batch, uncompressed.
+  public var byteCount: Int { payload.count }
+
   /// The next record; nil after the last.
   public mutating func next() throws(RecordError) -> StoredRecord? {
     let payload = payload

@@ -1,0 +1,70 @@
+import Core
+import GRPC
+import HTTPServer
+import Log
+import LogClient
+import Runtime
+import Testing
+
+@Suite("Memory of the log's gRPC service", .timeLimit(.minutes(10))) struct MemoryTests {
+  private func code(_ body: () async throws(GRPCStatus) -> Void) async -> GRPCCode {
+    do throws(GRPCStatus) {
+      try await body()
+      return .ok
+    } catch {
+      return error.code
+    }
+  }
+
+  /// The size of the request is never looked at: it is above the limit, which has another code.
+  @Test func refusesClientsWithoutRightsBeforeTheirRequest() async throws {
+    try await GatewayFixture.with { fixture in
+      let channel = try fixture.channel(nil)
+      var request = Varve_Log_V1_AppendRequest()
+      request.records = [Varve_Log_V1_Record()]
+      request.records[0].value = ByteBuffer([UInt8](repeating: 0, count: 5 << 20))
+      let client = Varve_Log_V1_LogServiceClient(channel)
+      #expect(
+        await code { () throws(GRPCStatus) in _ = try await client.append(request) } == .unauthenticated)
+      await channel.close(within: .zero)
+    }
+  }
+
+  @Test func refusesLargeBatchesWhileUnreadResponsesHoldTheMemory() async throws {
+    try await GatewayFixture.with { fixture in
+      var settings = TopicSettings()
+      settings.compression = .zstd
+      settings.batchBytesMaximum = 32 << 20
+      settings.queueBytesMaximum = 32 << 20
+      for (name, bytes) in [("large", 1_000_000), ("small", 10)] {
+        try await fixture.log.createTopic(try TopicName(name), settings)
+        let record = Record(key: nil, value: ByteBuffer([UInt8](repeating: 0, count: bytes)))
+        _ = try await fixture.log.topic(try TopicName(name)).partitions[0]
+          .append([Record](repeating: record, count: 16), AppendOptions())
+      }
+      let server = try GatewayFixture.serve(
+        fixture.log, on: fixture.group, port: 0, readBytesMaximum: 1 << 20)
+      let channels = try (0..<2).map { _ in try fixture.channel(.read, to: server.address.port) }
+      func request(_ topic: String) -> Varve_Log_V1_ReadRequest {
+        var request = Varve_Log_V1_ReadRequest()
+        request.topic = topic
+        request.form = .records
+        return request
+      }
+      func read(_ topic: String) async -> GRPCCode {
+        await code { () throws(GRPCStatus) in
+          let responses = try await Varve_Log_V1_LogServiceClient(channels[1]).read(request(topic))
+          while try await responses.next() != nil {}
+        }
+      }
+      let stalled = try await Varve_Log_V1_LogServiceClient(channels[0]).read(request("large"))
+      _ = try await stalled.next()
+      #expect(await read("large") == .unavailable)
+      #expect(await read("small") == .ok)
+      while try await stalled.next() != nil {}
+      #expect(await read("large") == .ok)
+      for channel in channels { await channel.close(within: .zero) }
+      await server.drain(within: .zero)
+    }
+  }
+}
