@@ -1,4 +1,5 @@
 import Files
+import Runtime
 
 /// A retention run over one partition, which deletes expired segments. It runs on the caller's thread, so
 /// that tests can simulate a crash at every step.
@@ -92,8 +93,12 @@ extension SegmentTable {
     var aged: [AgedSegment] = []
     for (index, segment) in segments.enumerated() {
       let isSealed = index + 1 < segments.count
-      aged.append(
-        AgedSegment(info: segment, latest: isSealed && withTimes ? try latestTimestamp(segment) : nil))
+      var latest = isSealed && withTimes ? try latestTimestamp(segment) : nil
+      if let timestamp = latest, timestamp < 0 {
+        // Records without a timestamp have -1, which says nothing about their age.
+        latest = try directory.files.status(of: directory.log(segment.base)).modified.milliseconds
+      }
+      aged.append(AgedSegment(info: segment, latest: latest))
     }
     return aged
   }

@@ -1,5 +1,6 @@
 import Files
 import FilesTesting
+import Runtime
 import Testing
 
 @testable import Log
@@ -49,6 +50,19 @@ struct DeletionTests {
         #expect(!names.contains { $0.hasSuffix(".deleted") }, "\(survivor)")
       }
     }
+  }
+
+  @Test(arguments: [(1_000_000, 1), (1_990_000, 0)] as [(Int64, Int)])
+  func recordsWithoutTimestampAreAsOldAsTheirFile(modified: Int64, deleted: Int) throws {
+    var settings = TopicSettings()
+    settings.retentionAge = .seconds(60)
+    let partition = try BarePartition(
+      [[BarePartition.Append(records: [Record("a", timestamp: -1)])]], settings: settings)
+    let table = partition.table(on: partition.files)
+    try partition.files.open(table.directory.log(0), [.write])
+      .setModified(Timestamp(nanoseconds: modified * 1_000_000))
+    var history = PartitionMaintenance.History()
+    #expect(try Self.run(partition, on: table, &history).segments == deleted)
   }
 
   @Test func continuesAfterFailureOfAnyCall() throws {
