@@ -101,6 +101,12 @@ extension EventLog {
         onReplace: { partition.metrics.compactedBytes.increment(by: UInt64($0)) }
       ).run(&history)
     }
+    if case .failure(.damaged(let damage))? = part, let file = SegmentFileName.parse(damage.segment.name),
+      file.kind == .txnindex
+    {
+      // Appends do not need the file, so the partition stays open, as after a finding of the scrubber.
+      partition.scrubFindings.withLock { $0[file.base] = .damaged(damage) }
+    }
     if case .success(let part)? = part, part.before != part.after {
       shared.logger.info(
         "segments compacted",

@@ -77,15 +77,19 @@ struct PartitionCompaction {
     _ plan: CompactionPlan, from start: Int64
   ) throws(LogError) -> (CompactionKeys, Int64)? {
     var keys = CompactionKeys(keysMaximum: keysMaximum)
-    for segment in plan.segments {
+    var transactions = try CompactedTransactions(table)
+    var full: Int64?
+    for segment in plan.segments where full == nil {
       var batches = try SegmentBatchIterator(segment, of: table)
       while let batch = try batches.next() {
-        if batch.header.nextOffset <= start { continue }
+        transactions.note(batch, inSegment: segment.base)
+        if batch.header.nextOffset <= start || full != nil { continue }
         if shouldStop() { return nil }
-        if let full = try note(batch, from: start, in: &keys) { return (keys, full) }
+        full = try note(batch, from: start, in: &keys)
       }
     }
-    return (keys, plan.end)
+    try transactions.confirm()
+    return (keys, full ?? plan.end)
   }
 
   /// Records the keys of a batch from an offset on. Returns the offset of the first key beyond the limit.

@@ -17,10 +17,17 @@ struct TransactionCheck {
   private(set) var issue: VerificationIssue?
 
   init(_ directory: SegmentDirectory) throws(FileError) {
-    self.directory = directory
-    stored = AbortedTransactions(
-      try AbortedTransactionFiles(directory: directory).read().flatMap { $0.entries ?? [] })
+    let entries = try AbortedTransactionFiles(directory: directory).read().flatMap { $0.entries ?? [] }
+    self.init(directory, stored: AbortedTransactions(entries))
   }
+
+  init(_ directory: SegmentDirectory, stored: AbortedTransactions) {
+    self.directory = directory
+    self.stored = stored
+  }
+
+  /// True while the marker of a transaction is still to come.
+  var awaitsMarker: Bool { issue == nil && !open.isEmpty }
 
   /// Checks the next valid batch.
   ///

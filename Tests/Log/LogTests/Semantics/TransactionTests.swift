@@ -1,4 +1,5 @@
 import Core
+import Files
 import FilesTesting
 import TestKit
 import Testing
@@ -117,6 +118,42 @@ import Testing
       let survivor = files.afterCrash(.nothing)
       try await log.close()
       if !round.isMultiple(of: 2) { files = survivor }
+    }
+  }
+
+  @Test(arguments: [false, true])
+  func compactionRefusesWithoutTransactionIndex(isMarkerInActiveSegment: Bool) async throws {
+    let files = SimulatedFileSystem()
+    let (fixture, name) = (try LogFixture(files), try TopicName("orders"))
+    let directory = try await fixture.withLog { log in
+      var settings = smallSegments()
+      settings.cleanup = .compact
+      let partition = try await log.createTopic(name, settings).partitions[0]
+      try await partition.append(Record("good", key: "a"))
+      try await partition.append(
+        RecordBatch(transactional: [Record("bad", key: "a")], producerID: 7, producerEpoch: 0, timestamp: 1))
+      let marker = try RecordBatch(
+        ending: .abort, producerID: 7, producerEpoch: 0, coordinatorEpoch: 0, timestamp: 1)
+      if !isMarkerInActiveSegment { try await partition.append(marker) }
+      for _ in 0..<6 { try await partition.append(Record(String(repeating: "z", count: 900), key: "z")) }
+      if isMarkerInActiveSegment { try await partition.append(marker) }
+      return partition.directory
+    }
+    for file in try files.list(directory.path) where file.name.hasSuffix(".txnindex") {
+      try files.remove(directory.path / file.name)
+    }
+    try await fixture.withLog { log in
+      let error = await #expect(throws: LogError.self) { try await log.compact(name) }
+      #expect(error?.description.contains("`varve log repair orders --partition 0`") == true)
+      let damage = try log.topic(name).partitions[0].damage
+      #expect(damage == error)
+    }
+    _ = try PartitionRepair(try LogDirectory(path: fixture.path, files: files).partition(directory.partition))
+      .run()
+    try await fixture.withLog { log in
+      try await log.compact(name)
+      let values = try await committed(log.topic(name).partitions[0])
+      #expect(values.filter { $0.count < 900 } == ["good"])
     }
   }
 
