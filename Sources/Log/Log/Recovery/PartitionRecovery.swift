@@ -150,7 +150,7 @@ struct PartitionRecovery {
     var segments = found
     // The marker is invalid and must not be used later either.
     if try files.exists(directory.cleanShutdown) { try files.removeDurably(directory.cleanShutdown) }
-    let durableEnd = try HighWatermark.read(directory) ?? 0
+    var durableEnd = try HighWatermark.read(directory) ?? 0
     guard let active = segments.last else { return try openEmpty(durableEnd) }
     let gaps = try acceptedGaps()
     // After a repair the last segment may be a compacted one.
@@ -177,14 +177,28 @@ struct PartitionRecovery {
     if let cutPosition, let cut {
       end = SegmentScanner.End(position: cutPosition, nextOffset: cut, remainder: .zeros)
     }
+    var reason = "records before \(durableEnd) were durable"
+    if cut == nil, end.remainder != .nothing, try !files.exists(directory.highWatermark) {
+      // A power cut does not remove the file, so nothing suggests that valid batches further on were not durable.
+      durableEnd = try endOfBatches(after: end.position, in: file, active, gaps) ?? 0
+      reason = "valid records up to \(durableEnd) follow"
+    }
     if end.nextOffset < durableEnd {
       let damage = Corruption(
         partition: directory.partition, segment: directory.log(active.base), position: end.position,
-        expected: "a batch with offset \(end.nextOffset), because records before \(durableEnd) were durable",
+        expected: "a batch with offset \(end.nextOffset), because \(reason)",
         found: end.remainder.description)
       try file.close()
       segments[segments.count - 1].bytes = end.position
       return try openDamaged(segments, damage, validEnd: end.nextOffset, durableEnd: durableEnd)
+    }
+    if case .broken(let error) = end.remainder {
+      logger.warning(
+        "incomplete batch truncated",
+        [
+          "partition": name, "segment": .string(file.path.name), "position": .int(end.position),
+          "bytes": .int(active.bytes - end.position), "found": .error(error),
+        ])
     }
     let writer: SegmentWriter
     if end.position == 0 {
@@ -204,6 +218,20 @@ struct PartitionRecovery {
     return RecoveredPartition(
       segments: segments, writer: writer, first: segments[0].base, end: end.nextOffset, producers: producers,
       aborted: aborted, damage: nil, hasMarker: false)
+  }
+
+  /// The offset after the last valid batch that begins after a position; nil if there is none.
+  private func endOfBatches(
+    after position: Int, in file: File, _ segment: SegmentInfo, _ gaps: KnownGaps
+  ) throws(FileError) -> Int64? {
+    let scope = SegmentIterator.Scope(
+      base: segment.base, isContiguous: !settings.cleanup.compacts, acceptedGaps: gaps, records: false)
+    var iterator = SegmentIterator(file, fileBytes: segment.bytes, scope)
+    var end: Int64?
+    while let step = try iterator.next() {
+      if case .batch(let batch, let start) = step, start > position { end = batch.header.nextOffset }
+    }
+    return end
   }
 
   private func acceptedGaps() throws(FileError) -> KnownGaps {
@@ -261,14 +289,6 @@ struct PartitionRecovery {
 
   /// Truncates everything after the last valid batch and syncs the file.
   private func repairTail(_ file: File, _ end: SegmentScanner.End, fileBytes: Int) throws(FileError) {
-    if case .broken(let error) = end.remainder {
-      logger.warning(
-        "incomplete batch truncated",
-        [
-          "partition": name, "segment": .string(file.path.name), "position": .int(end.position),
-          "bytes": .int(fileBytes - end.position), "found": .error(error),
-        ])
-    }
     if fileBytes > end.position { try file.truncate(to: end.position) }
     // After a failed sync the kernel may consider pages clean that never reached the disk. Rewriting them
     // makes the following sync effective.

@@ -59,6 +59,10 @@ struct EventLogOpener {
 
   /// Finishes deletions, undoes creations that were not committed, and rewrites damaged topic ids.
   private func cleanUp(_ survey: TopicDirectories.Survey) {
+    for found in survey.deleted {
+      shared.logger.warning(
+        "removing partition of a deleted topic", ["directory": .string(found.path.description)])
+    }
     attempt("removing deleted topics") { try directories.remove(deleted: survey.deleted) }
     for found in survey.unused {
       attempt("removing an unused partition") { try directories.removeUnused(found.path) }

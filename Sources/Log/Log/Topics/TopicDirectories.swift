@@ -4,8 +4,8 @@ import Files
 /// The partition directories of a log, and their agreement with the topic list.
 ///
 /// The list may have lost records, so its silence about a directory proves nothing. A directory with records is
-/// removed only if the list records the deletion of its topic id. Each topic also keeps a copy of its record in
-/// the directory of its first partition, from which the list can be rebuilt.
+/// removed only if the list records the deletion of its topic id, and has no other partition in its place. Each
+/// topic also keeps a copy of its record in the directory of its first partition, from which the list can be rebuilt.
 struct TopicDirectories {
   let path: FilePath
   let files: any FileSystem
@@ -36,6 +36,8 @@ struct TopicDirectories {
     var withoutCopy: [TopicEntry] = []
     /// Directories of deleted topics.
     var deleted: [Found] = []
+    /// Directories with records and the id of a deleted topic, in the place of a partition that the list has.
+    var contested: [Found] = []
     /// Directories that the list does not have and that never had a record, as an interrupted creation leaves them.
     var unused: [Found] = []
     /// Other directories that the list does not explain.
@@ -98,8 +100,13 @@ struct TopicDirectories {
       }
       if id == entry.id { return }
       if catalogue.isDeleted(entry.name, id: id) {
-        // An earlier version created the topic again, although it had failed to remove this directory.
-        survey.deleted.append(found)
+        // An earlier version may have failed to remove this directory before it created the topic again. But old
+        // files may also have been copied over the records of the new topic.
+        if try content(of: found.path) == .records {
+          survey.contested.append(found)
+        } else {
+          survey.deleted.append(found)
+        }
       } else if PartitionMetadata(topicID: id).isDamagedCopy(of: entry.id) {
         survey.withoutID.insert(partition)
       } else {
@@ -114,6 +121,7 @@ struct TopicDirectories {
   /// Throws for the first directory that only an operator can explain.
   func requireAgreement(_ survey: Survey) throws(LogError) {
     if let found = survey.unknown.first { throw error(forUnknown: found) }
+    if let found = survey.contested.first { throw error(forContested: found) }
     guard let partition = survey.missing.first else { return }
     throw .malformedFile(
       path: directory(of: partition).path,
@@ -121,6 +129,17 @@ struct TopicDirectories {
         "is missing, but the topic list has this partition. Restore the directory, or mount its disk. If "
         + "it is lost, was never created or belongs to a deleted topic, `varve log repair \(partition.topic)` "
         + "creates it without records")
+  }
+
+  private func error(forContested found: Found) -> LogError {
+    let topic = found.partition.topic
+    return .malformedFile(
+      path: found.path,
+      reason:
+        "has records and the id of a deleted topic, but \(topic) was created again, so the directory is left "
+        + "as it is. If all its records belong to the present topic, remove its \(SegmentDirectory.metadataName), "
+        + "which the next start writes again. Otherwise move it out of \(path) and restore the right directory; "
+        + "if there is none, `varve log repair \(topic)` creates it without records")
   }
 
   private func error(forUnknown found: Found) -> LogError {
@@ -259,6 +278,8 @@ struct TopicDirectories {
     if let obstacle { throw error(forUnknown: obstacle) }
     try LogError.wrapFileErrors { () throws(FileError) in
       try files.createDirectories(directory.path)
+      // The next steps make its name durable, so that recovery can tell a removed file from a power cut.
+      try HighWatermark.publish(0, directory)
       let epochs = LeaderEpochCheckpoint(entries: [LeaderEpochCheckpoint.Entry(epoch: 0, startOffset: 0)])
       try files.replace(
         atomically: directory.path / SegmentDirectory.leaderEpochName, with: ByteBuffer(epochs.text))

@@ -226,6 +226,24 @@ struct FlippedBitTests {
     #expect(try repair(files).isEmpty)
   }
 
+  @Test func withoutHighWatermarkValidBatchesAreNotTruncated() async throws {
+    let files = SimulatedFileSystem()
+    let (fixture, name) = (try LogFixture(files), try TopicName("events"))
+    let directory = try await fixture.withLog { log in
+      let partition = try await log.createTopic(name, smallSegments()).partitions[0]
+      for text in ["damaged", "valid"] { try await partition.append(Record(text)) }
+      return partition.directory
+    }
+    try files.flipBit(in: directory.log(0), at: 65)
+    for path in [directory.highWatermark, directory.cleanShutdown] { try files.remove(path) }
+    let damage = try await fixture.withLog { try $0.topic(name).partitions[0].damage }
+    #expect(damage?.description.contains("valid records up to 2 follow") == true)
+    _ = try PartitionRepair(try LogDirectory(path: fixture.path, files: files).partition(directory.partition))
+      .run()
+    let records = try await fixture.withLog { try $0.topic(name).partitions[0].contents() }
+    #expect(records.map(\.text) == ["valid"])
+  }
+
   @Test func partitionThatCannotBeOpenedStopsAloneAndLosesNothing() async throws {
     let (files, _) = try await filled(isClosed: false)
     let rule = files.faults.add(FaultRule(.fail(.accessDenied), on: [.list], of: .suffix("events-0")))

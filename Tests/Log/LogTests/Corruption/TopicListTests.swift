@@ -198,9 +198,23 @@ struct TopicListTests {
       }
     }
     try files.rename("/log/orders-1", to: "/log/orders-1.77-1-delete")
+    // The place of the new topic is that of the first partition, which has no records.
     let ends = try await fixture.withLog { $0.topics.flatMap(\.partitions).map { $0.extent().end } }
     #expect(ends == (isCreatedAgain ? [0] : []))
     #expect(try names().count == ends.count)
+  }
+
+  @Test func idOfDeletedTopicRemovesNothingOfItsSuccessor() async throws {
+    let path: FilePath = "/log/orders-1/partition.metadata"
+    try await fill(orders)
+    let old = try files.contents(of: path, bytesMaximum: 4096)
+    try await fixture.withLog { try await $0.deleteTopic(orders) }
+    let entry = try await fill(orders)
+    try files.replace(atomically: path, with: old)
+    #expect(try await refusal().contains("remove its partition.metadata"))
+    #expect(try await repairList().isEmpty)
+    try files.remove(path)
+    try await expectIntact(entry)
   }
 
   @Test func tombstoneOfAnotherIDRemovesNothing() async throws {
