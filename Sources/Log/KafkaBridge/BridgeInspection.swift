@@ -122,7 +122,7 @@ public struct BridgeInspection: Sendable {
     let target = configuration.topics.target(of: partition.topic)
     try await kafka { () throws(KafkaClientError) in
       let exists = try await administrator.topics()[target] != nil
-      let end = exists ? try await administrator.extent(topic: target, partition: partition.index).end : 0
+      let end = exists ? try await administrator.end(topic: target, partition: partition.index) : 0
       let position = BridgePosition(source: source, target: end, topicID: topic.id)
       let producer = try KafkaProducer(
         configuration.client, transactionalID: key.transactionalID, messageBytesMaximum: 1_000_000)

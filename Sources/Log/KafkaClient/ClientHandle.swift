@@ -7,7 +7,7 @@ final class ClientHandle: Sendable {
   /// For requests that are not repeated.
   static let timeoutMilliseconds: Int32 = 10_000
   /// For one attempt of a request to a leader, so that time remains for finding another leader.
-  static let attemptMilliseconds = timeoutMilliseconds / 2
+  private static let attemptMilliseconds = timeoutMilliseconds / 2
   private static let retryDelay = Duration.milliseconds(100)
 
   /// `ThreadConfined`: librdkafka's functions are safe between threads, and `close` ends the calls first.
@@ -71,7 +71,7 @@ final class ClientHandle: Sendable {
   ///
   /// librdkafka takes the leader from its cache. A client that neither produces nor consumes the topic keeps a wrong entry there for
   /// 15 minutes, unless it requests the metadata itself.
-  func performOnLeader<Output: Sendable>(
+  private func performOnLeader<Output: Sendable>(
     of topic: String, _ work: @escaping @Sendable (OpaquePointer) throws(KafkaClientError) -> Output
   ) async throws(KafkaClientError) -> Output {
     let time = SystemTime()
@@ -79,8 +79,9 @@ final class ClientHandle: Sendable {
     while true {
       let failure: KafkaClientError
       do throws(KafkaClientError) { return try await perform(work) } catch { failure = error }
+      let isRepeated = failure.isLeaderUnavailable && time.monotonic < end
       try await perform { Self.refreshMetadata(of: topic, $0) }
-      guard failure.isLeaderUnavailable, time.monotonic < end else { throw failure }
+      guard isRepeated else { throw failure }
       do throws(CancellationError) { try await time.sleep(for: Self.retryDelay) } catch {
         throw KafkaClientError(PoolError.cancelled)
       }
@@ -98,12 +99,29 @@ final class ClientHandle: Sendable {
 
   /// The first offset of a partition, and the end of what the client may read.
   func extent(topic: String, partition: Int) async throws(KafkaClientError) -> (first: Int64, end: Int64) {
+    let first = try await listOffset(Int64(RD_KAFKA_OFFSET_BEGINNING), topic: topic, partition: partition)
+    let end = try await end(topic: topic, partition: partition)
+    return (first, max(first, end))
+  }
+
+  func end(topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
+    try await listOffset(Int64(RD_KAFKA_OFFSET_END), topic: topic, partition: partition)
+  }
+
+  /// Sends ListOffsets for a time, or for one of the negative numbers that stand for the ends of a partition.
+  ///
+  /// `rd_kafka_query_watermark_offsets` is no alternative: before librdkafka 2.3 it ignores its timeout, and calls a stopped broker
+  /// for ever.
+  func listOffset(_ time: Int64, topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
     try await performOnLeader(of: topic) { client throws(KafkaClientError) in
-      var (low, high): (Int64, Int64) = (0, 0)
-      let code = rd_kafka_query_watermark_offsets(
-        client, topic, Int32(partition), &low, &high, Self.attemptMilliseconds)
-      if code != RD_KAFKA_RESP_ERR_NO_ERROR { throw KafkaClientError(code) }
-      return (low, high)
+      let list = [KafkaPosition(topic: topic, partition: partition, offset: time)].list
+      defer { rd_kafka_topic_partition_list_destroy(list) }
+      let code = rd_kafka_offsets_for_times(client, list, Self.attemptMilliseconds)
+      let result = list.pointee.elems[0]
+      for code in [code, result.err] where code != RD_KAFKA_RESP_ERR_NO_ERROR { throw KafkaClientError(code) }
+      // Every partition has ends, so the response has left this one out.
+      if time < 0 && result.offset < 0 { throw KafkaClientError(RD_KAFKA_RESP_ERR__BAD_MSG) }
+      return result.offset
     }
   }
 

@@ -77,23 +77,17 @@ public final class KafkaAdministrator: Sendable {
     try await handle.extent(topic: topic, partition: partition)
   }
 
+  /// The end of `extent`, with one request.
+  public func end(topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
+    try await handle.end(topic: topic, partition: partition)
+  }
+
   /// The offset of the first record at or after a time, in milliseconds since 1970; nil if there is none.
   public func offset(
     notBefore time: Int64, topic: String, partition: Int
   ) async throws(KafkaClientError) -> Int64? {
-    try await handle.performOnLeader(of: topic) { client throws(KafkaClientError) in
-      guard let list = rd_kafka_topic_partition_list_new(1) else { preconditionFailure("out of memory") }
-      defer { rd_kafka_topic_partition_list_destroy(list) }
-      guard let entry = rd_kafka_topic_partition_list_add(list, topic, Int32(partition)) else {
-        preconditionFailure("out of memory")
-      }
-      entry.pointee.offset = time
-      let code = rd_kafka_offsets_for_times(client, list, ClientHandle.attemptMilliseconds)
-      for code in [code, entry.pointee.err] where code != RD_KAFKA_RESP_ERR_NO_ERROR {
-        throw KafkaClientError(code)
-      }
-      return entry.pointee.offset < 0 ? nil : entry.pointee.offset
-    }
+    let offset = try await handle.listOffset(max(time, 0), topic: topic, partition: partition)
+    return offset < 0 ? nil : offset
   }
 
   // MARK: Changes

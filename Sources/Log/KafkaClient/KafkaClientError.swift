@@ -47,8 +47,6 @@ public struct KafkaClientError: Error, Hashable, Sendable {
       RD_KAFKA_RESP_ERR_UNKNOWN_LEADER_EPOCH, RD_KAFKA_RESP_ERR_OFFSET_NOT_AVAILABLE,
       RD_KAFKA_RESP_ERR_KAFKA_STORAGE_ERROR, RD_KAFKA_RESP_ERR__TRANSPORT, RD_KAFKA_RESP_ERR__TIMED_OUT,
       RD_KAFKA_RESP_ERR__TIMED_OUT_QUEUE,
-      // librdkafka reports a query of offsets so when its connection fails.
-      RD_KAFKA_RESP_ERR__BAD_MSG,
     ].contains { code == Int($0.rawValue) }
   }
 

@@ -105,6 +105,11 @@ public final class KafkaConsumer: Sendable {
     try await handle.extent(topic: topic, partition: partition)
   }
 
+  /// The end of `extent`, with one request.
+  public func end(topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
+    try await handle.end(topic: topic, partition: partition)
+  }
+
   /// The ends of partitions as of the last response with records, without asking the cluster.
   public func knownEnds(of positions: [KafkaPosition]) async throws(KafkaClientError) -> [KafkaPosition] {
     try await handle.perform { client throws(KafkaClientError) in
@@ -135,7 +140,7 @@ public final class KafkaConsumer: Sendable {
 
 extension [KafkaPosition] {
   /// The caller destroys the list.
-  fileprivate var list: UnsafeMutablePointer<rd_kafka_topic_partition_list_t> {
+  var list: UnsafeMutablePointer<rd_kafka_topic_partition_list_t> {
     guard let list = rd_kafka_topic_partition_list_new(Int32(count)) else {
       preconditionFailure("out of memory")
     }

@@ -43,11 +43,9 @@ public final class KafkaProducer: Sendable {
     }
   }
 
-  /// The first offset of a partition, and the end of what is written, committed or not.
-  public func extent(
-    topic: String, partition: Int
-  ) async throws(KafkaClientError) -> (first: Int64, end: Int64) {
-    try await handle.extent(topic: topic, partition: partition)
+  /// The end of what is written to a partition, committed or not.
+  public func end(topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
+    try await handle.end(topic: topic, partition: partition)
   }
 
   /// Sends messages in one transaction.

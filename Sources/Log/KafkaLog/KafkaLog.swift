@@ -117,7 +117,14 @@ public final class KafkaLog: Sendable {
     let (first, end) = try await request(of: partition.topic) { () throws(KafkaClientError) in
       try await administrator.extent(topic: name(of: partition.topic), partition: partition.index)
     }
-    return OffsetRange(first: LogOffset(first), end: LogOffset(max(first, end)))
+    return OffsetRange(first: LogOffset(first), end: LogOffset(end))
+  }
+
+  /// The end of `extent`, with one request.
+  public func end(of partition: PartitionID) async throws(LogError) -> LogOffset {
+    try await request(of: partition.topic) { () throws(KafkaClientError) in
+      LogOffset(try await administrator.end(topic: name(of: partition.topic), partition: partition.index))
+    }
   }
 
   /// The offset of the first record at or after a time, in milliseconds since 1970; the end if there is none.
@@ -127,7 +134,7 @@ public final class KafkaLog: Sendable {
         notBefore: time, topic: name(of: partition.topic), partition: partition.index)
     }
     if let offset { return LogOffset(offset) }
-    return try await extent(of: partition).end
+    return try await end(of: partition)
   }
 
   /// Subscribes to the committed records from `offset` on.
@@ -149,7 +156,7 @@ public final class KafkaLog: Sendable {
 
   /// Appends records whatever precedes them.
   public func append(_ records: [Record], to partition: PartitionID) async throws(LogError) {
-    var end = try await extent(of: partition).end
+    var end = try await end(of: partition)
     while true {
       do throws(LogError) {
         _ = try await writer(of: partition).append(records, at: end)

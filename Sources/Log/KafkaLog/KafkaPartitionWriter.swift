@@ -127,7 +127,7 @@ public final class KafkaPartitionWriter: Sendable {
       let end = try await log.request(of: id.topic) { () throws(KafkaClientError) in
         try await producer.fence(within: Self.fencingTimeout)
         // With the producer's own connection, which the first append would wait for otherwise.
-        return try await producer.extent(topic: topic, partition: id.index).end
+        return try await producer.end(topic: topic, partition: id.index)
       }
       let writer = Writer(producer: producer, bytesMaximum: settings.batchBytesMaximum, end: end)
       state.withLock { $0.writer = writer }

@@ -50,7 +50,7 @@ public struct KafkaSubscription: Sendable {
     if let batch = try await read(within: .zero) { return batch }
     let (topic, index) = (topic, partition.index)
     let end = try await request { consumer throws(KafkaClientError) in
-      try await consumer.extent(topic: topic, partition: index).end
+      try await consumer.end(topic: topic, partition: index)
     }
     let time = SystemTime()
     let deadline = time.monotonic.advanced(by: Self.responseTimeout)

@@ -141,10 +141,24 @@ private final class SimulatedCluster: @unchecked Sendable {
       }
       #expect(try await administrator.extent(topic: "orders", partition: 1).end == 0)
       #expect(try await consumer.extent(topic: "orders", partition: 1).end == 0)
-      #expect(try await producer.extent(topic: "orders", partition: 1).end == 0)
+      #expect(try await producer.end(topic: "orders", partition: 1) == 0)
     }
     await administrator.close()
     await consumer.close()
     await producer.close()
+  }
+
+  @Test func queryFailsWhileTheLeaderIsStopped() async throws {
+    let cluster = try SimulatedCluster()
+    let administrator = try KafkaAdministrator(cluster.settings)
+    cluster.setLeader(of: "orders", partition: 1, to: 2)
+    #expect(try await administrator.extent(topic: "orders", partition: 1) == (0, 0))
+    cluster.stop(broker: 2)
+    await #expect(throws: KafkaClientError.self) {
+      try await administrator.extent(topic: "orders", partition: 1)
+    }
+    cluster.setLeader(of: "orders", partition: 1, to: 3)
+    #expect(try await administrator.extent(topic: "orders", partition: 1) == (0, 0))
+    await administrator.close()
   }
 }
