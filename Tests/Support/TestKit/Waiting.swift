@@ -80,9 +80,41 @@ public func blocking<Output: Sendable>(_ body: @escaping @Sendable () throws -> 
   }
 }
 
+/// Suspends until the loops have nothing left to do: their tasks wait for a timer, a socket or another thread. The
+/// caller is not on one of them.
+public func settle(_ loops: [EventLoop], file: String = #filePath, line: Int = #line) async throws {
+  var patience = Patience(file: file, line: line)
+  var (last, quietRounds) = (UInt64.max, 0)
+  // A loop needs one turn to see an event or the clock, one to fire the timer, and one to run and count its task.
+  while quietRounds < 3 {
+    try patience.check()
+    var work: UInt64 = 0
+    for loop in loops {
+      // A posted closure is no job, so it does not count itself.
+      let statistics: EventLoopStatistics = await suspend { waiter in
+        if !loop.post({ waiter.resume(returning: $0.statistics) }) {
+          waiter.resume(returning: loop.statistics)
+        }
+      }
+      work += statistics.jobs + statistics.inlineReceives
+    }
+    (last, quietRounds) = (work, work == last ? quietRounds + 1 : 0)
+  }
+}
+
 extension ManualTime {
+  /// Advances once, after the loops have set their timers, and returns when they have handled those that are due.
+  public func advance(
+    by duration: Duration, settling loops: [EventLoop], file: String = #filePath, line: Int = #line
+  ) async throws {
+    try await settle(loops, file: file, line: line)
+    advance(by: duration)
+    try await settle(loops, file: file, line: line)
+  }
+
   /// Advances in steps until `condition` holds. Every loop gets a turn after each step, so that the clock cannot run
-  /// away from a loop whose thread has no core.
+  /// away from a loop whose thread has no core. It does run away from other threads and processes, so the number of steps
+  /// has no upper bound, and no later timer may change the outcome.
   public func advance(
     by step: Duration, on loops: [EventLoop], file: String = #filePath, line: Int = #line,
     until condition: () -> Bool

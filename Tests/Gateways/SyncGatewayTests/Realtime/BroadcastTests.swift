@@ -40,6 +40,7 @@ import Testing
           return
         }
       }
+      try await settle(fixture.loops)
       #expect(fixture.metric("varve_sync_deliveries_total") == 2)
     }
   }
@@ -167,6 +168,7 @@ import Testing
       }
       for _ in 0..<3 { #expect(try await two.next(RevocationNotification.self) != nil) }
       #expect(try await one.ended() == WebSocketCloseStatus(.slowConsumer))
+      try await settle(fixture.loops)
       #expect(fixture.metric("varve_sync_missed_spaces_total") == 1)
       _ = try await two.call(PullCall())
     }
@@ -187,18 +189,16 @@ import Testing
     try await RealtimeFixture.withServer { fixture in
       let (sender, owner) = (try await fixture.connect(user: "a"), try await fixture.connect(user: "b"))
       for _ in 0..<2 { _ = try await sender.call(CreateInvitationCall { $0.mailbox = "b" }) }
-      // The delay has begun by now.
-      for _ in 0..<3 { for loop in fixture.loops { await loop.run {} } }
-      fixture.time.advance(by: .milliseconds(999))
+      try await fixture.advance(by: .milliseconds(999))
       try await owner.send(.request(id: "early", PullCall()))
       guard case .response = try await owner.next() else {
         Issue.record("the announcement came too early")
         return
       }
-      fixture.time.advance(by: .seconds(4))
+      try await fixture.advance(by: .seconds(4))
       #expect(try await owner.next(InvitationNotification.self) != nil)
       // One notification for both invitations.
-      fixture.time.advance(by: .seconds(5))
+      try await fixture.advance(by: .seconds(5))
       try await owner.send(.request(id: "late", PullCall()))
       guard case .response = try await owner.next() else {
         Issue.record("it was announced twice")

@@ -34,8 +34,8 @@ import Testing
   @Test func authenticationTimesOut() async throws {
     try await RealtimeFixture.withServer { fixture in
       let client = try await fixture.connect()
-      let (status, seconds) = try await fixture.closeStatus(of: client)
-      #expect(status == Self.end(.authenticationTimeout) && seconds >= 5)
+      #expect(
+        try await fixture.closeStatus(of: client, after: .seconds(5)) == Self.end(.authenticationTimeout))
     }
   }
 
@@ -59,7 +59,7 @@ import Testing
         let code: SyncProtocol.CloseCode = reason == "expired auth token" ? .goingAway : .authenticationFailed
         #expect(try await client.ended() == Self.end(CloseReason(code, reason)))
       }
-      #expect(fixture.metric(#"varve_sync_closures_total{code="4000"}"#) == refusals.count - 1)
+      try await waitUntil { fixture.metric(#"varve_sync_closures_total{code="4000"}"#) == refusals.count - 1 }
     }
   }
 
@@ -197,7 +197,7 @@ import Testing
   {
     try await RealtimeFixture.withServer { fixture in
       let client = try await fixture.connect(user: "a")
-      let (status, seconds) = try await fixture.closeStatus(of: client, isAlive: true)
+      let (status, seconds) = try await fixture.closeStatus(ofActive: client)
       #expect(status == Self.end(.lifetimeOver))
       #expect((3240...3962).contains(seconds), "\(seconds)")
       var keepalives = 0
@@ -210,16 +210,12 @@ import Testing
     try await RealtimeFixture.withServer { fixture in
       let client = try await fixture.connect()
       try await client.send(Self.authentication(try fixture.issuer.token(for: "a")))
-      var seconds = 0
-      var patience = Patience()
-      while !client.hasFrames {
-        try patience.check()
-        fixture.time.advance(by: .seconds(1))
-        seconds += 1
-        for _ in 0..<3 { for loop in fixture.loops { await loop.run {} } }
-      }
+      try await waitUntil { fixture.calls.checkedTokens.withLock { $0 } == 1 }
+      try await fixture.advance(by: .seconds(30) - .milliseconds(1))
+      #expect(!client.hasFrames)
+      try await fixture.advance(by: .milliseconds(1))
+      try await waitUntil { client.hasFrames }
       #expect(try await client.next() == .keepalive)
-      #expect((30...40).contains(seconds), "\(seconds)")
     }
   }
 
@@ -234,7 +230,7 @@ import Testing
       client.socket.close()
       // The server must notice the disconnect during the token check.
       try await waitUntil { client.socket.sentClose != nil }
-      for _ in 0..<100 { for loop in fixture.loops { await loop.run {} } }
+      try await settle(fixture.loops)
       fixture.calls.authenticationLatch.open()
       _ = try await client.ended()
       _ = try await fixture.connect(user: "a")
@@ -247,13 +243,11 @@ import Testing
       let gate = Latch()
       let client = try await fixture.connect(user: "a", reading: gate)
       // The client does not read the close frame, so the test checks the server's side.
-      var seconds = 0
-      while fixture.metric(#"varve_sync_closures_total{code="1001"}"#) == 0 {
-        fixture.time.advance(by: .seconds(1))
-        seconds += 1
-        for loop in fixture.loops { await loop.run {} }
+      let start = fixture.time.monotonic
+      try await fixture.time.advance(by: .seconds(1), on: fixture.loops) {
+        fixture.metric(#"varve_sync_closures_total{code="1001"}"#) > 0
       }
-      #expect(seconds >= 120)
+      #expect(fixture.time.monotonic.since(start) >= .seconds(120))
       gate.open()
       #expect(try await client.ended().reason == "idle")
     }
@@ -265,7 +259,7 @@ import Testing
       // The token expires in two minutes.
       try await client.send(Self.authentication(try fixture.issuer.token(for: "a", expires: 1_700_000_120)))
       _ = try await client.call(PullCall())
-      let (status, seconds) = try await fixture.closeStatus(of: client, isAlive: true)
+      let (status, seconds) = try await fixture.closeStatus(ofActive: client)
       #expect(status == Self.end(.tokenExpired) && (150...152).contains(seconds), "\(status) \(seconds)")
     }
   }

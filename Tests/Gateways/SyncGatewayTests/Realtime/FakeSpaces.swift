@@ -16,12 +16,15 @@ final class FakeSpaces: ClientCalls, PeerCalls {
   let callLatch = Latch()
   /// Blocks the check of invalid tokens until it is opened.
   let authenticationLatch = Latch()
+  /// The number of tokens whose check has begun.
+  let checkedTokens = LockedValue(0)
 
   init(_ issuer: UserTokenIssuer, _ hub: ConnectionHub, time: any TimeSource) {
     (self.issuer, self.hub, self.time) = (issuer, hub, time)
   }
 
   func identity(of token: String) async throws(AccessTokenError) -> Identity {
+    checkedTokens.withLock { $0 += 1 }
     if token == "nobody" { await authenticationLatch.wait() }
     return try issuer.identity(of: token, now: time.wall.nanoseconds / 1_000_000_000)
   }

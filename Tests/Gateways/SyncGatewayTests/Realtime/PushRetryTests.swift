@@ -38,8 +38,9 @@ import WebSocket
 @Suite("Connections with refused pushes", .timeLimit(.minutes(10))) struct RefusedPushTests {
   /// Pushes as the client of betterbase-sync does, on a connection of its own.
   ///
-  /// - Returns: the seconds after which the server closes the connection; nil if it accepts the push.
-  private func push(expecting cursor: SpaceCursor, _ fixture: RealtimeFixture) async throws -> Int? {
+  /// - Parameter delay: the time after which the server must close the connection; nil if it must accept the push.
+  private func push(expecting cursor: SpaceCursor, delay: Duration?, _ fixture: RealtimeFixture) async throws
+  {
     let client = try await fixture.connect(user: "a")
     let call = PushCall {
       $0.space = "\(SpaceID(.zero))"
@@ -47,21 +48,18 @@ import WebSocket
     }
     try await client.send(.request(id: "rpc-7-m9x1k2ab", call))
     let result = try await client.response(to: "rpc-7-m9x1k2ab").result(of: PushCall.self)
-    if result.isOK { return nil }
-    let (status, seconds) = try await fixture.closeStatus(of: client)
+    #expect(result.isOK == (delay == nil))
+    guard let delay else { return }
+    let status = try await fixture.closeStatus(of: client, after: delay)
     #expect(result.error == .conflict && status == WebSocketCloseStatus(.pushRefused))
-    return seconds
   }
 
   @Test func delaysGrowOverConnectionsUntilThePushSucceeds() async throws {
     try await RealtimeFixture.withServer { fixture in
-      var delays: [Int?] = []
-      for cursor in [5, 5, 0, 5] as [SpaceCursor] {
-        delays.append(try await push(expecting: cursor, fixture))
-      }
-      // The clock also advances while a client has yet to read the close frame.
-      let (first, second, last) = (delays[0] ?? 0, delays[1] ?? 0, delays[3] ?? 0)
-      #expect(first >= 3 && second >= 6 && delays[2] == nil && (3..<12).contains(last), "\(delays)")
+      try await push(expecting: 5, delay: .seconds(3), fixture)
+      try await push(expecting: 5, delay: .seconds(6), fixture)
+      try await push(expecting: 0, delay: nil, fixture)
+      try await push(expecting: 5, delay: .seconds(3), fixture)
     }
   }
 }

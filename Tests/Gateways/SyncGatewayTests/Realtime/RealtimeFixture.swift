@@ -74,21 +74,30 @@ struct RealtimeFixture: Sendable {
     return client
   }
 
-  /// Advances the clock by seconds until the server has closed a connection.
-  ///
-  /// - Parameter isAlive: the client sends a frame in every second.
-  func closeStatus(
-    of client: Client, isAlive: Bool = false
-  ) async throws -> (status: WebSocketCloseStatus, seconds: Int) {
+  /// Advances the server's clock, and returns when the server and the clients have reacted.
+  func advance(by duration: Duration) async throws {
+    try await time.advance(by: duration, settling: loops + [loop])
+  }
+
+  /// The status of a silent client's connection, which must be closed after exactly this time.
+  func closeStatus(of client: Client, after duration: Duration) async throws -> WebSocketCloseStatus {
+    try await advance(by: duration - .milliseconds(1))
+    #expect(client.socket.isOpen, "closed before \(duration)")
+    try await advance(by: .milliseconds(1))
+    try await waitUntil { client.hasEnded }
+    return try await client.ended()
+  }
+
+  /// Advances the clock by seconds, with a call in each, until the server has closed the connection.
+  func closeStatus(ofActive client: Client) async throws -> (status: WebSocketCloseStatus, seconds: Int) {
     var seconds = 0
     while client.socket.isOpen && !client.hasEnded {
+      try Task.checkCancellation()
       time.advance(by: .seconds(1))
       seconds += 1
-      // One turn sees the new time, one runs the tasks that it has resumed, and one those that they have
-      // started.
-      for _ in 0..<3 { for loop in loops { await loop.run {} } }
-      // The client also receives the close frame in the second in which it was sent.
-      if isAlive { _ = try? await client.call(PullCall()) }
+      try await settle(loops)
+      // The call ends with its response or with the close frame, so the clock cannot run ahead of the client.
+      _ = try? await client.call(PullCall())
     }
     return (try await client.ended(), seconds)
   }
