@@ -74,6 +74,7 @@ public final class EventLog: Sendable {
         logger.warning("storing a change of a topic failed", ["cause": .error(error)])
       }
     }
+    await log.rewindConsumers()
     return log
   }
 
@@ -402,6 +403,33 @@ extension EventLog {
           name: consumer, kind: kind, partition: partition, position: position,
           committedAt: shared.time.wall.milliseconds)),
       durability: durability)
+  }
+
+  /// Moves consumers that are beyond the end of their partition back to that end. A restore or a repair has then removed records, and
+  /// the consumers would skip the new ones that get the same offsets. This must precede the first append, which hides the loss.
+  private func rewindConsumers() async {
+    for stored in consumers where stored.kind == .consumer {
+      // The end of a damaged partition is not final: a repair may bring back the records after it.
+      guard let partition = try? partition(stored.partition), case .open = partition.status else { continue }
+      let end = partition.extent(.written).end
+      guard stored.position > end else { continue }
+      shared.logger.warning(
+        "partition has lost records, consumer continues at its end",
+        [
+          "partition": .describing(partition.id), "consumer": .describing(stored.name),
+          "position": .describing(stored.position), "end": .describing(end),
+        ])
+      let change = EventLogCatalogue.Change.consumerSet(
+        ConsumerPosition(
+          name: stored.name, kind: .consumer, partition: partition.id, position: end,
+          committedAt: shared.time.wall.milliseconds))
+      do throws(LogError) { try await commit(change) } catch {
+        // A full disk must not keep the log from opening. The consumer's next commit stores its position.
+        let offset = metadata.nextOffset.value
+        state.withLock { $0.catalogue.apply(change, at: offset) }
+        shared.logger.warning("storing a consumer's position failed", ["cause": .error(error)])
+      }
+    }
   }
 
   /// Removes a consumer's position in one partition or in all.

@@ -54,11 +54,11 @@ public struct DebeziumTopics: Sendable {
       ? UInt32(consumer.text.dropFirst(Self.consumer.count + 1)) : nil
   }
 
-  /// Goes back to the end of `canal` if that has lost events, since new changes get their offsets and would be skipped. Must be called
-  /// before the capture appends, after which the loss cannot be seen.
+  /// Marks the topics whose last header names an event that `canal` has lost, since new changes get its offset and would be skipped. The
+  /// log has moved the stored position back, but does not know these headers. Must be called before the capture appends, which hides the
+  /// loss.
   public func rewindAfterLoss() async throws {
-    let source = PartitionID(projection.topic, 0)
-    let end = try log.partition(source).extent(.written).end
+    let end = try log.partition(PartitionID(projection.topic, 0)).extent(.written).end
     for topic in log.topics where topic.name.text.hasPrefix("\(encoder.topicPrefix).") {
       let target: DerivedPartition
       do throws(LogError) { target = try await DerivedPartition(topic.partitions[0]) } catch {
@@ -69,10 +69,6 @@ public struct DebeziumTopics: Sendable {
       try await log.commit(ConsumerName(Self.rewindMarker), target.id, position: target.end)
       logger.warning(
         "Debezium topic is ahead of canal, changes may be sent again", ["topic": .string(topic.name.text)])
-    }
-    let consumer = try ConsumerName(Self.consumer)
-    if let stored = log.position(of: consumer, in: source), stored.position > end {
-      try await log.commit(consumer, source, position: end)
     }
   }
 
@@ -176,20 +172,12 @@ public struct DebeziumTopics: Sendable {
 
   /// Opens a topic, and finds the last change that it has.
   private func open(_ name: String) async throws -> DerivedPartition {
-    let topicName = try TopicName(name)
-    let existing = log.topics.first { $0.name == topicName }
-    let topic: Topic
-    if let existing {
-      topic = existing
-    } else {
-      var settings = TopicSettings()
-      // A message is text with two row images, each up to twice as large as in the event.
-      settings.recordBytesMaximum = 96 << 20
-      settings.batchBytesMaximum = 96 << 20
-      settings.queueBytesMaximum = 100 << 20
-      topic = try await log.createTopic(topicName, settings)
-    }
-    let partition = topic.partitions[0]
+    var settings = TopicSettings()
+    // A message is text with two row images, each up to twice as large as in the event.
+    settings.recordBytesMaximum = 96 << 20
+    settings.batchBytesMaximum = 96 << 20
+    settings.queueBytesMaximum = 100 << 20
+    let partition = try await log.topic(TopicName(name), creating: settings).partitions[0]
     let target = try await DerivedPartition(partition)
     let rewound = log.position(of: try ConsumerName(Self.rewindMarker), in: target.id)
     return rewound?.position == target.end ? DerivedPartition(shared: partition) : target
