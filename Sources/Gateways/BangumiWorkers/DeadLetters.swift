@@ -48,9 +48,7 @@ public enum DeadLetters: Sendable {
     let records = letters.map(\.record)
     switch self {
     case .log(let log, let name):
-      let existing = log.topics.first { $0.name == name }
-      let topic: Topic
-      if let existing { topic = existing } else { topic = try await log.createTopic(name, TopicSettings()) }
+      let topic = try await log.topic(name, creating: TopicSettings())
       for record in records { try await topic.partitions[0].append(record) }
     case .kafka(let settings, let topic): try await Self.send(records, to: topic, settings)
     }

@@ -3,7 +3,7 @@ import KafkaClient
 public import Log
 public import Runtime
 
-/// The committed records in all partitions of a topic of this node's event log.
+/// The committed records in all partitions of a topic of this node's event log. A deleted topic is created again.
 public struct LogInput: WorkerInput {
   private static let recordsMaximum = 1000
   private static let bytesMaximum = 4 << 20
@@ -23,12 +23,12 @@ public struct LogInput: WorkerInput {
   }
 
   func run(_ send: @escaping @Sendable (InputBatch<KafkaRecord>) async -> Bool) async throws {
-    let id = try log.topic(topic).id
+    let id = try await log.topic(topic, creating: TopicSettings()).id
     var positions: [LogOffset] = []
     while !Task.isCancelled {
       let partitions = try partitions(of: id)
       for partition in partitions.dropFirst(positions.count) {
-        positions.append(try await start(of: partition))
+        positions.append(log.position(of: consumer, in: partition.id)?.position ?? .zero)
       }
       // Taken before the reading, so that the wait notices every record and every end of a transaction after it.
       let ends = partitions.map { $0.extent().end }
@@ -50,14 +50,6 @@ public struct LogInput: WorkerInput {
     let current = try log.topic(topic)
     guard current.id == id else { throw .unknownTopic(topic) }
     return current.partitions
-  }
-
-  private func start(of partition: Partition) async throws(LogError) -> LogOffset {
-    let stored = log.position(of: consumer, in: partition.id)?.position ?? .zero
-    let end = partition.extent().end
-    // A repair has shortened the partition, and new records will get the offsets of the lost ones.
-    if stored > end { try await log.commit(consumer, partition.id, position: end) }
-    return min(stored, end)
   }
 
   /// Reads a limited number of records before the first open transaction, and advances `position` past them.

@@ -142,9 +142,8 @@ package struct BangumiConfiguration: ConfigurationSection {
           loop, health in
           let log = openLog()
           let topic = try TopicName(Self.timelineTopic)
-          if !log.topics.contains(where: { $0.name == topic }) {
-            try await log.createTopic(topic, TopicSettings())
-          }
+          // Producers may expect the topic as soon as the node is ready.
+          _ = try await log.topic(topic, creating: TopicSettings())
           let input = LogInput(log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: time)
           return TimelineWorker(
             database: services.databaseClient(on: loop),

@@ -5,6 +5,7 @@ the services are down for a while (--seconds); afterwards all effects must have 
 """
 
 import json
+import shutil
 import signal
 import time
 
@@ -387,6 +388,50 @@ def test_a_worker_that_fails_is_reported_until_it_works_again(folder, database):
     site.sql("ALTER TABLE chii_timeline RENAME COLUMN other TO tml_img")
     node.wait_until("the post", lambda: posts(site) == ["late"])
     node.wait_until("the worker to recover", lambda: node.metrics()[gauge] == 0)
+    node.stop()
+
+
+def test_a_deleted_timeline_is_created_again(folder, database):
+    site = Site(folder, database)
+    node = site.node
+    node.settings |= {"bangumi.timeline": True, "grpc.listen": f"127.0.0.1:{site.grpc_port}", "access.anonymous": "manage"}
+    node.start_streaming()
+    produce(site, post("first"))
+    node.wait_until("the first post", lambda: node.metrics()["varve_timeline_worker_actions_total"] == 1)
+    remote = ["--node", f"127.0.0.1:{site.grpc_port}"]
+    node.run("log", "topic", "delete", "timeline", "--yes", *remote)
+    node.wait_until("the topic", lambda: "timeline" in node.run("log", "topic", "list", *remote).stdout.split())
+    produce(site, post("second"))
+    node.wait_until("the second post", lambda: posts(site) == ["first", "second"])
+    node.stop()
+
+
+def test_no_change_is_skipped_after_canal_is_restored_from_an_older_copy(folder, database):
+    site = Site(folder, database)
+    node, topic, backup = site.node, site.node.data / "log/canal-0", folder / "backup"
+    site.redis.start()
+    site.subscribe()
+    site.sql("INSERT INTO chii_members (uid, password_crypt, avatar) VALUES (1, '', '')")
+    node.settings["bangumi.canal"] = True
+    del node.settings["bangumi.search_url"]
+
+    def notify(count):
+        site.sql(f"UPDATE chii_members SET new_notify = {count}")
+        expected = json.dumps(f'{{"user_id":1,"new_notify":{count}}}')
+        node.wait_until(f"notification {count}", lambda: expected in site.notifications())
+
+    node.start_streaming().stop()
+    shutil.copytree(topic, backup)
+    # The events of a snapshot are not captured again, so that new changes get their offsets.
+    node.run("canal", "snapshot", "--yes")
+    node.start_streaming()
+    notify(1)
+    node.stop()
+    shutil.rmtree(topic)
+    backup.rename(topic)
+    node.run("replay", "--projection", "canal", "--accept-loss", *node.arguments())
+    node.start_streaming()
+    notify(2)
     node.stop()
 
 
