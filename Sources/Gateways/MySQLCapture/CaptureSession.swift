@@ -13,6 +13,8 @@ final class CaptureSession {
   private static let storingInterval = Duration.seconds(60)
   /// Servers send a heartbeat every five seconds.
   private static let silenceMaximum = Duration.seconds(30)
+  /// The time after which other work on the loop gets its turn. A few received bytes may be many compressed events.
+  private static let turnMaximum = Duration.milliseconds(10)
 
   let configuration: MySQLCapture.Configuration
   private let source: MySQLCapture.BinlogSource
@@ -109,8 +111,6 @@ final class CaptureSession {
     try await warnOfForeignKeys()
     while true {
       if position == nil || !snapshots.isEmpty { try await readTables() }
-      // A table that has to be locked is read in a round of its own.
-      if snapshots.isEmpty { progress.update { $0.phase = .streaming } }
       try await stream(until: nil)
     }
   }
@@ -155,12 +155,15 @@ final class CaptureSession {
     } catch {
       throw binlogError(error)
     }
+    // A table that has to be locked is read in a round of its own.
+    if target == nil && snapshots.isEmpty { progress.update { $0.phase = .streaming } }
     let selection = configuration.tables
     let decoder = BinlogDecoder(from: start.binlog, characterSets: server.characterSets) {
       selection.contains(database: $0, table: $1)
     }
     tables = [:]
     transaction = Transaction()
+    var turnEnd = time.monotonic
     while !isDone(target) {
       if writer.isFull { try await flush() }
       let event = try await receive(&connection)
@@ -171,6 +174,10 @@ final class CaptureSession {
         guard let decoded else { break }
         try await handle(decoded, decoder)
         if writer.isFull { try await flush() }
+      }
+      if time.monotonic >= turnEnd {
+        await server.loop.yield()
+        turnEnd = time.monotonic.advanced(by: Self.turnMaximum)
       }
     }
     if !writer.isEmpty { try await flush() }

@@ -129,7 +129,7 @@ struct SourceServer {
       if isMariaDB {
         try await connection.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT")
         var status: [String: String] = [:]
-        for row in try await connection.query("SHOW STATUS LIKE 'binlog_snapshot_%'") {
+        for row in try await connection.query("SHOW STATUS LIKE 'binlog_snapshot_%'", columns: 2) {
           if let name = row[0] { status[name.lowercased()] = row[1] }
         }
         guard let file = status["binlog_snapshot_file"], !file.isEmpty,

@@ -96,6 +96,7 @@ package struct MySQLConfiguration: ConfigurationSection {
   package var password: Secret?
   package var isEncrypted = false
   package var authoritiesFile: String?
+  package var timeout = Duration.seconds(300)
 
   package init() {}
 
@@ -107,12 +108,16 @@ package struct MySQLConfiguration: ConfigurationSection {
     section.key(
       "ca_file", \.authoritiesFile, .path,
       "CA certificates (PEM) for the server's certificate; default: the system's. Implies TLS.")
+    section.key(
+      "timeout", \.timeout, .duration(.milliseconds(100) ... .seconds(86_400)),
+      "Time for the response to a statement, and for each row of a table that is read.")
   }
 
   func settings() throws(CommandFailure) -> MySQLSettings? {
     guard let address else { return nil }
     var settings = MySQLSettings(
       host: address.host, port: address.port, user: user, password: password?.reveal() ?? "")
+    settings.responseTimeout = timeout
     if isEncrypted || authoritiesFile != nil {
       do throws(TLSError) {
         settings.tls = try TLSClientContext(

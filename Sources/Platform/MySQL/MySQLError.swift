@@ -17,10 +17,12 @@ public enum MySQLError: Error, Hashable, Sendable {
   case incompleteRows(setting: String)
 }
 
-/// Limits on what a server sends. They bound the memory that a broken or hostile one can make this client use.
+/// Limits on what a server sends. They bound the memory and the time that a broken or hostile one can make this client use.
 enum MySQLLimits {
   /// MySQL's own limit for a table.
   static let columnsMaximum = 4096
+  /// The longest login has four: a change of the method, a request for the password, a public key, and the outcome.
+  static let loginPacketsMaximum = 8
   /// The longest name of a column or a file, and the part of an error message that is kept.
   static let nameBytesMaximum = 1024
   /// The largest packet, and the largest size to which an event or a value is expanded.
@@ -32,6 +34,7 @@ enum MySQLLimits {
 extension MySQLError: CustomStringConvertible {
   public var description: String {
     switch self {
+    case .network(.timedOut): "the server did not respond in time"
     case .network(let error): "\(error)"
     case .server(let code, let state, let message): "error \(code) (\(state)): \(message)"
     case .authentication(let reason): "authentication failed: \(reason)"

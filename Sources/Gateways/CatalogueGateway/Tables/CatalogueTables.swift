@@ -60,19 +60,17 @@ final class ReadModelState {
 
 extension MySQLConnection {
   mutating func rows(_ query: TableQuery) async throws(MySQLError) -> [Row] {
-    var rows: [Row] = []
     var columns: ColumnNames?
     do throws(MySQLError) {
-      try await self.query(sql(query)) { (row: MySQLRow) throws(MySQLError) in
+      return try await collect(sql(query)) { (row: MySQLRow) throws(MySQLError) -> Row? in
         let names = columns ?? ColumnNames(row.names)
         columns = names
-        rows.append(Row(names, try row.texts().map { $0.map { .text($0) } ?? .null }))
-        return true
+        return Row(names, try row.texts().map { $0.map { .text($0) } ?? .null })
       }
     } catch {
       // These errors say that a value has characters which the column's character set lacks, so that no row matches.
       guard error.serverCode == 1267 || error.serverCode == 3988 else { throw error }
+      return []
     }
-    return rows
   }
 }

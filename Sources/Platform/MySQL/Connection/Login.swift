@@ -15,6 +15,7 @@ struct Login {
   private let capabilities: Capabilities
   private var plugin: String
   private var challenge: ByteBuffer
+  private var packets = 0
 
   init(_ settings: MySQLSettings, _ greeting: Greeting) {
     user = settings.user
@@ -58,6 +59,10 @@ struct Login {
 
   /// Handles the server's next packet.
   mutating func next(_ packet: ByteBuffer) throws(MySQLError) -> Step {
+    packets += 1
+    guard packets <= MySQLLimits.loginPacketsMaximum else {
+      throw .malformed("more than \(MySQLLimits.loginPacketsMaximum) packets during authentication")
+    }
     if let error = ServerResponse.error(packet) {
       if case .server(let code, _, let message) = error, [1045, 1130, 1698, 4151].contains(code) {
         throw .authentication(message)

@@ -12,6 +12,8 @@ public struct MySQLSettings: Sendable {
   public var tls: TLSClientContext?
   /// Time for connecting and authenticating.
   public var connectTimeout = Duration.seconds(10)
+  /// Time for the whole response to a statement, or for each row of a result that is streamed.
+  public var responseTimeout = Duration.seconds(300)
   /// The largest packet that is accepted. A server sends a row, or an event of the binlog, as one packet.
   public var packetBytesMaximum = MySQLLimits.packetBytesMaximum
 
@@ -34,6 +36,7 @@ public struct MySQLConnection: ~Copyable {
 
   private var transport: Transport
   private var framing: PacketFraming
+  private let responseTimeout: Duration
   /// For example 8.4.2, or 10.11.19-MariaDB.
   public let serverVersion: String
   public let connectionID: UInt32
@@ -87,6 +90,7 @@ public struct MySQLConnection: ~Copyable {
     framing.bytesMaximum = settings.packetBytesMaximum
     self.transport = transport
     self.framing = framing
+    responseTimeout = settings.responseTimeout
     serverVersion = greeting.version
     connectionID = greeting.connectionID
   }
@@ -110,13 +114,20 @@ public struct MySQLConnection: ~Copyable {
 
   // MARK: Packets
 
+  private var responseDeadline: MonotonicInstant { transport.loop.deadline(in: responseTimeout) }
+
   private static func receive(
-    _ transport: inout Transport, _ framing: inout PacketFraming, until deadline: MonotonicInstant?
+    _ transport: inout Transport, _ framing: inout PacketFraming, until deadline: MonotonicInstant
   ) async throws(MySQLError) -> ByteBuffer {
     while true {
       if let packet = try framing.next(from: &transport.input) { return packet }
       do throws(NetworkError) {
+        // The socket notices these only while it waits, which it never does for a server that keeps sending.
+        if Task.isCancelled { throw .cancelled }
+        if transport.loop.now >= deadline { throw .timedOut }
         if try await transport.receive(until: deadline) == 0 { throw .closed }
+        // A full buffer may hold tens of thousands of rows, so other work on the loop gets its turn before each.
+        if transport.input.count >= streamedBytes / 4 { await transport.loop.yield() }
       } catch {
         throw .network(error)
       }
@@ -124,16 +135,20 @@ public struct MySQLConnection: ~Copyable {
   }
 
   private static func flush(
-    _ transport: inout Transport, until deadline: MonotonicInstant? = nil
+    _ transport: inout Transport, until deadline: MonotonicInstant
   ) async throws(MySQLError) {
     do throws(NetworkError) { try await transport.flush(until: deadline) } catch { throw .network(error) }
   }
 
   /// The next packet, an error of the server included. Drop it before the next call, so that its memory is used again.
+  ///
+  /// - Parameter deadline: nil for the response timeout.
   public mutating func receivePacket(until deadline: MonotonicInstant? = nil) async throws(MySQLError)
     -> ByteBuffer
   {
-    try await Self.receive(&transport, &framing, until: deadline)
+    if let packet = try receivedPacket() { return packet }
+    let deadline = deadline ?? responseDeadline
+    return try await Self.receive(&transport, &framing, until: deadline)
   }
 
   /// The next packet if it was received already.
@@ -156,14 +171,16 @@ public struct MySQLConnection: ~Copyable {
     payload.append(command.rawValue)
     payload.append(parameters)
     framing.append(payload, to: &transport.output)
-    try await Self.flush(&transport)
+    let deadline = responseDeadline
+    try await Self.flush(&transport, until: deadline)
   }
 
   /// Sends a packet that is no command.
   mutating func sendUnasked(_ payload: ByteBuffer) async throws(MySQLError) {
     var framing = PacketFraming(bytesMaximum: 0)
     framing.append(payload, to: &transport.output)
-    try await Self.flush(&transport)
+    let deadline = responseDeadline
+    try await Self.flush(&transport, until: deadline)
   }
 
   // MARK: Statements
@@ -208,12 +225,15 @@ public struct MySQLConnection: ~Copyable {
     }
   }
 
-  private mutating func collect<Row>(
+  /// Runs a query and returns its converted rows, except those for which `convert` returns nil. The whole result is limited in size and
+  /// in time.
+  public mutating func collect<Row>(
     _ sql: String, _ convert: (MySQLRow) throws(MySQLError) -> Row?
   ) async throws(MySQLError) -> [Row] {
     var rows: [Row] = []
     var bytes = 0
-    try await query(sql) { (row: MySQLRow) throws(MySQLError) in
+    let deadline = responseDeadline
+    try await query(sql, until: deadline) { (row: MySQLRow) throws(MySQLError) in
       guard let converted = try convert(row) else { return true }
       // Even an empty value takes memory.
       bytes += row.bytes.count + (row.names.count + 2) * 32
@@ -228,13 +248,15 @@ public struct MySQLConnection: ~Copyable {
 
   /// Runs a query, and passes the rows to `body` as they arrive, until it returns false.
   ///
+  /// - Parameter deadline: for the whole result; nil if it may take any time as long as rows arrive.
   /// - Returns: false if `body` did. The connection must then be closed, because the server goes on sending rows.
   @discardableResult
   public mutating func query(
-    _ sql: String, _ body: (MySQLRow) async throws(MySQLError) -> Bool
+    _ sql: String, until deadline: MonotonicInstant? = nil,
+    _ body: (MySQLRow) async throws(MySQLError) -> Bool
   ) async throws(MySQLError) -> Bool {
     try await send(.query, ByteBuffer(sql))
-    let first = try await receivePacket()
+    let first = try await receivePacket(until: deadline)
     if try ServerResponse.ok(first) != nil { throw .malformed("no rows in response to: \(sql.prefix(80))") }
     let columns = try first.withReadableBytes { bytes throws(MySQLError) in
       var reader = WireReader(bytes)
@@ -244,12 +266,14 @@ public struct MySQLConnection: ~Copyable {
       throw .malformed("a result with \(columns) columns")
     }
     var names: [String] = []
-    for _ in 0..<columns { names.append(try MySQLRow.columnName(in: try await receivePacket())) }
+    for _ in 0..<columns {
+      names.append(try MySQLRow.columnName(in: try await receivePacket(until: deadline)))
+    }
     // The end of the list.
-    if let error = ServerResponse.error(try await receivePacket()) { throw error }
+    if let error = ServerResponse.error(try await receivePacket(until: deadline)) { throw error }
     while true {
       prepareStreaming()
-      let packet = try await receivePacket()
+      let packet = try await receivePacket(until: deadline)
       if let error = ServerResponse.error(packet) { throw error }
       if ServerResponse.isEnd(packet) { return true }
       if try await !body(MySQLRow(packet, names: names)) { return false }
