@@ -1,3 +1,4 @@
+import Canal
 import CommandLine
 import Configuration
 import Core
@@ -142,6 +143,11 @@ struct ReplayCommand: ProjectionCommand {
       try console.print(
         "generation \(old.number) is kept: `varve projections drop \(projection.name) \(old.number)` deletes it"
       )
+    }
+    if acceptsLoss && projection is CanalProjection {
+      try console.note(
+        "the tables may lack the lost changes; if they are captured from a MySQL server, "
+          + "`varve canal snapshot` reads them again")
     }
     return true
   }

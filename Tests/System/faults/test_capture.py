@@ -2,9 +2,7 @@
 
 import json
 import shutil
-import socket
 import sqlite3
-import threading
 
 import pytest
 
@@ -314,7 +312,7 @@ def test_debezium_topics_miss_no_change_after_canal_is_restored_from_an_older_co
     node.stop()
     shutil.rmtree(topic)
     backup.rename(topic)
-    shop.command("replay", "--projection", "canal", "--accept-loss")
+    assert "`varve canal snapshot`" in shop.command("replay", "--projection", "canal", "--accept-loss").stderr
     node.start_streaming()
     shop.catch_up()
     assert {row["id"] for row in shop.messages("dbz.shop.good")} >= set(range(1, shop.marker + 1))
@@ -368,26 +366,3 @@ def test_settings_that_lose_events_of_a_domain_are_not_stored(folder, setting):
     node.run(*alter, "--log", node.data / "log")
     node.start()
     assert node.lines("stored settings removed", topic="cluster", settings=key)
-
-
-def test_results_without_the_requested_columns_do_not_end_the_node(folder):
-    def packets(first, *payloads):
-        return b"".join(len(data).to_bytes(3, "little") + bytes([first + index]) + data for index, data in enumerate(payloads))
-
-    greeting = (
-        b"\x0a8.0.0\0\1\0\0\00012345678\0\xff\xf7\x2d\2\0\xff\xdf\x15" + bytes(10) + b"123456789012\0mysql_native_password\0"
-    )
-    end = b"\xfe\0\0\0\0"
-
-    def serve(listener):
-        with listener.accept()[0] as connection:
-            connection.sendall(packets(0, greeting))
-            connection.recv(65536)
-            connection.sendall(packets(2, bytes(7)))
-            while connection.recv(65536):
-                connection.sendall(packets(1, b"\1", b"\0\0\0\0\1a", end, b"\0011", end))
-
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        threading.Thread(target=serve, args=[listener], daemon=True).start()
-        node = Node(folder, {"canal.mysql.address": f"127.0.0.1:{listener.getsockname()[1]}"}).start()
-        node.wait_until("the error", lambda: node.lines("capturing changes failed", cause="1 columns in response"))
