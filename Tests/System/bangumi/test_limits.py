@@ -128,14 +128,46 @@ def test_lengths_and_counts_are_checked_before_the_work(world):
     world.check({"Limits": scenarios})
 
 
-def test_searches_run_on_threads_of_their_own(world):
-    def nanoseconds():
-        """The CPU time of the threads that search."""
-        threads = Path(f"/proc/{world.node.process.pid}/task").iterdir()
-        own = [thread for thread in threads if (thread / "comm").read_text().startswith("search-")]
-        return sum(int((thread / "schedstat").read_text().split()[0]) for thread in own)
+def cpu_nanoseconds(node, prefix):
+    """The CPU time of the threads whose names begin with `prefix`."""
+    threads = Path(f"/proc/{node.process.pid}/task").iterdir()
+    own = [thread for thread in threads if (thread / "comm").read_text().startswith(prefix)]
+    return sum(int((thread / "schedstat").read_text().split()[0]) for thread in own)
 
-    before = nanoseconds()
+
+@pytest.mark.long
+def test_a_long_list_is_scanned_once_for_its_pages(folder, database):
+    count = 50_050
+    numbers = f"WITH RECURSIVE ids (id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM ids WHERE id < {count})"
+    database.fill().sql(
+        "DELETE FROM chii_subjects",
+        "DELETE FROM chii_subject_fields",
+        f"SET cte_max_recursion_depth = {count}",
+        f"INSERT INTO chii_subjects (subject_id, subject_type_id, field_infobox) {numbers} "
+        "SELECT id, 4, concat(repeat('x', 50), '[PC]') FROM ids",
+        "INSERT INTO chii_subject_fields (field_sid) SELECT subject_id FROM chii_subjects",
+    )
+    (folder / "dump.sql").write_bytes(database.dump())
+    # With the address of a search server, no readers are busy building an index.
+    node = BangumiNode(folder / "node", {"bangumi.search_url": f"http://127.0.0.1:{free_port()}"})
+    node.import_dumps(folder / "dump.sql")
+    node.start()
+
+    def cost(offset):
+        before = cpu_nanoseconds(node, "reader")
+        page = node.client.status(200, "GET", f"/v0/subjects?type=4&platform=pc&limit=2&offset={offset}")
+        assert page["total"] == count
+        assert [subject["id"] for subject in page["data"]] == list(range(1, count + 1))[offset : offset + 2]
+        return cpu_nanoseconds(node, "reader") - before
+
+    assert cost(0) > cost(2) + cost(30_000) + cost(49_998)
+    for offset in (49_999, count - 1, count):
+        cost(offset)
+    node.stop()
+
+
+def test_searches_run_on_threads_of_their_own(world):
+    before = cpu_nanoseconds(world.node, "search-")
     world.client.status(200, "POST", "/v0/search/subjects", {})
     assert before > 0, "they have built the indexes"
-    wait("their time to grow", lambda: nanoseconds() > before)
+    wait("their time to grow", lambda: cpu_nanoseconds(world.node, "search-") > before)

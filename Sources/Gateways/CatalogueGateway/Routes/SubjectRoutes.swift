@@ -131,6 +131,8 @@ extension Call {
 extension CatalogueRequest {
   /// The platform is part of the key under which a list is kept in memory.
   private static let platformBytesMaximum = 255
+  /// The IDs at the beginning of a list that one scan reads for all of their pages. PostgreSQL's results may have twice as many rows.
+  private static let headMaximum = 50_000
 
   func getSubjects() async throws(HTTPError) -> HTTPResponse {
     let page = try Page(query)
@@ -184,19 +186,35 @@ extension CatalogueRequest {
     }
   }
 
+  /// A page of a list.
   private func list(
     _ tables: TableQuery, _ order: TableQuery, _ page: Page
-  ) async throws(HTTPError) -> SubjectLists.Page {
-    func read() async throws(HTTPError) -> SubjectLists.Page {
-      try await self.read { call throws(HTTPError) in
-        let total = try await call.tables.count(tables)
-        let rows =
-          total == 0 ? [] : try await call.tables.rows("SELECT subject_id \(tables)\(order)\(page.sql)")
-        return SubjectLists.Page(total: total, ids: rows.map { $0.number("subject_id") })
+  ) async throws(HTTPError) -> SubjectLists.Part {
+    func query(_ offset: Int, _ limit: Int) -> TableQuery {
+      "SELECT subject_id \(tables)\(order) LIMIT \(limit) OFFSET \(offset)"
+    }
+    func read(_ offset: Int, _ limit: Int, total known: Int64?) async throws(HTTPError) -> SubjectLists.Part {
+      let query = query(offset, limit)
+      return try await self.read { call throws(HTTPError) in
+        let ids = try await call.tables.rows(query).map { $0.number("subject_id") }
+        // Counting is a second scan, which a list that was read completely does not need.
+        if let total = known ?? (offset == 0 && ids.count < limit ? Int64(ids.count) : nil) {
+          return SubjectLists.Part(total: total, ids: ids)
+        }
+        return SubjectLists.Part(total: try await call.tables.count(tables), ids: ids)
       }
     }
-    guard case .log(let log) = store else { return try await read() }
-    return try await log.lists.page(tables + order + page.sql, read)
+    guard case .log(let log) = store else { return try await read(page.offset, page.limit, total: nil) }
+    let head = try await log.lists.part(query(0, Self.headMaximum)) { () async throws(HTTPError) in
+      try await read(0, Self.headMaximum, total: nil)
+    }
+    if min(page.offset + page.limit, Int(head.total)) <= head.ids.count || page.offset >= head.total {
+      return SubjectLists.Part(
+        total: head.total, ids: Array(head.ids.dropFirst(page.offset).prefix(page.limit)))
+    }
+    return try await log.lists.part(query(page.offset, page.limit)) { () async throws(HTTPError) in
+      try await read(page.offset, page.limit, total: head.total)
+    }
   }
 
   /// The words for truth in the programming language Go.

@@ -14,7 +14,7 @@ public final class EmbeddedSearch: SearchEngine {
   private static let waitingSearchesMaximum = 128
 
   private let store: CatalogueStore
-  /// Runs searches and builds. Anybody may search, so the log and other services must never wait for these threads.
+  /// Runs searches and builds. Searches need no token, so the log and other services must never wait for these threads.
   private let blocking: BlockingPool
   private let logger: Logger
   private let time: any TimeSource

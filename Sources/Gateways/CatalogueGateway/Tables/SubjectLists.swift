@@ -2,23 +2,25 @@ import Canal
 import Database
 import Runtime
 
-/// Sorted and filtered lists of subjects, which take a second to compute for all subjects of a type. They are kept until a subject
-/// changes in a column that decides on its place.
+/// Sorted and filtered lists of subjects. Computing one scans all subjects of a type, so it is kept until a subject changes in a column
+/// that decides on its place.
 final class SubjectLists: Sendable {
-  struct Page: Sendable {
+  /// Consecutive IDs of a list, and its whole length.
+  struct Part: Sendable {
     let total: Int64
     let ids: [Int64]
   }
 
   private struct State {
-    var pages: [String: Page] = [:]
-    /// The callers that wait for a page which another one reads.
-    var waiting: [String: [Waiter<Void>]] = [:]
-    /// Counts the changes, after which pages that were read before must not be added.
+    var lists: [String: Part] = [:]
+    var bytes = 0
+    /// Counts the changes, after which lists that were read before must not be added.
     var changes: UInt64 = 0
+
+    mutating func removeLists() { (lists, bytes) = ([:], 0) }
   }
 
-  private static let pagesMaximum = 20_000
+  private static let bytesMaximum = 16 << 20
   private static let columns: [String: Set<String>] = [
     "chii_subjects": [
       "subject_id", "subject_type_id", "subject_nsfw", "subject_platform", "subject_series", "field_infobox",
@@ -29,48 +31,34 @@ final class SubjectLists: Sendable {
   ]
 
   private let state = LockedValue(State())
+  /// One list is read at a time, so that clients which vary their filters cannot occupy all readers of the database.
+  private let reading = AsyncMutex()
 
-  /// Returns the kept page, or the one that `read` returns. If several callers need it at once, one reads it.
-  func page<Failure: Error>(
-    _ query: TableQuery, _ read: () async throws(Failure) -> Page
-  ) async throws(Failure) -> Page {
+  /// Returns the kept result of a query, or the one that `read` returns.
+  func part<Failure: Error>(
+    _ query: TableQuery, _ read: () async throws(Failure) -> Part
+  ) async throws(Failure) -> Part {
     let (sql, parameters) = query.statement
     let key = "\(sql) \(parameters)"
-    while true {
-      let (kept, changes, isRead) = state.withLock { state -> (Page?, UInt64, Bool) in
-        if let page = state.pages[key] { return (page, 0, true) }
-        if state.waiting[key] != nil { return (nil, 0, true) }
-        state.waiting[key] = []
-        return (nil, state.changes, false)
-      }
-      if let kept { return kept }
-      if isRead {
-        await suspend { (waiter: Waiter<Void>) in
-          let mustWait = state.withLock { state in
-            state.waiting[key]?.append(waiter)
-            return state.waiting[key] != nil
-          }
-          if !mustWait { waiter.resume() }
-        }
-        continue
-      }
-      let outcome = await Result { () async throws(Failure) in try await read() }
-      let waiting = state.withLock { state -> [Waiter<Void>] in
-        if case .success(let page) = outcome, state.changes == changes {
-          if state.pages.count >= Self.pagesMaximum { state.pages.removeAll() }
-          state.pages[key] = page
-        }
-        return state.waiting.removeValue(forKey: key) ?? []
-      }
-      for waiter in waiting { waiter.resume() }
-      return try outcome.get()
+    if let kept = state.withLock({ $0.lists[key] }) { return kept }
+    await reading.lock()
+    defer { reading.unlock() }
+    let (kept, changes) = state.withLock { ($0.lists[key], $0.changes) }
+    if let kept { return kept }
+    let part = try await read()
+    state.withLock { state in
+      guard state.changes == changes else { return }
+      if state.bytes >= Self.bytesMaximum { state.removeLists() }
+      state.lists[key] = part
+      state.bytes += key.utf8.count + part.ids.count * MemoryLayout<Int64>.size
     }
+    return part
   }
 
   func removeAll() {
     state.withLock { state in
       state.changes += 1
-      if !state.pages.isEmpty { state.pages.removeAll() }
+      state.removeLists()
     }
   }
 

@@ -249,7 +249,8 @@ extension UnsafeBufferPointer<UInt8> {
 enum EditDistance {
   /// True if one word becomes the other by at most `limit` inserted, removed or replaced letters.
   ///
-  /// A search calls this for every known word, so it does not allocate. The time grows with three to the power of `limit`.
+  /// A search calls this for every known word, so it does not allocate. Each allowed edit triples the time in the worst case, so
+  /// `limit` must be small.
   static func isAtMost(_ limit: Int, _ left: [UInt8], _ right: String) -> Bool {
     var right = right
     return left.withUnsafeBufferPointer { left in right.withUTF8 { isAtMost(limit, left[...], $0[...]) } }
