@@ -242,6 +242,8 @@ final class SQLiteBackend: Sendable {
   ) async throws(Failure) -> Output {
     let connection = writer.value
     await checkpointer.awaitCapacity()
+    // No checkpoint gets past a damaged page, so the write-ahead log would grow for ever.
+    if let failure = checkpointer.failure, case .damaged = failure { throw wrap(failure) }
     do throws(DatabaseError) { try connection.begin(.write) } catch { throw wrap(error) }
     let output: Output
     do throws(Failure) {
@@ -380,8 +382,8 @@ extension PostgresPool {
 }
 
 extension TableReader {
-  /// Reads all pages and indexes of a SQLite file, and throws `.damaged` if their structure is invalid. A changed
-  /// value is not found, since SQLite has no checksums. PostgreSQL's tables are left to the server.
+  /// Reads all pages and indexes of a SQLite file, and throws `.damaged` if their checksums or their structure are
+  /// invalid. PostgreSQL's tables are left to the server.
   public func checkIntegrity() throws(DatabaseError) {
     if case .sqlite(let connection) = session { try connection.check(.full) }
   }

@@ -297,6 +297,25 @@ def test_a_bit_in_another_file_costs_nothing(node, patterns):
     node.command("replay", "--verify")
 
 
+def test_a_bit_in_a_value_of_the_tables_is_not_served(node):
+    (tables,) = node.data.glob("projections/files/*.sqlite")
+    # As `file-3` it is still the last name, so nothing but a checksum can tell.
+    for name in re.finditer(b"file-2", tables.read_bytes()):
+        flip(tables, name.end() - 1)
+    Node.start(node)
+
+    def is_rebuilt():
+        # A request meets the page, unless the start has met it.
+        listing = node.command("files", "list", code=None)
+        assert "file-3" not in listing.stdout
+        return listing.returncode == 0 and node.is_ready()
+
+    node.wait_until("the rebuild", is_rebuilt)
+    assert node.state() == node.intact
+    node.stop()
+    node.command("replay", "--verify")
+
+
 def test_damage_stops_only_what_needs_it(node):
     for topic in ("orders", "__consumer_offsets", "__transaction_state"):
         flip_batch(segment(node, topic, -1), 1, RECORD)

@@ -6,8 +6,10 @@ import json
 import os
 import shutil
 import sqlite3
+import struct
 
 import pytest
+from crc32c import crc32c
 
 from ..bangumi.database import Database
 from ..bangumi.servers import BangumiNode, Client
@@ -49,6 +51,17 @@ def replace_folder(source, target):
 def flip(path, position):
     with open(path, "r+b") as file:
         os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, position)[0] ^ 0x40]), position)
+
+
+def change_with_checksums(path, statement):
+    """Changes tables as a defect of a projection would: the pages stay intact."""
+    with sqlite3.connect(path) as database:
+        database.execute(statement)
+    database.close()
+    with open(path, "r+b") as file:
+        for end in range(4096, path.stat().st_size + 1, 4096):
+            checksum = crc32c(os.pread(file.fileno(), 4096 - 12, end - 4096))
+            os.pwrite(file.fileno(), struct.pack("<3I", checksum, -checksum % 2**32, -checksum % 2**32), end - 12)
 
 
 def leader_and_follower():
@@ -179,9 +192,10 @@ def test_a_follower_waits_for_its_leader_and_its_commands_use_the_log_of_that(fo
         assert "lake" in command("cluster", "status").stdout
         listed = [json.loads(line) for line in command("projections", "list", "--json").stdout.splitlines()]
         assert [(line["projection"], line["lag"]) for line in listed] == [("catalogue", 0), ("cluster", 0)]
-        with sqlite3.connect(follower.data / "projections/catalogue/1-v1.sqlite") as database:
-            database.execute("UPDATE chii_subjects SET subject_name = 'changed' WHERE subject_id = 1")
-        database.close()
+        follower.stop()
+        tables = follower.data / "projections/catalogue/1-v1.sqlite"
+        change_with_checksums(tables, "UPDATE chii_subjects SET subject_name = 'changed' WHERE subject_id = 1")
+        follower.start()
         assert "first difference, in catalogue.chii_subjects" in command("replay", "--verify", code=BAD_DATA).stdout
         command("replay")
         assert "catalogue.chii_subjects" in command("replay", "--verify").stdout

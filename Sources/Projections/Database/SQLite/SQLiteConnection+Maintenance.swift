@@ -192,7 +192,9 @@ extension SQLiteConnection {
     }
     // Its result repeats the error of the last step.
     sqlite3_backup_finish(backup)
-    guard code == SQLITE_DONE else { throw copy.error(code, sql: "") }
+    guard code == SQLITE_DONE else {
+      throw (code == SQLitePageChecksums.mismatch ? source : copy).error(code, sql: "")
+    }
     try copy.close()
   }
 

@@ -28,7 +28,7 @@ final class SQLiteConnection: @unchecked Sendable {
   /// lock. After an earlier use of the library this has no effect, which only costs speed.
   private static let isLibraryReady: Bool = {
     _ = csqlite_uncount_memory()
-    return sqlite3_threadsafe() != 0
+    return sqlite3_threadsafe() != 0 && SQLitePageChecksums.register()
   }()
 
   /// Opens the file; a writer creates a missing one.
@@ -62,7 +62,8 @@ final class SQLiteConnection: @unchecked Sendable {
     precondition(isLibraryReady, "SQLite was built without thread support")
     var pointer: OpaquePointer?
     let access = mode == .writer ? SQLITE_OPEN_READWRITE : SQLITE_OPEN_READONLY
-    let code = sqlite3_open_v2(path, &pointer, access | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_EXRESCODE, nil)
+    let flags = access | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_EXRESCODE
+    let code = sqlite3_open_v2(path, &pointer, flags, SQLitePageChecksums.name)
     guard let pointer else { throw .cannotOpen(target: path, reason: "out of memory") }
     let handle = SQLiteHandle(pointer: pointer, target: path)
     guard code == SQLITE_OK else { throw handle.error(code, sql: "") }
@@ -88,6 +89,10 @@ final class SQLiteConnection: @unchecked Sendable {
       guard code == SQLITE_OK else { throw handle.error(code, sql: "") }
     }
     if mode == .writer {
+      // This takes effect only in an empty file, which the change of the journal mode then gives its first page.
+      var reservedBytes = Int32(SQLitePageChecksums.reservedBytes)
+      let code = sqlite3_file_control(handle.pointer, "main", SQLITE_FCNTL_RESERVE_BYTES, &reservedBytes)
+      guard code == SQLITE_OK else { throw handle.error(code, sql: "") }
       let journal = try text("PRAGMA journal_mode = WAL")
       guard journal == "wal" else {
         throw .cannotOpen(target: path, reason: "WAL mode is not possible, only \(journal)")
@@ -108,7 +113,6 @@ final class SQLiteConnection: @unchecked Sendable {
         PRAGMA trusted_schema = OFF;
         PRAGMA temp_store = MEMORY;
         PRAGMA cache_size = \(-((mode == .writer ? settings.cacheBytes : settings.readerCacheBytes) / 1024));
-        PRAGMA mmap_size = \(settings.mappedBytes);
         """)
   }
 
@@ -297,9 +301,6 @@ public struct SQLiteSettings: Hashable, Sendable {
   public var cacheBytes = 32 << 20
   /// The page cache of each reading connection. What does not fit is still in the system's cache.
   public var readerCacheBytes = 8 << 20
-  /// The part of the file that is read through a memory mapping. Off by default, because a disk error in a
-  /// mapped page kills the process, where a read call would only fail.
-  public var mappedBytes = 0
   /// The number of new pages in the write-ahead log that starts a checkpoint.
   public var checkpointPages = 4000
   /// The size to which the write-ahead log is truncated when it is reset.
@@ -411,6 +412,10 @@ extension DatabaseError {
     }
     if code == Self.busySnapshot {
       self = .conflict(reason: "the rows read have changed since")
+      return
+    }
+    if code == SQLitePageChecksums.mismatch {
+      self = .damaged(target: target, findings: ["a page does not match its checksum"])
       return
     }
     switch code & 0xff {

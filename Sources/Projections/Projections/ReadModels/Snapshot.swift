@@ -146,12 +146,19 @@ extension ProjectionEngine {
     // Read before the copy, so that the positions are never too high.
     let positions = service.tables.positions
     let storage = service.tables.storage
-    let snapshot = try await store.takeSnapshot(
-      of: storage.generation, from: storage.store, at: time.wall
-    ) { () throws(EngineError) in
-      try await syncLog(positions.keys)
-      guard let missing = await service.tables.awaitDurable() else { return }
-      throw .ahead(missing.partition, tables: missing.next, log: positions[missing.partition] ?? 0)
+    let snapshot: Snapshot
+    do throws(EngineError) {
+      snapshot = try await store.takeSnapshot(
+        of: storage.generation, from: storage.store, at: time.wall
+      ) { () throws(EngineError) in
+        try await syncLog(positions.keys)
+        guard let missing = await service.tables.awaitDurable() else { return }
+        throw .ahead(missing.partition, tables: missing.next, log: positions[missing.partition] ?? 0)
+      }
+    } catch {
+      // A copy reads every page, also those that no request needs, and would fail on the same one each time.
+      if storage.store === service.tables.store { service.tables.damage.note(error) }
+      throw error
     }
     do throws(LogError) {
       for (partition, position) in positions {

@@ -44,8 +44,9 @@ import Testing
 
   @Test func waitsForWriterInOtherProcess() throws {
     let fixture = try SQLiteFixture()
+    // Python can write only to a file without checksums.
+    _ = try InteropProgram.run("sqlite3", [fixture.path, "CREATE TABLE t (a INTEGER) STRICT"])
     let writer = try fixture.writer { $0.busyTimeout = .milliseconds(10) }
-    try writer.run(script: "CREATE TABLE t (a INTEGER) STRICT")
     let script =
       """
       import sqlite3, sys

@@ -196,6 +196,20 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
     #expect(try await fixture.verify().holds)
   }
 
+  @Test func areRebuiltWhenASnapshotFindsTheDamage() async throws {
+    let fixture = try EngineFixture()
+    try await fixture.openAccounts("a")
+    try fixture.damageTable("moves_by_source", in: firstTables)
+    try await fixture.withEngine { engine, _ in
+      _ = try await engine.open(fixture.domain)
+      let error = await #expect(throws: EngineError.self) { try await engine.takeSnapshot(of: "accounts") }
+      #expect(error?.isDamageOfTables == true)
+      try await engine.adoptCurrentTables()
+      try await engine.takeSnapshot(of: "accounts")
+    }
+    #expect(try await fixture.verify().holds)
+  }
+
   @Test func areNotRebuiltFromShortenedLog() async throws {
     let fixture = try EngineFixture()
     try await fixture.openAccounts("a")
