@@ -112,9 +112,7 @@ package final class EventLogService: Service {
 
   private func updateHealth(_ log: EventLog) {
     let states = log.partitions.map { Self.health(of: $0) }.filter { $0 != .ready }
-    var state =
-      states.first { if case .failed = $0 { true } else { false } } ?? states.first { !$0.isReady } ?? states
-      .first ?? .ready
+    var state = states.max() ?? .ready
     if case .degraded(let reason) = state, states.count > 1 {
       state = .degraded(reason: "\(reason); \(states.count) partitions are damaged in all")
     }
@@ -134,7 +132,7 @@ package final class EventLogService: Service {
       return .failed(reason: error.description)
     case .stopped(let error), .readOnly(let error):
       let isNeeded =
-        topic.isInternal || ProjectionService.domainTopics.contains(topic.text) || partition.damage == nil
+        topic.isInternal || TopicBootstrap.topics.contains(topic.text) || partition.damage == nil
       return isNeeded ? .notReady(reason: error.description) : .degraded(reason: error.description)
     }
   }

@@ -1,7 +1,7 @@
 import Runtime
 
-/// The health of a component.
-public enum HealthState: Equatable, Sendable {
+/// The health of a component. A worse state is greater, so the cases are in that order.
+public enum HealthState: Comparable, Sendable {
   /// The component works.
   case ready
   /// It works, except for a part that needs an operator. The process stays ready, since the rest is served.

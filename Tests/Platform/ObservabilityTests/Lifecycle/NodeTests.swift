@@ -200,6 +200,13 @@ private struct Idle: Service {
     #expect(health.component("log") === health.component("log"))
   }
 
+  @Test func worseStatesAreGreaterWhateverTheirReasons() {
+    let states: [HealthState] = [
+      .ready, .degraded(reason: "c"), .notReady(reason: "b"), .failed(reason: "a"),
+    ]
+    #expect(states.reversed().sorted() == states)
+  }
+
   @Test func exportsHealthMetrics() {
     let health = Health()
     let registry = MetricRegistry()
