@@ -186,8 +186,7 @@ package struct NodeDependencies: Sendable {
     ) -> DependentService {
       DependentService(
         service, needs: needs, after: after, of: projections, health: health,
-        logger: logs.logger("lifecycle"),
-        time: SystemTime())
+        logger: logs.logger("lifecycle"))
     }
     var services: [any Service] = [loops, log, projections]
     if configuration.enables(.sync) { services.append(dependent(sync, [.sync])) }

@@ -6,8 +6,6 @@ import Runtime
 final class DependentService: Service {
   private enum Phase { case waiting, started, stopped }
 
-  private static let pollInterval = Duration.milliseconds(200)
-
   var name: String { service.name }
   private let service: any Service
   private let needs: [ProjectionService.Part]
@@ -15,7 +13,6 @@ final class DependentService: Service {
   private let projections: ProjectionService
   private let health: HealthComponent
   private let logger: Logger
-  private let time: any TimeSource
   private let phase = LockedValue(Phase.waiting)
   /// True once a stopped domain has made a start fail. The next attempt waits until the domains work.
   private let hasFailed = LockedValue(false)
@@ -27,7 +24,7 @@ final class DependentService: Service {
   ///   - predecessor: a service that must have started before.
   init(
     _ service: any Service, needs: [ProjectionService.Part], after predecessor: DependentService? = nil,
-    of projections: ProjectionService, health: Health, logger: Logger, time: any TimeSource
+    of projections: ProjectionService, health: Health, logger: Logger
   ) {
     self.service = service
     self.needs = needs
@@ -35,7 +32,6 @@ final class DependentService: Service {
     self.projections = projections
     self.health = health.component(service.name)
     self.logger = logger
-    self.time = time
   }
 
   private var hasStarted: Bool { phase.withLock { $0 == .started } }
@@ -69,10 +65,14 @@ final class DependentService: Service {
 
   func run() async throws {
     if !hasStarted {
-      while !hasStarted {
-        try await time.sleep(for: Self.pollInterval)
+      for await _ in projections.changes() {
         try await start()
+        if hasStarted { break }
       }
+      // Only cancellation ends the changes.
+      guard hasStarted else { throw CancellationError() }
+      // Another service may be waiting for this one.
+      projections.notifyDependents()
       health.markStarted()
       logger.info("service ready", ["service": .string(name)])
     }

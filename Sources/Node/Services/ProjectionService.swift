@@ -39,10 +39,6 @@ package final class ProjectionService: Service {
   }
 
   private static let interval = Duration.seconds(1)
-  /// The topics without which the node's domains cannot accept changes.
-  static let domainTopics: Set<String> = [
-    CanalProjection.topicText, ClusterDomain.topicText, SyncDomain.topicText, NamespaceDomain.topicText,
-  ]
 
   package let name = "projections"
   private let storage: ReadModelStorage
@@ -57,6 +53,7 @@ package final class ProjectionService: Service {
   private let health: HealthComponent
   private let time: any TimeSource
   private let state = LockedValue(State())
+  private let dependents = LockedValue<[AsyncStream<Void>.Continuation]>([])
 
   /// The engine with its connections.
   private struct Opened: Sendable {
@@ -142,6 +139,18 @@ package final class ProjectionService: Service {
       }
     }
     return nil
+  }
+
+  /// Yields at once, after each check of the parts, and when a service that has waited for them has started.
+  func changes() -> AsyncStream<Void> {
+    let (changes, dependent) = AsyncStream<Void>.makeStream(bufferingPolicy: .bufferingNewest(1))
+    dependents.withLock { $0.append(dependent) }
+    dependent.yield()
+    return changes
+  }
+
+  func notifyDependents() {
+    for dependent in dependents.withLock({ $0 }) { dependent.yield() }
   }
 
   // MARK: Service
@@ -337,5 +346,6 @@ package final class ProjectionService: Service {
       }
     }
     health.state = reasons.isEmpty ? .ready : .notReady(reason: reasons.joined(separator: "; "))
+    notifyDependents()
   }
 }
