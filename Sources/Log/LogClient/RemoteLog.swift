@@ -131,7 +131,8 @@ public struct RemoteLog: Sendable {
       try await client.append(request, self.options)
     }
     return AppendReceipt(
-      first: LogOffset(response.first), count: Int(response.count), isDuplicate: response.isDuplicate)
+      first: try LogOffset(received: response.first), count: Int(response.count),
+      isDuplicate: response.isDuplicate)
   }
 
   public func extent(of partition: PartitionID) async throws(LogError) -> OffsetRange {
@@ -149,7 +150,7 @@ public struct RemoteLog: Sendable {
     let response = try await mapError { () throws(GRPCStatus) in
       try await client.findOffset(request, options)
     }
-    return LogOffset(response.offset)
+    return try LogOffset(received: response.offset)
   }
 
   /// Subscribes to batches from `offset` on, the first of which may begin before it. After a lost connection
@@ -181,7 +182,8 @@ public struct RemoteLog: Sendable {
       let partition = PartitionID(try TopicName(allowingInternal: position.topic), Int(position.partition))
       let consumer = ConsumerPosition(
         name: try ConsumerName(position.consumer), kind: position.kind == .snapshot ? .snapshot : .consumer,
-        partition: partition, position: LogOffset(position.position), committedAt: position.committedAtMs)
+        partition: partition, position: try LogOffset(received: position.position),
+        committedAt: position.committedAtMs)
       return (consumer, position.lag < 0 ? nil : Int(position.lag))
     }
   }
@@ -221,15 +223,30 @@ extension RemoteLog.Topic {
     description = TopicDescription(
       name: try TopicName(allowingInternal: listing.name), id: id,
       settings: try TopicSettings(listing.settings, topic: listing.name))
-    partitions = listing.partitions.map { partition in
-      (OffsetRange(partition.extent), partition.trouble.isEmpty ? nil : partition.trouble)
+    partitions = try listing.partitions.map { partition throws(LogError) in
+      (try OffsetRange(partition.extent), partition.trouble.isEmpty ? nil : partition.trouble)
     }
   }
 }
 
+extension LogOffset {
+  /// No partition grows this far, and sums of such an offset and a count cannot overflow.
+  private static let receivedMaximum: Int64 = 1 << 62
+
+  /// An offset in a response.
+  init(received value: Int64) throws(LogError) {
+    guard (0...Self.receivedMaximum).contains(value) else {
+      throw .remote("the response has the invalid offset \(value)")
+    }
+    self.init(value)
+  }
+}
+
 extension OffsetRange {
-  init(_ extent: Varve_Log_V1_Extent) {
-    self.init(first: LogOffset(extent.first), end: LogOffset(max(extent.end, extent.first)))
+  init(_ extent: Varve_Log_V1_Extent) throws(LogError) {
+    self.init(
+      first: try LogOffset(received: extent.first),
+      end: try LogOffset(received: max(extent.end, extent.first)))
   }
 }
 
@@ -279,14 +296,17 @@ extension LogError {
       return nil
     }
     let partition: PartitionID
+    let extent: OffsetRange
     do throws(LogError) {
+      extent = try OffsetRange(refusal.extent)
       let name = refusal.topic.isEmpty ? TopicName.metadata : try TopicName(allowingInternal: refusal.topic)
       guard refusal.partition < PartitionID.partitionsMaximum else { return nil }
       partition = PartitionID(name, Int(refusal.partition))
     } catch {
       return nil
     }
-    let extent = OffsetRange(refusal.extent)
+    // The offset is the one of the request, which may be any.
+    guard refusal.offset >= 0 else { return nil }
     switch refusal.reason {
     case .unknownTopic: return .unknownTopic(partition.topic)
     case .unknownPartition: return .unknownPartition(partition)

@@ -76,7 +76,7 @@ public struct RemoteSubscription: Sendable {
       }
       // Batches are returned whole, so after a retry the first one may have been returned before.
       if batch.header.nextOffset <= nextOffset.value { continue }
-      nextOffset = LogOffset(batch.header.nextOffset)
+      nextOffset = try LogOffset(received: batch.header.nextOffset)
       return batch
     }
     return nil
@@ -84,21 +84,23 @@ public struct RemoteSubscription: Sendable {
 
   /// Receives one response, or waits before a retry.
   private mutating func receive() async throws(LogError) {
+    let response: Varve_Log_V1_ReadResponse
     do throws(GRPCStatus) {
       let call = try await open()
-      guard let response = try await call.next() else {
+      guard let received = try await call.next() else {
         throw GRPCStatus(.unavailable, "the node ended the call")
       }
-      losses = 0
-      buffer = response.batches
-      knownEnd = max(knownEnd, LogOffset(max(0, response.extent.end)))
+      response = received
     } catch {
       responses = nil
       guard error.isTransient else { throw LogError(error) }
       losses += 1
       if let lossesMaximum, losses > lossesMaximum { throw LogError(error) }
-      try await awaitRetry()
+      return try await awaitRetry()
     }
+    losses = 0
+    buffer = response.batches
+    knownEnd = max(knownEnd, try LogOffset(received: response.extent.end))
   }
 
   private mutating func open() async throws(GRPCStatus) -> GRPCResponseStream<Varve_Log_V1_ReadResponse> {
