@@ -11,6 +11,8 @@ public final class KafkaBroker: Sendable {
     public var createsTopics = true
     /// Partitions of topics that are created without a number; nil for the log's default.
     public var defaultPartitions: Int?
+    /// Limit of the memory for consumer groups, their offsets and transactional IDs.
+    public var coordinatorMemoryMaximum = 256 << 20
 
     public init() {}
   }
@@ -39,9 +41,12 @@ public final class KafkaBroker: Sendable {
     self.authenticator = authenticator
     self.time = time
     self.logger = logger
-    groups = try await GroupCoordinator(log, ClassicGroup.Limits(), on: group, time: time, logger: logger)
+    let memory = CoordinatorMemory(bytesMaximum: configuration.coordinatorMemoryMaximum, logger: logger)
+    let owners = authenticator.access.owners
+    groups = try await GroupCoordinator(
+      log, ClassicGroup.Limits(), memory, owners, on: group, time: time, logger: logger)
     transactions = try await TransactionCoordinator(
-      log, groups, authenticator.access.producers, on: group, time: time, logger: logger)
+      log, groups, memory, owners, on: group, time: time, logger: logger)
     var id = ByteBuffer(capacity: 16)
     groups.storage.topic.id.append(to: &id)
     clusterID = Base64.url.encode(id.readable)

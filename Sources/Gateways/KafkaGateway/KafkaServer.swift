@@ -20,7 +20,8 @@ public final class KafkaServer: Sendable {
     /// Time for a client to receive a response.
     public var responseTimeout = Duration.seconds(300)
     public var requestBytesMaximum = 100 << 20
-    /// Limit of the bytes of all requests in memory, and of all responses: see `MemoryBudget`.
+    /// Limit of the bytes of all requests in memory, and of all responses. Each direction has the whole limit, so that slow
+    /// consumers never stop producers.
     public var requestMemoryMaximum = 512 << 20
     /// Appends of one connection that may wait for the disk.
     public var pendingProducesMaximum = 64
@@ -70,7 +71,8 @@ struct ConnectionDependencies: Sendable {
   let broker: KafkaBroker
   let metrics: KafkaMetrics
   let logger: Logger
-  let memory: MemoryBudget
+  let requestMemory: RequestMemory
+  let responseMemory: MemoryBudget
 
   init(
     _ configuration: KafkaServer.Configuration, _ broker: KafkaBroker, metrics: MetricRegistry, logger: Logger
@@ -79,7 +81,8 @@ struct ConnectionDependencies: Sendable {
     self.broker = broker
     self.metrics = KafkaMetrics(metrics)
     self.logger = logger
-    memory = MemoryBudget(bytesMaximum: configuration.requestMemoryMaximum)
+    requestMemory = RequestMemory(bytesMaximum: configuration.requestMemoryMaximum)
+    responseMemory = MemoryBudget(bytesMaximum: configuration.requestMemoryMaximum)
   }
 }
 

@@ -28,6 +28,7 @@ public struct KafkaError: RawRepresentable, Hashable, Sendable {
   public static let unknownMemberID = KafkaError(25)
   public static let invalidSessionTimeout = KafkaError(26)
   public static let rebalanceInProgress = KafkaError(27)
+  public static let invalidCommitOffsetSize = KafkaError(28)
   public static let topicAuthorizationFailed = KafkaError(29)
   public static let groupAuthorizationFailed = KafkaError(30)
   public static let clusterAuthorizationFailed = KafkaError(31)

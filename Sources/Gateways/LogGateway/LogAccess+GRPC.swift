@@ -21,7 +21,9 @@ struct LogAccessInterceptor: GRPCInterceptor {
   let access: LogAccess
 
   func intercept(_ call: GRPCCall) async throws(GRPCStatus) {
-    try access.rights(of: call).check(.describe, on: .cluster)
+    let rights = try access.rights(of: call)
+    try rights.check(.describe, on: .cluster)
+    call.user = rights.account
   }
 }
 

@@ -57,7 +57,9 @@ extension LogRPCService {
       options.producer = ProducerSequence(id: producer.id, epoch: epoch, sequence: producer.sequence)
     }
     let topic = try await topic(request.topic, in: log)
-    if let producer = options.producer, let denial = rights.claim(producerID: producer.id, in: topic.name) {
+    if let producer = options.producer,
+      let denial = await rights.claim(producerID: producer.id, in: topic.name)
+    {
       throw GRPCStatus(.permissionDenied, denial.description)
     }
     let records = request.records.map { Record($0) }
@@ -108,7 +110,7 @@ extension LogRPCService {
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
     let partition = try await partition(request, call)
-    var stream = try await RecordStream(request, partition, readMemory)
+    var stream = try await RecordStream(request, partition, .init(readMemory, user: call.user))
     stream.end = min(stream.end, partition.extent().end.value)
     while let response = try await stream.next() { try await responses.send(response) }
     // An empty read returns the position too.
@@ -121,7 +123,7 @@ extension LogRPCService {
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
     let partition = try await partition(request, call)
-    var stream = try await RecordStream(request, partition, readMemory)
+    var stream = try await RecordStream(request, partition, .init(readMemory, user: call.user))
     // The first response reports the position, even if no record follows for a long time.
     try await responses.send(stream.emptyResponse)
     while true {
@@ -170,11 +172,11 @@ extension LogRPCService {
     private var pending: RecordCursor?
     private var position: Int64
     /// Covers `pending` and the last response, until the next one is asked for.
-    private let memory: GRPCMemoryBudget.Reservation
+    private let memory: MemoryBudget.Reservation
     /// The uncompressed or stored sizes of the batches that were read for the current response: their sum, and the largest.
     private var batchBytes = (sum: 0, largest: 0)
 
-    init(_ request: Varve_Log_V1_ReadRequest, _ partition: Partition, _ budget: GRPCMemoryBudget)
+    init(_ request: Varve_Log_V1_ReadRequest, _ partition: Partition, _ memory: MemoryBudget.Reservation)
       async throws(GRPCStatus)
     {
       let start: ReadStart =
@@ -190,7 +192,7 @@ extension LogRPCService {
       case .UNRECOGNIZED(let number): throw GRPCStatus(.invalidArgument, "unknown form \(number)")
       }
       self.partition = partition
-      memory = GRPCMemoryBudget.Reservation(budget)
+      self.memory = memory
       subscription = try await mapError { () throws(LogError) in try await partition.subscribe(from: start) }
       position = subscription.nextOffset.value
       recordsLeft = request.recordsMaximum == 0 ? .max : request.recordsMaximum
@@ -218,7 +220,7 @@ extension LogRPCService {
     /// The next response; nil at the current end.
     mutating func next() async throws(GRPCStatus) -> Varve_Log_V1_ReadResponse? {
       if isDone { return nil }
-      let size = memory.hasRoom ? LogRPCService.responseBytes : LogRPCService.smallResponseBytes
+      let size = memory.hasCapacity ? LogRPCService.responseBytes : LogRPCService.smallResponseBytes
       // Records are slices of their batch, so a response keeps all the batches from which it has any.
       batchBytes = (pending?.byteCount ?? 0, 0)
       let response: Varve_Log_V1_ReadResponse?
@@ -227,7 +229,7 @@ extension LogRPCService {
       } catch {
         throw GRPCStatus(error)
       }
-      guard batchBytes.largest <= GRPCMemoryBudget.uncountedBytes || memory.hasRoom else {
+      guard batchBytes.largest <= MemoryBudget.smallMessageBytes || memory.hasCapacity else {
         throw GRPCStatus(
           .unavailable, "the memory for reading large batches is held by other reads: retry later")
       }

@@ -22,13 +22,13 @@ public struct LogRPCService: Sendable {
   /// Nil while the log is not open.
   private let source: @Sendable () -> EventLog?
   let configuration: Configuration
-  let readMemory: GRPCMemoryBudget
+  let readMemory: MemoryBudget
 
   /// - Parameter source: returns the log; nil while it is not open.
   public init(_ configuration: Configuration, _ source: @escaping @Sendable () -> EventLog?) {
     self.configuration = configuration
     self.source = source
-    readMemory = GRPCMemoryBudget(bytesMaximum: configuration.readBytesMaximum)
+    readMemory = MemoryBudget(bytesMaximum: configuration.readBytesMaximum)
   }
 
   public var service: GRPCService {

@@ -45,10 +45,11 @@ struct LocalPositions: Sendable {
     var latest = stored
     var subscription = try await partition.subscribe(from: .offset(start))
     while let batch = try await subscription.nextIfAny() {
-      // Only batches of producers can be a bridge's, and only their last record has the position.
-      guard batch.header.producerID >= 0, let last = try batch.records(of: partition.id).last else {
-        continue
-      }
+      // Any client can send the header, but not with a reserved ID. Earlier versions have stored IDs that are not reserved.
+      let producer = batch.header.producerID
+      guard ReservedNames.producerIDs.contains(producer) || producer == latest?.producer?.id,
+        let last = try batch.records(of: partition.id).last
+      else { continue }
       let header = last.record.headers.last { $0.key == BridgeNames.position }?.value
       guard var position = header.flatMap({ BridgePosition(header: $0, for: key) }) else { continue }
       position.target = last.offset + 1

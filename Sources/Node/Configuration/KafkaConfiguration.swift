@@ -18,6 +18,7 @@ package struct KafkaConfiguration: ConfigurationSection {
   package var defaultPartitions: Int?
   package var requestBytesMaximum = 100 << 20
   package var requestMemoryMaximum = 512 << 20
+  package var coordinatorMemoryMaximum = 256 << 20
   package var tls = ListenerTLSConfiguration()
   package var connections = SocketServer.Limits()
 
@@ -56,6 +57,9 @@ package struct KafkaConfiguration: ConfigurationSection {
     section.key(
       "request_memory_maximum", \.requestMemoryMaximum, .bytes(1 << 20...1 << 40),
       "Maximum size of all requests in memory, and of all responses.")
+    section.key(
+      "coordinator_memory_maximum", \.coordinatorMemoryMaximum, .bytes(1 << 20...1 << 40),
+      "Maximum memory for consumer groups, their offsets and transactional IDs.")
     section.section("tls", \.tls, "TLS. Enabled when a certificate or a file of pre-shared keys is set.")
     section.section("connections", \.connections, "Limits on concurrent connections.")
   }

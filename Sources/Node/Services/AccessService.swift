@@ -1,5 +1,6 @@
 import CommandLine
 import Core
+import KafkaBridge
 import KafkaGateway
 package import Log
 import Observability
@@ -75,6 +76,7 @@ extension NodeConfiguration {
     if let prefix = canal.debeziumPrefix { reserved.topicPrefixes = ["\(prefix)."] }
     reserved.internalTopics.formUnion(KafkaBroker.internalTopics)
     reserved.consumerPrefixes = ["canal:", "bangumi:", "bridge:", "snapshot."]
+    reserved.positionTopics = [BridgeNames.positions, BridgeNames.offsets]
     return reserved
   }
 }

@@ -41,6 +41,7 @@ package final class KafkaNodeService: Service {
     var broker = KafkaBroker.Configuration()
     broker.createsTopics = settings.createsTopics
     broker.defaultPartitions = settings.defaultPartitions
+    broker.coordinatorMemoryMaximum = settings.coordinatorMemoryMaximum
     self.broker = broker
   }
 

@@ -1,6 +1,7 @@
 package import Core
 import HTTP
 import Protobuf
+import Runtime
 
 /// A message as transferred.
 package struct GRPCFrame: Hashable, Sendable {
@@ -51,7 +52,7 @@ package struct GRPCFrameDecoder: Sendable {
     pending.consume(Self.prefixBytes)
     let bytes = pending.split(length)
     // A short remainder must not keep the memory of a large message while the stream is idle.
-    if length > GRPCMemoryBudget.uncountedBytes && pending.count < length {
+    if length > MemoryBudget.smallMessageBytes && pending.count < length {
       var remainder = ByteBuffer()
       if !pending.isEmpty { remainder.append(pending) }
       pending = remainder

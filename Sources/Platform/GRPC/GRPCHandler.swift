@@ -8,8 +8,9 @@ public struct GRPCHandler: Sendable {
   public let path: GRPCPath
   public let kind: GRPCMethodKind
   package fileprivate(set) var respond: @Sendable (GRPCCall) async throws(GRPCStatus) -> Void
-  /// Anybody may call the method, so its requests must be small, and its calls do not protect their connection from eviction.
-  fileprivate(set) var isForAnybody = false
+  /// Anonymous clients may call a public method, so its requests must be small, and its calls do not protect their connection from
+  /// eviction.
+  fileprivate(set) var isPublic = false
 
   private init(
     _ path: GRPCPath, _ kind: GRPCMethodKind, _ expected: GRPCMethodKind,
@@ -95,8 +96,8 @@ public struct GRPCService: Sendable {
     }
   }
 
-  /// The service with `GRPCHandler.isForAnybody` set for all methods.
-  var forAnybody: GRPCService { changingHandlers { $0.isForAnybody = true } }
+  /// The service with `GRPCHandler.isPublic` set for all methods.
+  var asPublic: GRPCService { changingHandlers { $0.isPublic = true } }
 
   private func changingHandlers(_ change: (inout GRPCHandler) -> Void) -> GRPCService {
     var changed = handlers
@@ -125,6 +126,7 @@ public final class GRPCCall: Sendable {
   let limits: GRPCLimits
   private let stream: any GRPCServerStream
   private let response = LockedValue(ResponseState())
+  private let knownUser = LockedValue<String?>(nil)
 
   package init(
     path: GRPCPath, metadata: GRPCMetadata, peer: SocketAddress?, deadline: MonotonicInstant?,
@@ -144,6 +146,12 @@ public final class GRPCCall: Sendable {
   /// True while the server shuts down. Long-running calls should then end. Confined to the event loop of the
   /// call.
   public var isDraining: Bool { stream.isDraining }
+
+  /// The user whose share of the memory for unfinished requests the call takes. An interceptor sets it before a request is read.
+  public var user: String? {
+    get { knownUser.withLock { $0 } }
+    set { knownUser.withLock { $0 = newValue } }
+  }
 
   // MARK: Response metadata
 

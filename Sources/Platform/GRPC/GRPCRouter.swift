@@ -72,7 +72,7 @@ final class GRPCRouterCore: Sendable {
 
   let configuration: GRPCRouter.Configuration
   let logger: Logger
-  let unfinishedRequests: GRPCMemoryBudget
+  let unfinishedRequests: MemoryBudget
   private let methods: [String: Method]
   private let services: Set<String>
   private let unknown: Counter
@@ -85,7 +85,7 @@ final class GRPCRouterCore: Sendable {
     self.configuration = configuration
     self.logger = logger
     let limits = configuration.limits
-    unfinishedRequests = GRPCMemoryBudget(
+    unfinishedRequests = MemoryBudget(
       bytesMaximum: max(limits.unfinishedRequestBytesMaximum, limits.receivedMessageBytesMaximum))
     let calls = metrics.counter(
       "varve_grpc_calls_total", help: "gRPC calls completed, by server, method and status code.",

@@ -37,7 +37,7 @@ final class GRPCServerCall: @unchecked Sendable {
   ///
   /// - Throws: when the client cannot receive the status.
   func run(_ method: GRPCRouterCore.Method?) async throws(HTTPError) {
-    exchange.isDispensable = method?.handler.isForAnybody ?? false
+    exchange.isDispensable = method?.handler.isPublic ?? false
     defer { exchange.isDispensable = false }
     var stream: GRPCServerExchange?
     var metadata = GRPCMetadata()
@@ -158,7 +158,7 @@ final class GRPCServerExchange: GRPCServerStream, @unchecked Sendable {
     "content-type": GRPCContentType.protobuf, "grpc-accept-encoding": GRPCCompression.accepted,
   ]
 
-  /// The limit for a request to a method that anybody may call.
+  /// The limit for a request to a public method.
   private static let smallRequestBytes = 16 << 10
 
   /// The source of the response metadata.
@@ -169,7 +169,9 @@ final class GRPCServerExchange: GRPCServerStream, @unchecked Sendable {
   private let limits: GRPCLimits
   private let kind: GRPCMethodKind
   private let requestBytesMaximum: Int
-  private let memory: GRPCMemoryBudget.Reservation
+  private let budget: MemoryBudget
+  /// Created with the first request, when the interceptors have found the user.
+  private lazy var memory = MemoryBudget.Reservation(budget, user: call?.user)
   /// The size of the request that a method without request streaming has received.
   private var heldBytes = 0
   private let received: GRPCCompression
@@ -181,11 +183,11 @@ final class GRPCServerExchange: GRPCServerStream, @unchecked Sendable {
   init(_ serverCall: GRPCServerCall, _ handler: GRPCHandler, _ fields: HTTPFields) throws(GRPCStatus) {
     exchange = serverCall.exchange
     kind = handler.kind
-    memory = GRPCMemoryBudget.Reservation(serverCall.core.unfinishedRequests)
+    budget = serverCall.core.unfinishedRequests
     let configuration = serverCall.core.configuration
     limits = configuration.limits
     requestBytesMaximum = min(
-      limits.receivedMessageBytesMaximum, handler.isForAnybody ? Self.smallRequestBytes : .max)
+      limits.receivedMessageBytesMaximum, handler.isPublic ? Self.smallRequestBytes : .max)
     decoder = GRPCFrameDecoder(bytesMaximum: requestBytesMaximum)
     received = try Self.compression(of: fields)
     let preferred = configuration.compression ?? received
@@ -238,9 +240,10 @@ final class GRPCServerExchange: GRPCServerStream, @unchecked Sendable {
     }
   }
 
-  /// Counts the bytes that the call holds while it waits for its client.
+  /// Counts the bytes that the call holds while it waits for its client. It is refused instead of waiting for memory, because the calls
+  /// that hold the memory may belong to a client that waits for this one.
   private func reserve(_ bytes: Int) throws(GRPCStatus) {
-    guard bytes <= GRPCMemoryBudget.uncountedBytes || memory.hasRoom else {
+    guard bytes <= MemoryBudget.smallMessageBytes || memory.hasCapacity else {
       throw GRPCStatus(.resourceExhausted, "the server is receiving too many large requests: retry later")
     }
     memory.resize(to: bytes)

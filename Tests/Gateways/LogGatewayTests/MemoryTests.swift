@@ -30,7 +30,9 @@ import Testing
     }
   }
 
-  @Test func refusesLargeBatchesWhileUnreadResponsesHoldTheMemory() async throws {
+  /// The stalled read holds 17 MB, which is more than the first budget, and more than half of the second.
+  @Test(arguments: [(1 << 20, GRPCCode.unavailable), (24 << 20, .ok)])
+  func refusesLargeBatchesWhileUnreadResponsesHoldTheMemory(budget: Int, ofOtherUser: GRPCCode) async throws {
     try await GatewayFixture.with { fixture in
       var settings = TopicSettings()
       settings.compression = .zstd
@@ -43,17 +45,19 @@ import Testing
           .append([Record](repeating: record, count: 16), AppendOptions())
       }
       let server = try GatewayFixture.serve(
-        fixture.log, on: fixture.group, port: 0, readBytesMaximum: 1 << 20)
-      let channels = try (0..<2).map { _ in try fixture.channel(.read, to: server.address.port) }
+        fixture.log, on: fixture.group, port: 0, readBytesMaximum: budget)
+      let channels = try [LogAccess.Permission.read, .read, .append].map {
+        try fixture.channel($0, to: server.address.port)
+      }
       func request(_ topic: String) -> Varve_Log_V1_ReadRequest {
         var request = Varve_Log_V1_ReadRequest()
         request.topic = topic
         request.form = .records
         return request
       }
-      func read(_ topic: String) async -> GRPCCode {
+      func read(_ topic: String, on channel: Int = 1) async -> GRPCCode {
         await code { () throws(GRPCStatus) in
-          let responses = try await Varve_Log_V1_LogServiceClient(channels[1]).read(request(topic))
+          let responses = try await Varve_Log_V1_LogServiceClient(channels[channel]).read(request(topic))
           while try await responses.next() != nil {}
         }
       }
@@ -61,6 +65,7 @@ import Testing
       _ = try await stalled.next()
       #expect(await read("large") == .unavailable)
       #expect(await read("small") == .ok)
+      #expect(await read("large", on: 2) == ofOtherUser)
       while try await stalled.next() != nil {}
       #expect(await read("large") == .ok)
       for channel in channels { await channel.close(within: .zero) }

@@ -60,6 +60,38 @@ import Testing
     }
   }
 
+  /// - Parameter isUpgrade: the stored position has the producer ID of an earlier version, which the client then uses.
+  @Test(arguments: [false, true]) func aForgedHeaderDoesNotMoveThePosition(isUpgrade: Bool) async throws {
+    try await BridgeFixture.with { fixture in
+      try await fixture.administrator.createTopic("jobs", partitions: 1, settings: [])
+      func copy(_ value: String) async throws {
+        try await fixture.produce([KafkaMessage(topic: "jobs", partition: 0, record: Record("k", value))])
+        try await fixture.run(fixture.bridge(.in, ["jobs"]))
+      }
+      try await copy("1")
+      if isUpgrade {
+        let key = try await fixture.inspect(fixture.bridge(.in, ["jobs"])) { inspection in
+          inspection.record(BridgeProgress.Partition(topic: "jobs", index: 0), source: 1, next: 1)
+        }.key
+        let position = BridgePosition(source: 1, target: 1, producer: ProducerSequence(id: 7, sequence: 0))
+        try await fixture.log.topic(TopicName(BridgeNames.positions)).partitions[0]
+          .append([Record(key: key, value: position.encoded)])
+      }
+      try await copy("2")
+      let header = try #require(
+        try await fixture.localRecords("jobs").last?.record.header(BridgeNames.position))
+      var forged = Record("k", "forged")
+      // The markers of the source's transactions take every other offset.
+      let skipping = header.replacing("\"source\":3", with: "\"source\":5")
+      #expect(skipping != header)
+      forged.headers = [RecordHeader(key: BridgeNames.position, value: ByteBuffer(skipping))]
+      try await fixture.log.topic(TopicName("jobs")).partitions[0]
+        .append([forged], AppendOptions(producer: ProducerSequence(id: 7, epoch: 1, sequence: 0)))
+      try await copy("3")
+      #expect(try await fixture.localRecords("jobs").map(\.record.text) == ["1", "2", "forged", "3"])
+    }
+  }
+
   /// The records of one side appear once on the other and do not come back.
   @Test func bothWaysUnderOneNameMakeNoLoop() async throws {
     try await BridgeFixture.with { fixture in

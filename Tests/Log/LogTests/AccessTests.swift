@@ -12,6 +12,7 @@ import Testing
     access.reserved.topics = ["files"]
     access.reserved.topicPrefixes = ["dbz."]
     access.reserved.consumerPrefixes = ["canal:"]
+    access.reserved.positionTopics = ["public.positions"]
     func add(
       _ name: String, _ permission: LogAccess.Permission, topics: [String]? = nil, names: [String]? = nil
     ) {
@@ -27,6 +28,7 @@ import Testing
     add("patterns", .manage, topics: ["*", "files*"])
     add("auditor", .manage, topics: ["files", "dbz.shop.*"])
     add("shop", .read, topics: ["public.*"], names: ["shop-*"])
+    add("bridge", .append, topics: ["*", "public.positions"])
     add("monitor", .read, names: ["*"])
     return access
   }
@@ -104,6 +106,10 @@ import Testing
         ("auditor", .append, .topic("dbz.shop.members"), .reserved),
         ("operator", .append, position, .reserved),
         ("reader", .describe, position, nil),
+        ("writer", .append, .topic("public.positions"), .lacks(.manage)),
+        ("narrow", .append, .topic("public.positions"), .lacks(.manage)),
+        ("bridge", .append, .topic("public.positions"), nil),
+        ("operator", .append, .topic("public.positions"), nil),
         ("follower", .append, .topic("files"), nil),
         ("follower", .append, position, nil),
         ("follower", .append, .topic("__varve"), .reserved),
@@ -142,27 +148,35 @@ import Testing
       ])
   }
 
-  @Test func aProducerIDBelongsToTheUserThatGotItOrUsedItFirst() throws {
-    let access = Self.access(anonymous: .append)
-    try rights("writer", access).assign(producerID: 1)
-    access.producers.addTransactional(2)
+  @Test func aProducerIDBelongsToTheUserThatGotItOrUsedItFirst() async throws {
+    var access = Self.access(anonymous: .append)
+    let time = ManualTime()
+    access.owners = ResourceOwners(time: time, accountBytesMaximum: 16 << 10)
+    try await rights("writer", access).assign(producerID: 1)
+    access.owners.addTransactional(2)
     let rows: [(String, Int64, String, ProducerDenial?)] = [
       ("narrow", 1, "a", .otherOwner), ("", 1, "a", .otherOwner), ("writer", 1, "a", nil),
       ("writer", 2, "a", .transactional),
       ("writer", 3, "a", nil), ("narrow", 3, "a", .otherOwner), ("narrow", 3, "b", nil),
       ("", 4, "a", nil), ("narrow", 4, "a", nil), ("", 4, "a", nil),
+      ("operator", ReservedNames.producerIDs.lowerBound, "a", .otherOwner),
     ]
     for (user, id, topic, expected) in rows {
-      let denial = try rights(user, access).claim(producerID: id, in: TopicName(topic))
+      let denial = try await rights(user, access).claim(producerID: id, in: TopicName(topic))
       #expect(denial == expected, "\(user): \(id) in \(topic)")
     }
-    // A user with many IDs displaces only its own.
+    // A user with many IDs displaces only the oldest of its own.
     let (writer, narrow) = (try rights("writer", access), try rights("narrow", access))
-    for id in Int64(100)..<20_100 { narrow.assign(producerID: id) }
+    await narrow.claim(.group("old"))
+    for id in Int64(100)..<300 {
+      time.advance(by: .seconds(1))
+      await narrow.assign(producerID: id)
+    }
+    #expect(access.owners.owner(of: .group("old")) == "narrow")
     let topic = try TopicName("a")
-    #expect(narrow.claim(producerID: 1, in: topic) == .otherOwner)
-    #expect(writer.claim(producerID: 10_100, in: topic) == .otherOwner)
-    #expect(writer.claim(producerID: 100, in: topic) == nil)
+    #expect(await narrow.claim(producerID: 1, in: topic) == .otherOwner)
+    #expect(await writer.claim(producerID: 250, in: topic) == .otherOwner)
+    #expect(await writer.claim(producerID: 100, in: topic) == nil)
   }
 
   @Test func listedNamesBelongToTheGrantsThatListThem() throws {

@@ -30,6 +30,7 @@ USERS = {
     "follower": {"right": "node"},
 }
 TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED, UNKNOWN_TOPIC_ID = 29, 30, 31, 53, 100
+BRIDGE_PRODUCER = 0x7A << 56
 DENIALS = {TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED, UNKNOWN_TOPIC_ID, "a closed connection"}
 
 # Calls by what they reveal or change. All others change topics, or the groups, transactions or positions of their owner.
@@ -208,7 +209,20 @@ def test_a_user_cannot_append_with_the_producer_id_of_another(folder):
     node.kill()
     # New ports, because gRPC would use its connection to the killed node again.
     node = Node(folder, access_settings("none")).start()
-    assert outcomes("narrow", transactional) == refused
+    assert outcomes("narrow", transactional) == outcomes("narrow", assigned) == outcomes("narrow", 7) == refused
+    assert outcomes("owner", BRIDGE_PRODUCER) == refused
+
+
+def test_the_positions_of_bridges_are_closed_to_users_that_only_append(node):
+    for topic in ("varve.bridge.positions", "varve.bridge.offsets"):
+        LogUser(node, "owner").call("CreateTopic", name=topic)
+        request = {"topic": topic, "records": [{"key": b"k", "value": b"{}"}]}
+        assert [LogUser(node, user).attempt("Append", request)[0] for user in ("neighbour", "owner")] == [
+            "PERMISSION_DENIED",
+            "OK",
+        ]
+        kafka = KafkaUser(node, "neighbour")
+        assert kafka.attempt("Produce", 3, transactional_id=None, acks=1, name=topic, records=kafka.batch())[1] == [TOPIC_DENIED]
 
 
 def test_a_small_size_limit_does_not_keep_a_transaction_from_ending(node):

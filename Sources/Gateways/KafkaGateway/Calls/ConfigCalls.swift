@@ -10,8 +10,16 @@ extension KafkaBroker {
     static let broker: Int8 = 4
   }
 
+  /// Documentation and synonyms add nothing about a topic, and are several times as large as its settings. A response about more
+  /// resources than this has neither.
+  private static let documentedResourcesMaximum = 1000
+
   func describeConfigs(_ request: DescribeConfigsRequest, _ context: CallContext) -> DescribeConfigsResponse {
-    DescribeConfigsResponse {
+    var request = request
+    if request.resources.count > Self.documentedResourcesMaximum {
+      (request.includeDocumentation, request.includeSynonyms) = (false, false)
+    }
+    return DescribeConfigsResponse {
       $0.resources = request.resources.map { requested in
         var result = DescribeConfigsResponse.Resource {
           $0.resourceType = requested.resourceType
@@ -25,7 +33,11 @@ extension KafkaBroker {
             configs = TopicConfig.all.map {
               $0.described(topic.settings, defaults: log.topicDefaults, request)
             }
-          case ResourceType.broker: configs = brokerConfigs(context.session.advertised)
+          case ResourceType.broker:
+            guard ["", String(Self.nodeID)].contains(requested.resourceName) else {
+              throw CallFailure(.invalidRequest, "the only broker has the ID \(Self.nodeID)")
+            }
+            configs = brokerConfigs(context.session.advertised)
           default: throw CallFailure(.invalidRequest, "only topics and brokers have settings")
           }
           if let keys = requested.configurationKeys { configs.removeAll { !keys.contains($0.name) } }

@@ -14,7 +14,8 @@ extension KafkaBroker {
       }
       await context.rights.claim(.group(request.groupID))
       return try await groups.heartbeat(
-        request, clientID: context.session.clientID, clientHost: context.session.host
+        request, clientID: context.session.clientID, clientHost: context.session.host,
+        user: context.rights.account
       ) { pattern throws(CallFailure) in
         try pattern.matches(in: log.topics.map(\.name.text).filter { allows(.topic($0), context) })
       }
@@ -30,11 +31,12 @@ extension KafkaBroker {
     _ request: ConsumerGroupDescribeRequest, _ context: CallContext
   ) -> ConsumerGroupDescribeResponse {
     let names = Dictionary(log.topics.map { ($0.id, $0.name.text) }) { first, _ in first }
+    var limit = GroupResponseLimit()
     return ConsumerGroupDescribeResponse {
       $0.groups = request.groupIDs.map { id in
         ConsumerGroupDescribeResponse.Group {
           $0.groupID = id
-          if let error = refusal(id, context) {
+          if let error = refusal(id, context) ?? limit.add(bytes: groups.memberBytes(of: id)) {
             $0.errorCode = error
           } else if let group = groups.consumerGroup(id) {
             describe(group, names, &$0)

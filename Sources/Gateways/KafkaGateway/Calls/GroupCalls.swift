@@ -60,7 +60,7 @@ extension KafkaBroker {
       requiresMemberID: context.version >= 4, canSkipAssignment: context.version >= 9)
     var ticket: ClassicGroup.Ticket?
     let response = await context.session.result { complete in
-      ticket = groups.join(join, group: request.groupID, complete)
+      ticket = groups.join(join, group: request.groupID, user: context.rights.account, complete)
     }
     if response == nil, let ticket { groups.abandon(ticket, group: request.groupID) }
     return response ?? refused
@@ -69,7 +69,9 @@ extension KafkaBroker {
   func syncGroup(_ request: SyncGroupRequest, _ context: CallContext) async -> SyncGroupResponse {
     if let error = refusal(request.groupID, context) { return SyncGroupResponse { $0.errorCode = error } }
     var ticket: ClassicGroup.Ticket?
-    let response = await context.session.result { complete in ticket = groups.sync(request, complete) }
+    let response = await context.session.result { complete in
+      ticket = groups.sync(request, user: context.rights.account, complete)
+    }
     if response == nil, let ticket { groups.abandon(ticket, group: request.groupID) }
     return response ?? SyncGroupResponse { $0.errorCode = .notCoordinator }
   }
@@ -84,14 +86,12 @@ extension KafkaBroker {
   func leaveGroup(_ request: LeaveGroupRequest, _ context: CallContext) -> LeaveGroupResponse {
     if let error = refusal(request.groupID, context) { return LeaveGroupResponse { $0.errorCode = error } }
     if context.version < 3 {
-      let error = groups.leave(request.groupID, memberID: request.memberID, instanceID: nil)
-      return LeaveGroupResponse { $0.errorCode = error }
+      let errors = groups.leave(request.groupID, [.init { $0.memberID = request.memberID }])
+      return LeaveGroupResponse { $0.errorCode = errors[0] }
     }
     return LeaveGroupResponse {
-      $0.members = request.members.map { member in
-        let error = groups.leave(
-          request.groupID, memberID: member.memberID, instanceID: member.groupInstanceID)
-        return LeaveGroupResponse.Member {
+      $0.members = zip(request.members, groups.leave(request.groupID, request.members)).map { member, error in
+        LeaveGroupResponse.Member {
           $0.memberID = member.memberID
           $0.groupInstanceID = member.groupInstanceID
           $0.errorCode = error
@@ -103,43 +103,22 @@ extension KafkaBroker {
   // MARK: Offsets
 
   func commitOffsets(_ request: OffsetCommitRequest, _ context: CallContext) async -> OffsetCommitResponse {
-    let requested = request.topics.flatMap { topic in
-      topic.partitions.map { TopicPartition(topic: topic.name, partition: $0.partition) }
-    }
-    let refused =
+    let error =
       refusal(request.groupID, context)
       ?? groups.validateCommit(
         request.groupID, memberID: request.memberID, instanceID: request.groupInstanceID,
-        generation: request.generationID, requested)
-    var commits: [GroupCoordinator.Commit] = []
-    var errors: [TopicPartition: KafkaError] = [:]
-    for topic in request.topics {
-      let found = self.topic(topic.name, context)
-      for partition in topic.partitions {
-        let key = TopicPartition(topic: topic.name, partition: partition.partition)
-        do throws(CallFailure) {
-          if refused != .none { throw CallFailure(refused) }
-          commits.append(
-            try offsetCommit(
-              partition.committedOffset, epoch: partition.committedLeaderEpoch,
-              metadata: partition.committedMetadata,
-              in: partition.partition, of: found))
-        } catch {
-          errors[key] = error.error
-        }
-      }
+        generation: request.generationID, request.topics.partitions)
+    let outcome = await commit(request.topics, of: request.groupID, unless: error, context) { commits in
+      await groups.commit(commits, of: request.groupID, user: context.rights.account)
     }
-    if !commits.isEmpty { await context.rights.claim(.group(request.groupID)) }
-    let result = await groups.commit(commits, of: request.groupID)
     return OffsetCommitResponse {
       $0.topics = request.topics.map { topic in
         OffsetCommitResponse.Topic {
           $0.name = topic.name
           $0.partitions = topic.partitions.map { partition in
-            let key = TopicPartition(topic: topic.name, partition: partition.partition)
-            return OffsetCommitResponse.Topic.Partition {
+            OffsetCommitResponse.Topic.Partition {
               $0.partition = partition.partition
-              $0.errorCode = errors[key] ?? result
+              $0.errorCode = outcome.error(of: partition.partition, in: topic.name)
             }
           }
         }
@@ -147,28 +126,9 @@ extension KafkaBroker {
     }
   }
 
-  /// Checks an offset that a client commits.
-  func offsetCommit(
-    _ offset: Int64, epoch: Int32, metadata: String?, in index: Int32, of found: Result<Topic, CallFailure>
-  ) throws(CallFailure) -> GroupCoordinator.Commit {
-    let topic = try found.get()
-    _ = try partition(index, of: found).get()
-    if metadata?.utf8.count ?? 0 > GroupCoordinator.metadataBytesMaximum {
-      throw CallFailure(.offsetMetadataTooLarge)
-    }
-    let value = OffsetCommitValue {
-      $0.offset = offset
-      $0.leaderEpoch = epoch
-      $0.metadata = metadata ?? ""
-      $0.commitTimestamp = time.wall.milliseconds
-      $0.topicID = topic.id
-    }
-    return GroupCoordinator.Commit(
-      partition: TopicPartition(topic: topic.name.text, partition: index), value: value)
-  }
-
   func fetchOffsets(_ request: OffsetFetchRequest, _ context: CallContext) -> OffsetFetchResponse {
     if context.version >= 8 {
+      var limit = GroupResponseLimit()
       return OffsetFetchResponse {
         $0.groups = request.groups.map { group in
           let requested = group.topics.map { $0.map { ($0.name, $0.partitionIndexes) } }
@@ -176,7 +136,9 @@ extension KafkaBroker {
             $0.groupID = group.groupID
             if let error = refusal(group.groupID, context) {
               $0.errorCode = error
-            } else if let error = groups.refusal(group) {
+            } else if let error = groups.refusal(group)
+              ?? limit.add(bytes: groups.offsetBytes(of: group.groupID))
+            {
               $0.errorCode = error
             } else {
               $0.topics = offsets(of: group.groupID, requested, isStable: request.requireStable, context)
@@ -314,15 +276,13 @@ extension KafkaBroker {
   }
 
   func describeGroups(_ request: DescribeGroupsRequest, _ context: CallContext) -> DescribeGroupsResponse {
-    DescribeGroupsResponse {
+    var limit = GroupResponseLimit()
+    return DescribeGroupsResponse {
       $0.groups = request.groups.map { id in
-        var group = groups.description(of: id)
-        if let error = refusal(id, context) {
-          group = DescribeGroupsResponse.Group {
-            $0.errorCode = error
-            $0.groupID = id
-          }
-        }
+        let error = refusal(id, context) ?? limit.add(bytes: groups.memberBytes(of: id))
+        var group =
+          error.map { error in DescribeGroupsResponse.Group { ($0.groupID, $0.errorCode) = (id, error) } }
+          ?? groups.description(of: id)
         if request.includeAuthorizedOperations {
           group.authorizedOperations = ACLOperation.bits(ofGroup: id, context.rights)
         }

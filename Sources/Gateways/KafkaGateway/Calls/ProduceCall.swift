@@ -49,7 +49,7 @@ extension KafkaBroker {
     let header = admitted.batch.header
     // The coordinator checks the producers of transactional batches.
     if header.producerID >= 0 && !header.attributes.isTransactional,
-      let denial = session.rights.claim(producerID: header.producerID, in: partition.id.topic)
+      let denial = await session.rights.claim(producerID: header.producerID, in: partition.id.topic)
     {
       return produce.refuse(position, CallFailure(.clusterAuthorizationFailed, denial.description))
     }

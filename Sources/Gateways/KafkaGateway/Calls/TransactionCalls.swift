@@ -9,20 +9,17 @@ extension KafkaBroker {
     -> InitProducerIdResponse
   {
     guard let id = request.transactionalID else {
-      return InitProducerIdResponse {
-        if let failure = denial(.cluster, context) {
-          $0.errorCode = failure.error
-        } else {
-          $0.producerID = TransactionCoordinator.newProducerID
-          $0.producerEpoch = 0
-          context.rights.assign(producerID: $0.producerID)
-        }
+      if let failure = denial(.cluster, context) {
+        return InitProducerIdResponse { $0.errorCode = failure.error }
       }
+      let producerID = TransactionCoordinator.newProducerID
+      await context.rights.assign(producerID: producerID)
+      return InitProducerIdResponse { ($0.producerID, $0.producerEpoch) = (producerID, 0) }
     }
     if let error = refusal(transactionalID: id, context) {
       return InitProducerIdResponse { $0.errorCode = error }
     }
-    switch await transactions.initProducer(request, id: id) {
+    switch await transactions.initProducer(request, id: id, user: context.rights.account) {
     case .success(let producer):
       await context.rights.claim(.transactionalID(id))
       return InitProducerIdResponse {
@@ -110,32 +107,19 @@ extension KafkaBroker {
       error = .topicAuthorizationFailed
     }
     if error == .none && (request.generationID >= 0 || !request.memberID.isEmpty) {
-      let partitions = request.topics.flatMap { topic in
-        topic.partitions.map { TopicPartition(topic: topic.name, partition: $0.partition) }
-      }
       error = groups.validateCommit(
         request.groupID, memberID: request.memberID, instanceID: request.groupInstanceID,
-        generation: request.generationID, partitions)
+        generation: request.generationID, request.topics.partitions)
     }
-    var refused: [TopicPartition: KafkaError] = [:]
-    if error == .none {
-      var commits: [GroupCoordinator.Commit] = []
-      for topic in request.topics {
-        let found = self.topic(topic.name, context)
-        for partition in topic.partitions {
-          do throws(CallFailure) {
-            commits.append(
-              try offsetCommit(
-                partition.committedOffset, epoch: partition.committedLeaderEpoch,
-                metadata: partition.committedMetadata,
-                in: partition.partition, of: found))
-          } catch {
-            refused[TopicPartition(topic: topic.name, partition: partition.partition)] = error.error
-          }
-        }
+    let outcome = await commit(request.topics, of: request.groupID, unless: error, context) { commits in
+      await groups.commit(
+        commits, of: request.groupID, user: context.rights.account, producerID: request.producerID,
+        producerEpoch: request.producerEpoch
+      ) { partition, batch in
+        await transactions.append(
+          batch, to: partition, of: request.transactionalID, producerID: request.producerID,
+          epoch: request.producerEpoch)
       }
-      error = await commit(commits, request)
-      if error == .none && !commits.isEmpty { await context.rights.claim(.group(request.groupID)) }
     }
     return TxnOffsetCommitResponse {
       $0.topics = request.topics.map { topic in
@@ -144,24 +128,11 @@ extension KafkaBroker {
           $0.partitions = topic.partitions.map { partition in
             TxnOffsetCommitResponse.Topic.Partition {
               $0.partition = partition.partition
-              $0.errorCode =
-                refused[TopicPartition(topic: topic.name, partition: partition.partition)] ?? error
+              $0.errorCode = outcome.error(of: partition.partition, in: topic.name)
             }
           }
         }
       }
-    }
-  }
-
-  private func commit(
-    _ commits: [GroupCoordinator.Commit], _ request: TxnOffsetCommitRequest
-  ) async -> KafkaError {
-    await groups.commit(
-      commits, of: request.groupID, producerID: request.producerID, producerEpoch: request.producerEpoch
-    ) { partition, batch in
-      await transactions.append(
-        batch, to: partition, of: request.transactionalID, producerID: request.producerID,
-        epoch: request.producerEpoch)
     }
   }
 
@@ -236,10 +207,14 @@ extension KafkaBroker {
     }
   }
 
+  /// A response lists no further partitions after this many producers. Clients ask for the remaining ones again.
+  private static let describedProducersMaximum = 100_000
+
   func describeProducers(_ request: DescribeProducersRequest, _ context: CallContext)
     -> DescribeProducersResponse
   {
-    DescribeProducersResponse {
+    var described = 0
+    return DescribeProducersResponse {
       $0.topics = request.topics.map { requested in
         let topic = self.topic(requested.name, context)
         return DescribeProducersResponse.Topic {
@@ -251,8 +226,13 @@ extension KafkaBroker {
               case .failure(let failure):
                 $0.errorCode = failure.error
                 $0.errorMessage = failure.message
+              case .success where described >= Self.describedProducersMaximum:
+                $0.errorCode = .requestTimedOut
+                $0.errorMessage = "the response has too many producers; ask for fewer partitions"
               case .success(let partition):
-                $0.activeProducers = partition.producers.map { producer in
+                let producers = partition.producers
+                described += producers.count
+                $0.activeProducers = producers.map { producer in
                   DescribeProducersResponse.Topic.Partition.ActiveProducer {
                     $0.producerID = producer.producerID
                     $0.producerEpoch = Int32(producer.epoch)

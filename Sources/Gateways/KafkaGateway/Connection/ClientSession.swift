@@ -16,9 +16,11 @@ final class ClientSession: @unchecked Sendable {
   var clientID = ""
   /// The client's library, from its first ApiVersions request.
   var software: String?
-  var authentication: AuthenticationState
+  var authentication: AuthenticationState {
+    didSet { responseMemory = MemoryBudget.Reservation(responseMemory.budget, user: rights.account) }
+  }
   var hasLoggedDenial = false
-  let responseMemory: MemoryBudget.ResponseReservation
+  private(set) var responseMemory: MemoryBudget.Reservation
 
   init(
     loop: EventLoop, requests: RequestQueue, memory: MemoryBudget, host: String, advertised: HostPort,
@@ -26,7 +28,7 @@ final class ClientSession: @unchecked Sendable {
   ) {
     self.loop = loop
     self.requests = requests
-    responseMemory = MemoryBudget.ResponseReservation(memory)
+    responseMemory = MemoryBudget.Reservation(memory, user: authentication.rights.account)
     self.host = host
     self.advertised = advertised
     self.authentication = authentication

@@ -1,5 +1,6 @@
 import Core
 import KafkaProtocol
+import Log
 import Observability
 import Runtime
 import TLS
@@ -22,7 +23,7 @@ struct KafkaConnection {
     let loop = transport.loop
     let requests = RequestQueue(loop)
     let session = ClientSession(
-      loop: loop, requests: requests, memory: shared.memory, host: peer.ip.map { "/\($0)" } ?? "/",
+      loop: loop, requests: requests, memory: shared.responseMemory, host: peer.ip.map { "/\($0)" } ?? "/",
       advertised: shared.configuration.advertised ?? HostPort(advertising: local),
       authentication: shared.broker.authenticator.begin(
         isPrivate: transport.security != nil || peer.ip?.isLoopback ?? true,
@@ -67,8 +68,10 @@ struct KafkaConnection {
         "malformed", "Kafka request refused", ["found": .string(Self.protocolName(of: reader.input, length))])
       return nil
     }
-    let memory: MemoryBudget.RequestReservation?
-    do throws(CancellationError) { memory = try await shared.memory.reserveRequest(bytes: length) } catch {
+    let memory: RequestMemory.Permits?
+    do throws(CancellationError) {
+      memory = try await shared.requestMemory.reserve(bytes: length, for: session.rights.account)
+    } catch {
       throw .cancelled
     }
     reader.inputBytesMaximum = max(1 << 20, length + 4)
@@ -194,14 +197,14 @@ struct KafkaConnection {
     -> Bool
   {
     let bytes = response.reduce(0) { $0 + $1.count }
-    guard session.responseMemory.admit(bytes: bytes) else {
+    guard session.responseMemory.admitResponse(bytes: bytes) else {
       close(
         "memory", "Kafka response dropped, unsent ones exceed kafka.request_memory_maximum",
         ["bytes": .int(bytes)])
       return false
     }
     for part in response { writer.write(part) }
-    if writer.outputCount > MemoryBudget.uncountedBytes {
+    if writer.outputCount > MemoryBudget.smallMessageBytes {
       try await writer.flush(until: session.loop.deadline(in: shared.configuration.responseTimeout))
     }
     session.responseMemory.resize(to: 0)

@@ -10,7 +10,7 @@ final class RequestQueue: @unchecked Sendable {
   /// A request and the memory that it holds.
   struct Entry {
     let frame: RequestFrame
-    let memory: MemoryBudget.RequestReservation?
+    let memory: RequestMemory.Permits?
   }
 
   /// Requests that are read ahead of the one being handled.

@@ -88,9 +88,9 @@ struct ClassicGroup {
   private(set) var leader: String?
   private(set) var members: [String: Member] = [:]
   /// Member ids that were handed out, with the time until which their members must join.
-  private var pendingMembers: [String: MonotonicInstant] = [:]
+  private(set) var pendingMembers: [String: MonotonicInstant] = [:]
   /// Assignments that are being stored.
-  private var newAssignments: [String: ByteBuffer]?
+  private(set) var newAssignments: [String: ByteBuffer]?
   private var nextNumber = 0
 
   /// The time at which a rebalance continues without the members that are missing.
@@ -569,7 +569,7 @@ extension ClassicGroup.Member {
 }
 
 extension ClassicGroup.Actions {
-  fileprivate mutating func refuse(_ ticket: ClassicGroup.Ticket, _ error: KafkaError, memberID: String) {
+  mutating func refuse(_ ticket: ClassicGroup.Ticket, _ error: KafkaError, memberID: String) {
     let response = JoinGroupResponse {
       $0.errorCode = error
       $0.generationID = -1
@@ -578,7 +578,7 @@ extension ClassicGroup.Actions {
     joins.append((ticket, response))
   }
 
-  fileprivate mutating func refuse(_ ticket: ClassicGroup.Ticket, _ error: KafkaError) {
+  mutating func refuse(_ ticket: ClassicGroup.Ticket, _ error: KafkaError) {
     syncs.append((ticket, SyncGroupResponse { $0.errorCode = error }))
   }
 }

@@ -32,35 +32,75 @@ struct CommittedOffsets: Sendable {
   }
 
   private(set) var groups: [String: [TopicPartition: Entry]] = [:]
-
-  /// Offsets of open transactions, by their producers.
-  private var staged: [Int64: [(group: String, partition: TopicPartition, entry: Entry)]] = [:]
+  /// Offsets of open transactions, by their groups and producers.
+  private var staged: [String: [Int64: [TopicPartition: Entry]]] = [:]
+  /// The groups in which a producer has staged offsets.
+  private var stagedGroups: [Int64: Set<String>] = [:]
+  private var byteCounts: [String: Int] = [:]
 
   /// Holds an offset back until its transaction ends.
   mutating func stage(_ entry: Entry, of group: String, _ partition: TopicPartition, producerID: Int64) {
-    staged[producerID, default: []].append((group, partition, entry))
+    if let known = staged[group]?[producerID]?[partition], known.position > entry.position { return }
+    let former = staged[group, default: [:]][producerID, default: [:]].updateValue(entry, forKey: partition)
+    stagedGroups[producerID, default: []].insert(group)
+    count(entry, replacing: former, of: group, partition)
   }
 
-  mutating func endTransaction(_ producerID: Int64, committing: Bool) {
-    for (group, partition, entry) in staged.removeValue(forKey: producerID) ?? [] where committing {
-      set(entry, of: group, partition)
+  /// - Returns: the groups of the transaction.
+  mutating func endTransaction(_ producerID: Int64, committing: Bool) -> Set<String> {
+    let changed = stagedGroups.removeValue(forKey: producerID) ?? []
+    for group in changed {
+      for (partition, entry) in staged[group]?.removeValue(forKey: producerID) ?? [:] {
+        count(nil, replacing: entry, of: group, partition)
+        if committing { set(entry, of: group, partition) }
+      }
+      if staged[group]?.isEmpty ?? false { staged[group] = nil }
     }
+    return changed
   }
 
   /// The partitions of a group whose offsets an open transaction may change.
-  func unstable(_ group: String) -> Set<TopicPartition> {
-    Set(staged.values.joined().filter { $0.group == group }.map(\.partition))
-  }
+  func unstable(_ group: String) -> Set<TopicPartition> { Set((staged[group] ?? [:]).values.flatMap(\.keys)) }
 
   mutating func set(_ entry: Entry, of group: String, _ partition: TopicPartition) {
     if let known = groups[group]?[partition], known.position > entry.position { return }
-    groups[group, default: [:]][partition] = entry
+    let former = groups[group, default: [:]].updateValue(entry, forKey: partition)
+    count(entry, replacing: former, of: group, partition)
   }
 
   /// - Parameter position: the offset of the record that deletes the commit.
   mutating func remove(_ partition: TopicPartition, of group: String, position: Int64) {
-    if let known = groups[group]?[partition], known.position > position { return }
+    guard let known = groups[group]?[partition], known.position <= position else { return }
     groups[group]?[partition] = nil
     if groups[group]?.isEmpty ?? false { groups[group] = nil }
+    count(nil, replacing: known, of: group, partition)
+  }
+
+  // MARK: Memory
+
+  /// The memory of a group's offsets, with those of open transactions.
+  func bytes(of group: String) -> Int { byteCounts[group] ?? 0 }
+
+  /// The memory that commits need beyond the offsets that they replace.
+  func growth(by commits: [GroupCoordinator.Commit], of group: String, stagedBy producerID: Int64?) -> Int {
+    let known = producerID.map { staged[group]?[$0] ?? [:] } ?? groups[group] ?? [:]
+    return commits.reduce(0) { sum, commit in
+      sum + Self.bytes(commit.partition, commit.value.metadata)
+        - Self.bytes(commit.partition, known[commit.partition]?.metadata)
+    }
+  }
+
+  private mutating func count(
+    _ entry: Entry?, replacing former: Entry?, of group: String, _ partition: TopicPartition
+  ) {
+    let change = Self.bytes(partition, entry?.metadata) - Self.bytes(partition, former?.metadata)
+    if change == 0 { return }
+    let sum = bytes(of: group) + change
+    byteCounts[group] = sum == 0 ? nil : sum
+  }
+
+  /// - Parameter metadata: nil if there is no offset.
+  private static func bytes(_ partition: TopicPartition, _ metadata: String?) -> Int {
+    metadata.map { 192 + partition.topic.utf8.count + $0.utf8.count } ?? 0
   }
 }

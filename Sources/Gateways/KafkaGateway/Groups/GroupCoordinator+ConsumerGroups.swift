@@ -9,26 +9,34 @@ extension GroupCoordinator {
   ///
   /// - Parameter matchingTopics: returns the topics that match a pattern and that the member may read.
   func heartbeat(
-    _ request: ConsumerGroupHeartbeatRequest, clientID: String, clientHost: String,
+    _ request: ConsumerGroupHeartbeatRequest, clientID: String, clientHost: String, user: String?,
     matchingTopics: (TopicPattern) throws(CallFailure) -> Set<String>
   ) async throws(CallFailure) -> ConsumerGroupHeartbeatResponse {
     var random = SystemRandomNumberGenerator()
     let newID = UUID(version4: &random).text()
     let now = time.monotonic
-    let (response, storage) = state.withLock { state in
+    let (response, storage) = state.withLock {
+      (state: inout State) -> (Result<ConsumerGroupHeartbeatResponse, CallFailure>, PendingStorage?) in
       if !(state.groups[request.groupID]?.isEmpty ?? true) {
         let failure = CallFailure(
           .inconsistentGroupProtocol, "the group has members with the classic protocol")
-        return (Result<ConsumerGroupHeartbeatResponse, CallFailure>.failure(failure), PendingStorage?.none)
+        return (.failure(failure), nil)
       }
       var group =
         state.consumerGroups[request.groupID] ?? ConsumerGroup(id: request.groupID, limits: consumerLimits)
+      let bytes = group.byteCount
       let response = Result { () throws(CallFailure) in
         try group.heartbeat(
           request, clientID: clientID, clientHost: clientHost, newID: newID, now: now, topics: topic,
           matchingTopics: matchingTopics)
       }
-      return (response, store(&group, &state))
+      // A member that leaves makes the others' targets larger, and must not be refused for that.
+      if request.memberEpoch >= 0 && reserve(group.byteCount - bytes, in: group.id, for: user, state) == nil {
+        return (
+          .failure(CallFailure(.groupMaximumSizeReached, "the node has no more memory for the group")), nil
+        )
+      }
+      return (response, store(&group, for: user, &state))
     }
     if let storage {
       await storage.task.value
@@ -66,11 +74,14 @@ extension GroupCoordinator {
   }
 
   /// Begins to store the changes of a group; nil without changes. The lock is held, so that the last ones are stored last.
-  private func store(_ group: inout ConsumerGroup, _ state: inout State) -> PendingStorage? {
+  private func store(_ group: inout ConsumerGroup, for user: String? = nil, _ state: inout State)
+    -> PendingStorage?
+  {
     let changes = group.takeChanges()
     let hadMembers = state.consumerGroups[group.id] != nil
     state.consumerGroups[group.id] = group.members.isEmpty ? nil : group
     if hadMembers == group.members.isEmpty { noteMembers(of: group.id, &state) }
+    recount(group.id, for: user, &state)
     if changes.isEmpty { return nil }
     let records = GroupStorage.records(changes, of: group)
     let error = LockedValue(KafkaError.none)

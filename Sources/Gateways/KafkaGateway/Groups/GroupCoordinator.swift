@@ -14,6 +14,8 @@ final class GroupCoordinator: Sendable {
     var offsets = CommittedOffsets()
     /// Groups without members, with the time since when, in milliseconds since 1970.
     var emptySince: [String: Int64] = [:]
+    /// The memory of each group.
+    var reservations: [String: MemoryBudget.Reservation] = [:]
     fileprivate var joins: [ClassicGroup.Ticket: @Sendable (JoinGroupResponse) -> Void] = [:]
     fileprivate var syncs: [ClassicGroup.Ticket: @Sendable (SyncGroupResponse) -> Void] = [:]
     fileprivate var nextTicket: ClassicGroup.Ticket = 0
@@ -21,6 +23,7 @@ final class GroupCoordinator: Sendable {
 
   let state: LockedValue<State>
   let storage: GroupStorage
+  let memory: CoordinatorMemory
   /// The reason why the stored groups could not be read. All groups are then unavailable, because consumers would take
   /// a missing offset for a reason to start again.
   let failure: LogError?
@@ -36,11 +39,13 @@ final class GroupCoordinator: Sendable {
 
   /// Reads the groups and offsets that the log has.
   init(
-    _ log: EventLog, _ limits: ClassicGroup.Limits, on group: EventLoopGroup, time: any TimeSource,
+    _ log: EventLog, _ limits: ClassicGroup.Limits, _ memory: CoordinatorMemory, _ owners: ResourceOwners,
+    on group: EventLoopGroup, time: any TimeSource,
     logger: Logger
   ) async throws(LogError) {
     storage = try await GroupStorage(log, logger: logger)
     self.limits = limits
+    self.memory = memory
     self.log = log
     self.time = time
     self.logger = logger
@@ -57,6 +62,11 @@ final class GroupCoordinator: Sendable {
     }
     state = LockedValue(restored)
     self.failure = failure
+    state.withLock { state in
+      for id in Set(state.groups.keys).union(state.consumerGroups.keys) {
+        recount(id, for: owners.owner(of: .group(id)), &state)
+      }
+    }
   }
 
   // MARK: Timer
@@ -100,6 +110,7 @@ final class GroupCoordinator: Sendable {
         if let end = group.nextSessionEnd { delay = min(delay, end.since(now)) }
         if let deadline = group.rebalanceDeadline { delay = min(delay, deadline.since(now)) }
         state.record(group, wall: time.wall.milliseconds)
+        recount(id, &state)
       }
       for group in state.consumerGroups.values {
         if let end = expire(group, now: now, &state) { delay = min(delay, end.since(now)) }
@@ -118,21 +129,26 @@ final class GroupCoordinator: Sendable {
   ///
   /// - Returns: a ticket for `abandon`.
   func join(
-    _ request: ClassicGroup.JoinRequest, group id: String,
+    _ request: ClassicGroup.JoinRequest, group id: String, user: String?,
     _ completion: @escaping @Sendable (JoinGroupResponse) -> Void
   ) -> ClassicGroup.Ticket {
     var random = SystemRandomNumberGenerator()
     let name = String((request.instanceID ?? request.clientID).unicodeScalars.prefix(Self.namePrefixMaximum))
     let newID = "\(name)-\(UUID(version4: &random))"
     let now = time.monotonic
-    return change(id) { group, state in
+    return change(id, for: user) { group, state in
       let ticket = state.issueTicket()
       state.joins[ticket] = completion
+      var refusal = ClassicGroup.Actions()
       if state.consumerGroups[id] != nil {
-        let refusal = JoinGroupResponse { $0.errorCode = .inconsistentGroupProtocol }
-        return (ticket, ClassicGroup.Actions(joins: [(ticket, refusal)]))
+        refusal.refuse(ticket, .inconsistentGroupProtocol, memberID: request.memberID)
+        return (ticket, refusal)
       }
-      return (ticket, group.join(request, newID: newID, ticket: ticket, now: now))
+      refusal.refuse(ticket, .groupMaximumSizeReached, memberID: request.memberID)
+      let actions = grow(&group, for: user, state) {
+        $0.join(request, newID: newID, ticket: ticket, now: now)
+      }
+      return (ticket, actions ?? refusal)
     }
   }
 
@@ -140,14 +156,30 @@ final class GroupCoordinator: Sendable {
   ///
   /// - Returns: a ticket for `abandon`.
   func sync(
-    _ request: SyncGroupRequest, _ completion: @escaping @Sendable (SyncGroupResponse) -> Void
+    _ request: SyncGroupRequest, user: String?, _ completion: @escaping @Sendable (SyncGroupResponse) -> Void
   ) -> ClassicGroup.Ticket {
     let now = time.monotonic
-    return change(request.groupID) { group, state in
+    return change(request.groupID, for: user) { group, state in
       let ticket = state.issueTicket()
       state.syncs[ticket] = completion
-      return (ticket, group.sync(request, ticket: ticket, now: now))
+      var refusal = ClassicGroup.Actions()
+      refusal.refuse(ticket, .groupMaximumSizeReached)
+      return (
+        ticket, grow(&group, for: user, state) { $0.sync(request, ticket: ticket, now: now) } ?? refusal
+      )
     }
+  }
+
+  /// Changes a group; nil, and no change, if the result needs more memory than there is.
+  private func grow(
+    _ group: inout ClassicGroup, for user: String?, _ state: State,
+    _ body: (inout ClassicGroup) -> ClassicGroup.Actions
+  ) -> ClassicGroup.Actions? {
+    var changed = group
+    let actions = body(&changed)
+    if reserve(changed.byteCount - group.byteCount, in: group.id, for: user, state) == nil { return nil }
+    group = changed
+    return actions
   }
 
   /// Forgets a request whose client has disconnected.
@@ -165,14 +197,27 @@ final class GroupCoordinator: Sendable {
     return state.withLock { $0.groups[request.groupID]?.heartbeat(request, now: now) ?? .unknownMemberID }
   }
 
-  func leave(_ id: String, memberID: String, instanceID: String?) -> KafkaError {
+  /// Removes members in one change, because each change copies the group.
+  func leave(_ id: String, _ members: [LeaveGroupRequest.Member]) -> [KafkaError] {
     let now = time.monotonic
-    return change(id) { group, _ in group.leave(memberID: memberID, instanceID: instanceID, now: now) }
+    return change(id) { (group, _) -> ([KafkaError], ClassicGroup.Actions) in
+      var (errors, all) = ([KafkaError](), ClassicGroup.Actions())
+      for member in members {
+        let (error, actions) = group.leave(
+          memberID: member.memberID, instanceID: member.groupInstanceID, now: now)
+        errors.append(error)
+        all.joins += actions.joins
+        all.syncs += actions.syncs
+        all.stored = actions.stored ?? all.stored
+      }
+      return (errors, all)
+    }
   }
 
   /// Changes a group and sends what results from it. An unknown group is empty.
   private func change<Output>(
-    _ id: String, _ body: (inout ClassicGroup, inout State) -> (Output, ClassicGroup.Actions)
+    _ id: String, for user: String? = nil,
+    _ body: (inout ClassicGroup, inout State) -> (Output, ClassicGroup.Actions)
   ) -> Output {
     let wall = time.wall.milliseconds
     let (output, actions, hasNewDeadline) = state.withLock { state in
@@ -181,6 +226,7 @@ final class GroupCoordinator: Sendable {
       let (output, actions) = body(&group, &state)
       store(actions.stored, of: id)
       state.record(group, wall: wall)
+      recount(id, for: user, &state)
       return (output, actions, group.rebalanceDeadline != nil && group.rebalanceDeadline != deadline)
     }
     if hasNewDeadline {
@@ -239,22 +285,30 @@ final class GroupCoordinator: Sendable {
   }
 
   /// Stores offsets durably.
-  func commit(_ commits: [Commit], of id: String) async -> KafkaError {
+  func commit(_ commits: [Commit], of id: String, user: String?) async -> KafkaError {
     if commits.isEmpty { return .none }
+    guard let growth = reserve(commits, of: id, for: user, stagedBy: nil) else {
+      return .invalidCommitOffsetSize
+    }
+    defer { growth.resize(to: 0) }
     switch await storage.store(commits, of: id) {
     case .failure(let error): return KafkaError(error)
     case .success(let receipt):
-      record(commits, receipt, of: id, stagedBy: nil)
+      record(commits, receipt, of: id, for: user, stagedBy: nil)
       return .none
     }
   }
 
   /// Stores offsets in a transaction. They take effect when it commits.
   func commit(
-    _ commits: [Commit], of id: String, producerID: Int64, producerEpoch: Int16,
+    _ commits: [Commit], of id: String, user: String?, producerID: Int64, producerEpoch: Int16,
     _ append: (Partition, RecordBatch) async -> Result<AppendReceipt, CallFailure>
   ) async -> KafkaError {
     if commits.isEmpty { return .none }
+    guard let growth = reserve(commits, of: id, for: user, stagedBy: producerID) else {
+      return .invalidCommitOffsetSize
+    }
+    defer { growth.resize(to: 0) }
     let batch: RecordBatch
     do throws(LogError) {
       batch = try RecordBatch(
@@ -266,14 +320,22 @@ final class GroupCoordinator: Sendable {
     switch await append(storage.partition(of: id), batch) {
     case .failure(let failure): return failure.error
     case .success(let receipt):
-      record(commits, receipt, of: id, stagedBy: producerID)
+      record(commits, receipt, of: id, for: user, stagedBy: producerID)
       return .none
+    }
+  }
+
+  private func reserve(
+    _ commits: [Commit], of id: String, for user: String?, stagedBy producer: Int64?
+  ) -> MemoryBudget.Reservation? {
+    state.withLock {
+      reserve($0.offsets.growth(by: commits, of: id, stagedBy: producer), in: id, for: user, $0)
     }
   }
 
   /// - Parameter producer: whose open transaction has the offsets, if any.
   private func record(
-    _ commits: [Commit], _ receipt: AppendReceipt, of id: String, stagedBy producer: Int64?
+    _ commits: [Commit], _ receipt: AppendReceipt, of id: String, for user: String?, stagedBy producer: Int64?
   ) {
     state.withLock { state in
       for (index, commit) in commits.enumerated() {
@@ -285,30 +347,40 @@ final class GroupCoordinator: Sendable {
         }
       }
       state.record(state.groups[id] ?? ClassicGroup(id: id, limits: limits), wall: time.wall.milliseconds)
+      recount(id, for: user, &state)
     }
   }
 
   /// Applies or drops the offsets of a transaction.
   func endTransaction(_ producerID: Int64, committing: Bool) {
-    state.withLock { $0.offsets.endTransaction(producerID, committing: committing) }
+    state.withLock { state in
+      for id in state.offsets.endTransaction(producerID, committing: committing) { recount(id, &state) }
+    }
   }
 
   /// The partitions whose offsets an open transaction may change.
   func unstableOffsets(of id: String) -> Set<TopicPartition> { state.withLock { $0.offsets.unstable(id) } }
 
-  /// Deletes committed offsets.
+  /// Each record repeats the group's ID, so the deletion of all offsets may exceed the size of a batch.
+  private static let deletionsPerBatch = 4096
+
+  /// Deletes those of the partitions' offsets that exist.
   func deleteOffsets(_ partitions: [TopicPartition], of id: String) async -> KafkaError {
-    if partitions.isEmpty { return .none }
-    switch await storage.delete(partitions, of: id) {
-    case .failure(let error): return KafkaError(error)
-    case .success(let receipt):
-      state.withLock { state in
-        for (index, partition) in partitions.enumerated() {
-          state.offsets.remove(partition, of: id, position: receipt.first.value + Int64(index))
+    let known = state.withLock { state in partitions.filter { state.offsets.groups[id]?[$0] != nil } }
+    for start in stride(from: 0, to: known.count, by: Self.deletionsPerBatch) {
+      let batch = Array(known[start...].prefix(Self.deletionsPerBatch))
+      switch await storage.delete(batch, of: id) {
+      case .failure(let error): return KafkaError(error)
+      case .success(let receipt):
+        state.withLock { state in
+          for (index, partition) in batch.enumerated() {
+            state.offsets.remove(partition, of: id, position: receipt.first.value + Int64(index))
+          }
+          recount(id, &state)
         }
       }
-      return .none
     }
+    return .none
   }
 
   /// Deletes a group that has no members, with its offsets.
@@ -328,6 +400,7 @@ final class GroupCoordinator: Sendable {
         guard state.groups[id]?.isEmpty ?? false else { return }
         state.groups[id] = nil
         state.emptySince[id] = nil
+        recount(id, &state)
       }
       return .none
     }

@@ -32,6 +32,13 @@ final class TopicPattern: Sendable {
     self.code = code
   }
 
+  /// The memory of the text and of the compiled expression, which repetitions make much larger.
+  var byteCount: Int {
+    var size = 0
+    pcre2_pattern_info_8(code, UInt32(PCRE2_INFO_SIZE), &size)
+    return text.utf8.count + size
+  }
+
   deinit { pcre2_code_free_8(code) }
 
   /// The names that match. Throws if that takes too long, rather than leaving out topics in silence.

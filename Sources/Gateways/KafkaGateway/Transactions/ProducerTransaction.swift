@@ -42,6 +42,12 @@ struct ProducerTransaction: Sendable {
     updatedAt = now
   }
 
+  /// An estimate of the memory. The minimum covers the partitions of a small transaction.
+  var byteCount: Int {
+    max(CoordinatorMemory.entryBytes, partitions.reduce(512) { $0 + 64 + $1.topic.utf8.count }) + 2
+      * id.utf8.count
+  }
+
   // MARK: Producers
 
   /// The highest epoch in use. Then the producer gets a new id.

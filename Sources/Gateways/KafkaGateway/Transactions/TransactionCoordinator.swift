@@ -19,15 +19,21 @@ final class TransactionCoordinator: Sendable {
     let state: LockedValue<ProducerTransaction>
     /// The partitions that have the marker of the decided transaction already.
     let marked = LockedValue<Set<TopicPartition>>([])
+    /// Changed under the mutex. It keeps the size of the largest transaction, so that the next ones never lack memory.
+    let memory: MemoryBudget.Reservation
 
-    init(_ state: ProducerTransaction) { self.state = LockedValue(state) }
+    init(_ state: ProducerTransaction, _ memory: MemoryBudget.Reservation) {
+      self.state = LockedValue(state)
+      self.memory = memory
+    }
   }
 
   /// The reason why the stored transactions could not be read. They then stay as they are until a repair.
   let failure: LogError?
   private let log: EventLog
   private let groups: GroupCoordinator
-  private let owners: ProducerOwners
+  private let memory: CoordinatorMemory
+  private let owners: ResourceOwners
   private let topic: Topic
   private let producers: LockedValue<[String: Producer]>
   private let loop: EventLoop
@@ -37,17 +43,19 @@ final class TransactionCoordinator: Sendable {
 
   /// Reads the transactions that the log has.
   init(
-    _ log: EventLog, _ groups: GroupCoordinator, _ owners: ProducerOwners, on group: EventLoopGroup,
+    _ log: EventLog, _ groups: GroupCoordinator, _ memory: CoordinatorMemory, _ owners: ResourceOwners,
+    on group: EventLoopGroup,
     time: any TimeSource, logger: Logger
   ) async throws(LogError) {
     self.log = log
     self.groups = groups
+    self.memory = memory
     self.owners = owners
     self.time = time
     self.logger = logger
     loop = group.next()
     topic = try await log.openCoordinatorTopic(Self.topicName)
-    var (restored, failure) = ([String: Producer](), LogError?.none)
+    var (restored, failure) = ([String: ProducerTransaction](), LogError?.none)
     do throws(LogError) {
       restored = try await Self.restore(topic, logger: logger)
     } catch {
@@ -55,8 +63,11 @@ final class TransactionCoordinator: Sendable {
       logger.error("transactions are unavailable", ["cause": .error(error)])
       failure = error
     }
-    for producer in restored.values { owners.addTransactional(producer.state.withLock { $0.producerID }) }
-    producers = LockedValue(restored)
+    for state in restored.values { owners.addTransactional(state.producerID) }
+    producers = LockedValue(
+      restored.mapValues {
+        Producer($0, memory.count($0.byteCount, for: owners.owner(of: .transactionalID($0.id))))
+      })
     self.failure = failure
   }
 
@@ -79,7 +90,7 @@ final class TransactionCoordinator: Sendable {
 
   /// Gives a transactional id to a producer. An open transaction of a former instance is aborted.
   func initProducer(
-    _ request: InitProducerIdRequest, id: String
+    _ request: InitProducerIdRequest, id: String, user: String?
   ) async -> Result<(producerID: Int64, epoch: Int16), CallFailure> {
     if id.isEmpty { return .failure(CallFailure(.invalidRequest)) }
     guard (1...Self.timeoutMaximumMs).contains(request.transactionTimeoutMs) else {
@@ -88,12 +99,16 @@ final class TransactionCoordinator: Sendable {
     let now = time.wall.milliseconds
     let new = ProducerTransaction(
       id: id, producerID: Self.newProducerID, timeoutMs: request.transactionTimeoutMs, now: now)
-    let (producer, isNew) = producers.withLock { producers in
+    let found = producers.withLock { (producers: inout [String: Producer]) -> (Producer, isNew: Bool)? in
       if let known = producers[id] { return (known, false) }
-      let producer = Producer(new)
+      guard let reservation = memory.reserve(new.byteCount, for: user, of: .transactionalID(id)) else {
+        return nil
+      }
+      let producer = Producer(new, reservation)
       producers[id] = producer
       return (producer, true)
     }
+    guard let (producer, isNew) = found else { return .failure(CallFailure(.policyViolation)) }
     await producer.mutex.lock()
     defer { producer.mutex.unlock() }
     let state = producer.state.withLock { $0 }
@@ -115,8 +130,8 @@ final class TransactionCoordinator: Sendable {
     return await store(next, of: producer)
   }
 
-  /// No id is assigned twice, also not after a restart, and none of those that `varve log import` takes.
-  static var newProducerID: Int64 { Int64.random(in: 1 << 40...Int64.max) }
+  /// No id is assigned twice, also not after a restart, and none of those that `varve log import` and bridges take.
+  static var newProducerID: Int64 { Int64.random(in: 1 << 40..<ReservedNames.producerIDs.lowerBound) }
 
   private func store(
     _ state: ProducerTransaction, of producer: Producer
@@ -147,6 +162,13 @@ final class TransactionCoordinator: Sendable {
     case .empty, .ongoing, .completeCommit, .completeAbort: break
     }
     guard state.add(partitions, now: time.wall.milliseconds) else { return nil }
+    let growth = state.byteCount - producer.memory.bytes
+    if growth > 0 {
+      if memory.reserve(growth, for: producer.memory.user, of: .transactionalID(id)) == nil {
+        return .policyViolation
+      }
+      producer.memory.resize(to: producer.memory.bytes + growth)
+    }
     if let failure = await store(state) { return failure.error }
     let changed = state
     producer.state.withLock { $0 = changed }
@@ -370,7 +392,9 @@ final class TransactionCoordinator: Sendable {
     }
   }
 
-  private static func restore(_ topic: Topic, logger: Logger) async throws(LogError) -> [String: Producer] {
+  private static func restore(_ topic: Topic, logger: Logger) async throws(LogError) -> [String:
+    ProducerTransaction]
+  {
     var states: [String: ProducerTransaction] = [:]
     try await topic.partitions[0].forEachRecord { record, _ in
       do throws(MessageCodingError) {
@@ -384,7 +408,7 @@ final class TransactionCoordinator: Sendable {
           "unreadable transaction ignored", ["offset": .int(Int(record.offset)), "cause": .error(error)])
       }
     }
-    return states.mapValues { Producer($0) }
+    return states
   }
 
   // MARK: Descriptions

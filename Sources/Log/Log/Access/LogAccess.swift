@@ -64,8 +64,6 @@ public struct LogAccess: Sendable {
   public var servesNodes = true
   /// Shared by all ports of a node.
   public var owners = ResourceOwners()
-  /// Shared by all ports of a node.
-  public let producers = ProducerOwners()
   private(set) var grants: [Grant] = []
 
   /// Denies all calls.
@@ -115,6 +113,11 @@ public struct ReservedNames: Sendable {
   public var internalTopics: Set<String> = [TopicName.metadata.text]
   /// The beginnings of the names under which the node stores its own positions.
   public var consumerPrefixes: [String] = []
+  /// Topics with the positions of bridges, also of those that other nodes run. Appending needs `manage`, or a grant with the full name.
+  public var positionTopics: Set<String> = []
+
+  /// The IDs of the node's own producers. The range is so small that the random IDs of earlier versions are not in it.
+  public static let producerIDs: Range<Int64> = 0x7a00_0000_0000_0000..<0x7a00_0100_0000_0000
 
   public init() {}
 

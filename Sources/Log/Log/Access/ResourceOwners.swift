@@ -2,7 +2,7 @@ import Core
 public import Observability
 public import Runtime
 
-/// The users to which groups, transactional IDs and positions belong.
+/// The users to which groups, transactional IDs, positions and producer IDs belong.
 ///
 /// Clients choose these names themselves, so the configuration need not list them: a name belongs to its first user for as long as that
 /// user keeps using it. The owners are stored in a compacted topic, whose records have the resource as their key, the user as their
@@ -13,6 +13,7 @@ public final class ResourceOwners: Sendable {
   /// An unused name is free after this time. Unused groups and transactional IDs are deleted after seven days, and a use is stored
   /// only once a day.
   private static let leaseMs = 8 * dayMs
+  private static let producerPrefix = "producer ID "
 
   private struct Lease {
     let user: String
@@ -20,18 +21,59 @@ public final class ResourceOwners: Sendable {
     let renewedAt: Int64
   }
 
+  /// The leases that share a limit. Many short-lived producers displace neither their user's groups nor the leases of another user.
+  private struct Account: Hashable {
+    let user: String
+    let isProducer: Bool
+
+    init(_ key: String, _ lease: Lease) {
+      user = lease.user
+      isProducer = key.hasPrefix(ResourceOwners.producerPrefix)
+    }
+  }
+
   private struct State {
-    var leases: [String: Lease] = [:]
+    private(set) var leases: [String: Lease] = [:]
+    private var bytes: [Account: Int] = [:]
+    /// The producer IDs of transactional IDs, which their coordinator stores.
+    var transactional: Set<Int64> = []
     /// The time at which the expired leases were last removed.
     var prunedAt: Int64 = 0
     var log: EventLog?
+
+    mutating func remove(_ key: String) {
+      guard let lease = leases.removeValue(forKey: key) else { return }
+      bytes[Account(key, lease), default: 0] -= Self.bytes(of: key)
+    }
+
+    /// Sets a lease. An account that exceeds the limit loses its oldest leases, down to half, which amortizes the sorting.
+    mutating func set(_ lease: Lease, of key: String, bytesMaximum: Int) {
+      remove(key)
+      let account = Account(key, lease)
+      if bytes[account, default: 0] + Self.bytes(of: key) > bytesMaximum {
+        let own = leases.lazy.filter { Account($0.key, $0.value) == account }
+        for (old, _) in own.sorted(by: { $0.value.renewedAt < $1.value.renewedAt })
+        where bytes[account, default: 0] > bytesMaximum / 2 {
+          remove(old)
+        }
+      }
+      leases[key] = lease
+      bytes[account, default: 0] += Self.bytes(of: key)
+    }
+
+    private static func bytes(of key: String) -> Int { key.utf8.count + 128 }
   }
 
   private let state = LockedValue(State())
   private let time: any TimeSource
   private let logger: Logger
+  private let accountBytesMaximum: Int
 
-  public init(time: any TimeSource = SystemTime(), logger: Logger = .disabled) {
+  /// - Parameter accountBytesMaximum: limit of the memory for the producer IDs of one user, and for its other names.
+  public init(
+    time: any TimeSource = SystemTime(), logger: Logger = .disabled, accountBytesMaximum: Int = 16 << 20
+  ) {
+    self.accountBytesMaximum = accountBytesMaximum
     self.time = time
     self.logger = logger
   }
@@ -47,8 +89,12 @@ public final class ResourceOwners: Sendable {
       do throws(RecordError) {
         for stored in try batch.records() {
           guard let key = stored.record.key.flatMap({ String(validating: $0) }) else { continue }
-          let user = stored.record.value.flatMap { String(validating: $0) }
-          state.withLock { $0.leases[key] = user.map { Lease(user: $0, renewedAt: stored.timestamp) } }
+          guard let user = stored.record.value.flatMap({ String(validating: $0) }) else {
+            state.withLock { $0.remove(key) }
+            continue
+          }
+          let lease = Lease(user: user, renewedAt: stored.timestamp)
+          state.withLock { $0.set(lease, of: key, bytesMaximum: accountBytesMaximum) }
         }
       } catch {
         throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
@@ -57,22 +103,23 @@ public final class ResourceOwners: Sendable {
   }
 
   /// The user that has used a resource first; the empty string for anonymous clients, and nil if it is free.
-  func owner(of resource: LogResource) -> String? {
-    let key = resource.description
+  public func owner(of resource: LogResource) -> String? { owner(ofKey: resource.description) }
+
+  func owner(ofKey key: String) -> String? {
     guard let lease = state.withLock({ $0.leases[key] }) else { return nil }
     return lease.renewedAt > time.wall.milliseconds - Self.leaseMs ? lease.user : nil
   }
 
   /// Begins or renews a lease.
-  func record(_ user: String, asOwnerOf resource: LogResource) async {
-    let (key, now) = (resource.description, time.wall.milliseconds)
+  func record(_ user: String, asOwnerOfKey key: String) async {
+    let now = time.wall.milliseconds
     let log: EventLog? = state.withLock { state in
       if let lease = state.leases[key], lease.user == user, lease.renewedAt > now - Self.dayMs { return nil }
       if state.prunedAt < now - Self.dayMs {
-        state.leases = state.leases.filter { $0.value.renewedAt > now - Self.leaseMs }
+        for (key, lease) in state.leases where lease.renewedAt <= now - Self.leaseMs { state.remove(key) }
         state.prunedAt = now
       }
-      state.leases[key] = Lease(user: user, renewedAt: now)
+      state.set(Lease(user: user, renewedAt: now), of: key, bytesMaximum: accountBytesMaximum)
       return state.log
     }
     guard let log else { return }
@@ -88,4 +135,18 @@ public final class ResourceOwners: Sendable {
       logger.error("storing owner failed", ["resource": .string(key), "cause": .error(error)])
     }
   }
+
+  // MARK: Producer IDs
+
+  /// - Parameter topic: nil for an ID that the node has assigned. Clients that choose their own may choose the same for different topics.
+  static func key(ofProducer id: Int64, in topic: TopicName? = nil) -> String {
+    topic.map { "\(producerPrefix)\(id) in \($0.text)" } ?? "\(producerPrefix)\(id)"
+  }
+
+  /// Keeps the producer ID of a transactional ID from batches outside its transactions.
+  public func addTransactional(_ id: Int64) { state.withLock { _ = $0.transactional.insert(id) } }
+
+  public func removeTransactional(_ id: Int64) { state.withLock { _ = $0.transactional.remove(id) } }
+
+  func isTransactional(_ id: Int64) -> Bool { state.withLock { $0.transactional.contains(id) } }
 }

@@ -82,6 +82,20 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
   }
 }
 
+/// A batch with a producer ID that its client may not use.
+public enum ProducerDenial: Hashable, Sendable, CustomStringConvertible {
+  case transactional
+  case otherOwner
+
+  public var description: String {
+    switch self {
+    case .transactional:
+      "the producer ID belongs to a transactional ID, and is only valid in its transactions"
+    case .otherOwner: "the producer ID belongs to another user; start a producer with a new ID"
+    }
+  }
+}
+
 extension LogAccess {
   /// The authorizer of one client. It allows what the client's grant allows, and what anonymous clients may do.
   public struct Rights: Sendable {
@@ -99,6 +113,10 @@ extension LogAccess {
 
     /// The name of the grant; nil for clients without one.
     public var name: String? { grant?.name }
+
+    /// The name under which the client owns resources and memory: empty for anonymous clients, and nil without grants, when all clients
+    /// are the same user.
+    public var account: String? { access.grants.isEmpty ? nil : name ?? anonymous.name }
 
     /// The reason why a request is not allowed; nil if it is.
     ///
@@ -119,21 +137,33 @@ extension LogAccess {
 
     /// Makes the client the owner of a group, a transactional ID or a position that it begins to use, unless that has one.
     public func claim(_ resource: LogResource) async {
-      // Without grants, all clients are the same user.
-      if access.grants.isEmpty { return }
-      let user = name ?? anonymous.name
-      if owner(of: resource) ?? user == user { await access.owners.record(user, asOwnerOf: resource) }
+      guard let account, owner(of: resource) ?? account == account else { return }
+      await access.owners.record(account, asOwnerOfKey: resource.description)
     }
 
     /// Makes the client the owner of a producer ID that the node gives to it.
-    public func assign(producerID: Int64) {
-      if !access.grants.isEmpty { access.producers.assign(producerID, to: name ?? anonymous.name) }
+    public func assign(producerID: Int64) async {
+      guard let account else { return }
+      await access.owners.record(account, asOwnerOfKey: ResourceOwners.key(ofProducer: producerID))
     }
 
     /// Makes the client the owner of the producer ID of a batch outside transactions, or returns the reason why it may not use the ID.
-    public func claim(producerID: Int64, in topic: TopicName) -> ProducerDenial? {
-      if access.grants.isEmpty { return nil }
-      return access.producers.claim(producerID, in: topic.text, for: name ?? anonymous.name)
+    ///
+    /// Every reader sees the ID in a producer's batches. A client that appends with it can fence the producer, or take its next
+    /// sequence, so that its next batch is acknowledged as a duplicate and never stored.
+    public func claim(producerID: Int64, in topic: TopicName) async -> ProducerDenial? {
+      if ReservedNames.producerIDs.contains(producerID) { return .otherOwner }
+      guard let account else { return nil }
+      if access.owners.isTransactional(producerID) { return .transactional }
+      let assigned = ResourceOwners.key(ofProducer: producerID)
+      let key =
+        owner(ofKey: assigned) == nil ? ResourceOwners.key(ofProducer: producerID, in: topic) : assigned
+      if let owner = owner(ofKey: key), owner != account {
+        // Every user may do what anonymous clients may do.
+        return owner == anonymous.name ? nil : .otherOwner
+      }
+      await access.owners.record(account, asOwnerOfKey: key)
+      return nil
     }
 
     // MARK: Rules
@@ -148,6 +178,9 @@ extension LogAccess {
       case .topic(let name) where isChange:
         if access.reserved.internalTopics.contains(name) { return .reserved }
         if access.reserved.contains(topic: name) && !isNode { return .reserved }
+        if access.reserved.positionTopics.contains(name) && grant.topics?.contains(name) != true {
+          needed = .manage
+        }
       case .position(let consumer, let topic) where isChange:
         if access.reserved.consumerPrefixes.contains(where: { consumer.hasPrefix($0) }) && !isNode {
           return .reserved
@@ -203,8 +236,10 @@ extension LogAccess {
     }
 
     /// The owner of a resource. Users that have been removed from the configuration own nothing.
-    private func owner(of resource: LogResource) -> String? {
-      guard let user = access.owners.owner(of: resource) else { return nil }
+    private func owner(of resource: LogResource) -> String? { owner(ofKey: resource.description) }
+
+    private func owner(ofKey key: String) -> String? {
+      guard let user = access.owners.owner(ofKey: key) else { return nil }
       let exists =
         user == anonymous.name ? anonymous.permission > .none : access.grants.contains { $0.name == user }
       return exists ? user : nil

@@ -35,7 +35,7 @@ public final class GRPCHealth: Sendable {
 
   /// The service to register.
   public var service: GRPCService {
-    Grpc_Health_V1_HealthService.service(HealthRPCService(health: self)).forAnybody
+    Grpc_Health_V1_HealthService.service(HealthRPCService(health: self)).asPublic
   }
 
   // MARK: Setting

@@ -26,7 +26,7 @@ public struct GRPCReflection: Sendable {
             try await provider.serverReflectionInfo(requests, responses, call)
           }
         ], descriptors: ReflectionV1AlphaDescriptors.base64),
-    ].map(\.forAnybody)
+    ].map(\.asPublic)
   }
 
   private static let alphaName = "grpc.reflection.v1alpha.ServerReflection"

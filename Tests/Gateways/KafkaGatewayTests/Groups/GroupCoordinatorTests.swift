@@ -15,7 +15,8 @@ import Testing
 
   /// Runs `body` with a coordinator on the log of a folder.
   private func withCoordinator(
-    in folder: TemporaryFolder, _ time: ManualTime, _ body: (GroupCoordinator) async throws -> Void
+    in folder: TemporaryFolder, _ time: ManualTime, memory: Int = 256 << 20,
+    _ body: (GroupCoordinator) async throws -> Void
   ) async throws {
     let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
     do {
@@ -23,7 +24,9 @@ import Testing
         EventLog.Configuration(path: FilePath(folder.path("log"))), files: LocalFileSystem(), pool: group.pool
       )
       try await body(
-        GroupCoordinator(log, ClassicGroup.Limits(), on: group, time: time, logger: .disabled))
+        GroupCoordinator(
+          log, ClassicGroup.Limits(), CoordinatorMemory(bytesMaximum: memory, logger: .disabled),
+          ResourceOwners(), on: group, time: time, logger: .disabled))
       try await log.close()
     } catch {
       await group.shutdown()
@@ -37,7 +40,8 @@ import Testing
   ) async {
     let value = OffsetCommitValue { ($0.offset, $0.commitTimestamp) = (offset, time.wall.milliseconds) }
     for id in groups {
-      let error = await coordinator.commit([.init(partition: Self.partition, value: value)], of: id)
+      let error = await coordinator.commit(
+        [.init(partition: Self.partition, value: value)], of: id, user: nil)
       #expect(error == .none)
     }
   }
@@ -83,7 +87,7 @@ import Testing
         rebalanceTimeout: .seconds(10), protocolType: "consumer", protocols: [.init()],
         requiresMemberID: false, canSkipAssignment: false)
       let joined = await withCheckedContinuation { continuation in
-        _ = coordinator.join(join, group: "g") { continuation.resume(returning: $0) }
+        _ = coordinator.join(join, group: "g", user: nil) { continuation.resume(returning: $0) }
         time.advance(by: .milliseconds(100))
       }
       let request = SyncGroupRequest {
@@ -91,7 +95,7 @@ import Testing
         $0.assignments = [.init { ($0.memberID, $0.assignment) = (joined.memberID, assignment) }]
       }
       let synced = await withCheckedContinuation { continuation in
-        _ = coordinator.sync(request) { continuation.resume(returning: $0) }
+        _ = coordinator.sync(request, user: nil) { continuation.resume(returning: $0) }
       }
       #expect(synced.errorCode == .none && synced.assignment == assignment)
       coordinator.stop()
@@ -101,11 +105,37 @@ import Testing
     }
   }
 
+  @Test func expiredGroupsReturnTheirMemoryAndStoredOnesAreLoadedAboveTheLimit() async throws {
+    let (folder, time) = (try TemporaryFolder(), ManualTime())
+    try await withCoordinator(in: folder, time) { await commit(1, to: ["a", "b", "c"], $0, time) }
+    try await withCoordinator(in: folder, time, memory: 5000) { coordinator in
+      await commit(2, to: ["a", "b", "c"], coordinator, time)
+      let commits = [GroupCoordinator.Commit(partition: Self.partition, value: OffsetCommitValue())]
+      #expect(await coordinator.commit(commits, of: "d", user: nil) == .invalidCommitOffsetSize)
+      time.advance(by: .seconds(8 * 86_400))
+      await coordinator.deleteExpiredOffsets()
+      await commit(1, to: ["d", "e"], coordinator, time)
+      #expect(await coordinator.commit(commits, of: "f", user: nil) == .invalidCommitOffsetSize)
+    }
+  }
+
+  @Test func offsetsOfTransactionsCountUntilTheyEnd() {
+    var offsets = CommittedOffsets()
+    for (index, committing) in [false, true, true].enumerated() {
+      let entry = CommittedOffsets.Entry(OffsetCommitValue(), position: Int64(index))
+      let before = offsets.bytes(of: "g")
+      for _ in 0..<3 { offsets.stage(entry, of: "g", Self.partition, producerID: 1) }
+      #expect(offsets.bytes(of: "g") == before + 193)
+      #expect(offsets.endTransaction(1, committing: committing) == ["g"])
+      #expect(offsets.bytes(of: "g") == (committing ? 193 : 0))
+    }
+  }
+
   @Test func groupsThatNobodyHasJoinedAreForgotten() async throws {
     try await withCoordinator(in: try TemporaryFolder(), ManualTime()) { coordinator in
       for id in ["a", "b"] {
-        #expect(coordinator.leave(id, memberID: "m", instanceID: nil) == .unknownMemberID)
-        _ = coordinator.sync(SyncGroupRequest { $0.groupID = id }) {
+        #expect(coordinator.leave(id, [.init { $0.memberID = "m" }]) == [.unknownMemberID])
+        _ = coordinator.sync(SyncGroupRequest { $0.groupID = id }, user: nil) {
           #expect($0.errorCode == .unknownMemberID)
         }
       }

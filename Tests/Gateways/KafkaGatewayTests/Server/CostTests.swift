@@ -17,15 +17,17 @@ import Testing
 
   @Test func fetchesShrinkAsUnsentResponsesPileUp() {
     let budget = MemoryBudget(bytesMaximum: 32 << 20)
-    let (slow, other) = (MemoryBudget.ResponseReservation(budget), MemoryBudget.ResponseReservation(budget))
+    let (slow, other) = (
+      MemoryBudget.Reservation(budget, user: nil), MemoryBudget.Reservation(budget, user: nil)
+    )
     // The MiB of the slow client, then the limit of the other's fetch and whether it gets another large response.
     for (held, fetch, isAdmitted) in [
       (0, 3, true), (16, 1, true), (24, 0, true), (32, 0, false), (0, 3, true),
     ] {
       slow.resize(to: held << 20)
       #expect(other.fetchBytesMaximum == fetch << 20, "\(held)")
-      #expect(other.admit(bytes: MemoryBudget.uncountedBytes), "\(held)")
-      #expect(other.admit(bytes: 1 << 20) == isAdmitted, "\(held)")
+      #expect(other.admitResponse(bytes: MemoryBudget.smallMessageBytes), "\(held)")
+      #expect(other.admitResponse(bytes: 1 << 20) == isAdmitted, "\(held)")
       other.resize(to: 0)
     }
   }
