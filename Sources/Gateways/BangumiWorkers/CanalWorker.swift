@@ -51,6 +51,7 @@ public final class CanalWorker: BangumiWorker {
   }
 
   private let services: Services
+  private let source: Source
   private let search: SearchUpdater?
   private let members: MemberUpdater
   private let reader: InputReader<RowChange>
@@ -64,6 +65,7 @@ public final class CanalWorker: BangumiWorker {
     logger: Logger, time: any TimeSource
   ) {
     self.services = services
+    self.source = source
     self.logger = logger
     search = services.search.map { SearchUpdater(database: services.database, engine: $0, logger: logger) }
     members = MemberUpdater(
@@ -78,6 +80,12 @@ public final class CanalWorker: BangumiWorker {
   }
 
   public func run() async {
+    // A new worker takes its position first. Otherwise it would miss the changes that are made while it builds the indexes.
+    if case .captured(let input) = source {
+      do throws(LogError) { try await input.start() } catch {
+        logger.warning("storing the worker's position failed", ["cause": .error(error)])
+      }
+    }
     if let search {
       for index in SearchIndex.allCases {
         do throws(WorkerError) { try await build(index, search) } catch {

@@ -114,12 +114,20 @@ public struct CapturedChangeInput: WorkerInput {
     self.consumer = consumer
   }
 
+  private var source: PartitionID { PartitionID(projection.topic, 0) }
+
+  /// The stored position. A new worker stores the end of the topic, because earlier changes must not have their effects again.
+  @discardableResult
+  func start() async throws(LogError) -> LogOffset {
+    if let stored = log.position(of: consumer, in: source) { return stored.position }
+    let end = try log.partition(source).extent().end
+    try await log.commit(consumer, source, position: end)
+    return end
+  }
+
   func run(_ send: @escaping @Sendable (InputBatch<RowChange>) async -> Bool) async throws {
-    let source = PartitionID(projection.topic, 0)
-    let (log, consumer) = (log, consumer)
-    // Earlier changes must not have effects again, so a new worker begins at the end. It builds the search index first.
-    let start = try log.position(of: consumer, in: source)?.position ?? log.partition(source).extent().end
-    try await log.commit(consumer, source, position: start)
+    let (log, consumer, source) = (log, consumer, source)
+    let start = try await start()
     var feed = try CapturedChangeFeed(readModel, of: projection, from: start)
     while !Task.isCancelled {
       var (changes, malformed): ([RowChange], [DeadLetter]) = ([], [])

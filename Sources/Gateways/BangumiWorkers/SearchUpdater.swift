@@ -65,6 +65,7 @@ struct SearchUpdater: Sendable {
       let documents = try await documents(
         index, where: "\(key) > \(last) ORDER BY \(key) LIMIT \(Self.documentsMaximum)")
       guard let next = documents.last?.id else { break }
+      guard next > last else { throw .unavailable("the database has returned rows out of order") }
       last = next
       try await engine.put(documents.compactMap(\.content), in: index)
       let before = count

@@ -7,6 +7,7 @@ the services are down for a while (--seconds); afterwards all effects must have 
 import json
 import shutil
 import signal
+import sqlite3
 import time
 
 import confluent_kafka
@@ -432,6 +433,25 @@ def test_no_change_is_skipped_after_canal_is_restored_from_an_older_copy(folder,
     node.run("replay", "--projection", "canal", "--accept-loss", *node.arguments())
     node.start_streaming()
     notify(2)
+    node.stop()
+
+
+def test_a_new_worker_misses_no_change_while_it_builds_the_search_index(folder, database):
+    site = Site(folder, database)
+    node = site.node
+    site.redis.start()
+    site.subscribe()
+    site.sql("INSERT INTO chii_members (uid, password_crypt, avatar) VALUES (1, '', '')")
+    node.settings["bangumi.canal"] = True
+    node.start_streaming()
+    node.wait_until("the build", lambda: node.lines("building the search index failed"))
+    site.sql("UPDATE chii_members SET new_notify = 1")
+    query = "SELECT new_notify FROM chii_members"
+    node.wait_until("the change", lambda: node.tables("canal").execute(query).fetchall() == [(1,)], ignoring=sqlite3.Error)
+    node.kill()
+    del node.settings["bangumi.search_url"]
+    node.start()
+    node.wait_until("the notification", site.notifications)
     node.stop()
 
 

@@ -57,6 +57,7 @@ public final class EmbeddedSearch: SearchEngine {
     while true {
       let rows = try await rows(of: index, after: last, on: loop)
       guard let next = rows.last?.number(index.keyColumn) else { break }
+      guard next > last else { throw HTTPError.unavailable("the database has returned rows out of order") }
       last = next
       let added: Result<Void, JSONError> = try await blocking.run(whenFull: .wait) {
         builder.withLock { builder in
