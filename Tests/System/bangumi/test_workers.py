@@ -385,7 +385,7 @@ def test_a_worker_that_fails_is_reported_until_it_works_again(folder, database):
     produce(site, post("late"))
     node.wait_until("the failure", lambda: node.lines("updating the timeline failed", cause="tml_img"))
     node.wait_until("the node to be ready", node.is_ready)
-    assert node.metrics()[gauge] == 1
+    node.wait_until("the worker to be reported", lambda: node.metrics()[gauge] == 1)
     site.sql("ALTER TABLE chii_timeline RENAME COLUMN other TO tml_img")
     node.wait_until("the post", lambda: posts(site) == ["late"])
     node.wait_until("the worker to recover", lambda: node.metrics()[gauge] == 0)

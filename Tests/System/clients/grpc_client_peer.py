@@ -88,18 +88,22 @@ def every_status():
 
 def deadline():
     began = time.monotonic()
-    said = failing(lambda: unary(Request(delay_ms=30000), timeout=0.2))
-    return f"{said.split()[0]} {time.monotonic() - began < 10}"
+    said = failing(lambda: unary(Request(delay_ms=600_000), timeout=0.2))
+    return f"{said.split()[0]} {time.monotonic() - began < 180}"
 
 
 def deadline_in_stream():
     seen = []
-    try:
-        for answer in expand(Request(text="a", repeat=1000, delay_ms=50), timeout=0.5):
-            seen.append(answer.sequence)
-        return "no failure"
-    except grpc.RpcError as error:
-        return f"{error.code().name} {seen == list(range(len(seen))) and 0 < len(seen) < 1000}"
+    # On a busy machine, a short deadline passes before the first response.
+    for seconds in (0.5, 2, 8, 32):
+        try:
+            for answer in expand(Request(text="a", repeat=1000, delay_ms=50), timeout=seconds):
+                seen.append(answer.sequence)
+            return "no failure"
+        except grpc.RpcError as error:
+            if seen:
+                return f"{error.code().name} {seen == list(range(len(seen))) and len(seen) < 1000}"
+    return "no response"
 
 
 def cancelled():

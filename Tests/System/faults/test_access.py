@@ -125,7 +125,7 @@ def test_each_kafka_call_is_refused_without_the_right(node):
         if errors and name not in ABOUT_THE_NODE and name != "JoinGroup":
             wrong.append(f"{name} by the owner: {errors}")
     assert wrong == []
-    assert node.lines("Kafka request denied", cause="belongs to another user")
+    node.wait_for_lines("Kafka request denied", cause="belongs to another user")
 
 
 def test_each_grpc_call_is_refused_without_the_right(node):

@@ -173,7 +173,7 @@ def test_the_binlog_and_the_catalogue_agree_on_a_table(shop):
     shop.sql("INSERT INTO unique_key VALUES (1, 2, 3)", "INSERT INTO places VALUES (NULL, 'é', '汉')")
     shop.catch_up()
     assert shop.query("SELECT name, other FROM places") == "é|汉"
-    assert len(shop.node.lines("table read")) == 3
+    assert len(shop.node.wait_for_lines("table read", 3)) == 3
     shop.verify()
 
 
@@ -205,7 +205,7 @@ def test_decimals_are_numbers_and_indexes_are_mirrored(shop, store):
     else:
         indexes = shop.query("SELECT sql FROM sqlite_schema WHERE type = 'index' AND tbl_name = 'payment'").replace('"', "")
     assert "(amount, id)" in indexes and "(id, amount)" in indexes and "note" not in indexes
-    assert len(shop.node.lines("table read", table="shop.payment")) == 1
+    assert len(shop.node.wait_for_lines("table read", table="shop.payment")) == 1
     shop.verify()
 
 
@@ -215,7 +215,7 @@ def test_foreign_key_actions_are_warned_of(shop):
     shop.node.start_streaming()
     shop.sql(child.format("later", "ON UPDATE CASCADE"))
     shop.catch_up()
-    warnings = shop.node.lines("foreign key action")
+    warnings = shop.node.wait_for_lines("foreign key action", 2)
     assert [(line["table"], line["constraint"][-17:]) for line in warnings] == [
         ("shop.first", "ON DELETE CASCADE"),
         ("shop.later", "ON UPDATE CASCADE"),
@@ -316,7 +316,7 @@ def test_debezium_topics_miss_no_change_after_canal_is_restored_from_an_older_co
     node.start_streaming()
     shop.catch_up()
     assert {row["id"] for row in shop.messages("dbz.shop.good")} >= set(range(1, shop.marker + 1))
-    assert node.lines("Debezium topic is ahead of canal, changes may be sent again", topic="dbz.shop.good")
+    node.wait_for_lines("Debezium topic is ahead of canal, changes may be sent again", topic="dbz.shop.good")
 
 
 def test_rows_without_names_or_values_of_columns_make_the_node_read_their_table_again(shop):
@@ -347,7 +347,7 @@ def test_imported_tables_are_dropped_only_with_the_operators_word(shop):
     assert node.run("catalogue", "export").stdout == rows
     node.run("canal", "snapshot", "--yes")
     node.start_streaming()
-    assert node.lines("table dropped", table="bangumi.chii_subjects")
+    node.wait_for_lines("table dropped", table="bangumi.chii_subjects")
     shop.catch_up()
     assert "shop.good" in shop.remote("canal", "snapshot", code=64).stderr
 

@@ -43,6 +43,13 @@ def wait_until_ready(node):
     node.wait_until("the node to be ready", node.is_ready)
 
 
+def wait_until_not_ready(node, reason):
+    """Returns the body of /readyz. Right after the start, it may give another reason."""
+    status, body = node.wait_until(reason, lambda: reason in (found := readiness(node))[1] and found)
+    assert status == 503
+    return body
+
+
 def replace_folder(source, target):
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(source, target)
@@ -83,8 +90,7 @@ def test_a_shortened_log_stops_its_domain_until_the_operator_accepts_the_loss(fo
     replace_folder(folder / "short", node.data / "log")
     with node:
         Node.start(node)
-        status, body = readiness(node)
-        assert status == 503 and "varve replay --projection files --accept-loss" in body
+        wait_until_not_ready(node, "varve replay --projection files --accept-loss")
         assert is_listening(kafka) and not node.lines("file system open")
         assert "has lost events" in node.command("projections", "list").stdout
         assert "--accept-loss" in node.command("replay", "--projection=files", code=BAD_DATA).stderr
@@ -101,7 +107,7 @@ def test_damaged_tables_are_rebuilt_at_the_start_and_when_a_request_meets_them(f
         tables = node.data / "projections/catalogue"
         flip(tables / "1-v1.sqlite", 0)
         node.start()
-        assert node.lines("rebuilding damaged read model")
+        node.wait_for_lines("rebuilding damaged read model")
         subject = node.client.status(200, "GET", "/v0/subjects/1")
         node.stop()
         with sqlite3.connect(tables / "2-v1.sqlite") as database:
@@ -111,7 +117,7 @@ def test_damaged_tables_are_rebuilt_at_the_start_and_when_a_request_meets_them(f
             flip(tables / "2-v1.sqlite", (page - 1) * 4096)
         node.start()
         node.wait_until("the rebuild", lambda: node.client("GET", "/v0/subjects/1")[0] == 200)
-        assert node.lines("switched to rebuilt read model")
+        node.wait_for_lines("switched to rebuilt read model")
         assert node.client.status(200, "GET", "/v0/subjects/1") == subject
         wait_until_ready(node)
         node.verify_replay()
@@ -122,8 +128,7 @@ def test_a_node_starts_without_postgresql_and_opens_its_domains_when_it_is_there
     settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
     with FilesNode.with_disks(folder / "node", 3, CODING | settings | {"kafka.listen": f"127.0.0.1:{kafka}"}) as node:
         Node.start(node)
-        status, body = readiness(node)
-        assert status == 503 and f"127.0.0.1:{postgres.port}" in body
+        wait_until_not_ready(node, f"127.0.0.1:{postgres.port}")
         assert is_listening(kafka)
         with postgres:
             wait_until_ready(node)
@@ -137,8 +142,7 @@ def test_a_node_starts_without_postgresql_and_opens_its_domains_when_it_is_there
 def test_a_catalogue_without_tables_is_not_ready_and_disabled_components_are_not_listed(folder):
     with BangumiNode(folder) as node:
         Node.start(node)
-        status, body = readiness(node)
-        assert status == 503 and "varve catalogue import" in body
+        body = wait_until_not_ready(node, "varve catalogue import")
         for name in ("sync", "grpc", "kafka", "canal", "bridges", "files", "files-http"):
             assert f'"{name}"' not in body
         assert "no tables" in node.run("catalogue", "export", code=BAD_DATA).stderr
@@ -180,8 +184,7 @@ def test_a_follower_waits_for_its_leader_and_its_commands_use_the_log_of_that(fo
         leader.import_dumps(CATALOGUE)
         leader.run("cluster", "init", "lake")
         Node.start(follower)
-        status, body = readiness(follower)
-        assert status == 503 and as_follower["follow.node"] in body
+        wait_until_not_ready(follower, as_follower["follow.node"])
         leader.start()
         wait_until_ready(follower)
         follower.client.status(200, "GET", "/v0/subjects/1")

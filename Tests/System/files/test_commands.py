@@ -204,7 +204,7 @@ def test_policy_without_parity_is_ignored_with_a_warning(folder):
         node.files("list")
         node.command("cluster", "policy", "set", "/bare", "-k", "2", "-m", "0")
         node.start().store("/bare/file", randbytes(5000))
-        assert (len(node.chunks()), len(node.lines("policy ignored"))) == (6, 1)
+        assert (len(node.chunks()), len(node.wait_for_lines("policy ignored"))) == (6, 1)
 
 
 # Earlier states

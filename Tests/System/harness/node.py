@@ -72,6 +72,12 @@ class Node:
         lines = [json.loads(line) for line in complete if line.startswith("{") and message in line]
         return [line for line in lines if all(text in str(line.get(name)) for name, text in fields.items())]
 
+    def wait_for_lines(self, message, count=1, **fields):
+        """Like `lines`, once there are at least `count`. A thread of its own writes the log, so a line can follow its effect."""
+        __tracebackhide__ = True
+        self.wait_until(f"{count} lines with `{message}`", lambda: len(self.lines(message, **fields)) >= count)
+        return self.lines(message, **fields)
+
     def is_ready(self):
         try:
             get(self.admin_port, "/readyz")

@@ -24,6 +24,15 @@ def listed(suite):
     return {row[1]: row[2] for row in rows if row and row[0] == suite}
 
 
+def replace(source, changes):
+    """Changes a file of a suite. Each text must occur once."""
+    text = source.read_text()
+    for old, new in changes.items():
+        assert text.count(old) == 1, f"{source}: {old}"
+        text = text.replace(old, new)
+    source.write_text(text)
+
+
 @pytest.fixture
 def node(folder):
     """It is not started yet, and has to stop cleanly after the test."""
@@ -51,6 +60,10 @@ def build_librdkafka(folder):
     # Kafka 4 has dropped the old message formats that this test also sends.
     source = folder / "tests/0052-msg_timestamps.c"
     source.write_text("".join(line for line in source.read_text().splitlines(keepends=True) if '"0.9.0.0", ' not in line))
+    # This one purges a request while it delays it, and half a second is too short for that on a busy machine.
+    replace(
+        folder / "tests/0086-purge.c", {'"delay", 500,': '"delay", 3000,', "15 * 1000": "120 * 1000", "NULL, 20)": "NULL, 120)"}
+    )
     # The tests mostly wait, so optimizing them would only make the build longer.
     step("./configure", "--disable-sasl", "--disable-optimization")
     step("make", f"-j{os.cpu_count()}", "libs")
@@ -103,6 +116,9 @@ def fetch_kafka_python(folder):
     download = [sys.executable, "-m", "pip", "download", "--no-deps", "--no-binary=:all:", f"kafka-python=={KAFKA_PYTHON}"]
     run(download, cwd=folder, seconds=INSTALLATION_PATIENCE)
     run(["tar", "--strip-components=1", "-xf", f"kafka_python-{KAFKA_PYTHON}.tar.gz"], cwd=folder)
+    # This test counts the polls that it needs for records. With short ones, it would measure the machine instead.
+    poll = "for i in range(90):\n            poll_res = consumer.poll(timeout_ms={})"
+    replace(folder / "test/integration/test_consumer_integration.py", {poll.format(100): poll.format(10_000)})
     # Otherwise pytest would look further up, and find our configuration.
     (folder / "pytest.ini").touch()
     # The archive leaves out what starts brokers. For one that runs already, the fixtures need no more than this.

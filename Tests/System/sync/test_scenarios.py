@@ -187,6 +187,8 @@ async def test_all_clients_sync_again_after_the_server_was_killed(world, long):
     count, synced = 2000 if long else 100, set()
     # The server inherits the limit.
     resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
+    # All clients share one thread, so a turn of theirs can take longer than the server waits for a token.
+    world.clock.control(speed=0.03)
     server = world.start()
 
     async def connect(user):
