@@ -4,6 +4,7 @@ import HTTPServer
 import Log
 import LogClient
 import Runtime
+import TestKit
 import Testing
 
 @Suite("Memory of the log's gRPC service", .timeLimit(.minutes(10))) struct MemoryTests {
@@ -67,7 +68,8 @@ import Testing
       #expect(await read("small") == .ok)
       #expect(await read("large", on: 2) == ofOtherUser)
       while try await stalled.next() != nil {}
-      #expect(await read("large") == .ok)
+      // The server returns the memory after it has sent the last response.
+      try await waitUntil { await read("large") == .ok }
       for channel in channels { await channel.close(within: .zero) }
       await server.drain(within: .zero)
     }

@@ -97,7 +97,7 @@ enum ProtocolVariant: String, CaseIterable, CustomStringConvertible {
         let client = HTTPClient(configuration, on: group)
         let port = server.address.port ?? 0
         try await body(client, "\(variant.isSecure ? "https" : "http")://127.0.0.1:\(port)")
-        #expect(await client.shutDown(within: .seconds(10)) == 0)
+        #expect(await client.shutDown(within: .seconds(Patience.seconds)) == 0)
       }
     }
   }

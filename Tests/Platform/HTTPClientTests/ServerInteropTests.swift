@@ -26,7 +26,7 @@ import Testing
       try configure(&configuration)
       let client = HTTPClient(configuration, on: group)
       try await body(client)
-      #expect(await client.shutDown(within: .seconds(10)) == 0)
+      #expect(await client.shutDown(within: .seconds(Patience.seconds)) == 0)
     }
   }
 

@@ -57,17 +57,11 @@ import Testing
         }
       }
       try await waitUntil { loop.statistics.timers == 1 }
-      var steps = 0
-      var patience = Patience()
-      while loop.statistics.tasks > 0 {
-        time.advance(by: .milliseconds(100))
-        steps += 1
-        await loop.run {}
-        try await patience.pause()
-      }
-      #expect(steps >= 30)
+      try await time.advance(by: .milliseconds(2999), settling: [loop])
+      #expect(loop.statistics.tasks == 1)
+      time.advance(by: .milliseconds(1))
       await #expect(throws: NetworkError.timedOut) { try await task.value }
-      #expect(loop.statistics.sockets == 0)
+      try await waitUntil { loop.statistics.sockets == 0 }
     }
   }
 
@@ -89,13 +83,9 @@ import Testing
         }
       }
       try await waitUntil { loop.statistics.timers == 1 }
-      var patience = Patience()
-      while loop.statistics.tasks > 0 {
-        // Small steps leave the last address about ninety loop iterations to respond.
-        time.advance(by: .milliseconds(50))
-        await loop.run {}
-        try await patience.pause()
-      }
+      try await time.advance(by: .milliseconds(4499), settling: [loop])
+      #expect(loop.statistics.tasks == 1)
+      time.advance(by: .milliseconds(1))
       try await task.value
       await #expect(
         throws: NetworkError.unreachable(unused, SystemError(code: ECONNREFUSED, operation: "connect"))

@@ -29,7 +29,7 @@ import Testing
         return try await connection.receiveAll()
       }
       #expect(received == sent)
-      #expect(await server.drain(within: .seconds(5)) == 0)
+      #expect(await server.drain(within: .seconds(Patience.seconds)) == 0)
     }
   }
 
@@ -58,7 +58,7 @@ import Testing
       }
       #expect(echoed.value == 200)
       #expect(server.statistics.accepted == 200)
-      #expect(await server.drain(within: .seconds(5)) == 0)
+      #expect(await server.drain(within: .seconds(Patience.seconds)) == 0)
       #expect(server.statistics.open == 0)
     }
   }
@@ -173,7 +173,7 @@ import Testing
         }
         #expect(numbers.count < 100)
       }
-      #expect(await server.drain(within: .seconds(5)) == 0)
+      #expect(await server.drain(within: .seconds(Patience.seconds)) == 0)
     }
   }
 
@@ -311,7 +311,7 @@ import Testing
       }
       #expect(error == nil)
       #expect(received == sent)
-      #expect(await server.drain(within: .seconds(5)) == 0)
+      #expect(await server.drain(within: .seconds(Patience.seconds)) == 0)
     }
   }
 

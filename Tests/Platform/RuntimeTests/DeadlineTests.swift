@@ -21,8 +21,7 @@ import Testing
         }
       }
       try await waitUntil { loop.statistics.timers == 1 }
-      time.advance(by: .seconds(4))
-      await loop.run {}
+      try await time.advance(by: .seconds(4), settling: [loop])
       #expect(outcome.withLock { $0 } == nil)
       time.advance(by: .seconds(1))
       await task.value
@@ -41,9 +40,11 @@ import Testing
           var left = pair.takeLeft()
           left.write(ByteBuffer(capacity: 0))
           let piece = ByteBuffer(pattern(1 << 20))
+          // One deadline for all pieces: the kernel can accept another one after the clock has moved.
+          let deadline = loop.deadline(in: .seconds(5))
           while true {
             left.write(piece)
-            try await left.flush(until: loop.deadline(in: .seconds(5)))
+            try await left.flush(until: deadline)
           }
         } catch {
           outcome.withLock { $0 = error }
@@ -153,10 +154,8 @@ import Testing
         }
       }
       // The reader's timer is set first and has to move forward for the writer.
-      while order.withLock({ $0.isEmpty }) {
-        time.advance(by: .milliseconds(100))
-        await loop.run {}
-      }
+      try await waitUntil { loop.statistics.timers == 1 }
+      try await time.advance(by: .seconds(3), settling: [loop])
       #expect(order.withLock { $0 } == ["write timedOut"])
       time.advance(by: .seconds(9))
       await task.value

@@ -16,15 +16,14 @@ import Testing
         }
       }
       try await waitUntil { loop.statistics.timers == 3 }
-      time.advance(by: .seconds(9))
-      await loop.run {}
+      try await time.advance(by: .seconds(9), settling: [loop])
       #expect(order.withLock { $0 } == [])
       time.advance(by: .seconds(1))
       try await waitUntil { order.withLock { $0 } == [2] }
       time.advance(by: .seconds(60))
       try await waitUntil { order.withLock { $0.count } == 3 }
       #expect(order.withLock { $0 } == [2, 3, 1])
-      #expect(loop.statistics.timers == 0 || loop.statistics.tasks == 0)
+      try await waitUntil { loop.statistics.timers == 0 }
     }
   }
 

@@ -204,7 +204,11 @@ import Testing
     await #expect(processExitsWith: .success) {
       // Kills the child if it hangs.
       alarm(UInt32(Patience.seconds))
-      let group = try EventLoopGroup(.init(loops: 1))
+      // On this clock the acceptor does not retry by itself, however long the test takes.
+      let time = ManualTime()
+      var configuration = EventLoopGroup.Configuration(loops: 1)
+      configuration.time = time
+      let group = try EventLoopGroup(configuration)
       let server = try SocketServer(listeningAt: .ip(.loopbackV4, port: 0), on: group, handler: echo)
       // Opened before the limit is set, so that only accepting fails.
       let client = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
@@ -221,7 +225,7 @@ import Testing
       let loop = group.loops[0]
       let before = loop.statistics
       // The acceptor has set its retry timer.
-      while loop.statistics.timers == 0 { usleep(500) }  // lint:allow-sleep
+      try await waitUntil { loop.statistics.timers > 0 }
       // Long enough to see a busy loop.
       usleep(120_000)  // lint:allow-sleep
       let turns = loop.statistics.turns - before.turns
@@ -229,6 +233,7 @@ import Testing
       precondition(server.statistics.accepted == 0)
       limit.rlim_cur = original
       precondition(setrlimit(kind, &limit) == 0)
+      time.advance(by: .seconds(1))
       var received = [UInt8](repeating: 0, count: 5)
       precondition(recv(client, &received, 5, Int32(MSG_WAITALL)) == 5)
       precondition(received == Array("hello".utf8))

@@ -29,7 +29,7 @@ import Testing
         precondition(connection.input.isEmpty || connection.input[0] == 21)
       }
       #expect(await server.outcomes.firstFailure() == .tls(failure))
-      #expect(await server.server.drain(within: .seconds(5)) == 0)
+      #expect(await server.server.drain(within: .seconds(Patience.seconds)) == 0)
     }
   }
 

@@ -55,7 +55,7 @@ import Testing
         return try received.get()
       }
       #expect(received == sent)
-      #expect(await server.server.drain(within: .seconds(5)) == 0)
+      #expect(await server.server.drain(within: .seconds(Patience.seconds)) == 0)
     }
   }
 
@@ -168,7 +168,7 @@ import Testing
         }
       }
       _ = await server.outcomes.first(2)
-      #expect(await server.server.drain(within: .seconds(5)) == 0)
+      #expect(await server.server.drain(within: .seconds(Patience.seconds)) == 0)
       #expect(await server.outcomes.firstFailure() == .draining)
       if kind == .plain {
         #expect(try await other.value == [])

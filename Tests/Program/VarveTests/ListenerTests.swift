@@ -184,10 +184,7 @@ import Testing
   }
 
   @Test func endsConnectionsAsItIsTold() throws {
-    let node = try Running([
-      "admin.requests_per_connection_maximum=2", "admin.connections.per_address_maximum=2",
-      "admin.timeouts.idle=100ms",
-    ])
+    let node = try Running(["admin.requests_per_connection_maximum=2"])
     let client = try RawClient(port: node.port)
     let request = "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n"
     try client.send(request)
@@ -195,7 +192,10 @@ import Testing
     try client.send(request)
     #expect(try client.receive()?.head.contains("Connection: close") == true)
     #expect(try client.receiveToEnd() == "")
-    // Nobody speaks: the server ends it.
+  }
+
+  @Test func endsIdleConnectionsAsItIsTold() throws {
+    let node = try Running(["admin.timeouts.idle=100ms"])
     #expect(try RawClient(port: node.port).receiveToEnd() == "")
   }
 

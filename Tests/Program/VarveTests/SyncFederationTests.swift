@@ -53,7 +53,7 @@ import Testing
     let made = try his.must("sync", "federation-keygen", "--domain", "localhost")
     let entry = try #require(made.output.firstMatch(of: /trusted_keys_entry=(.*)/)).1
     let trust = ["sync.federation.keys=\(entry)", "sync.federation.token_secret=secret"]
-    var herNode = try SyncNode(hers, client, tls + trust)
+    var herNode = try SyncNode(hers, client, port: freePort(), tls + trust)
     let words = try client.run("make", of: .federation, at: herNode.port, authority: authority).split(
       separator: " ")
     let (space, root) = (String(words[0]), words[1].trimmingCharacters(in: .newlines))
@@ -62,7 +62,9 @@ import Testing
     let people = try SyncClient.talk(
       .federation, ["stay", "\(herNode.port)", "\(hisNode.port)", "\(client.issuerPort)", space],
       authority: authority)
-    #expect(try people.next() == "ready")
+    // Bob is only told that his subscription has failed; the reason is in the logs.
+    try #require(
+      (try? people.next()) == "ready", "\(hisNode.process.errorLines + herNode.process.errorLines)")
     herNode.kill()
     herNode = try SyncNode(hers, client, port: herNode.port, tls + trust)
     try people.say("go on")

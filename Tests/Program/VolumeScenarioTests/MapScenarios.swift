@@ -209,7 +209,7 @@ import VolumeProtocol
       try await scenario.allocate(1)
       try await scenario.put(1, in: 1, "hello")
       #expect(try await scenario.needles(of: 1) == ["hello"])
-      #expect(scenario.server.logText.contains("recording volume changes failed"))
+      try await waitUntil { scenario.server.logText.contains("recording volume changes failed") }
       #expect(try sendRequest("/readyz").contains("volume changes are not recorded"))
       #expect(!(try sendRequest("/metrics").contains("varve_volume_map_waiting_seconds 0\n")))
       try FileManager.default.removeItem(atPath: folder.path("events"))

@@ -201,43 +201,78 @@ import Testing
 
   // MARK: Limits
 
-  @Test func silentClientsAreDisconnected() async throws {
-    try await KafkaNode.with({ $0.server.idleTimeout = .seconds(1) }) { node in
-      try await node.createTopic("t")
-      // One that has sent half a request, and one that has sent nothing.
-      for half in [MetadataRequest().frame(version: 1).slice(from: 0, count: 9), ByteBuffer()] {
-        let rest = try await node.connect { client in
-          try await client.send(half)
-          return try await client.receiveToEnd()
-        }
-        #expect(rest.isEmpty)
-        #expect(node.lines.last?.contains("idle Kafka connection closed") ?? false)
-      }
-      // A client that waits for its response is not idle.
+  /// Sends `bytes` on a new connection, and returns when the server has handled them.
+  ///
+  /// - Returns: a task that yields true if the server closes the connection without a response.
+  private func fallSilent(after bytes: ByteBuffer, _ node: KafkaNode) async throws -> Task<Bool, any Error> {
+    let isSent = LockedValue(false)
+    let task = Task {
       try await node.connect { client in
-        let response = try await client.call(FetchRequest("t", offset: 0) { $0.maxWaitMs = 2500 }, 4)
-        #expect(response.topics[0].partitions[0].errorCode == KafkaError.none)
+        try await client.send(bytes)
+        isSent.withLock { $0 = true }
+        return try await client.receiveToEnd().isEmpty
       }
+    }
+    try await waitUntil { isSent.withLock { $0 } }
+    try await settle(node.loops)
+    return task
+  }
+
+  /// One that has sent half a request, and one that has sent nothing.
+  @Test(.timeLimit(.minutes(10)), arguments: [9, 0]) func silentClientsAreDisconnected(sent: Int) async throws
+  {
+    let time = ManualTime()
+    try await KafkaNode.with({ ($0.time, $0.server.idleTimeout) = (time, .seconds(1)) }) { node in
+      let isClosed = try await fallSilent(
+        after: MetadataRequest().frame(version: 1).slice(from: 0, count: sent), node)
+      try await time.advance(by: .milliseconds(999), settling: node.loops)
+      #expect(!node.lines.contains { $0.contains("idle Kafka connection closed") })
+      time.advance(by: .milliseconds(1))
+      #expect(try await isClosed.value)
+      #expect(node.lines.contains { $0.contains("idle Kafka connection closed") })
+    }
+  }
+
+  @Test(.timeLimit(.minutes(10))) func aClientThatWaitsForItsResponseIsNotIdle() async throws {
+    let (time, isSent) = (ManualTime(), LockedValue(false))
+    try await KafkaNode.with({ ($0.time, $0.server.idleTimeout) = (time, .seconds(1)) }) { node in
+      try await node.createTopic("t")
+      async let response = node.connect { client in
+        try await client.send(FetchRequest("t", offset: 0) { $0.maxWaitMs = 600_000 }.frame(version: 4))
+        isSent.withLock { $0 = true }
+        return try FetchRequest.response(in: try await client.receive(), version: 4).1
+      }
+      try await waitUntil { isSent.withLock { $0 } }
+      for _ in 0..<3 { try await time.advance(by: .seconds(1), settling: node.loops) }
+      try await node.log.topic(TopicName("t")).partitions[0].append(Record(value: ByteBuffer("late")))
+      #expect(try await response.topics[0].partitions[0].errorCode == KafkaError.none)
     }
   }
 
   /// Otherwise a few clients could keep all others from sending large requests.
-  @Test func clientsThatStopWithinARequestAreDisconnected() async throws {
+  @Test(.timeLimit(.minutes(10))) func clientsThatStopWithinARequestAreDisconnected() async throws {
+    let time = ManualTime()
     try await KafkaNode.with({
-      $0.server.stallTimeout = .seconds(1)
+      ($0.time, $0.server.stallTimeout) = (time, .seconds(2))
       $0.server.requestMemoryMaximum = 2 << 20
     }) { node in
       try await node.createTopic("t")
-      try await node.connect { stalled in
-        var begin = ByteBuffer()
-        begin.append(bigEndian: Int32(2 << 20))
-        try await stalled.send(begin)
-        // Its request is larger than the rest of the memory.
-        let large = encodedBatch([Record(value: ByteBuffer(repeatElement(7, count: 1 << 20)))])
-        let produced = try await node.connect { try await $0.call(ProduceRequest("t", large), 7).result }
-        #expect(produced.errorCode == KafkaError.none)
-        #expect(try await stalled.receiveToEnd().isEmpty)
+      var begin = ByteBuffer()
+      begin.append(bigEndian: Int32(2 << 20))
+      let isClosed = try await fallSilent(after: begin, node)
+      // The other client comes later, so that only the timeout of the first one passes.
+      time.advance(by: .seconds(1))
+      // Its request is larger than the rest of the memory.
+      let large = encodedBatch([Record(value: ByteBuffer(repeatElement(7, count: 1 << 20)))])
+      let isConnected = LockedValue(false)
+      async let produced = node.connect { client in
+        isConnected.withLock { $0 = true }
+        return try await client.call(ProduceRequest("t", large), 7).result
       }
+      try await waitUntil { isConnected.withLock { $0 } }
+      try await time.advance(by: .seconds(1), settling: node.loops)
+      #expect(try await produced.errorCode == KafkaError.none)
+      #expect(try await isClosed.value)
     }
   }
 

@@ -17,6 +17,8 @@ struct KafkaNode: Sendable {
     var access = LogAccess()
     /// Tokens of `access` by the names of their users.
     var users: [String: String] = [:]
+    /// The clock of the timeouts of connections.
+    var time: any TimeSource = SystemTime()
 
     init() { access.anonymous = .manage }
   }
@@ -31,7 +33,7 @@ struct KafkaNode: Sendable {
 
   private init(_ folder: String, _ settings: Settings) async throws {
     var loops = EventLoopGroup.Configuration(loops: 2)
-    loops.name = "kafka-test"
+    (loops.name, loops.time) = ("kafka-test", settings.time)
     group = try EventLoopGroup(loops)
     logging = try LoggingPipeline(sink: sink, levels: try LogLevels(parsing: "debug"))
     let logger = logging.logger("kafka")
@@ -50,6 +52,8 @@ struct KafkaNode: Sendable {
       throw error
     }
   }
+
+  var loops: [EventLoop] { group.loops }
 
   /// Ends all connections.
   ///
@@ -98,7 +102,7 @@ struct KafkaNode: Sendable {
 
   /// The lines of the node's log.
   var lines: [String] {
-    #expect(logging.flush(within: .seconds(10)))
+    #expect(logging.flush(within: .seconds(Patience.seconds)))
     return sink.lines
   }
 

@@ -50,8 +50,9 @@ import Testing
       for text in texts {
         for index in readers.indices { #expect(try readers[index].next()?.records().map(\.text) == [text]) }
       }
-      try await waitUntil { openFiles == Self.filesMaximum }
-      #expect(log.shared.metrics.openFiles.value == Self.filesMaximum)
+      try await waitUntil {
+        openFiles == Self.filesMaximum && log.shared.metrics.openFiles.value == Self.filesMaximum
+      }
       try await waitUntil {
         log.runMaintenance()
         return openFiles == 0 && log.shared.metrics.openFiles.value == 0

@@ -55,8 +55,7 @@ import Testing
           #expect(await failure { try await connection.drain() } != nil)
         }
       }
-      await loop.run {}
-      #expect(loop.statistics.sockets == 0)
+      try await waitUntil { loop.statistics.sockets == 0 }
     }
   }
 
@@ -169,7 +168,7 @@ import Testing
         Issue.record("\(String(describing: error))")
         return
       }
-      #expect(loop.statistics.sockets == 0)
+      try await waitUntil { loop.statistics.sockets == 0 }
     }
   }
 

@@ -75,8 +75,7 @@ import Testing
       try await waitUntil { waiting.count > 0 }
       task.cancel()
       #expect(Self.isLoss(await task.value))
-      await loop.run {}
-      #expect(loop.statistics.sockets == 0)
+      try await waitUntil { loop.statistics.sockets == 0 }
     }
   }
 
@@ -104,7 +103,7 @@ import Testing
       try await waitUntil { stopped.count > 0 }
       try await time.advance(by: .seconds(9), on: [loop]) { stopped.count != 1 }
       await task.value
-      #expect(loop.statistics.sockets == 0)
+      try await waitUntil { loop.statistics.sockets == 0 }
     }
   }
 

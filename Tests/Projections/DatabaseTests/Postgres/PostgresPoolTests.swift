@@ -137,10 +137,9 @@ import Testing
       let pool = PostgresPool(try PostgresSettings(server.address()), limits: limits, on: loop)
       try await pool.withConnection { _ in }
       #expect(pool.state.idle == 1)
-      time.advance(by: .seconds(30))
+      try await time.advance(by: .seconds(30), settling: [loop])
       try await waitUntil { pool.state.idle != 1 }
-      await loop.run {}
-      #expect(loop.statistics.sockets == 0)
+      try await waitUntil { loop.statistics.sockets == 0 }
       await pool.shutdown()
     }
   }

@@ -144,7 +144,7 @@ import Testing
       let totals = try await engine.follow(MoveTotals(topic: fixture.topic))
       try await accounts.submit(.move(from: "a", to: "b", cents: 3))
       try await waitUntil { !totals.lastErrors.isEmpty }
-      #expect(engine.statuses.map(\.backlog) == [0, 2])
+      try await waitUntil { engine.statuses.map(\.backlog) == [0, 2] }
       try await engine.skip("move_totals", past: 3, of: PartitionID(fixture.topic, 0), reason: "a test")
       try await waitUntil { engine.statuses.map(\.backlog) == [0, 0] }
     }
