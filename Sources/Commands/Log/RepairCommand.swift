@@ -12,7 +12,8 @@ struct RepairCommand: DataCommand {
       Keeps every intact batch at its offset, rebuilds indexes and removes leftover files. If records are lost, \
       the command shows their offsets and changes nothing until it is repeated with --yes. The original of each \
       changed segment stays in the directory `aside` of the partition. A missing partition is created without \
-      records. The repair of __varve also rebuilds the topic list from the partitions. Needs the log's lock.
+      records. The repair of __varve also rebuilds the topic list from the partitions, \
+      including a deleted topic whose directories were restored. Needs the log's lock.
       """,
     examples: [
       CommandExample("varve log repair jobs -p 0 --dry-run", "Show the repair without changes."),
@@ -105,7 +106,8 @@ struct RepairCommand: DataCommand {
   private func repairTopicList(of log: LogDirectory, after plan: RepairPlan, _ console: Console) async throws
   {
     let repair = TopicListRepair(log, hasLostRecords: !plan.lost.isEmpty)
-    for restoration in plan.isExecuted ? try await run(repair) : try repair.plan() {
+    let restorations = plan.isExecuted ? try await run(repair) : try repair.plan()
+    for restoration in restorations {
       let topic = restoration.topic
       guard isJSON else {
         let settings =
@@ -121,6 +123,7 @@ struct RepairCommand: DataCommand {
         writer.member("restored_topic", topic.name.text)
         writer.member("partitions", topic.partitionCount)
         writer.member("has_settings", restoration.hasSettings)
+        writer.member("held", restoration.isHeld)
         writer.member("done", plan.isExecuted)
         writer.endObject()
       }
@@ -128,6 +131,13 @@ struct RepairCommand: DataCommand {
     if !plan.lost.isEmpty && !isJSON {
       try console.print("the lost records may be positions of consumers: see `varve log consumers list`")
     }
+    guard plan.isExecuted else { return }
+    if !isJSON && (!plan.lost.isEmpty || restorations.contains(where: \.isHeld)) {
+      try console.print(
+        "settings may be outdated, so retention and compaction are suspended for each topic with a file "
+          + "\(log.path)/TOPIC.hold: see `varve log topic list`, then correct them or remove the file")
+    }
+    try log.checkRestoredDirectories()
   }
 
   private func run(_ repair: TopicListRepair) async throws -> [TopicListRepair.Restoration] {

@@ -83,7 +83,7 @@ package final class EventLogService: Service {
   package func stop(deadline: MonotonicInstant) async {
     guard let log else { return }
     do throws(LogError) {
-      try await log.close()
+      try await log.close(by: deadline)
       logger.info("event log closed")
     } catch {
       // The next start recovers the log.

@@ -25,7 +25,12 @@ public struct FileLock: ~Copyable, Sendable {
     }
     // Not synced: after a power failure no process holds the lock, whatever the content.
     try file.truncate(to: 0)
-    try file.write(holder.text, at: 0)
+    do {
+      try file.write(holder.text, at: 0)
+    } catch {
+      // The lock works without the text, and the process that wants it may be about to free space.
+      guard error.isOutOfSpace else { throw error }
+    }
     self.file = file
   }
 

@@ -1,5 +1,6 @@
 import Core
 import Files
+import FilesTesting
 import Runtime
 import Testing
 
@@ -67,14 +68,31 @@ struct TopicTests {
     try await fixture.withLog { log in
       let topic = try await log.createTopic(name)
       try await topic.partitions[0].append(Record("old"))
-      // A crash between the event and the removal leaves this directory.
-      try await log.commit(.topicDeleted(name, id: topic.id))
+      // A crash at the beginning of a deletion leaves the directory.
+      try TopicDirectories(path: fixture.path, files: fixture.files)
+        .beginDeletion(of: TopicEntry(name: name, id: topic.id, settings: topic.settings))
     }
     try await fixture.withLog { log in
       #expect(log.topics.isEmpty)
       let topic = try await log.createTopic(name)
       #expect(try topic.partitions[0].contents().isEmpty)
     }
+  }
+
+  @Test(arguments: [false, true])
+  func closingAtTheDeadlineKeepsAllRecordsWithoutMarkers(isLate: Bool) async throws {
+    let fixture = try LogFixture()
+    let name = try TopicName("events")
+    let log = try await fixture.open()
+    try await log.createTopic(name).partitions[0].append(Record("queued"), .written)
+    try await log.close(
+      by: isLate ? MonotonicInstant(nanoseconds: 0) : SystemTime().monotonic.advanced(by: .seconds(3600)))
+    #expect(try fixture.files.exists("/log/events-0/clean-shutdown") == !isLate)
+    let files = try #require(fixture.files as? SimulatedFileSystem).afterCrash(.nothing)
+    let texts = try await LogFixture(files).withLog {
+      try $0.topic(name).partitions[0].contents().map(\.text)
+    }
+    #expect(texts == ["queued"])
   }
 
   @Test func partitionsCanOnlyBeAdded() async throws {

@@ -77,6 +77,7 @@ struct AppendQueue: ~Copyable {
     /// Rolls the active segment whatever its age.
     var seal = false
     var reopen = false
+    var afterReopening: Waiter<Void>?
     /// Resumed once the writer no longer uses the partition's files.
     var retire: Waiter<Void>?
     var settings: TopicSettings?

@@ -74,6 +74,7 @@ final class PartitionWriter {
       waiter.resume()
     }
     if requests.reopen { reopen() }
+    requests.afterReopening?.resume()
     if let settings = requests.settings { self.settings = settings }
     guard segment != nil else { return nil }
     do throws(FileError) {
@@ -386,7 +387,7 @@ final class PartitionWriter {
   private var hasClosed = false
 
   /// Writes queued records, writes the marker and closes the files. The queue already refuses appends.
-  func close() throws(LogError) {
+  func close(writesMarker: Bool) throws(LogError) {
     hasClosed = true
     do throws(FileError) {
       defer { durableEndFile = nil }
@@ -397,6 +398,7 @@ final class PartitionWriter {
       segment = nil
       // Nothing has changed since the marker was written.
       if hasMarker { return }
+      guard writesMarker else { return try last.closeFile() }
       try last.close()
       try writeAbortedTransactions(since: last.base)
       try ProducerSnapshots(directory: directory).write(producers, at: highWatermark)

@@ -126,13 +126,22 @@ public final class Partition: Sendable {
     await suspend { (waiter: Waiter<Void>) in updateWriterRequests { $0.retire = waiter } }
   }
 
+  /// Reopens a stopped partition, and waits until that has succeeded or failed. For one caller at a time.
+  func reopen() async {
+    await suspend { (waiter: Waiter<Void>) in
+      updateWriterRequests { ($0.reopen, $0.afterReopening) = (true, waiter) }
+    }
+  }
+
   /// Closes the files. The writer thread must have stopped.
-  func close() throws(LogError) {
+  ///
+  /// - Parameter writesMarker: false leaves it to the next start to scan the active segment.
+  func close(writesMarker: Bool) throws(LogError) {
     defer {
       table.close()
       shared.readers.removeAll(of: table)
     }
-    try writer.value.close()
+    try writer.value.close(writesMarker: writesMarker)
     if let preallocated = preallocator.take() {
       do throws(FileError) { try shared.files.remove(preallocated.path) } catch { throw .file(error) }
     }

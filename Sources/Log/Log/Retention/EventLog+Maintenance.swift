@@ -167,6 +167,7 @@ extension EventLog {
     shared.scheduler.runShortJobs()
     // An earlier version may have stored a retention limit for it.
     if configuration.completeTopics.contains(partition.id.topic.text) { return nil }
+    if state.withLock({ $0.held.contains(partition.id.topic) }) { return nil }
     do throws(LogError) {
       let part = try partition.maintenance.perform { history throws(LogError) -> Part? in
         mustStop(partition) ? nil : try body(&history)

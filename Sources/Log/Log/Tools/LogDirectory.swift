@@ -28,7 +28,11 @@ public struct LogDirectory: Sendable {
 
   /// All topics except the internal one, sorted by name.
   public func topics() throws(LogError) -> [TopicDescription] {
-    try catalogue().topics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
+    var topics: [TopicDescription] = []
+    for entry in try catalogue().topics where try !isBeingDeleted(entry) {
+      topics.append(TopicDescription(name: entry.name, id: entry.id, settings: entry.settings))
+    }
+    return topics
   }
 
   public func topic(_ name: TopicName) throws(LogError) -> TopicDescription {
@@ -36,11 +40,17 @@ public struct LogDirectory: Sendable {
       return TopicDescription(
         name: name, id: EventLogOpener.metadataID, settings: EventLogOpener.metadataSettings)
     }
-    guard let entry = try catalogue().topic(name) else { throw .unknownTopic(name) }
+    guard let entry = try catalogue().topic(name), try !isBeingDeleted(entry) else {
+      throw .unknownTopic(name)
+    }
     return TopicDescription(name: entry.name, id: entry.id, settings: entry.settings)
   }
 
   public func consumers() throws(LogError) -> [ConsumerPosition] { try catalogue().consumers }
+
+  private func isBeingDeleted(_ entry: TopicEntry) throws(LogError) -> Bool {
+    do throws(FileError) { return try directories.isBeingDeleted(entry) } catch { throw .file(error) }
+  }
 
   /// Replays the durable part of the internal topic.
   private func catalogue() throws(LogError) -> EventLogCatalogue {
@@ -71,12 +81,23 @@ public struct LogDirectory: Sendable {
 
   /// Throws the error with which opening the log refuses a missing or an unknown directory.
   public func checkDirectories() throws(LogError) {
-    try directories.requireAgreement(try survey(catalogue()))
+    let catalogue = try catalogue()
+    try directories.requireAgreement(try survey(catalogue), catalogue)
   }
 
-  /// The partitions of a topic that have no directory.
+  /// Throws for a directory with records that the repair of the topic list could not add to it.
+  public func checkRestoredDirectories() throws(LogError) {
+    let catalogue = try catalogue()
+    try directories.requireRestored(try survey(catalogue), catalogue)
+  }
+
+  /// The partitions of a topic that have no directory. Throws if a directory of the topic has a wrong name.
   public func missingPartitions(of topic: TopicName) throws(LogError) -> [PartitionID] {
-    topic.isInternal ? [] : try survey(catalogue()).missing.filter { $0.topic == topic }
+    if topic.isInternal { return [] }
+    var survey = try survey(catalogue())
+    survey.misplaced.removeAll { $0.owner.topic != topic && $0.found.partition.topic != topic }
+    try directories.requireOwnNames(survey)
+    return survey.missing.filter { $0.topic == topic }
   }
 
   /// Creates missing partitions without records. Throws `FileError.locked` if the log is open.

@@ -54,6 +54,13 @@ public struct PartitionRepair: Sendable {
     let swaps = try finishSwaps()
     var plan = try plan(ownsLock: true, progress)
     plan.isExecuted = options.allowsLoss || plan.lost.isEmpty
+    let path = partition.directory.path
+    if plan.isExecuted && !plan.lost.isEmpty && path.name == PartitionID(.metadata, 0).directoryName {
+      // Any topic may have lost its newest settings. The holds come first, because the repair may be interrupted.
+      try LogError.wrapFileErrors { () throws(FileError) in
+        try TopicDirectories(path: path.parent, files: files).placeHoldsOnAllTopics()
+      }
+    }
     if plan.isExecuted && !plan.isEmpty {
       plan.aside = try RepairExecution(plan, partition.directory, at: time.wall).run()
     }

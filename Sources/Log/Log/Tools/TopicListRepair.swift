@@ -2,13 +2,20 @@ import Core
 import Files
 public import Runtime
 
-/// Rebuilds the topic list from the partitions, after records of the internal topic were lost.
+/// Rebuilds the topic list from the partitions, after records of the internal topic were lost or a deleted topic was
+/// restored from a backup.
+///
+/// The directories may be older than the lost records, and their settings may keep less. Each restored topic
+/// therefore gets a hold, which suspends its retention and compaction until an operator has looked at them.
 public struct TopicListRepair: Sendable {
   /// A topic that the repair adds to the list, or corrects.
   public struct Restoration: Hashable, Sendable {
     let entry: TopicEntry
     /// False if no copy of the topic's settings survived. It then keeps all records until they are set again.
     public let hasSettings: Bool
+
+    /// True if the topic's retention and compaction are suspended.
+    public var isHeld: Bool { entry.needsHold }
 
     public var topic: TopicDescription {
       TopicDescription(name: entry.name, id: entry.id, settings: entry.settings)
@@ -49,6 +56,9 @@ public struct TopicListRepair: Sendable {
     let result: Result<[Restoration], LogError>
     do throws(LogError) {
       let restorations = try plan(list.state.withLock { $0.catalogue })
+      try LogError.wrapFileErrors { () throws(FileError) in
+        try log.directories.placeHolds(on: restorations.map(\.entry).filter(\.needsHold).map(\.name))
+      }
       for restoration in restorations { try await list.commit(.topicSet(restoration.entry)) }
       result = .success(restorations)
     } catch {
@@ -62,17 +72,23 @@ public struct TopicListRepair: Sendable {
     let survey = try LogError.wrapFileErrors { () throws(FileError) in try log.directories.survey(catalogue) }
     let unknown = Dictionary(grouping: survey.unknown.filter { !$0.isSetAside }, by: \.partition.topic)
     let unused = Dictionary(grouping: survey.unused.filter { !$0.isSetAside }, by: \.partition.topic)
+    // A directory without records may be all that is left of a topic, but it does not bring a deleted one back.
+    let withoutRecords = unused.filter { name, found in
+      !found.contains { catalogue.isDeleted(name, id: $0.topicID) }
+    }
     var restorations: [Restoration] = []
     for entry in survey.topics {
       let restoration = restore(entry, unknown[entry.name] ?? [], survey)
       if restoration.entry != catalogue.topic(entry.name) { restorations.append(restoration) }
     }
-    for name in Set(unknown.keys).union(unused.keys) where catalogue.topic(name) == nil {
+    for name in Set(unknown.keys).union(withoutRecords.keys).sorted() where catalogue.topic(name) == nil {
       restorations.append(restore(name, from: (unknown[name] ?? []) + (unused[name] ?? [])))
     }
-    // A directory with the id of another topic is a copy that an operator has made.
+    // No two topics have the same id: an operator has copied or renamed the directories of the second.
+    var names = Dictionary(survey.topics.map { ($0.id, $0.name) }) { first, _ in first }
     return restorations.filter { new in
-      !survey.topics.contains { $0.id == new.entry.id && $0.name != new.entry.name }
+      if names[new.entry.id] == nil { names[new.entry.id] = new.entry.name }
+      return names[new.entry.id] == new.entry.name
     }.sorted { $0.entry.name < $1.entry.name }
   }
 
@@ -83,6 +99,7 @@ public struct TopicListRepair: Sendable {
     let count = listed.settings.partitions
     let absent =
       survey.missing.count { $0.topic == listed.name } + unknown.count { $0.partition.index < count }
+      + survey.deleted.count { $0.partition.topic == listed.name && !$0.isSetAside }
     // No directory has the listed id, so the topic was deleted and created again.
     if absent == count && !unknown.isEmpty { return restore(listed.name, from: unknown) }
     var entry = listed
@@ -102,9 +119,15 @@ public struct TopicListRepair: Sendable {
   /// Describes a topic by its directories alone.
   private func restore(_ name: TopicName, from directories: [TopicDirectories.Found]) -> Restoration {
     var random = SystemRandomNumberGenerator()
-    let copy = log.directories.copy(of: name)
-    let id = directories.compactMap(\.topicID).first ?? UUID(version4: &random)
-    var entry = copy ?? TopicEntry(name: name, id: id, settings: TopicSettings())
+    let ids = directories.compactMap(\.topicID)
+    let copy = log.directories.copy(of: name).flatMap { copy in
+      let matches = ids.contains {
+        $0 == copy.id || PartitionMetadata(topicID: $0).isDamagedCopy(of: copy.id)
+      }
+      return matches || ids.isEmpty ? copy : nil
+    }
+    var entry =
+      copy ?? TopicEntry(name: name, id: ids.first ?? UUID(version4: &random), settings: TopicSettings())
     for found in directories {
       entry.settings.partitions = max(entry.settings.partitions, found.partition.index + 1)
     }

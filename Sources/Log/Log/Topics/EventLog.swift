@@ -5,8 +5,8 @@ public import Runtime
 
 /// An event log in a directory: topics with partitions, and consumers with positions. One process owns it.
 ///
-/// Topics and positions are events in the internal topic. Directories are created before their event is appended,
-/// and removed after it, so that opening the log can undo or complete a change that a crash interrupted.
+/// Topics and positions are events in the internal topic. The directories change first and the event is appended
+/// last, so that opening the log can undo or complete a change that a crash interrupted.
 public final class EventLog: Sendable {
   public struct Configuration: Sendable {
     /// Created if it does not exist.
@@ -46,6 +46,10 @@ public final class EventLog: Sendable {
     var topics: [TopicName: Topic] = [:] { didSet { namesByID = nil } }
     /// An index of `topics`, which the first lookup after a change builds.
     var namesByID: [UUID: TopicName]?
+    /// Topics whose deletion has begun. The catalogue has them until it is finished.
+    var deleting: [TopicName: TopicEntry] = [:]
+    /// Topics whose retention and compaction a repair has suspended.
+    var held: Set<TopicName> = []
     var isClosed = false
   }
 
@@ -64,6 +68,15 @@ public final class EventLog: Sendable {
   ) async throws(LogError) -> EventLog {
     let log = try await pool.perform { () throws(LogError) in
       try EventLog(configuration, files: files, pool: pool, time: time, logger: logger, registry: registry)
+    }
+    for name in log.state.withLock({ $0.deleting.keys.sorted() }) {
+      logger.warning("completing an interrupted deletion of a topic", ["topic": .string(name.text)])
+      do throws(LogError) {
+        try await log.finishDeletion(of: name)
+      } catch {
+        // The topic is gone for its users nevertheless, and the next start tries again.
+        logger.warning("deleting a topic failed", ["cause": .error(error)])
+      }
     }
     for entry in log.interruptedChanges {
       logger.warning("completing an interrupted change of a topic", ["topic": .string(entry.name.text)])
@@ -97,7 +110,11 @@ public final class EventLog: Sendable {
       metadata = try opener.openMetadata()
       var initial = State(catalogue: try opener.replay(metadata))
       var interrupted: [TopicEntry] = []
-      for (entry, topic) in configuration.opensTopics ? try opener.openTopics(initial.catalogue) : [] {
+      let survey =
+        configuration.opensTopics ? try opener.survey(initial.catalogue) : TopicDirectories.Survey()
+      initial.held = survey.held
+      for entry in survey.deleting { initial.deleting[entry.name] = entry }
+      for (entry, topic) in try opener.openTopics(survey, initial.catalogue) {
         initial.topics[entry.name] = topic
         if entry == initial.catalogue.topic(entry.name) { continue }
         initial.catalogue.apply(.topicSet(entry), at: metadata.nextOffset.value)
@@ -200,7 +217,10 @@ public final class EventLog: Sendable {
 
   /// Refuses new appends, makes the queued ones durable, and writes markers that let the next start skip the
   /// scan of records. A partition that fails to close is recovered by the next start.
-  public func close() async throws(LogError) {
+  ///
+  /// - Parameter deadline: the time by which the log should be closed. The markers take several syncs each, so
+  ///   the smallest partitions get none if time runs short.
+  public func close(by deadline: MonotonicInstant = .never) async throws(LogError) {
     // Changes of topics need the writer threads.
     try await withLock { () throws(LogError) in
       let isFirst = self.state.withLock { state in
@@ -209,7 +229,7 @@ public final class EventLog: Sendable {
       }
       if !isFirst { return }
       let partitions = try await self.shared.pool.perform { [self] () throws(LogError) in stopWriting() }
-      var failure = await self.close(partitions)
+      var failure = await self.close(partitions, by: deadline)
       do throws(LogError) { try self.releaseLock() } catch { failure = failure ?? error }
       if let failure { throw failure }
     }
@@ -217,28 +237,35 @@ public final class EventLog: Sendable {
 
   /// Ends all threads of the log after the queued appends.
   ///
-  /// - Returns: the partitions that remain to be closed.
+  /// - Returns: the partitions that remain to be closed, the largest first.
   private func stopWriting() -> [Partition] {
     let partitions = state.withLock { [metadata] + $0.topics.values.flatMap(\.partitions) }
     for partition in partitions { partition.beginClosing() }
     shared.scheduler.stop()
     for writer in shared.writers { writer.stop() }
-    return partitions
+    return partitions.map { ($0, $0.storedBytes) }.sorted { $0.1 > $1.1 }.map(\.0)
   }
 
   /// Partitions that are closed at the same time. Most of it is waiting for the disk, which several can share.
   private static let closingAtOnce = 4
 
   /// Closes partitions and returns the first error.
-  private func close(_ partitions: [Partition]) async -> LogError? {
-    await withTaskGroup(of: LogError?.self) { group in
+  private func close(_ partitions: [Partition], by deadline: MonotonicInstant) async -> LogError? {
+    // A quarter of the time is left for the other partitions, and for whatever stops after the log.
+    let now = shared.time.monotonic
+    let markersEnd = deadline == .never ? deadline : now.advanced(by: max(deadline, now).since(now) / 4 * 3)
+    return await withTaskGroup(of: LogError?.self) { group in
       for start in 0..<Self.closingAtOnce {
         group.addTask { [shared] in
           do throws(LogError) {
             return try await shared.pool.perform { () throws(LogError) in
               var failure: LogError?
               for index in stride(from: start, to: partitions.count, by: Self.closingAtOnce) {
-                do throws(LogError) { try partitions[index].close() } catch { failure = failure ?? error }
+                do throws(LogError) {
+                  try partitions[index].close(writesMarker: shared.time.monotonic < markersEnd)
+                } catch {
+                  failure = failure ?? error
+                }
               }
               return failure
             }
@@ -270,6 +297,7 @@ extension EventLog {
     try checkCompleteness(of: name, settings)
     return try await withLock { () throws(LogError) in
       if try self.entry(name) != nil { throw .topicExists(name) }
+      try await self.finishDeletion(of: name)
       var random = SystemRandomNumberGenerator()
       let entry = TopicEntry(name: name, id: id ?? UUID(version4: &random), settings: settings)
       return try await self.set(entry, keeping: [])
@@ -294,43 +322,80 @@ extension EventLog {
       }
       if settings == old.settings { return try self.topic(name) }
       let entry = TopicEntry(name: name, id: old.id, settings: settings, revision: old.revision + 1)
-      return try await self.set(entry, keeping: try self.topic(name).partitions)
+      let topic = try await self.set(entry, keeping: try self.topic(name).partitions)
+      let isCorrection =
+        settings.retentionAge != old.settings.retentionAge
+        || settings.retentionBytes != old.settings.retentionBytes || settings.cleanup != old.settings.cleanup
+      if isCorrection, self.state.withLock({ $0.held.contains(name) }) {
+        try await self.changeDirectories { directories throws(FileError) in
+          try directories.removeHold(of: name)
+        }
+        self.state.withLock { _ = $0.held.remove(name) }
+      }
+      return topic
     }
   }
 
-  /// Deletes a topic with its records and consumer positions.
+  /// Deletes a topic with its records and consumer positions. It needs no free space.
+  ///
+  /// After an error the topic is either untouched or gone. In the second case, the next start removes what is left.
   public func deleteTopic(_ name: TopicName) async throws(LogError) {
     try await withLock { () throws(LogError) in
-      guard let entry = try self.entry(name) else { throw .unknownTopic(name) }
-      let positions = self.consumers.filter { $0.partition.topic == name }
-      for position in positions {
-        try await self.commit(
-          .consumerDeleted(EventLogCatalogue.ConsumerKey(name: position.name, partition: position.partition)))
+      if let entry = try self.entry(name) {
+        if case .readOnly(let error) = self.metadata.status { throw error }
+        try await self.changeDirectories { directories throws(FileError) in
+          try directories.beginDeletion(of: entry)
+        }
+        let partitions = self.state.withLock { state in
+          state.deleting[name] = entry
+          state.held.remove(name)
+          return state.topics.removeValue(forKey: name)?.partitions ?? []
+        }
+        for partition in partitions { await partition.retire() }
+        try await self.shared.pool.perform { () throws(LogError) in
+          for partition in partitions { partition.maintenance.retire() }
+        }
+      } else if self.state.withLock({ $0.deleting[name] == nil }) {
+        throw .unknownTopic(name)
       }
-      try await self.commit(.topicDeleted(name, id: entry.id))
-      guard let topic = self.state.withLock({ $0.topics.removeValue(forKey: name) }) else { return }
-      for partition in topic.partitions { await partition.retire() }
-      try await self.shared.pool.perform {
-        [self] () throws(LogError) in try remove(topic)
-      }
+      try await self.finishDeletion(of: name)
     }
+  }
+
+  /// Completes the deletion of a topic, if one has begun. The directories go first, since the tombstone may need
+  /// their space.
+  private func finishDeletion(of name: TopicName) async throws(LogError) {
+    guard let entry = state.withLock({ $0.deleting[name] }) else { return }
+    try await changeDirectories { directories throws(FileError) in try directories.removePartitions(of: entry)
+    }
+    if case .stopped(.stopped(_, let cause)) = metadata.status, cause.isOutOfResources {
+      await metadata.reopen()
+    }
+    for position in consumers where position.partition.topic == name {
+      try await commit(
+        .consumerDeleted(EventLogCatalogue.ConsumerKey(name: position.name, partition: position.partition)))
+    }
+    try await commit(.topicDeleted(name, id: entry.id))
+    state.withLock { $0.deleting[name] = nil }
+    try await changeDirectories { directories throws(FileError) in try directories.endDeletion(of: entry) }
   }
 
   private var opener: EventLogOpener { EventLogOpener(path: configuration.path, shared: shared) }
 
-  private func remove(_ topic: Topic) throws(LogError) {
-    for partition in topic.partitions { partition.maintenance.retire() }
-    let deleted = topic.partitions.map {
-      TopicDirectories.Found(path: $0.directory.path, partition: $0.id, topicID: topic.id)
+  private func changeDirectories(
+    _ change: @escaping @Sendable (TopicDirectories) throws(FileError) -> Void
+  ) async throws(LogError) {
+    try await shared.pool.perform { [self] () throws(LogError) in
+      do throws(FileError) { try change(opener.directories) } catch { throw .file(error) }
     }
-    do throws(FileError) { try opener.directories.remove(deleted: deleted) } catch { throw .file(error) }
   }
 
+  /// Nil for a topic whose deletion has begun.
   private func entry(_ name: TopicName) throws(LogError) -> TopicEntry? {
     if name.isInternal { throw .internalTopic(name) }
     return try state.withLock { state throws(LogError) in
       if state.isClosed { throw .closed }
-      return state.catalogue.topic(name)
+      return state.deleting[name] == nil ? state.catalogue.topic(name) : nil
     }
   }
 

@@ -53,6 +53,8 @@ struct EventLogCatalogue: Sendable {
   private var topicsByName: [TopicName: Versioned<TopicEntry>] = [:]
   /// The ids of the deleted topics of each name, as far as their tombstones still exist.
   private var deletedIDs: [TopicName: Set<UUID>] = [:]
+  /// Those of them whose tombstones have no id.
+  private var deletedByEarlierVersion: Set<UUID> = []
   private var positions: [ConsumerKey: Versioned<ConsumerPosition>] = [:]
 
   struct ConsumerKey: Hashable, Sendable {
@@ -73,8 +75,10 @@ struct EventLogCatalogue: Sendable {
     switch change {
     case .topicSet(let entry):
       deletedIDs[entry.name]?.remove(entry.id)
+      deletedByEarlierVersion.remove(entry.id)
       set(entry, for: entry.name, at: offset)
     case .topicDeleted(let name, let id):
+      if id == nil, let entry = topic(name) { deletedByEarlierVersion.insert(entry.id) }
       if let id = id ?? topic(name)?.id { deletedIDs[name, default: []].insert(id) }
       set(nil, for: name, at: offset)
     case .consumerSet(let position):
@@ -100,7 +104,11 @@ struct EventLogCatalogue: Sendable {
     id.flatMap { deletedIDs[name]?.contains($0) } ?? false
   }
 
+  func isDeletedByEarlierVersion(id: UUID?) -> Bool { id.map(deletedByEarlierVersion.contains) ?? false }
+
   func topic(_ name: TopicName) -> TopicEntry? { topicsByName[name]?.value }
+
+  func topic(id: UUID?) -> TopicEntry? { topicsByName.values.lazy.compactMap(\.value).first { $0.id == id } }
 
   var consumers: [ConsumerPosition] {
     positions.values.compactMap(\.value)

@@ -34,12 +34,19 @@ struct EventLogOpener {
     return try EventLogCatalogue(replaying: try metadata.reader(from: .beginning))
   }
 
-  /// Opens all topics, unless the list and the directories disagree. A partition that cannot be opened is stopped.
+  /// Compares the list with the directories, and throws if only an operator can reconcile them.
+  func survey(_ catalogue: EventLogCatalogue) throws(LogError) -> TopicDirectories.Survey {
+    let survey = try LogError.wrapFileErrors { () throws(FileError) in try directories.survey(catalogue) }
+    try directories.requireAgreement(survey, catalogue)
+    return survey
+  }
+
+  /// Opens all topics. A partition that cannot be opened is stopped.
   ///
   /// - Returns: the topics with their entries, which are ahead of the list if a change was interrupted.
-  func openTopics(_ catalogue: EventLogCatalogue) throws(LogError) -> [(entry: TopicEntry, topic: Topic)] {
-    let survey = try LogError.wrapFileErrors { () throws(FileError) in try directories.survey(catalogue) }
-    try directories.requireAgreement(survey)
+  func openTopics(_ survey: TopicDirectories.Survey, _ catalogue: EventLogCatalogue) throws(LogError)
+    -> [(entry: TopicEntry, topic: Topic)]
+  {
     cleanUp(survey)
     let replaced = Set(survey.deleted.filter { !$0.isSetAside }.map(\.partition))
     var topics: [(entry: TopicEntry, topic: Topic)] = []
@@ -50,6 +57,16 @@ struct EventLogOpener {
         partitions.append(try open(id, settings: entry.settings, isRequired: false))
       }
       topics.append((entry, Topic(entry, partitions: partitions)))
+    }
+    for topic in survey.held.sorted() {
+      shared.logger.warning(
+        "retention and compaction suspended after a repair",
+        [
+          "topic": .string(topic.text),
+          "hint": .string(
+            "correct the topic's retention or cleanup; if they are right, remove \(directories.hold(of: topic)) "
+              + "and restart"),
+        ])
     }
     for entry in survey.withoutCopy {
       attempt("storing the copy of a topic's settings") { try directories.storeCopy(of: entry) }
@@ -64,6 +81,9 @@ struct EventLogOpener {
         "removing partition of a deleted topic", ["directory": .string(found.path.description)])
     }
     attempt("removing deleted topics") { try directories.remove(deleted: survey.deleted) }
+    for mark in survey.staleMarks {
+      attempt("removing a mark that no longer applies") { try shared.files.removeDurably(mark) }
+    }
     for found in survey.unused {
       attempt("removing an unused partition") { try directories.removeUnused(found.path) }
     }

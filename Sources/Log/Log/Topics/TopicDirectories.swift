@@ -4,18 +4,23 @@ import Files
 /// The partition directories of a log, and their agreement with the topic list.
 ///
 /// The list may have lost records, so its silence about a directory proves nothing. A directory with records is
-/// removed only if the list records the deletion of its topic id, and has no other partition in its place. Each
+/// removed only while the deletion of its topic is under way: one that appears later was restored from a backup. Each
 /// topic also keeps a copy of its record in the directory of its first partition, from which the list can be rebuilt.
 struct TopicDirectories {
   let path: FilePath
   let files: any FileSystem
 
-  /// Suffix of the directories of deleted topics until they are removed.
+  /// Suffix of the file that marks the deletion of a topic as under way.
+  private static let deletingSuffix = ".deleting"
+  /// Suffix of the file that suspends the retention and compaction of a topic.
+  private static let holdSuffix = ".hold"
+  /// Suffix of directories while they are removed without such a mark.
   private static let deletedSuffix = ".deleted"
   /// Earlier versions gave this suffix to every directory whose topic id the list did not have, deleted or not.
   private static let setAsideSuffix = "-delete"
   /// Above the size of any valid file with a topic's id or record.
   private static let bytesMaximum = 64 << 10
+  private static let nameBytesMaximum = 255
 
   /// A directory with the name of a partition.
   struct Found {
@@ -34,10 +39,16 @@ struct TopicDirectories {
     var topics: [TopicEntry] = []
     /// Topics whose copy is missing, damaged or outdated.
     var withoutCopy: [TopicEntry] = []
-    /// Directories of deleted topics.
+    /// Topics of the list whose deletion was interrupted. They are not among `topics`.
+    var deleting: [TopicEntry] = []
+    /// Topics whose retention and compaction a repair has suspended.
+    var held: Set<TopicName> = []
+    /// Marks of deletions and holds that no longer apply.
+    var staleMarks: [FilePath] = []
+    /// Directories of deleted topics that have no records, or that an earlier version failed to remove.
     var deleted: [Found] = []
-    /// Directories with records and the id of a deleted topic, in the place of a partition that the list has.
-    var contested: [Found] = []
+    /// Directories that belong to another partition of the list, with that partition.
+    var misplaced: [(found: Found, owner: PartitionID)] = []
     /// Directories that the list does not have and that never had a record, as an interrupted creation leaves them.
     var unused: [Found] = []
     /// Other directories that the list does not explain.
@@ -57,29 +68,36 @@ struct TopicDirectories {
   /// Compares the directories with the list, and changes nothing.
   func survey(_ catalogue: EventLogCatalogue) throws(FileError) -> Survey {
     var survey = Survey()
-    var listed: Set<String> = [PartitionID(.metadata, 0).directoryName]
+    let entries = try files.list(path)
+    let marks = Set(entries.filter { $0.kind == .file }.map(\.name))
+    var explained: Set<String> = [PartitionID(.metadata, 0).directoryName]
     for var entry in catalogue.topics {
       let copy = copy(of: entry.name)
       if let copy, copy.id == entry.id, copy.revision > entry.revision { entry = copy }
-      survey.topics.append(entry)
-      if copy != entry { survey.withoutCopy.append(entry) }
-      for index in 0..<entry.settings.partitions {
-        let partition = PartitionID(entry.name, index)
-        listed.insert(partition.directoryName)
-        check(partition, of: entry, catalogue, into: &survey)
-      }
-    }
-    for entry in try files.list(path) where entry.kind != .file && !listed.contains(entry.name) {
-      guard let partition = Self.partition(ofDirectory: entry.name) else { continue }
-      let found = try find(partition, at: path / entry.name)
-      if catalogue.isDeleted(partition.topic, id: found.topicID) {
-        survey.deleted.append(found)
+      explained.formUnion(entry.partitions.map(\.directoryName))
+      if marks.contains(deletionMark(of: entry).name), try isBeingDeleted(entry) {
+        survey.deleting.append(entry)
+        explained.insert(deletionMark(of: entry).name)
         continue
       }
-      switch try content(of: found.path) {
-      case .records: survey.unknown.append(found)
-      case .unused: survey.unused.append(found)
-      case .otherFiles: break
+      if marks.contains(hold(of: entry.name).name), entry.needsHold {
+        survey.held.insert(entry.name)
+        explained.insert(hold(of: entry.name).name)
+      }
+      survey.topics.append(entry)
+      if copy != entry { survey.withoutCopy.append(entry) }
+      for partition in entry.partitions { check(partition, of: entry, catalogue, into: &survey) }
+      if copy == nil, let found = firstPartitionUnderOtherNumber(of: entry) {
+        survey.misplaced.append((found, PartitionID(entry.name, 0)))
+      }
+    }
+    for entry in entries where !explained.contains(entry.name) {
+      if entry.kind == .file {
+        if entry.name.hasSuffix(Self.deletingSuffix) || entry.name.hasSuffix(Self.holdSuffix) {
+          survey.staleMarks.append(path / entry.name)
+        }
+      } else if let partition = Self.partition(ofDirectory: entry.name) {
+        try classify(unexpected: try find(partition, at: path / entry.name), catalogue, into: &survey)
       }
     }
     return survey
@@ -103,12 +121,14 @@ struct TopicDirectories {
         // An earlier version may have failed to remove this directory before it created the topic again. But old
         // files may also have been copied over the records of the new topic.
         if try content(of: found.path) == .records {
-          survey.contested.append(found)
+          survey.unknown.append(found)
         } else {
           survey.deleted.append(found)
         }
       } else if PartitionMetadata(topicID: id).isDamagedCopy(of: entry.id) {
         survey.withoutID.insert(partition)
+      } else if let owner = catalogue.owner(of: found) {
+        survey.misplaced.append((found, owner))
       } else {
         survey.unknown.append(found)
       }
@@ -118,45 +138,34 @@ struct TopicDirectories {
     }
   }
 
-  /// Throws for the first directory that only an operator can explain.
-  func requireAgreement(_ survey: Survey) throws(LogError) {
-    if let found = survey.unknown.first { throw error(forUnknown: found) }
-    if let found = survey.contested.first { throw error(forContested: found) }
-    guard let partition = survey.missing.first else { return }
-    throw .malformedFile(
-      path: directory(of: partition).path,
-      reason:
-        "is missing, but the topic list has this partition. Restore the directory, or mount its disk. If "
-        + "it is lost, was never created or belongs to a deleted topic, `varve log repair \(partition.topic)` "
-        + "creates it without records")
-  }
-
-  private func error(forContested found: Found) -> LogError {
+  /// Classifies a directory whose name the list does not have.
+  private func classify(unexpected found: Found, _ catalogue: EventLogCatalogue, into survey: inout Survey)
+    throws(FileError)
+  {
     let topic = found.partition.topic
-    return .malformedFile(
-      path: found.path,
-      reason:
-        "has records and the id of a deleted topic, but \(topic) was created again, so the directory is left "
-        + "as it is. If all its records belong to the present topic, remove its \(SegmentDirectory.metadataName), "
-        + "which the next start writes again. Otherwise move it out of \(path) and restore the right directory; "
-        + "if there is none, `varve log repair \(topic)` creates it without records")
+    // Earlier versions wrote the tombstone first, and then had to lengthen the name, which failed for long ones.
+    let wasNotRemovable =
+      found.path.name.utf8.count + ".0-0\(Self.setAsideSuffix)".utf8.count > Self.nameBytesMaximum
+      && catalogue.isDeletedByEarlierVersion(id: found.topicID)
+    if catalogue.isDeleted(topic, id: found.topicID) && (found.isSetAside || wasNotRemovable) {
+      return survey.deleted.append(found)
+    }
+    switch try content(of: found.path) {
+    case .records:
+      if let owner = catalogue.owner(of: found) {
+        survey.misplaced.append((found, owner))
+      } else {
+        survey.unknown.append(found)
+      }
+    case .unused: survey.unused.append(found)
+    case .otherFiles: break
+    }
   }
 
-  private func error(forUnknown found: Found) -> LogError {
-    let topic = found.topicID.map { "the topic id \($0)" } ?? "no readable topic id"
-    let repair = "`varve log repair \(TopicName.metadata)`"
-    let name = found.partition.directoryName
-    let advice =
-      found.isSetAside
-      ? "An earlier version meant to remove it. To do without its records, move it out of \(path). To get them "
-        + "back, move \(name) out of \(path), give this directory that name, and run \(repair)"
-      : "If the list was damaged or lost, \(repair) rebuilds it from the partitions. If the directory does not "
-        + "belong to this log, move it out of \(path)"
-    return .malformedFile(
-      path: found.path,
-      reason:
-        "has \(topic), but the topic list has neither this partition nor its deletion, so the directory "
-        + "is left as it is. \(advice)")
+  /// The directory with the copy of the topic's record, if the first partition lacks it and another one has it.
+  private func firstPartitionUnderOtherNumber(of entry: TopicEntry) -> Found? {
+    entry.partitions.dropFirst().first { copy(in: $0)?.id == entry.id }
+      .map { Found(path: directory(of: $0).path, partition: $0, topicID: entry.id) }
   }
 
   /// Parses `<topic>-<partition>` and `<topic>-<partition>.<unique>-delete`.
@@ -235,12 +244,12 @@ struct TopicDirectories {
   // MARK: The copy of a topic's record
 
   /// Nil if the copy is missing or unreadable. The list then decides.
-  func copy(of topic: TopicName) -> TopicEntry? {
+  func copy(of topic: TopicName) -> TopicEntry? { copy(in: PartitionID(topic, 0)) }
+
+  private func copy(in partition: PartitionID) -> TopicEntry? {
     do throws(FileError) {
-      let entry = try contents(of: directory(of: PartitionID(topic, 0)).topic).flatMap {
-        TopicEntry(copy: $0)
-      }
-      return entry?.name == topic ? entry : nil
+      let entry = try contents(of: directory(of: partition).topic).flatMap { TopicEntry(copy: $0) }
+      return entry?.name == partition.topic ? entry : nil
     } catch {
       return nil
     }
@@ -255,18 +264,75 @@ struct TopicDirectories {
     }
   }
 
+  // MARK: Holds
+
+  /// An empty file that suspends retention and compaction, because the topic's settings may be outdated.
+  func hold(of topic: TopicName) -> FilePath { path / (topic.text + Self.holdSuffix) }
+
+  func placeHolds(on topics: some Sequence<TopicName>) throws(FileError) {
+    for topic in topics { try files.open(hold(of: topic), [.write, .create]).close() }
+    try files.syncDirectory(path)
+  }
+
+  /// Places a hold on every topic that has a directory. The next start removes those that are not needed.
+  func placeHoldsOnAllTopics() throws(FileError) {
+    try placeHolds(on: Set(try files.list(path).compactMap { PartitionID(directoryName: $0.name)?.topic }))
+  }
+
+  func removeHold(of topic: TopicName) throws(FileError) {
+    if try files.exists(hold(of: topic)) { try files.removeDurably(hold(of: topic)) }
+  }
+
+  // MARK: Deleting
+
+  private func deletionMark(of entry: TopicEntry) -> FilePath { path / "\(entry.id)\(Self.deletingSuffix)" }
+
+  private func idFile(ofFirstPartition entry: TopicEntry) -> FilePath {
+    directory(of: PartitionID(entry.name, 0)).path / SegmentDirectory.metadataName
+  }
+
+  /// Decides the deletion of a topic. The mark is made by a rename, which works on a full disk. Since it takes the
+  /// id from the first partition, restoring that partition calls off the deletion.
+  func beginDeletion(of entry: TopicEntry) throws(FileError) {
+    let idFile = idFile(ofFirstPartition: entry)
+    if try files.exists(idFile) { return try files.rename(idFile, to: deletionMark(of: entry)) }
+    try files.open(deletionMark(of: entry), [.write, .create]).close()
+  }
+
+  func isBeingDeleted(_ entry: TopicEntry) throws(FileError) -> Bool {
+    guard try files.exists(deletionMark(of: entry)) else { return false }
+    return try !files.exists(idFile(ofFirstPartition: entry))
+  }
+
+  /// Removes the directories of a topic whose deletion has begun, durably.
+  func removePartitions(of entry: TopicEntry) throws(FileError) {
+    // Without a durable mark, a power cut would leave a topic with missing partitions.
+    try files.syncDirectory(path)
+    let first = idFile(ofFirstPartition: entry).parent
+    if try files.exists(first) { try files.syncDirectory(first) }
+    for partition in entry.partitions {
+      let found = try find(partition, at: directory(of: partition).path)
+      if found.topicID ?? entry.id == entry.id, try files.exists(found.path) {
+        try files.removeTree(found.path)
+      }
+    }
+    try removeHold(of: entry.name)
+    try files.syncDirectory(path)
+  }
+
+  /// Removes the mark, once the list has the tombstone.
+  func endDeletion(of entry: TopicEntry) throws(FileError) {
+    try files.removeDurably(deletionMark(of: entry))
+  }
+
   // MARK: Creating and removing
 
-  /// Creates the directory of a new partition durably, in place of a deleted or unused one.
+  /// Creates the directory of a new partition durably, in place of an unused one.
   func create(_ partition: PartitionID, topicID: UUID, _ catalogue: EventLogCatalogue) throws(LogError) {
     let directory = directory(of: partition)
     let obstacle = try LogError.wrapFileErrors { () throws(FileError) -> Found? in
       guard try files.exists(directory.path) else { return nil }
       let found = try find(partition, at: directory.path)
-      if catalogue.isDeleted(partition.topic, id: found.topicID) {
-        try remove(deleted: [found])
-        return nil
-      }
       switch try content(of: directory.path) {
       case .records: return found
       // A failed creation left it, and after a failed sync its name may never become durable.
@@ -275,7 +341,7 @@ struct TopicDirectories {
       }
       return nil
     }
-    if let obstacle { throw error(forUnknown: obstacle) }
+    if let obstacle { throw error(forUnknown: obstacle, catalogue) }
     try LogError.wrapFileErrors { () throws(FileError) in
       try files.createDirectories(directory.path)
       // The next steps make its name durable, so that recovery can tell a removed file from a power cut.
@@ -310,7 +376,7 @@ struct TopicDirectories {
     if try files.exists(directory), try content(of: directory) == .unused { try files.removeTree(directory) }
   }
 
-  /// Removes the directories of deleted topics, and those whose removal was interrupted earlier.
+  /// Removes the directories that a survey has found deleted, and those whose removal was interrupted earlier.
   ///
   /// They are renamed first, because a directory that is half removed may no longer have its topic id. The new
   /// name does not contain the topic's, which may be as long as a name can be.
@@ -332,7 +398,22 @@ struct TopicDirectories {
   }
 }
 
+extension EventLogCatalogue {
+  /// The partition that a directory holds, if it has the id of a listed topic with another name.
+  fileprivate func owner(of found: TopicDirectories.Found) -> PartitionID? {
+    topic(id: found.topicID).flatMap {
+      $0.name == found.partition.topic ? nil : PartitionID($0.name, found.partition.index)
+    }
+  }
+}
+
 extension TopicEntry {
+  /// True if outdated settings could delete records. Those of the node's own topics are never outdated.
+  var needsHold: Bool {
+    let hasRetention = settings.retentionAge != nil || settings.retentionBytes != nil
+    return (hasRetention || settings.cleanup.compacts) && !name.text.hasPrefix("__")
+  }
+
   /// Parses the copy of a topic's record, which is a batch with that one record; nil for anything else.
   init?(copy bytes: ByteBuffer) {
     do {

@@ -7,7 +7,7 @@ import Testing
 
 @testable import Log
 
-/// The topic list against the directories: only a tombstone removes records, and the list can be rebuilt.
+/// The topic list against the directories: only a deletion removes records, and the list can be rebuilt.
 @Suite("Topic list")
 struct TopicListTests {
   private let files = SimulatedFileSystem()
@@ -64,6 +64,16 @@ struct TopicListTests {
     try files.list(fixture.path).filter { $0.kind == .directory && $0.name != list.directoryName }.map(\.name)
   }
 
+  /// Copies a directory without subdirectories.
+  private func copy(_ directory: FilePath, to target: FilePath) throws {
+    try files.createDirectory(target)
+    for file in try files.list(directory) {
+      try files.replace(
+        atomically: target / file.name,
+        with: try files.contents(of: directory / file.name, bytesMaximum: 1 << 20))
+    }
+  }
+
   private func damageRecord(_ index: Int) throws {
     try files.flipBit(in: listSegment, at: try files.batchPositions(in: listSegment)[index] + 80)
   }
@@ -114,7 +124,71 @@ struct TopicListTests {
     #expect(try LogDirectory(path: fixture.path, files: files).topic(orders).settings == entry.settings)
   }
 
+  /// The first settings of `orders` would remove records, and the second keep them. Both their record and their
+  /// copy are lost.
+  @Test(arguments: [TopicSettings.Cleanup.delete, .compact], ["flipped", "interrupted", "removed"])
+  func outdatedSettingsDeleteNothingUntilTheyAreConfirmed(_ cleanup: TopicSettings.Cleanup, loss: String)
+    async throws
+  {
+    let copyPath: FilePath = "/log/orders-0/topic"
+    let oldCopy = try await fixture.withLog { log in
+      var settings = smallSegments()
+      (settings.cleanup, settings.retentionBytes) = (cleanup, 0)
+      let partition = try await log.createTopic(orders, settings).partitions[0]
+      let oldCopy = try files.contents(of: copyPath, bytesMaximum: 4096)
+      try await log.alterTopic(orders) { ($0.cleanup, $0.retentionBytes) = (.delete, nil) }
+      for _ in 0..<10 { try await partition.append(Record(String(repeating: "x", count: 900), key: "same")) }
+      return oldCopy
+    }
+    try files.replace(atomically: copyPath, with: oldCopy)
+    if loss == "removed" { try files.removeTree("/log/__varve-0") } else { try damageRecord(1) }
+    _ = try await refusal()
+    if loss == "interrupted" {
+      _ = try PartitionRepair(try PartitionInspector(path: listSegment.parent, files: files)).run()
+    } else {
+      try await repairList()
+    }
+    func recordsAfterMaintenance(_ log: EventLog) async throws -> Int {
+      try await log.applyRetention(orders)
+      try await log.compact(orders)
+      return try log.topic(orders).partitions[0].contents().count
+    }
+    for _ in 0..<2 { #expect(try await fixture.withLog(recordsAfterMaintenance) == 10) }
+    if loss == "removed" {
+      try files.remove("/log/orders.hold")
+    } else {
+      try await fixture.withLog { try await $0.alterTopic(orders) { $0.retentionBytes = 1 } }
+    }
+    #expect(try await fixture.withLog(recordsAfterMaintenance) < 10)
+  }
+
   // MARK: Directories
+
+  @Test(arguments: [
+    (["orders-1", "other-1"], "other-1 belongs to orders-1, so it is left as it is. Rename it to orders-1"),
+    (["orders-1", "x", "users-1", "orders-1", "x", "users-1"], "rename this one to users-1"),
+    (
+      ["orders-1", "x", "orders-0", "orders-1", "x", "orders-0"],
+      "Exchange the names of this directory and orders-0"
+    ),
+  ])
+  func renamedDirectoryIsToldItsName(renames: [String], advice: String) async throws {
+    let entries = [try await fill(orders), try await fill(TopicName("users"))]
+    let steps = stride(from: 0, to: renames.count, by: 2).map {
+      (fixture.path / renames[$0], fixture.path / renames[$0 + 1])
+    }
+    for (old, new) in steps { try files.rename(old, to: new) }
+    let message = try await refusal()
+    #expect(message.contains(advice) && !message.contains("repair"), "\(message)")
+    // Both repairs say the same.
+    #expect(try await repairList().isEmpty)
+    let directory = try LogDirectory(path: fixture.path, files: files)
+    let ofList = #expect(throws: LogError.self) { try directory.checkRestoredDirectories() }
+    let ofTopic = #expect(throws: LogError.self) { try directory.missingPartitions(of: orders) }
+    #expect(ofList?.description == message && ofTopic?.description == message)
+    for (old, new) in steps.reversed() { try files.rename(new, to: old) }
+    for entry in entries { try await expectIntact(entry) }
+  }
 
   @Test func everyBitOfTheSideFilesIsHarmless() async throws {
     let entry = try await fill(orders)
@@ -175,6 +249,70 @@ struct TopicListTests {
   }
 
   // MARK: Deleting
+
+  @Test(arguments: [false, true])
+  func deletedTopicComesBackFromABackup(isCreatedAgain: Bool) async throws {
+    let entry = try await fill(orders)
+    for index in 0..<2 { try copy(fixture.path / "orders-\(index)", to: FilePath("/backup-\(index)")) }
+    try await fixture.withLog { try await $0.deleteTopic(orders) }
+    if isCreatedAgain {
+      try await fill(orders)
+      for index in 0..<2 { try files.removeTree(fixture.path / "orders-\(index)") }
+    }
+    for index in 0..<2 { try copy(FilePath("/backup-\(index)"), to: fixture.path / "orders-\(index)") }
+    let message = try await refusal()
+    #expect(message.contains("deleted topic") && message.contains("run `varve log repair __varve`"))
+    #expect(try await repairList().map(\.isHeld) == [true])
+    try await expectIntact(entry)
+  }
+
+  @Test func restoringTheFirstPartitionCallsOffAnInterruptedDeletion() async throws {
+    let entry = try await fill(orders)
+    try copy("/log/orders-0", to: "/backup")
+    let directory = try LogDirectory(path: fixture.path, files: files)
+    try directory.directories.beginDeletion(of: entry)
+    #expect(try directory.topics().isEmpty)
+    try files.removeTree("/log/orders-0")
+    try copy("/backup", to: "/log/orders-0")
+    try await expectIntact(entry)
+    #expect(try !files.list(fixture.path).contains { $0.name.hasSuffix(".deleting") })
+  }
+
+  @Test func failedDeletionLeavesTheWholeTopicOrNothing() async throws {
+    try await fill(orders)
+    try await fixture.withLog {
+      try await $0.commit(ConsumerName("reader"), PartitionID(orders, 1), position: 1)
+    }
+    for call in 1... {
+      let disk = files.copy()
+      let log = try await LogFixture(disk, pool: fixture.pool).open()
+      disk.faults.add(FaultRule(.fail(.noSpace), at: .call(call)))
+      let start = disk.faults.calls
+      var hasFailed = false
+      do throws(LogError) { try await log.deleteTopic(orders) } catch { hasFailed = true }
+      let isDone = disk.faults.calls - start < call
+      disk.faults.removeAll()
+      for survival in [Survival.everything, .nothing] {
+        let crashed = disk.afterCrash(survival)
+        try await LogFixture(crashed, pool: fixture.pool).withLog { reopened in
+          guard reopened.hasTopic(orders) else {
+            #expect(!log.hasTopic(orders) && reopened.consumers.isEmpty, "call \(call), \(survival)")
+            let names = try crashed.list("/log").map(\.name)
+            #expect(names == [".lock", list.directoryName])
+            return
+          }
+          #expect(hasFailed && reopened.consumers.count == 1, "call \(call), \(survival)")
+          let records = try reopened.topic(orders).partitions[1].contents()
+          #expect(records.count == 1)
+        }
+      }
+      if log.hasTopic(orders) { try await log.deleteTopic(orders) }
+      try await log.createTopic(orders)
+      #expect(log.consumers.isEmpty, "call \(call)")
+      try await log.close()
+      if isDone { return #expect(call > 20) }
+    }
+  }
 
   @Test func longestNameCanBeDeleted() async throws {
     let name = try TopicName(String(repeating: "t", count: TopicName.bytesMaximum))

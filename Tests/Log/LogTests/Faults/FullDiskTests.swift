@@ -13,6 +13,29 @@ import Testing
 struct FullDiskTests {
   private static let capacity = 2 << 20
 
+  @Test func deletingATopicNeedsNoSpace() async throws {
+    let files = SimulatedFileSystem(capacityBytes: Self.capacity)
+    let fixture = try LogFixture(files)
+    let id = PartitionID(try TopicName("events"), 0)
+    try await fixture.withLog { log in
+      let partition = try await log.createTopic(id.topic).partitions[0]
+      try await partition.append(Record(String(repeating: "z", count: 200_000)))
+      let ballast = try files.open("/ballast", [.write, .create])
+      var page = ByteBuffer()
+      page.append(repeating: 1, count: 4096)
+      #expect(throws: FileError.self) { for index in 0... { try ballast.write(page, at: index * 4096) } }
+      // The topic list uses up its last block, and stops.
+      await #expect(throws: LogError.self) {
+        for _ in 0..<1000 { try await log.commit(ConsumerName("reader"), id, position: 1) }
+      }
+      try await log.deleteTopic(id.topic)
+      try await log.createTopic(TopicName("other"))
+    }
+    try await fixture.withLog { log in
+      #expect(log.topics.map(\.name.text) == ["other"] && log.consumers.isEmpty)
+    }
+  }
+
   private func check(_ files: any FileSystem, _ base: FilePath) async throws {
     let fixture = try LogFixture(files, path: base / "log")
     let id = PartitionID(try TopicName("events"), 0)

@@ -212,7 +212,7 @@ struct WaitingTests {
     try await LogFixture(files).withLog { log in
       try await log.createTopic(Self.name(), smallSegments()).partitions[0].append(Record("one"))
       try await log.createTopic(TopicName("events-2"))
-      files.faults.add(FaultRule(.fail(.inputOutput), on: [.rename], of: .suffix("/events-0")))
+      files.faults.add(FaultRule(.fail(.inputOutput), on: [.removeDirectory], of: .suffix("/events-0")))
       await #expect(throws: LogError.self) { try await log.deleteTopic(Self.name()) }
       files.faults.removeAll()
     }

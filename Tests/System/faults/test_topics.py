@@ -1,0 +1,72 @@
+"""Creating, deleting and restoring topics: on a full disk, from a backup, and with many partitions."""
+
+import errno
+import shutil
+from contextlib import closing
+
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from ..files.files_node import BAD_DATA
+from ..harness import PATIENCE, Node, free_port, run
+from .test_flipped_bits import Client
+
+INVALID_PARTITIONS, THROTTLING_QUOTA_EXCEEDED = 37, 89
+
+
+def test_a_deleted_topic_comes_back_from_a_backup(folder):
+    with Node(folder) as node:
+        node.run("log", "topic", "create", "orders", "--retention-age=1d")
+        node.run("log", "append", "orders", input="precious\n")
+        shutil.copytree(node.data / "log/orders-0", folder / "backup")
+        node.run("log", "topic", "delete", "orders", "--yes")
+        shutil.copytree(folder / "backup", node.data / "log/orders-0")
+        assert "To get the topic back, run `varve log repair __varve`" in node.run("log", "verify", code=BAD_DATA).stderr
+        assert "retention and compaction are suspended" in node.run("log", "repair", "__varve").stdout
+        assert node.start().lines("retention and compaction suspended after a repair", topic="orders")
+        assert "precious" in node.run("log", "cat", "orders").stdout
+
+
+def test_the_repairs_name_a_renamed_directory(folder):
+    with Node(folder) as node:
+        node.run("log", "topic", "create", "orders")
+        node.run("log", "append", "orders", input="precious\n")
+        (node.data / "log/orders-0").rename(node.data / "log/other-0")
+        for command in (["verify"], ["repair", "__varve"], ["repair", "orders", "--yes"]):
+            assert "Rename it to orders-0" in node.run("log", *command, code=BAD_DATA).stderr
+
+
+def fill_disk(path):
+    with open(path, "ab", buffering=0) as file, pytest.raises(OSError) as failure:
+        while True:
+            file.write(bytes(4096))
+    assert failure.value.errno == errno.ENOSPC
+
+
+@pytest.mark.needs("root")
+def test_deleting_a_topic_frees_a_full_disk(folder):
+    with Node(folder) as node:
+        node.data.mkdir()
+        run(["mount", "-t", "tmpfs", "-o", "size=4m,mode=700", "tmpfs", node.data])
+        node.run("log", "topic", "create", "bulk")
+        node.run("log", "append", "bulk", input="x" * 200_000 + "\n")
+        fill_disk(node.data / "ballast")
+        node.run("log", "topic", "delete", "bulk", "--yes")
+        assert sorted(path.name for path in node.data.glob("log/*")) == [".lock", "__varve-0"]
+        node.run("log", "topic", "create", "bulk")
+
+
+def test_one_request_changes_a_limited_number_of_partitions(folder):
+    port, grpc = free_port(), free_port()
+    settings = {"kafka.listen": f"127.0.0.1:{port}", "grpc.listen": f"127.0.0.1:{grpc}"}
+    with Node(folder, settings).start() as node, closing(Client(port)) as client:
+        assert client.create("wide", 501) == [INVALID_PARTITIONS]
+        admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}"})
+        results = admin.create_topics([NewTopic("narrow", 2), NewTopic("wide", 500)], request_timeout=PATIENCE)
+        assert results["narrow"].result() is None
+        assert results["wide"].exception().args[0].code() == THROTTLING_QUOTA_EXCEEDED
+        assert client.errors("CreatePartitions", 0, name="narrow", count=503, assignments=None) == [INVALID_PARTITIONS]
+        for command, name in [("create", "wide"), ("alter", "narrow")]:
+            result = node.run("log", "topic", command, name, "--partitions=503", f"--node=127.0.0.1:{grpc}", code=None)
+            assert "one request adds at most 500 partitions" in result.stderr
+        assert sorted(path.name for path in node.data.glob("log/[nw]*")) == ["narrow-0", "narrow-1"]
