@@ -69,6 +69,7 @@ public struct KafkaError: RawRepresentable, Hashable, Sendable {
   public static let groupSubscribedToTopic = KafkaError(86)
   public static let invalidRecord = KafkaError(87)
   public static let unstableOffsetCommit = KafkaError(88)
+  public static let throttlingQuotaExceeded = KafkaError(89)
   public static let producerFenced = KafkaError(90)
   public static let unknownTopicID = KafkaError(100)
   public static let inconsistentTopicID = KafkaError(103)

@@ -74,8 +74,10 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     response.topic = try await mapError { () throws(LogError) in
       let name = try TopicName(request.name)
       let defaults = configuration.access.reserved.settings(ofNew: name, defaults: log.topicDefaults)
-      try await log.createTopic(
-        name, request.hasSettings ? try Self.settings(request.settings, name) : defaults)
+      let settings = request.hasSettings ? try Self.settings(request.settings, name) : defaults
+      // The operator has chosen the default.
+      if settings.partitions > defaults.partitions { try settings.validateGrowth(topic: name.text, from: 0) }
+      try await log.createTopic(name, settings)
       return Self.listing(try log.topic(name))
     }
     return response
@@ -90,6 +92,9 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     let expected = request.hasPrevious ? request.previous : nil
     let isStale = LockedValue(false)
     try await mapError { () throws(LogError) in
+      if log.hasTopic(name) {
+        try newSettings.validateGrowth(topic: name.text, from: try log.topic(name).partitions.count)
+      }
       _ = try await log.alterTopic(name) { settings in
         if let expected, settings.event != expected {
           isStale.withLock { $0 = true }

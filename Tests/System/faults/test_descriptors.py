@@ -116,7 +116,7 @@ def test_soft_limit_is_raised_and_a_low_one_is_reported(folder):
         assert node.lines("descriptor limit is low", limit="1024", hint="LimitNOFILE")
 
 
-@pytest.mark.parametrize(("topics", "each", "limit"), [(1, 300, 320), pytest.param(10, 1000, 4096, marks=pytest.mark.long)])
+@pytest.mark.parametrize(("topics", "each", "limit"), [(1, 300, 320), pytest.param(20, 500, 4096, marks=pytest.mark.long)])
 def test_more_written_partitions_than_descriptors(folder, topics, each, limit):
     names = [f"many{number}" for number in range(topics)]
     partitions = [(name, index) for name in names for index in range(each)]

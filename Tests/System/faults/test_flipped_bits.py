@@ -358,10 +358,10 @@ def test_a_topic_that_does_not_fit_on_the_disk_leaves_nothing(folder):
         node.data.mkdir()
         run(["mount", "-t", "tmpfs", "-o", "size=4m,mode=700", "tmpfs", node.data])
         node.start()
-        assert client.create("big", 1000)
+        assert client.create("big", 500)
         assert not list(node.data.glob("log/big-*"))
         assert not client.create("big", 2) and not client.produce(b"fits", "big")
-        assert client.errors("CreatePartitions", 0, name="big", count=1000, assignments=None)
+        assert client.errors("CreatePartitions", 0, name="big", count=500, assignments=None)
         node.kill()
         node.start()
         assert sorted(path.name for path in node.data.glob("log/big-*")) == ["big-0", "big-1"]

@@ -58,7 +58,7 @@ def test_deleting_a_topic_frees_a_full_disk(folder):
 
 def test_one_request_changes_a_limited_number_of_partitions(folder):
     port, grpc = free_port(), free_port()
-    settings = {"kafka.listen": f"127.0.0.1:{port}", "grpc.listen": f"127.0.0.1:{grpc}"}
+    settings = {"kafka.listen": f"127.0.0.1:{port}", "grpc.listen": f"127.0.0.1:{grpc}", "access.anonymous": "manage"}
     with Node(folder, settings).start() as node, closing(Client(port)) as client:
         assert client.create("wide", 501) == [INVALID_PARTITIONS]
         admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}"})

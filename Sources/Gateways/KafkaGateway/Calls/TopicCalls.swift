@@ -3,15 +3,33 @@ import Files
 import KafkaProtocol
 import Log
 
+/// Limits the partitions that one request creates or deletes. The first topic is always admitted.
+private struct PartitionAllowance {
+  private var used = 0
+
+  mutating func take(_ partitions: Int) throws(CallFailure) {
+    // The record of a topic costs about as much as a partition.
+    guard used == 0 || used + partitions + 1 <= TopicSettings.partitionsAtOnceMaximum else {
+      throw CallFailure(
+        .throttlingQuotaExceeded,
+        "one request changes at most \(TopicSettings.partitionsAtOnceMaximum) topics and partitions; "
+          + "repeat it for this topic")
+    }
+    used += partitions + 1
+  }
+}
+
 /// The calls that create, change and delete topics.
 extension KafkaBroker {
   func createTopics(_ request: CreateTopicsRequest, _ context: CallContext) async -> CreateTopicsResponse {
     var response = CreateTopicsResponse()
+    var allowance = PartitionAllowance()
     for requested in request.topics {
       var result = CreateTopicsResponse.Topic { $0.name = requested.name }
       do throws(CallFailure) {
         let settings = try settings(of: requested, context)
         if !request.validateOnly {
+          try allowance.take(settings.partitions)
           do throws(LogError) {
             result.topicID = try await log.createTopic(TopicName(requested.name), settings).id
           } catch {
@@ -62,12 +80,19 @@ extension KafkaBroker {
     }
     try TopicConfig.apply(
       requested.configs.map { ($0.name, $0.value) }, to: &settings, defaults: log.topicDefaults)
-    try Self.validate(settings, of: requested.name)
+    try validate(settings, of: requested.name, existing: 0)
     return settings
   }
 
-  private static func validate(_ settings: TopicSettings, of topic: String) throws(CallFailure) {
-    do throws(LogError) { try settings.validate(topic: topic) } catch {
+  /// - Parameter existing: the partitions that the topic has already.
+  private func validate(_ settings: TopicSettings, of topic: String, existing: Int) throws(CallFailure) {
+    do throws(LogError) {
+      try settings.validate(topic: topic)
+      // The operator has chosen the default.
+      if settings.partitions > newTopicSettings.partitions {
+        try settings.validateGrowth(topic: topic, from: existing)
+      }
+    } catch {
       if case .invalidSetting(_, "partitions", _) = error {
         throw CallFailure(.invalidPartitions, error.description)
       }
@@ -80,6 +105,7 @@ extension KafkaBroker {
       context.version >= 6
       ? request.topics : request.topicNames.map { name in DeleteTopicsRequest.Topic { $0.name = name } }
     var response = DeleteTopicsResponse()
+    var allowance = PartitionAllowance()
     for target in requested {
       let found = topic(
         target.name ?? "", id: target.name == nil ? target.topicID : .zero, context)
@@ -91,6 +117,7 @@ extension KafkaBroker {
         let topic = try found.get()
         result.name = topic.name.text
         result.topicID = topic.id
+        try allowance.take(topic.partitions.count)
         do throws(LogError) { try await log.deleteTopic(topic.name) } catch { throw CallFailure(error) }
       } catch {
         result.errorCode = error.error
@@ -105,6 +132,7 @@ extension KafkaBroker {
     _ request: CreatePartitionsRequest, _ context: CallContext
   ) async -> CreatePartitionsResponse {
     var response = CreatePartitionsResponse()
+    var allowance = PartitionAllowance()
     for requested in request.topics {
       var result = CreatePartitionsResponse.Topic { $0.name = requested.name }
       do throws(CallFailure) {
@@ -115,8 +143,9 @@ extension KafkaBroker {
         }
         var settings = topic.settings
         settings.partitions = count
-        try Self.validate(settings, of: requested.name)
+        try validate(settings, of: requested.name, existing: topic.partitions.count)
         if !request.validateOnly {
+          try allowance.take(count - topic.partitions.count)
           do throws(LogError) {
             try await log.alterTopic(topic.name) { $0.partitions = max($0.partitions, count) }
           } catch {

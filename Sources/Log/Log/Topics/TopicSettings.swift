@@ -112,6 +112,19 @@ public struct TopicSettings: Hashable, Sendable {
       "kafka_configs", "the names and values have more than \(Self.kafkaConfigBytesMaximum) bytes")
   }
 
+  /// Partitions that one request of a client may add. Each takes several syncs, and about a millisecond of CPU.
+  public static let partitionsAtOnceMaximum = 500
+
+  /// Throws if these settings add more partitions than one request may.
+  public func validateGrowth(topic: String, from existing: Int) throws(LogError) {
+    if partitions - existing <= Self.partitionsAtOnceMaximum { return }
+    throw .invalidSetting(
+      topic: topic, key: "partitions",
+      reason:
+        "one request adds at most \(Self.partitionsAtOnceMaximum) partitions; begin with "
+        + "\(existing + Self.partitionsAtOnceMaximum) and increase the number in further requests")
+  }
+
   private static let kafkaConfigBytesMaximum = 8192
   /// The longest time that can be configured: a hundred years.
   public static let durationMaximum = Duration.seconds(36_525 * 86_400)
