@@ -237,17 +237,17 @@ import Testing
           "/echo", ByteBuffer("four"), [("x-request-id", "my-own-name"), ("user-agent", "me")])
       }
       #expect(response.fields["x-request-id"] == "my-own-name")
-      await fixture.server.drain(within: .seconds(5))
+      await fixture.server.drain(within: .seconds(Patience.seconds))
       #expect(fixture.scrape.contains("varve_http_requests_total{server=\"test\",status=\"2xx\"} 1"))
       #expect(fixture.scrape.contains("varve_http_requests_total{server=\"test\",status=\"5xx\"} 1"))
       #expect(fixture.scrape.contains("varve_http_request_body_bytes_total{server=\"test\"} 4"))
       #expect(fixture.scrape.contains("varve_http_connections{server=\"test\"} 0"))
       #expect(fixture.scrape.contains("varve_http_requests_in_flight{server=\"test\"} 0"))
-      #expect(fixture.logs.flush(within: .seconds(5)))
-      let line = fixture.sink.lines.first {
+      let lines = try await fixture.logLines()
+      let line = lines.first {
         $0.contains("request_id=my-own-name") && $0.contains("msg=request ")
       }
-      #expect(line?.contains("version=HTTP/2 status=200") == true, "\(fixture.sink.lines)")
+      #expect(line?.contains("version=HTTP/2 status=200") == true, "\(lines)")
       #expect(line?.contains("agent=me") == true)
     }
   }

@@ -47,8 +47,8 @@ import Testing
         "GET /hello?a=b HTTP/1.1\r\nHost: a\r\nX-Request-Id: r-1\r\nUser-Agent: tester\r\nConnection: close\r\n\r\n"
       )
       try await waitUntil { fixture.server.statistics.open == 0 }
-      _ = fixture.logs.flush(within: .seconds(10))
-      let line = fixture.sink.lines.first { $0.contains("msg=request ") }
+      let lines = try await fixture.logLines()
+      let line = lines.first { $0.contains("msg=request ") }
       guard let level else {
         #expect(line == nil)
         return

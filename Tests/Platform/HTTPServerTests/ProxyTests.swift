@@ -54,9 +54,9 @@ import Testing
       try await ServerFixture.with(configure: { $0.proxies = proxies }) { fixture in
         let response = try await fixture.send(request(forwarded, closes: true))
         #expect(response.hasSuffix("\r\n\r\n127.0.0.1 http\n"))
-        _ = fixture.logs.flush(within: .seconds(10))
+        let lines = try await fixture.logLines()
         try await waitUntil { fixture.server.statistics.open == 0 }
-        #expect(!fixture.sink.lines.contains { $0.contains("client=") || $0.contains("scheme=") })
+        #expect(!lines.contains { $0.contains("client=") || $0.contains("scheme=") })
       }
     }
   }

@@ -102,8 +102,8 @@ import Testing
       // The body must be incomplete: without a last chunk, or too short.
       #expect(!response.contains("\r\n0\r\n\r\n"))
       #expect(!response.contains("abc"))
-      _ = fixture.logs.flush(within: .seconds(10))
-      #expect(fixture.sink.lines.contains { $0.contains("request failed") && $0.contains(cause) })
+      let lines = try await fixture.logLines()
+      #expect(lines.contains { $0.contains("request failed") && $0.contains(cause) })
     }
   }
 
@@ -115,8 +115,8 @@ import Testing
       let responses = try await fixture.send(request)
       #expect(responses.statuses == [500, 200], "the connection is kept")
       #expect(!responses.contains("space"))
-      _ = fixture.logs.flush(within: .seconds(10))
-      let line = fixture.sink.lines.first { $0.contains("request failed") }
+      let lines = try await fixture.logLines()
+      let line = lines.first { $0.contains("request failed") }
       #expect(line?.contains(path == "/fail" ? "No space left" : "didNotRespond") == true)
     }
   }

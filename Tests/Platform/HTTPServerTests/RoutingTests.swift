@@ -232,8 +232,8 @@ import Testing
       #expect(domain.statuses == [507])
       #expect(try problem(domain)["code"] == "full")
       #expect(try await fixture.send(Self.get("/own")).hasSuffix("<p>own"))
-      _ = fixture.logs.flush(within: .seconds(10))
-      #expect(fixture.sink.lines.contains { $0.contains("request failed") && $0.contains("code=internal") })
+      let lines = try await fixture.logLines()
+      #expect(lines.contains { $0.contains("request failed") && $0.contains("code=internal") })
     }
   }
 

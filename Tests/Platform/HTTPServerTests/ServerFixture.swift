@@ -66,6 +66,14 @@ struct ServerFixture: Sendable {
     }
   }
 
+  /// The lines of the log, including those that the server writes after a response.
+  func logLines() async throws -> [String] {
+    try await settle(group.loops)
+    let isFlushed = try await blocking { [logs] in logs.flush(within: Duration.seconds(Patience.seconds)) }
+    #expect(isFlushed)
+    return sink.lines
+  }
+
   /// The metrics in Prometheus's format.
   var scrape: String {
     var buffer = ByteBuffer()
