@@ -424,7 +424,7 @@ let suites: [Target] = [
     [
       "BucketTestKit", "Core", "Crypto", "Database", "DomainTestKit", "Files", "FilesTesting", "HTTP",
       "HTTPClient", "HTTPServer", "JSON", "Observability", "Projections", "Runtime", "S3", "Sync",
-      "SyncGateway", "SyncProtocol", "TestKit", "TokenTestKit", "WebSocket",
+      "SyncGateway", "SyncProtocol", "TLS", "TestKit", "TokenTestKit", "WebSocket",
     ]),
   tests("SyncProtocolTests", in: "Gateways", ["CBOR", "Core", "Crypto", "Protobuf", "SyncProtocol"]),
   tests(

@@ -46,6 +46,8 @@ final class PeerClient: @unchecked Sendable {
   var events = Events()
   private let dialMutex = AsyncMutex()
   private var socket: WebSocket?
+  /// Runs the latest connection.
+  private var task: Task<Void, Never>?
   /// Waits for the connection that is being opened.
   private var connectWaiter: Waiter<Result<WebSocket, PeerError>>?
   private var calls: [String: Call] = [:]
@@ -85,6 +87,8 @@ final class PeerClient: @unchecked Sendable {
     await dialMutex.lock()
     defer { dialMutex.unlock() }
     if let socket, socket.isOpen { return socket }
+    // The end of a connection that is still closing would otherwise be taken for that of the new one.
+    await task?.value
     let signature = try await configuration.sign(
       SignedRequest(method: "GET", url: address.url, host: address.authority))
     var request = ClientHandshake.Request(authority: address.authority, target: address.path)
@@ -93,7 +97,7 @@ final class PeerClient: @unchecked Sendable {
     let signed = request
     let connected: Result<WebSocket, PeerError> = await suspend { waiter in
       connectWaiter = waiter
-      loop.spawn { [self] in await run(signed) }
+      task = loop.spawn { [self] in await run(signed) }
     }
     return try connected.get()
   }

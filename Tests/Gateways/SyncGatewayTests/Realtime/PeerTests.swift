@@ -1,6 +1,9 @@
 import Core
+import HTTPServer
+import Runtime
 import Sync
 import SyncProtocol
+import TLS
 import TestKit
 import Testing
 
@@ -17,6 +20,24 @@ import Testing
       let error = await #expect(throws: RPCError.self) { try await peer.call(RefreshTokenCall()) }
       #expect(error == .unknownMethod("token.refresh"))
       #expect(fixture.metric(#"varve_sync_connections{from="server"}"#) == 1)
+    }
+  }
+
+  @Test func callWhileTheLastConnectionClosesGetsANewOne() async throws {
+    try await RealtimeFixture.withServer { fixture in
+      let address = try #require(PeerAddress("127.0.0.1:\(fixture.server.address.port ?? 0)"))
+      // This server does not check signatures.
+      let configuration = PeerClientConfiguration(tls: try TLSClientContext()) { _ in
+        HTTPSignature(input: "none", signature: "none")
+      }
+      let client = PeerClient(to: address, configuration, on: fixture.loop)
+      try await fixture.loop.run { () async throws in
+        for id in (0..<10).map(String.init) {
+          let event = try await client.send(.request(id: id, PullCall()), as: id).receive()
+          guard case .response? = event else { throw TestFailure("call \(id) has no response") }
+          client.closeIfIdle()
+        }
+      }
     }
   }
 
