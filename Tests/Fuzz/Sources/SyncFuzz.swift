@@ -103,7 +103,7 @@ let trialAccountsFuzz = FuzzTarget(name: "trial-accounts") { bytes in
 let ucanFuzz = FuzzTarget(name: "ucan") { bytes in
   let text = String(decoding: bytes, as: UTF8.self)
   if let found = try? UCANRevocations.identifiers(in: text) {
-    law((1...UCANRevocations.tokensMaximum).contains(found.count), "\(found.count) tokens were followed")
+    law((1...2 * UCANRevocations.tokensMaximum).contains(found.count), "\(found.count) ids were found")
   }
   var memory = UCANCache()
   guard let token = try? UCAN(parsing: text, cache: &memory), let audience = token.audience else { return }

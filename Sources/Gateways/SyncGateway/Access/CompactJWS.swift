@@ -48,6 +48,28 @@ struct CompactJWS: Sendable {
     }
   }
 
+  /// The order n of the group of P-256, most significant byte first.
+  private static let order: [UInt8] = [
+    0xff, 0xff, 0xff, 0xff, 0x00, 0x00, 0x00, 0x00, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
+    0xbc, 0xe6, 0xfa, 0xad, 0xa7, 0x17, 0x9e, 0x84, 0xf3, 0xb9, 0xca, 0xc2, 0xfc, 0x63, 0x25, 0x51,
+  ]
+
+  /// The only other valid text that can be made of a token without its key; nil for a malformed signature.
+  ///
+  /// With an ECDSA signature (r, s), (r, n - s) is valid too. Neither can be refused, since WebCrypto produces both. There are no
+  /// further spellings, because the rest of the text is signed and base64url is decoded strictly.
+  var twin: String? {
+    let raw: ByteBuffer
+    do throws(CryptoError) { raw = try Self.decode(signature) } catch { return nil }
+    guard raw.count == 64 else { return nil }
+    var (bytes, borrow) = ((0..<64).map { raw[$0] }, 0)
+    for index in (0..<32).reversed() {
+      let difference = Int(Self.order[index]) - Int(bytes[32 + index]) + borrow
+      (bytes[32 + index], borrow) = (UInt8(truncatingIfNeeded: difference), difference >> 8)
+    }
+    return String(validating: signed).map { $0 + "." + Base64.url.encode(ByteBuffer(bytes).readable) }
+  }
+
   private static func malformed(_ reason: String) -> CryptoError { .malformed(format: "JWT", reason: reason) }
 
   private static func decode(_ part: ByteBuffer) throws(CryptoError) -> ByteBuffer {

@@ -35,12 +35,13 @@ public struct UCAN: Sendable {
   /// The compressed key of the issuer.
   let issuerKey: FixedBytes<33>
   let claims: Claims
+  let compact: CompactJWS
 
   /// Decodes a token and verifies its signature.
   ///
   /// - Throws: `.invalid`.
   public init(parsing text: String, cache: inout UCANCache) throws(UCANError) {
-    let compact = try Self.compact(text)
+    compact = try Self.compact(text)
     claims = try Claims(compact)
     do throws(CryptoError) {
       issuerKey = try DIDKey.point(in: claims.issuer)
@@ -112,6 +113,11 @@ public struct UCAN: Sendable {
       }
     }
   }
+}
+
+extension CompactJWS {
+  /// The id of the token with its other signature. A token is revoked with its twin, which its holder can compute.
+  var twinIdentifier: UCANIdentifier? { twin.map { UCANIdentifier(of: $0) } }
 }
 
 /// A P-256 public key as a `did:key`, by which UCANs name issuers and audiences.

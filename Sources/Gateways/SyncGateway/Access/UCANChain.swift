@@ -85,7 +85,7 @@ public struct UCANRequest: Sendable {
     guard let isRevoked else { return }
     let found: Bool
     do {
-      found = try isRevoked(token.identifier)
+      found = try isRevoked(token.identifier) || token.compact.twinIdentifier.map(isRevoked) == true
     } catch {
       throw .revocationCheckFailed
     }
@@ -123,8 +123,8 @@ public enum UCANRevocations {
   /// The maximum number of tokens in the tree of proofs.
   public static let tokensMaximum = 32
 
-  /// Returns the ids of all tokens that `token` depends on, itself first, each once. Signatures are not
-  /// verified here, but by `UCANRequest.check`.
+  /// Returns the ids of all tokens that `token` depends on, itself first, each once and followed by the id
+  /// of its twin. Signatures are not verified here, but by `UCANRequest.check`.
   public static func identifiers(in token: String) throws(UCANError) -> [UCANIdentifier] {
     var found: [UCANIdentifier] = []
     try walk(token) { identifier throws(UCANError) in found.append(identifier) }
@@ -158,7 +158,9 @@ public enum UCANRevocations {
       guard seen.insert(identifier).inserted else { continue }
       guard seen.count <= tokensMaximum else { throw .invalid }
       try body(identifier)
-      let claims = try UCAN.Claims(UCAN.compact(text))
+      let compact = try UCAN.compact(text)
+      if let twin = compact.twinIdentifier { try body(twin) }
+      let claims = try UCAN.Claims(compact)
       for proof in claims.proofs.reversed() where !proof.isEmpty { waiting.append((proof, depth + 1)) }
     }
   }

@@ -126,7 +126,31 @@ import TokenTestKit
     #expect(throws: UCANError.revocationCheckFailed) {
       try UCANRevocations.check(token) { _ in throw Unavailable() }
     }
-    #expect(try UCANRevocations.identifiers(in: token) == [token, proof].map(UCANIdentifier.init))
+    #expect(try UCANRevocations.identifiers(in: token) == identifiers(of: [token, proof]))
+  }
+
+  private func twin(of token: String) throws -> String { try #require(UCAN.compact(token).twin) }
+
+  private func identifiers(of tokens: [String]) throws -> [UCANIdentifier] {
+    try tokens.flatMap { [$0, try twin(of: $0)] }.map { UCANIdentifier(of: $0) }
+  }
+
+  @Test func revocationAppliesToEverySpelling() throws {
+    let token = try root.gives("/space/admin", to: bearer)
+    let (id, other) = (UCANIdentifier(of: token), try twin(of: token))
+    #expect(try other != token && twin(of: other) == token)
+    for text in [other, try bearer.gives("/space/read", to: bearer, proofs: [other])] {
+      #expect(try refusal(text) == nil)
+      #expect(try refusal(text) { $0 == id } == .revoked)
+      #expect(try UCANRevocations.identifiers(in: text).contains(id))
+    }
+    // The last character has four unused bits.
+    let looseBits = String(
+      decoding: token.utf8.dropLast() + [try #require(token.utf8.last) + 1], as: UTF8.self)
+    for text in [token + "==", token + " ", token + "\n", " " + token, token + ".", looseBits] {
+      #expect(try refusal(text) == .invalid)
+      #expect(try refusal(bearer.gives("/space/read", to: bearer, proofs: [text])) == .invalid)
+    }
   }
 
   private struct Unavailable: Error {}
@@ -153,7 +177,7 @@ import TokenTestKit
     let proofs = try [root.gives("/space/admin", to: delegate), root.gives("/space/write", to: delegate)]
     let token = try delegate.gives("/space/read", to: bearer, proofs: proofs)
     #expect(try refusal(token) == .invalid)
-    #expect(try UCANRevocations.identifiers(in: token) == ([token] + proofs).map(UCANIdentifier.init))
+    #expect(try UCANRevocations.identifiers(in: token) == identifiers(of: [token] + proofs))
   }
 
   @Test func readPermissionDoesNotAllowWriting() throws {
@@ -201,7 +225,7 @@ import TokenTestKit
     let token = try delegate.gives("/space/read", to: bearer, proofs: proofs)
     #expect(throws: UCANError.invalid) { try UCANRevocations.identifiers(in: token) }
     let fewer = try delegate.gives("/space/read", to: bearer, proofs: Array(proofs.dropLast()))
-    #expect(try UCANRevocations.identifiers(in: fewer).count == 32)
+    #expect(try UCANRevocations.identifiers(in: fewer).count == 2 * 32)
   }
 
   @Test func identityWithoutKeyCannotUseToken() throws {
