@@ -104,7 +104,11 @@ import Testing
     #expect(try await store.content(of: blob) == nil, "nothing is to be seen before the end")
     #expect(try await second.finish())
     #expect(try await !first.finish(), "the other was faster")
+    var repair = try await store.replace(blob)
+    try await repair.write(ByteBuffer("three"))
     #expect(try await read(blob, from: store) == ByteBuffer("two"))
+    #expect(try await repair.finish())
+    #expect(try await read(blob, from: store) == ByteBuffer("three"))
 
     for count in [10, 2 * ObjectUpload.partBytes + 1] {
       var abandoned = try #require(try await store.begin(other, bytes: count))

@@ -12,7 +12,11 @@ public struct BucketBlobStore: BlobStore {
     let isThere = try await Self.wrapErrors { () async throws(ObjectStorageError) in
       try await bucket.summary(of: blob.path) != nil
     }
-    return isThere ? nil : Writer(bucket: bucket, key: blob.path)
+    return isThere ? nil : Writer(bucket: bucket, key: blob.path, isNew: true)
+  }
+
+  public func replace(_ blob: BlobName) -> any BlobWriter {
+    Writer(bucket: bucket, key: blob.path, isNew: false)
   }
 
   public func content(of blob: BlobName) async throws(BlobError) -> BlobContent? {
@@ -59,6 +63,8 @@ extension BucketBlobStore {
   private struct Writer: BlobWriter {
     let bucket: Bucket
     let key: String
+    /// False if an existing content is replaced.
+    let isNew: Bool
     /// Unsent bytes: less than two parts.
     var buffer = ByteBuffer()
     var upload: ObjectUpload?
@@ -90,9 +96,9 @@ extension BucketBlobStore {
       if upload != nil, !buffer.isEmpty { try await sendPart(of: buffer.count) }
       do throws(ObjectStorageError) {
         if let upload {
-          try await upload.complete(isNew: true)
+          try await upload.complete(isNew: isNew)
         } else {
-          try await bucket.put(buffer, as: key, isNew: true)
+          try await bucket.put(buffer, as: key, isNew: isNew)
         }
         return true
       } catch {

@@ -29,14 +29,26 @@ public struct DiskBlobStore: BlobStore {
 
   public func begin(_ blob: BlobName, bytes: Int) async throws(BlobError) -> (any BlobWriter)? {
     let target = directory / blob.path
-    return try await Self.wrapErrors { () async throws(FileError) in
-      let created = try await files.perform(.open, target) {
-        [directory] files throws(FileError) -> (File, FilePath)? in
-        if try files.exists(target) { return nil }
-        return try files.createTemporaryFile(in: directory / Self.incoming, for: target.name)
+    let isThere = try await Self.wrapErrors { () async throws(FileError) in
+      try await files.perform(.open, target) { files throws(FileError) in try files.exists(target) }
+    }
+    if isThere { return nil }
+    return try await writer(of: target, isNew: true)
+  }
+
+  public func replace(_ blob: BlobName) async throws(BlobError) -> any BlobWriter {
+    try await writer(of: directory / blob.path, isNew: false)
+  }
+
+  private func writer(of target: FilePath, isNew: Bool) async throws(BlobError) -> Writer {
+    try await Self.wrapErrors { () async throws(FileError) in
+      let (file, temporary) = try await files.perform(.open, target) {
+        [directory] files throws(FileError) -> (File, FilePath) in
+        try files.createTemporaryFile(in: directory / Self.incoming, for: target.name)
       }
-      guard let (file, temporary) = created else { return nil }
-      return Writer(file: AsyncFile(file, pool: files.pool, whenFull: .wait), temporary, target, files)
+      return Writer(
+        file: AsyncFile(file, pool: files.pool, whenFull: .wait), temporary: temporary, target: target,
+        files: files, isNew: isNew)
     }
   }
 
@@ -113,15 +125,10 @@ extension DiskBlobStore {
     let temporary: FilePath
     let target: FilePath
     let files: AsyncFileSystem
+    /// False if an existing content is replaced.
+    let isNew: Bool
     var buffer = ByteBuffer()
     var written = 0
-
-    init(file: AsyncFile, _ temporary: FilePath, _ target: FilePath, _ files: AsyncFileSystem) {
-      self.file = file
-      self.temporary = temporary
-      self.target = target
-      self.files = files
-    }
 
     mutating func write(_ piece: ByteBuffer) async throws(BlobError) {
       buffer.append(piece)
@@ -139,12 +146,16 @@ extension DiskBlobStore {
 
     mutating func finish() async throws(BlobError) -> Bool {
       try await flush()
-      let (file, temporary, target) = (file.file, temporary, target)
+      let (file, temporary, target, isNew) = (file.file, temporary, target, isNew)
       return try await DiskBlobStore.wrapErrors { () async throws(FileError) in
         try await files.perform(.link, target) { files throws(FileError) in
           try file.sync()
           try file.close()
           try files.createDirectories(target.parent)
+          guard isNew else {
+            try files.renameDurably(temporary, to: target)
+            return true
+          }
           let isFirst: Bool
           do throws(FileError) {
             // Unlike a rename, a link fails when the name exists.

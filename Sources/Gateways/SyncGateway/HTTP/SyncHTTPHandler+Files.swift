@@ -3,6 +3,7 @@ import Database
 import Files
 import HTTP
 import HTTPServer
+import Observability
 import Projections
 import Runtime
 import Sync
@@ -44,6 +45,9 @@ extension SyncHTTPHandler {
     guard let file = try await find(blob.file, in: space), let key = file.key else {
       throw .refused(404, "file not found")
     }
+    guard let content = try await intactContent(of: blob, bytes: file.size, in: files) else {
+      throw .refused(500, "the content of the file is missing or damaged: upload it again")
+    }
     let tag = EntityTag(file.id.text())
     let fields: HTTPFields = ["X-Wrapped-DEK": Base64.standard.encode(key.readable)]
     if exchange.request.method == .head {
@@ -53,10 +57,7 @@ extension SyncHTTPHandler {
       try await exchange.start(head, length: .exactly(file.size))
       return try await exchange.finish()
     }
-    let content = try await Self.wrapErrors { () async throws(BlobError) in try await files.content(of: blob)
-    }
     switch content {
-    case nil: throw .refused(404, "file not found")
     case .file(let open, let bytes):
       guard let descriptor = open.kernelDescriptor else { preconditionFailure("contents are in real files") }
       var response = FileResponse(
@@ -69,6 +70,22 @@ extension SyncHTTPHandler {
     case .remote(let bytes, let read):
       try await send(bytes, read, tag, fields, &exchange)
     }
+  }
+
+  /// Opens the content of a recorded file. Logs it and returns nil if it is missing or has another size.
+  private func intactContent(
+    of blob: BlobName, bytes: Int, in files: any BlobStore
+  ) async throws(HTTPError) -> BlobContent? {
+    let content = try await Self.wrapErrors { () async throws(BlobError) in try await files.content(of: blob)
+    }
+    if content?.bytes == bytes { return content }
+    service.logger.error(
+      "the content of a file is missing or damaged: restore it from a backup, or upload it again",
+      [
+        "path": .string(blob.path), "expected": .string("\(bytes) bytes"),
+        "found": .string(content.map { "\($0.bytes) bytes" } ?? "nothing"),
+      ])
+    return nil
   }
 
   private static let contentType = "application/octet-stream"
@@ -137,6 +154,15 @@ extension SyncHTTPHandler {
     }
     if let existing = try await find(blob.file, in: space), !existing.isDeleted {
       guard existing.size == upload.size else { throw .refused(409, "the file exists with another size") }
+      if try await intactContent(of: blob, bytes: existing.size, in: files) == nil {
+        // A content that was encrypted again could not be read with the recorded key.
+        guard existing.key == upload.key.bytes else {
+          throw .refused(409, "the file exists with another key")
+        }
+        let writer = try await Self.wrapErrors { () async throws(BlobError) in try await files.replace(blob) }
+        try await copy(upload, from: &exchange, to: writer)
+        service.logger.info("the content of a file was repaired", ["path": .string(blob.path)])
+      }
       return try await exchange.respond(HTTPResponse(204))
     }
     let hasRecord = try await read { view throws(DatabaseError) in
@@ -175,7 +201,19 @@ extension SyncHTTPHandler {
     let newWriter = try await Self.wrapErrors { () async throws(BlobError) in
       try await files.begin(blob, bytes: upload.size)
     }
-    guard var writer = newWriter else { return }
+    if let newWriter, try await copy(upload, from: &exchange, to: newWriter) { return }
+    // The content is that of an interrupted or concurrent upload.
+    let content = try await Self.wrapErrors { () async throws(BlobError) in try await files.content(of: blob)
+    }
+    guard content?.bytes == upload.size else { throw .refused(409, "the file exists with another size") }
+  }
+
+  /// Writes the body of a request. Returns false when another upload has finished first.
+  @discardableResult
+  private func copy(
+    _ upload: FileUpload, from exchange: inout Exchange, to writer: any BlobWriter
+  ) async throws(HTTPError) -> Bool {
+    var writer = writer
     do throws(HTTPError) {
       var count = 0
       while let piece = try await exchange.nextChunk() {
@@ -186,7 +224,7 @@ extension SyncHTTPHandler {
       guard count == upload.size else {
         throw HTTPError.refused(400, "Content-Length does not match request body length")
       }
-      _ = try await Self.wrapErrors { () async throws(BlobError) in try await writer.finish() }
+      return try await Self.wrapErrors { () async throws(BlobError) in try await writer.finish() }
     } catch {
       await writer.abandon()
       throw error
