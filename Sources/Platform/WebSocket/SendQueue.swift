@@ -150,6 +150,8 @@ struct SendQueueState {
   private var offered = QueueSize()
   private var taken = (waiting: QueueSize(), offered: QueueSize())
   private(set) var dropped: UInt64 = 0
+  /// The part of a shared budget that the unsent messages use.
+  var memory: MemoryBudget.Reservation?
 
   /// Close frames of both endpoints.
   private(set) var sentClose: CloseFrame?
@@ -184,9 +186,12 @@ struct SendQueueState {
   /// True when senders must wait.
   var isFull: Bool { waiting.isFull(limits) }
 
-  private func hasCapacity(forOffer isOffer: Bool) -> Bool {
-    if isOffer, let offerLimits { return !offered.isFull(offerLimits) }
-    return !isFull
+  private func admits(_ payload: Int, isOffer: Bool) -> Bool {
+    guard isOffer else { return !isFull }
+    if offerLimits.map({ offered.isFull($0) }) ?? isFull { return false }
+    // Most queues are short, and do not need the lock of the budget.
+    if bytes + payload <= MemoryBudget.smallMessageBytes { return true }
+    return memory?.tryResize(to: bytes + payload) ?? true
   }
 
   var hasWork: Bool { !pending.pieces.isEmpty || !pending.staged.isEmpty || latestPong != nil }
@@ -198,8 +203,8 @@ struct SendQueueState {
   /// Queues a message if there is capacity.
   mutating func add(_ message: WebSocketMessage, isOffer: Bool = false) -> EnqueueResult {
     guard isOpen else { return .closed }
-    guard hasCapacity(forOffer: isOffer) else { return .full }
     let payload = message.payload
+    guard admits(payload.count, isOffer: isOffer) else { return .full }
     if let compression, payload.count >= compression.options.messageBytesMinimum {
       push(Piece(bytes: payload, processing: .compress(message.kind.opcode)))
     } else if role == .server && payload.count >= ConnectionWriter.spliceBytesMinimum {
@@ -217,7 +222,7 @@ struct SendQueueState {
     // Clients mask each frame with a new key.
     if role == .client { return add(prepared.message, isOffer: true) }
     guard isOpen else { return .closed }
-    guard hasCapacity(forOffer: true) else { return .full }
+    guard admits(prepared.message.payload.count, isOffer: true) else { return .full }
     if let compression, let compressed = prepared.compressedFrame,
       prepared.windowBits <= compression.server.windowBits
     {
@@ -235,6 +240,7 @@ struct SendQueueState {
 
   private mutating func count(_ payload: Int, isOffer: Bool) {
     if isOffer && offerLimits != nil { offered.add(payload) } else { waiting.add(payload) }
+    memory?.resize(to: bytes)
   }
 
   private mutating func push(_ piece: Piece) {
@@ -301,6 +307,7 @@ struct SendQueueState {
     isAborted = true
     pending = Batch()
     latestPong = nil
+    memory = nil
   }
 
   // MARK: Writer
@@ -322,6 +329,7 @@ struct SendQueueState {
     waiting.subtract(taken.waiting)
     offered.subtract(taken.offered)
     taken = (QueueSize(), QueueSize())
+    memory?.resize(to: bytes)
   }
 }
 

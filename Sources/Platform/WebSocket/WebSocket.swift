@@ -75,6 +75,12 @@ public final class WebSocket: Sendable {
     return sendQueue.change { $0.ping(payload) }
   }
 
+  /// Counts the queued messages in a budget. For an offered message that exceeds it, the queue is full. Callers of `send` have
+  /// to check the budget themselves.
+  public func countQueue(in budget: MemoryBudget, user: String?) {
+    sendQueue.change { $0.memory = MemoryBudget.Reservation(budget, user: user) }
+  }
+
   /// Queued messages and their size in bytes.
   public var queued: (messages: Int, bytes: Int) { sendQueue.read { ($0.messages, $0.bytes) } }
 
@@ -183,8 +189,6 @@ public struct PreparedMessage: Sendable {
 
 public struct WebSocketConfiguration: Sendable {
   public var limits = WebSocketLimits()
-  /// Memory for large messages, shared with other connections.
-  public var memory: MessageMemory?
   /// Limits on queued messages.
   public var sendQueue = SendQueueLimits()
   /// Separate limits for messages sent with `offer`, so that senders that wait for capacity do not block
@@ -225,19 +229,6 @@ public struct WebSocketTimeouts: Hashable, Sendable {
   public var connect = Duration.seconds(10)
 
   public init() {}
-}
-
-/// The memory that large received messages may use together. When it is used up, further ones are read later.
-public final class MessageMemory: Sendable {
-  let bytesMaximum: Int
-  /// Messages up to this size are not counted.
-  let smallBytesMaximum: Int
-  let free: AsyncSemaphore
-
-  public init(bytesMaximum: Int, smallBytesMaximum: Int) {
-    (self.bytesMaximum, self.smallBytesMaximum) = (bytesMaximum, smallBytesMaximum)
-    free = AsyncSemaphore(permits: bytesMaximum)
-  }
 }
 
 /// Limits on received messages.

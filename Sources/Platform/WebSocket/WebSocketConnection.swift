@@ -26,6 +26,8 @@ public struct WebSocketConnection: ~Copyable {
   /// Returns the close frame to send after an error; nil aborts the connection. The default is the error's
   /// `closeFrame`.
   public var makeCloseFrame: @Sendable (WebSocketError) -> CloseFrame? = { $0.closeFrame }
+  /// Counts the last message, or the one being received, in a budget. Reading pauses while the message does not fit.
+  public var memory: MemoryBudget.Reservation?
 
   private var transport: TransportReader
   private var decoder: MessageDecoder
@@ -33,8 +35,6 @@ public struct WebSocketConnection: ~Copyable {
   private var awaitsPong = false
   /// The keepalive deadline of an interrupted wait.
   private var keepaliveDeadline: MonotonicInstant?
-  /// Bytes of the shared memory that the last message, or the one being received, uses.
-  private var reservedBytes = 0
   /// The shutdown of the server was reported.
   private var hasDrained = false
   /// Set when no more messages will be received.
@@ -137,20 +137,32 @@ public struct WebSocketConnection: ~Copyable {
 
   // MARK: Memory
 
-  private mutating func releaseMemory() {
-    if reservedBytes == 0 || decoder.neededBytes > 0 { return }
-    socket.configuration.memory?.free.release(reservedBytes)
-    reservedBytes = 0
+  /// The interval at which a message that does not fit into the budget tries again.
+  private static let memoryRetry = Duration.milliseconds(50)
+
+  private func releaseMemory() {
+    if decoder.neededBytes == 0 { memory?.resize(to: 0) }
   }
 
-  /// Waits until the shared memory has capacity for the message being received.
-  @inline(never) private mutating func reserveMemory(_ memory: MessageMemory) async throws(NetworkError) {
-    let needed = min(decoder.neededBytes, memory.bytesMaximum)
-    if needed <= max(reservedBytes, memory.smallBytesMaximum) { return }
-    do throws(CancellationError) { try await memory.free.acquire(needed - reservedBytes) } catch {
-      throw .cancelled
+  /// Returns false if the message being received does not fit into the budget.
+  private func reserveMemory() -> Bool {
+    guard let memory, decoder.neededBytes > max(memory.bytes, MemoryBudget.smallMessageBytes) else {
+      return true
     }
-    reservedBytes = needed
+    // A user's share is at most half of the budget, and a longer message would wait for ever.
+    return memory.tryResize(to: min(decoder.neededBytes, memory.budget.bytesMaximum / 2))
+  }
+
+  @inline(never) private mutating func waitForMemory(
+    until limit: MonotonicInstant?
+  ) async throws(WebSocketError) -> WaitResult {
+    if socket.sendQueue.read({ $0.isAborted }) { throw .unresponsive }
+    let loop = transport.loop
+    if let limit, limit <= loop.now { return .deadline }
+    do throws(CancellationError) { try await loop.sleep(for: Self.memoryRetry) } catch {
+      throw .network(.cancelled)
+    }
+    return .again
   }
 
   private enum WaitResult {
@@ -161,11 +173,11 @@ public struct WebSocketConnection: ~Copyable {
 
   /// Waits for input until the keepalive deadline or `limit`.
   private mutating func receive(until limit: MonotonicInstant?) async throws(WebSocketError) -> WaitResult {
+    guard reserveMemory() else { return try await waitForMemory(until: limit) }
     let timeouts = socket.configuration.timeouts
     let timeout = awaitsPong ? timeouts.pong : timeouts.pingAfter
     let keepaliveDeadline = keepaliveDeadline ?? timeout.map { transport.loop.deadline(in: $0) }
     do throws(NetworkError) {
-      if let memory = socket.configuration.memory { try await reserveMemory(memory) }
       let deadline = limit.map { min($0, keepaliveDeadline ?? .never) } ?? keepaliveDeadline
       if try await transport.receive(until: deadline, yieldsToDraining: !hasDrained) == 0 {
         // The peer sent no close frame. If the queue is aborted, the peer did not respond to ours in time.
@@ -214,8 +226,7 @@ public struct WebSocketConnection: ~Copyable {
       // Drop unread messages; the close timeout limits the wait.
       do throws(WebSocketError) { while try await next() != nil {} } catch { end = .failed(error) }
     }
-    socket.configuration.memory?.free.release(reservedBytes)
-    reservedBytes = 0
+    memory = nil
     await linger()
     return status
   }

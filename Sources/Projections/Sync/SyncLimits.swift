@@ -29,8 +29,10 @@ public enum SyncLimits {
   public static let pushedRecordsMaximum = 100_000
   /// Bytes of all contents per push.
   public static let pushedBytesMaximum = 500 << 20
-  /// Bytes of a record's content.
-  public static let blobBytesMaximum = 5 << 20
+  /// Bytes of a record's content or of a membership entry. With the other fields of a chunk, it fits into a frame.
+  public static let blobBytesMaximum = frameBytesMaximum - (4 << 10)
+  /// Bytes of the payloads on a page of membership entries or invitations.
+  public static let listedBytesMaximum = 3 << 20
   /// Bytes of a wrapped key.
   public static let wrappedKeyBytes = 44
   /// Bytes of an invitation, in UTF-8.

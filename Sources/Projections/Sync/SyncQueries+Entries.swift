@@ -38,11 +38,13 @@ extension SyncQueries {
   /// - Parameters:
   ///   - position: `.after` the last known cursor, or the end of the previous page.
   ///   - includesDeleted: false for new clients, which need no deletions.
+  ///   - memberBytesMaximum: longer membership entries are left out.
   public func entries(
-    of space: SpaceID, from position: EntryPosition, includesDeleted: Bool, limit: PageLimit = PageLimit()
+    of space: SpaceID, from position: EntryPosition, includesDeleted: Bool, limit: PageLimit = PageLimit(),
+    memberBytesMaximum: Int = Int(Int32.max)
   ) async throws(DatabaseError) -> EntryPage {
     let records = try await recordHeads(of: space, position, includesDeleted, limit.count)
-    let members = try await memberHeads(of: space, position, limit.count)
+    let members = try await memberHeads(of: space, position, limit.count, memberBytesMaximum)
     let files = try await self.files(of: space, position, includesDeleted, limit.count)
     let fileHeads = files.map { Head(position: EntryPosition($0.cursor, .file, $0.id), bytes: 0) }
     let heads = (records + members + fileHeads).sorted { $0.position < $1.position }
@@ -55,14 +57,15 @@ extension SyncQueries {
     let chosen = heads[..<count]
     let isLast = count == heads.count && heads.count < limit.count
     return EntryPage(
-      entries: try await readEntries(chosen, of: space, from: position, includesDeleted, files),
+      entries: try await readEntries(
+        chosen, of: space, from: position, includesDeleted, files, memberBytesMaximum),
       next: isLast ? nil : chosen.last?.position)
   }
 
   /// Reads the contents of consecutive entries.
   private func readEntries(
     _ heads: ArraySlice<Head>, of space: SpaceID, from position: EntryPosition, _ includesDeleted: Bool,
-    _ files: [StoredFile]
+    _ files: [StoredFile], _ memberBytesMaximum: Int
   ) async throws(DatabaseError) -> [SpaceEntry] {
     var records = heads.compactMap(\.record).makeIterator()
     let isComplete = heads.allSatisfy { $0.position.kind != .record || $0.record != nil }
@@ -72,7 +75,8 @@ extension SyncQueries {
     }
     var members: IndexingIterator<[StoredMember]> = [].makeIterator()
     if let last = heads.last(where: { $0.position.kind == .member }) {
-      members = try await self.members(of: space, from: position, through: last.position).makeIterator()
+      members = try await self.members(of: space, from: position, through: last.position, memberBytesMaximum)
+        .makeIterator()
     }
     var remainingFiles = files.makeIterator()
     var entries: [SpaceEntry] = []
@@ -119,12 +123,13 @@ extension SyncQueries {
   }
 
   private func memberHeads(
-    of space: SpaceID, _ position: EntryPosition, _ limit: Int
+    of space: SpaceID, _ position: EntryPosition, _ limit: Int, _ bytesMaximum: Int
   ) async throws(DatabaseError) -> [Head] {
     try await tables.rows(
       """
-      SELECT cursor, length(payload) FROM members WHERE space_id = ?1 AND cursor > ?2 ORDER BY cursor LIMIT ?3
-      """, space.uuid, position.memberBound, limit
+      SELECT cursor, length(payload) FROM members
+      WHERE space_id = ?1 AND cursor > ?2 AND length(payload) <= ?4 ORDER BY cursor LIMIT ?3
+      """, space.uuid, position.memberBound, limit, bytesMaximum
     ) { row throws(DatabaseError) in
       Head(position: EntryPosition(SpaceCursor(try row.take()), .member), bytes: try row.take())
     }
@@ -150,13 +155,13 @@ extension SyncQueries {
   }
 
   private func members(
-    of space: SpaceID, from position: EntryPosition, through last: EntryPosition
+    of space: SpaceID, from position: EntryPosition, through last: EntryPosition, _ bytesMaximum: Int
   ) async throws(DatabaseError) -> [StoredMember] {
     try await tables.rows(
       """
       SELECT sequence, cursor, previous_hash, entry_hash, payload FROM members
-      WHERE space_id = ?1 AND cursor > ?2 AND cursor <= ?3 ORDER BY cursor
-      """, space.uuid, position.memberBound, last.cursor.value
+      WHERE space_id = ?1 AND cursor > ?2 AND cursor <= ?3 AND length(payload) <= ?4 ORDER BY cursor
+      """, space.uuid, position.memberBound, last.cursor.value, bytesMaximum
     ) { row throws(DatabaseError) in try StoredMember(&row) }
   }
 

@@ -167,6 +167,13 @@ extension SyncQueries {
     ) { row throws(DatabaseError) in try StoredMember(&row) }
   }
 
+  /// Returns the size of an entry of the membership log, without reading it.
+  public func payloadBytes(ofMember sequence: Int, in space: SpaceID) async throws(DatabaseError) -> Int? {
+    try await tables.first(
+      "SELECT length(payload) FROM members WHERE space_id = ?1 AND sequence = ?2", space.uuid, sequence
+    ) { row throws(DatabaseError) in try row.take(Int.self) }
+  }
+
   /// Returns the hash of an entry of the membership log.
   func entryHash(of sequence: Int, in space: SpaceID) async throws(DatabaseError) -> ByteBuffer? {
     try await tables.first(

@@ -43,7 +43,7 @@ import Testing
     #expect(refusal([change(record, bytes: limit + 1)]) == .payloadTooLarge)
     #expect(refusal([change("x"), change(record, bytes: limit + 1)]) == .badRequest)
     let blob = ByteBuffer(repeating: 0, count: limit)
-    let changes = (0...100).map { index in
+    let changes = (0...SyncLimits.pushedBytesMaximum / limit).map { index in
       PushCall.Change { ($0.id, $0.blob) = (UUID(high: 7, low: UInt64(index)).text(), blob) }
     }
     #expect(refusal(Array(changes.dropLast())) == nil)

@@ -46,34 +46,38 @@ import Testing
     }
   }
 
-  @Test func largeMessagesWaitForSharedMemory() async throws {
-    let memory = MessageMemory(bytesMaximum: 300_000, smallBytesMaximum: 1000)
-    let (received, handled) = (ValueCollector<Int>(), AsyncSemaphore(permits: 0))
-    try await withServer(loops: 2, { $0.configuration.memory = memory }) {
-      connection throws(WebSocketError) in
-      while let message = try await connection.next() {
-        received.put(message.payload.count)
-        do throws(CancellationError) { try await handled.acquire() } catch { return }
-      }
-    } _: { loop, address, _, _ in
-      var first = try await RawPeer(to: address, on: loop)
-      try await first.send(.binary, Array(repeating: 1, count: 200_000))
+  @Test func largeMessagesWaitForTheShareOfTheirUser() async throws {
+    let budget = MemoryBudget(bytesMaximum: 8_000_000)
+    let held = MemoryBudget.Reservation(budget, user: "eve")
+    held.resize(to: 3_900_000)
+    let received = ValueCollector<Int>()
+    try await withServer(handler: { connection throws(WebSocketError) in
+      let user = try await connection.next()?.text
+      connection.memory = MemoryBudget.Reservation(budget, user: user)
+      while let message = try await connection.next() { received.put(message.payload.count) }
+    }) { loop, address, _, _ in
+      var eve = try await RawPeer(to: address, on: loop)
+      try await eve.send(.text, Array("eve".utf8))
+      // Small messages need no shared memory.
+      try await eve.send(.binary, [3])
       _ = try await received.wait(for: 1)
-      let second = Task {
+      let waiting = Task {
         try await loop.run { () async throws in
           var peer = try await RawPeer(to: address, on: loop)
-          try await peer.send(.binary, Array(repeating: 2, count: 250_000))
-          // Small messages need no shared memory.
-          try await peer.send(.binary, [3])
-          _ = try await received.wait(for: 3)
+          try await peer.send(.text, Array("eve".utf8))
+          try await peer.send(.binary, [3, 3])
+          try await peer.send(.binary, Array(repeating: 2, count: 900_000))
+          _ = try await received.wait(for: 4)
         }
       }
-      try await waitUntil { memory.free.waiting > 0 }
-      #expect(received.all == [200_000])
-      // The first message is handled, which frees its memory.
-      for _ in 0..<3 { handled.release() }
-      #expect(try await received.wait(for: 3) == [200_000, 250_000, 1])
-      try await second.value
+      _ = try await received.wait(for: 2)
+      var alice = try await RawPeer(to: address, on: loop)
+      try await alice.send(.text, Array("alice".utf8))
+      try await alice.send(.binary, Array(repeating: 1, count: 1_000_000))
+      #expect(try await received.wait(for: 3) == [1, 2, 1_000_000])
+      held.resize(to: 0)
+      #expect(try await received.wait(for: 4).last == 900_000)
+      try await waiting.value
     }
   }
 

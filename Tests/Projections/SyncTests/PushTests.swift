@@ -92,10 +92,10 @@ import Testing
           == .contentTooLarge(.test(1), bytes: maximum + 1, maximum: maximum))
       try await sync.push(record(1, maximum))
       // Together the records exceed the size of a frame.
-      let many = (2...18).map { record($0, 4 << 20) }
+      let many = (2...18).map { record($0, maximum) }
       #expect(
         try await sync.refusal(of: .push(many))
-          == .pushTooLarge(bytes: 17 * ((4 << 20) + 84), maximum: SyncDomain.pushBytesMaximum))
+          == .pushTooLarge(bytes: 17 * (maximum + 84), maximum: SyncDomain.pushBytesMaximum))
       let entries = try await sync.pull()
       guard case .record(let stored)? = entries.first, entries.count == 1 else {
         Issue.record("there is another than the record: \(entries.map(\.word))")

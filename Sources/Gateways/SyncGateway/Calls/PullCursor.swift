@@ -121,7 +121,10 @@ struct PullCursor: Sendable {
       if frames.count > 0, await !pages.send(.records(frames)) { return nil }
       return next
     }
-    let page = try await view.entries(of: space, from: position, includesDeleted: includesDeleted)
+    // Older and imported logs can have membership entries that no frame holds. They must not block the rest of the space.
+    let page = try await view.entries(
+      of: space, from: position, includesDeleted: includesDeleted,
+      memberBytesMaximum: SyncLimits.frameBytesMaximum)
     let entries = page.entries.filter { $0.cursor <= end }
     if !entries.isEmpty, await !pages.send(.entries(entries)) { return nil }
     return entries.count == page.entries.count ? page.next : nil

@@ -34,7 +34,13 @@ extension SyncService {
     }
     hub.mailboxes.withLock { $0.listedInvitations(connection, of: mailbox) }
     var result = ListInvitationsCall.Result()
-    result.invitations = found.map { Invitation($0) }
+    // A page ends with the frame. Otherwise anyone could make a mailbox unreadable with long invitations.
+    var bytes = 0
+    for invitation in found {
+      bytes += invitation.payload.utf8.count
+      if bytes > SyncLimits.listedBytesMaximum { break }
+      result.invitations.append(Invitation(invitation))
+    }
     return result
   }
 

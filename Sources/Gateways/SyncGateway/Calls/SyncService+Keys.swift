@@ -52,6 +52,7 @@ extension SyncService {
       let from = position
       let keys = try await view { view throws(DatabaseError) in try await page(view, space, from) }
       guard let last = keys.last else { break }
+      chunks.heldBytes = (keys.count + repeated.count) * Self.listedKeyBytes
       for key in keys {
         let listed = make(key)
         try await chunks.send(listed)

@@ -179,6 +179,7 @@ extension SyncService {
         (end.space, end.previous, end.cursor) = (name, since, state.cursor)
         commit = end
       case .entries(let entries):
+        chunks.heldBytes = entries.reduce(0) { $0 + $1.contentBytes }
         for entry in entries { try await chunks.send(entry, in: name) }
         commit?.count += Int32(clamping: entries.count)
       case .records(let frames):
@@ -208,6 +209,16 @@ extension ChunkWriter {
       chunk.size = file.size == 0 ? nil : Int64(file.size)
       chunk.isDeleted = file.isDeleted ? true : nil
       try await send(chunk)
+    }
+  }
+}
+
+extension SpaceEntry {
+  fileprivate var contentBytes: Int {
+    switch self {
+    case .record(let record): record.content?.count ?? 0
+    case .member(let member): member.payload.count
+    case .file: 0
     }
   }
 }

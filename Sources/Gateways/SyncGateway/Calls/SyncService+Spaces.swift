@@ -63,9 +63,6 @@ extension SyncService {
 }
 
 extension SyncService {
-  /// Size of a page of the membership log.
-  private static let listedBytesMaximum = 3 << 20
-
   func appendMember(
     _ call: AppendMemberCall, _ connection: SyncConnection
   ) async throws(RPCError) -> AppendMemberCall.Result {
@@ -97,8 +94,14 @@ extension SyncService {
     let id = try SpaceID(parameter: call.space)
     _ = try await open(id, toRead: call.ucan, for: connection)
     let since = Int(call.since ?? 0)
+    let firstBytes = try await view { view throws(DatabaseError) in
+      try await view.payloadBytes(ofMember: max(since, 0) + 1, in: id)
+    }
+    if let firstBytes, firstBytes > SyncLimits.frameBytesMaximum {
+      throw RPCError(.payloadTooLarge, "entry \(max(since, 0) + 1) does not fit into a frame")
+    }
     // A frame holds this many entries with their encoding.
-    let limit = PageLimit(count: 16_384, bytes: Self.listedBytesMaximum)
+    let limit = PageLimit(count: 16_384, bytes: SyncLimits.listedBytesMaximum)
     let (state, entries) = try await view { view throws(DatabaseError) in
       let space = try await view.space(id)
       let members = try await view.members(of: id, after: since, limit: limit)

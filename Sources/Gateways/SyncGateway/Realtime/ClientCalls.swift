@@ -37,17 +37,30 @@ public protocol PeerCalls: Sendable {
 public struct ChunkWriter: Sendable {
   private let id: String
   private let socket: WebSocket
+  private let memory: MemoryBudget.Reservation?
+  /// The size of the data that the caller keeps while it sends chunks, such as a page of records.
+  var heldBytes = 0
   /// Number of chunks sent.
   public private(set) var count: Int32 = 0
 
-  init(call id: String, on socket: WebSocket) {
+  init(call id: String, on socket: WebSocket, memory: MemoryBudget.Reservation?) {
     self.id = id
     self.socket = socket
+    self.memory = memory
+  }
+
+  /// Counts a frame that may have to wait for the client. Waiting for the budget instead of failing would keep the memory too.
+  fileprivate func reserve(_ frame: ByteBuffer) throws(RPCError) {
+    let needed = heldBytes + frame.count
+    guard let memory, needed > max(memory.bytes, MemoryBudget.smallMessageBytes) else { return }
+    guard memory.tryResize(to: needed) else {
+      throw RPCError(.rateLimited, "too many responses are unread: try again later")
+    }
   }
 
   /// Sends a chunk. Suspends while the client reads too slowly.
   ///
-  /// - Throws: an error when the connection has ended, to be passed on.
+  /// - Throws: an error when the connection has ended or the memory for responses is used up, to be passed on.
   public mutating func send(_ chunk: some SyncChunk) async throws(RPCError) {
     try await send(frame: .chunk(id: id, chunk))
   }
@@ -56,6 +69,7 @@ public struct ChunkWriter: Sendable {
   public func recordFrames(in space: String) -> RecordFrames { RecordFrames(call: id, in: space) }
 
   public mutating func send(_ frames: RecordFrames) async throws(RPCError) {
+    heldBytes = frames.byteCount
     for index in 0..<frames.count { try await send(frame: frames[index]) }
   }
 
@@ -65,6 +79,7 @@ public struct ChunkWriter: Sendable {
   }
 
   private mutating func send(frame: ByteBuffer) async throws(RPCError) {
+    try reserve(frame)
     do throws(WebSocketError) {
       try await socket.send(.binary(frame))
     } catch {
@@ -79,7 +94,8 @@ extension SyncConnection {
   func respond(to id: String, _ method: String, _ parameters: ByteBuffer?) async {
     let began = loop.time.monotonic
     recognizeClient(by: id)
-    var chunks = ChunkWriter(call: id, on: socket)
+    var chunks = ChunkWriter(call: id, on: socket, memory: responseMemory)
+    defer { responseMemory?.resize(to: 0) }
     var response: ByteBuffer
     var failure: RPCError?
     do throws(RPCError) {
@@ -89,6 +105,8 @@ extension SyncConnection {
       if response.count > SyncLimits.frameBytesMaximum {
         throw RPCError(.payloadTooLarge, "the answer is too large")
       }
+      chunks.heldBytes = 0
+      try chunks.reserve(response)
     } catch {
       (response, failure) = (.response(id: id, error: error), error)
     }

@@ -14,6 +14,8 @@ public final class ConnectionHub: Sendable {
     public var connectionsPerMailbox = SyncLimits.connectionsPerMailboxMaximum
     /// Memory for frames of more than `SyncLimits.frameBytesMaximum`, over all connections.
     public var largeFrameBytes = 256 << 20
+    /// Memory for responses and notifications that clients have not read yet, over all connections.
+    public var unsentBytes = 256 << 20
     /// The limits for each of the other servers.
     public var peers = PeerResourceUsage.defaultMaximum
     /// Notifications that may wait for one loop. The subscribers of further ones are disconnected.
@@ -38,6 +40,8 @@ public final class ConnectionHub: Sendable {
 
   let limits: ConnectionLimits
   let webSocket: WebSocketConfiguration
+  let receiveBudget: MemoryBudget
+  let sendBudget: MemoryBudget
   let broker: NotificationBroker
   let mailboxes: LockedValue<MailboxTable<SyncConnection>>
   let sessions = LockedValue(ClientSessions<SyncConnection>())
@@ -68,8 +72,10 @@ public final class ConnectionHub: Sendable {
     mailboxes = LockedValue(MailboxTable(connectionsMaximum: configuration.connectionsPerMailbox))
     presence = LockedValue(PresenceState(registry: PresenceRegistry(names: configuration.names)))
     quotas = LockedValue(PeerQuotas(configuration.peers))
-    webSocket = WebSocketConfiguration(
-      configuration.connection, largeFrameBytes: configuration.largeFrameBytes, metrics)
+    webSocket = WebSocketConfiguration(configuration.connection, metrics)
+    receiveBudget = MemoryBudget(
+      bytesMaximum: configuration.largeFrameBytes, uncountedBytes: SyncLimits.frameBytesMaximum)
+    sendBudget = MemoryBudget(bytesMaximum: configuration.unsentBytes)
     loop = group.loops[0]
   }
 
@@ -111,16 +117,25 @@ public final class ConnectionHub: Sendable {
     broker.broadcast(in: space, except: connection, revoking: token) { .notification(notification) }
   }
 
-  /// Notifies the subscribers of a space of new membership entries. Those that do not fit into a frame are
-  /// replaced by a change without records, so that clients pull.
+  /// Notifies the subscribers of a space of new membership entries.
   public func broadcast(
     _ notification: MembershipNotification, in space: SpaceID, except connection: UUID? = nil
   ) {
-    broker.broadcast(in: space, except: connection) {
-      let frame = ByteBuffer.notification(notification)
-      if frame.count <= SyncLimits.frameBytesMaximum { return frame }
-      return .notification(RecordsNotification(missedIn: space, upTo: notification.cursor))
-    }
+    broker.broadcast(in: space, except: connection) { Self.frame(notification, space, notification.cursor) }
+  }
+
+  /// Notifies the subscribers of a space of new or deleted files.
+  public func broadcast(_ notification: FilesNotification, in space: SpaceID) {
+    broker.broadcast(in: space, except: nil) { Self.frame(notification, space, notification.cursor) }
+  }
+
+  /// A notification that does not fit into a frame is replaced by a change without records, so that clients pull.
+  private static func frame(
+    _ notification: some SyncNotification, _ space: SpaceID, _ cursor: SpaceCursor
+  ) -> ByteBuffer {
+    let frame = ByteBuffer.notification(notification)
+    if frame.count <= SyncLimits.frameBytesMaximum { return frame }
+    return .notification(RecordsNotification(missedIn: space, upTo: cursor))
   }
 
   public func hasSubscribers(of space: SpaceID) -> Bool { broker.hasSubscribers(of: space) }
@@ -192,10 +207,9 @@ public final class ConnectionHub: Sendable {
 }
 
 extension WebSocketConfiguration {
-  init(_ limits: ConnectionLimits, largeFrameBytes: Int, _ metrics: SyncMetrics) {
+  init(_ limits: ConnectionLimits, _ metrics: SyncMetrics) {
     self.init()
     self.limits = .sync(SyncLimits.firstFrameBytesMaximum)
-    memory = MessageMemory(bytesMaximum: largeFrameBytes, smallBytesMaximum: SyncLimits.frameBytesMaximum)
     (timeouts.pingAfter, timeouts.pong) = (limits.keepaliveInterval, limits.keepaliveInterval)
     precondition(limits.outputFrames >= 2, "there is capacity for a response and for a notification")
     // The queues are separate, because a client that pulls much always has responses waiting.

@@ -51,6 +51,8 @@ public final class SyncConnection: @unchecked Sendable {
   private(set) var isDetached = false
   private var worker: Task<Void, Never>?
   private var acceptsLargeFrames = false
+  /// The memory for the response to the running call; nil before authentication.
+  private(set) var responseMemory: MemoryBudget.Reservation?
   /// Signalled when the backlog has capacity again.
   private var capacity: AsyncCondition?
 
@@ -119,8 +121,9 @@ public final class SyncConnection: @unchecked Sendable {
   }
 
   @inline(never) private func acceptLargeFrames(from connection: inout WebSocketConnection) {
-    guard authenticatedIdentity != nil else { return }
+    guard let responseMemory else { return }
     acceptsLargeFrames = true
+    connection.memory = MemoryBudget.Reservation(hub.receiveBudget, user: responseMemory.user)
     connection.limits = .sync(SyncLimits.receivedFrameBytesMaximum)
   }
 
@@ -319,6 +322,9 @@ extension SyncConnection {
     guard hub.mailboxes.withLock({ $0.add(self, to: mailbox) }) else { return false }
     self.mailbox = mailbox
     authenticatedIdentity = identity
+    let user = "\(identity.issuer)\0\(identity.user)"
+    responseMemory = MemoryBudget.Reservation(hub.sendBudget, user: user)
+    socket.countQueue(in: hub.sendBudget, user: user)
     return true
   }
 

@@ -51,7 +51,15 @@ public enum Frame: Equatable, Sendable {
     } catch {
       throw .invalidFrame
     }
+    if case .request(let id, let method, _) = self,
+      max(id.utf8.count, method.utf8.count) > Self.nameBytesMaximum
+    {
+      throw .invalidFrame
+    }
   }
+
+  /// The limit for the id and the method of a call. Every chunk repeats the id, and an error may repeat the method.
+  private static let nameBytesMaximum = 1024
 
   /// The WebSocket subprotocols: the current name and the former one.
   public static let subprotocols = ["betterbase-rpc-v1", "less-rpc-v1"]

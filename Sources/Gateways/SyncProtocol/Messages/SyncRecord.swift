@@ -83,6 +83,7 @@ public struct RecordFrames: Sendable {
   }
 
   public var count: Int { ends.count }
+  public var byteCount: Int { buffer.count }
 
   public subscript(index: Int) -> ByteBuffer {
     let start = index == 0 ? 0 : ends[index - 1]

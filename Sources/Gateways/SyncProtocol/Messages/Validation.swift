@@ -61,6 +61,9 @@ extension AppendMemberCall {
       throw RPCError(.badRequest, "entry_hash must be 32 bytes")
     }
     guard !payload.isEmpty else { throw RPCError(.badRequest, "missing payload") }
+    guard payload.count <= SyncLimits.blobBytesMaximum else {
+      throw RPCError(.payloadTooLarge, "payload too large")
+    }
     guard stated == SHA256.hash(payload) else {
       throw RPCError(.badRequest, "entry_hash does not match payload")
     }
