@@ -2,9 +2,11 @@ import CommandLine
 import Configuration
 import Core
 import Crypto
+import Database
 import Files
 import Node
 import Projections
+import Runtime
 import Sync
 import SyncGateway
 
@@ -21,7 +23,7 @@ enum SyncCommands {
       .command(SyncTryCommand.self), .command(SyncServeCommand.self), .command(SyncMigrateCommand.self),
       .command(FederationKeygenCommand.self), .command(FederationKeysCommand.self),
       .command(FederationRetireCommand.self), .command(SyncHomeCommand.self),
-      .command(SyncImportCommand.self), .command(SyncExportCommand.self),
+      .command(SyncImportCommand.self), .command(SyncExportCommand.self), .command(SyncRenewCommand.self),
     ])
 }
 
@@ -104,6 +106,46 @@ struct SyncMigrateCommand: SpacesCommand {
   func execute(_ console: Console) async throws {
     try await withSpaces(console) { _, _ in }
     try console.print("migrations complete")
+  }
+}
+
+struct SyncRenewCommand: SpacesCommand {
+  static let about = CommandDescription(
+    "renew", "Make all apps pull everything again, after a restore or a loss of events.",
+    purpose: """
+      Apps have cursors of changes that the log has lost, and would ignore new changes with the same cursors. \
+      This gives all records and files later ones. Needs the data directory's lock, so no node may be running on it.
+      """,
+    examples: [
+      CommandExample("varve sync renew --data /srv/sync", "Prepare the first start after a restore.")
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ConfigurationOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+
+  func execute(_ console: Console) async throws {
+    // No space has had a change for each millisecond since 1970. Unlike a fixed step, the time is also later than the cursors of
+    // an earlier renewal that the log has lost.
+    let now = SystemTime().wall.milliseconds
+    let count = try await withSpaces(console) { spaces, _ in
+      var (count, last): (Int, SpaceID?) = (0, nil)
+      while true {
+        let previous = last
+        let page = try await spaces.read { tables throws(DatabaseError) in
+          try await SyncQueries(tables).spaces(after: previous)
+        }
+        if page.isEmpty { return count }
+        for space in page where space.homeServer == nil {
+          let cursor = SpaceCursor(max(now, space.cursor.value + 1))
+          try await spaces.submit(.change(space.id, .renewCursors(after: cursor), by: Caller()))
+          count += 1
+        }
+        last = page.last?.id
+      }
+    }
+    try console.print("renewed spaces: \(count)")
   }
 }
 

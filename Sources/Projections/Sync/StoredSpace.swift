@@ -38,9 +38,9 @@ public struct StoredSpace: Hashable, Sendable {
 
 extension StoredSpace {
   /// A new personal space.
-  init(newPersonal id: SpaceID, of client: String, at now: Int64) {
-    (self.id, self.client, rootKey, cursor, created, renewedCursor) = (id, client, nil, 0, now, 0)
-    (keyGeneration, minimumKeyGeneration, rewrapEpoch, members, homeServer) = (1, 1, nil, 0, nil)
+  init(newPersonal id: SpaceID, of client: String, at now: Int64, cursor: SpaceCursor, members: Int) {
+    (self.id, self.client, rootKey, self.cursor, created, renewedCursor) = (id, client, nil, cursor, now, 0)
+    (keyGeneration, minimumKeyGeneration, rewrapEpoch, self.members, homeServer) = (1, 1, nil, members, nil)
   }
 }
 

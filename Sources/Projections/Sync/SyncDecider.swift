@@ -90,7 +90,10 @@ struct SyncDecider {
       return try await decide(change, of: space, knowing: cursors, from: caller.connection)
     }
     guard let client = caller.personalClient else { return .refused(.noSpace(id)) }
-    let space = StoredSpace(newPersonal: id, of: client, at: context.now)
+    let remains = try await queries.remains(of: id)
+    let space = StoredSpace(
+      newPersonal: id, of: client, at: context.now, cursor: remains.cursor, members: remains.members)
+    if remains.cursor > 0 { cursors = nil }
     switch try await decide(change, of: space, knowing: cursors, from: caller.connection) {
     case .refused(let refusal): return .refused(refusal)
     case .accepted(let events, let reply):

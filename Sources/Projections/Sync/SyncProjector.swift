@@ -98,6 +98,7 @@ struct SyncProjector {
 
   // MARK: Spaces
 
+  /// After an accepted loss of its creation, a space may have entries already. It continues after them.
   func createSpace(_ id: ByteBuffer, _ client: String, rootKey: ByteBuffer?) throws(DatabaseError) {
     try tables.write(
       """
@@ -105,6 +106,16 @@ struct SyncProjector {
         space_id, client_id, root_public_key, cursor, key_generation, min_key_generation, members, created_ms)
       VALUES (?1, ?2, ?3, 0, 1, 1, 0, ?4)
       """, id, client, rootKey, position.time)
+    try tables.write(
+      """
+      UPDATE spaces SET
+        cursor = (
+          SELECT coalesce(max(cursor), 0) FROM (
+            SELECT cursor FROM records WHERE space_id = ?1 UNION ALL SELECT cursor FROM files WHERE space_id = ?1
+            UNION ALL SELECT cursor FROM members WHERE space_id = ?1) AS entries),
+        members = (SELECT coalesce(max(sequence), 0) FROM members WHERE space_id = ?1)
+      WHERE space_id = ?1
+      """, id)
   }
 
   func push(_ event: Varve_Sync_V1_RecordsPushed) throws(DatabaseError) {

@@ -40,6 +40,18 @@ public struct SyncQueries {
     }
   }
 
+  /// Returns the last cursor and the last membership entry of a space that does not exist: zeros, unless the log has lost the
+  /// event that created it.
+  func remains(of id: SpaceID) async throws(DatabaseError) -> (cursor: SpaceCursor, members: Int) {
+    try await tables.first(
+      """
+      SELECT coalesce(max(cursor), 0), (SELECT coalesce(max(sequence), 0) FROM members WHERE space_id = ?1) FROM (
+        SELECT cursor FROM records WHERE space_id = ?1 UNION ALL SELECT cursor FROM files WHERE space_id = ?1
+        UNION ALL SELECT cursor FROM members WHERE space_id = ?1) AS entries
+      """, id.uuid
+    ) { row throws(DatabaseError) in (SpaceCursor(try row.take()), try row.take(Int.self)) } ?? (0, 0)
+  }
+
   /// Returns those of the spaces that exist, in no particular order.
   public func spaces(_ ids: [SpaceID]) async throws(DatabaseError) -> [StoredSpace] {
     if ids.isEmpty { return [] }
@@ -55,7 +67,7 @@ public struct SyncQueries {
     ) { row throws(DatabaseError) in try StoredSpace(&row) }
   }
 
-  /// True if any of the tokens, at most 32, is revoked in a space.
+  /// True if any of the tokens, at most 64, is revoked in a space.
   public func isRevoked(
     anyOf tokens: [UCANIdentifier], in space: SpaceID
   ) async throws(DatabaseError) -> Bool {

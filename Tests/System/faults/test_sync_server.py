@@ -1,0 +1,218 @@
+"""The sync server with hostile users, damaged files and a log that has lost events."""
+
+import base64
+import contextlib
+import hashlib
+import shutil
+import socket
+import struct
+import uuid
+
+import cbor2
+import pytest
+from websockets.exceptions import ConnectionClosed
+from websockets.sync.client import connect
+
+from ..clients.sync_client_peer import User, ask, change, compressed, url64
+from ..harness import PATIENCE, Node, free_port
+from ..sync.accounts import IdentityProvider
+from .sweep_sync import NOTIFICATION, REQUEST, RESPONSE, wrapped_key
+
+MIB = 1 << 20
+CONTENT_MAXIMUM = 4 * MIB - 4096
+ORDER_OF_P256 = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
+
+
+class Server(Node):
+    def __init__(self, folder, issuer):
+        self.port, self.issuer, self.sockets = free_port(), issuer, contextlib.ExitStack()
+        super().__init__(folder, {"sync.http.listen": f"127.0.0.1:{self.port}", "sync.issuers": [issuer]})
+
+    def stop(self):
+        self.sockets.close()
+        super().stop()
+
+
+class Client(User):
+    """A user with a connection that accepts frames up to the documented limit."""
+
+    def __init__(self, server, name):
+        super().__init__(server.issuer, name)
+        self.raw = server.sockets.enter_context(socket.create_connection(("127.0.0.1", server.port)))
+        options = {"subprotocols": ["betterbase-rpc-v1"], "max_size": 4 * MIB, "open_timeout": PATIENCE, "ping_interval": None}
+        self.socket = connect(f"ws://127.0.0.1:{server.port}/api/v1/ws", sock=self.raw, **options)
+        server.sockets.callback(self.disconnect)
+        self.socket.send(cbor2.dumps({"type": NOTIFICATION, "method": "auth", "params": {"token": self.token()}}))
+
+    def disconnect(self):
+        with contextlib.suppress(OSError):
+            self.raw.shutdown(socket.SHUT_RDWR)
+
+    def call(self, method, name="1", **params):
+        """Returns the result or the code of the error, and keeps the chunks."""
+        self.socket.send(cbor2.dumps({"type": REQUEST, "id": name, "method": method, "params": params}))
+        self.chunks = []
+        while True:
+            frame = cbor2.loads(self.socket.recv(PATIENCE))
+            if frame and frame["type"] == RESPONSE:
+                return frame["error"]["code"] if frame.get("error") else frame["result"]
+            if frame and "data" in frame:
+                self.chunks.append(frame["data"])
+
+    def push(self, *blobs):
+        return self.call("push", space=self.space, changes=[change(0, blob) for blob in blobs])
+
+    def pull(self, since=0):
+        self.call("pull", spaces=[{"id": self.space, "since": since}])
+        return [chunk["blob"] for chunk in self.chunks if "blob" in chunk]
+
+
+@pytest.fixture
+def server(folder):
+    provider = IdentityProvider()
+    provider.open()
+    with Server(folder, provider.url) as node, node.sockets:
+        yield node.start()
+    provider.close()
+
+
+def twin(token):
+    text, signature = token.rsplit(".", 1)
+    signature = base64.urlsafe_b64decode(signature + "==")
+    return f"{text}.{url64(signature[:32] + (ORDER_OF_P256 - int.from_bytes(signature[32:])).to_bytes(32))}"
+
+
+def test_a_ucan_is_revoked_with_both_of_its_signatures(server):
+    alice, eve, space = Client(server, "alice"), Client(server, "eve"), str(uuid.uuid4())
+    alice.call("space.create", id=space, root_public_key=compressed(alice.key))
+    own, given = alice.gives(alice, "/space/admin", space), alice.gives(eve, "/space/write", space)
+    tokens = [given, twin(given), eve.gives(eve, "/space/write", space, [twin(given)], seconds=290)]
+
+    def errors():
+        return [eve.call("push", space=space, ucan=token, changes=[change(0, b"x")]).get("error") for token in tokens]
+
+    assert errors() == [None] * 3
+    alice.call("membership.revoke", space=space, ucan=own, ucan_cid=hashlib.sha256(given.encode()).hexdigest())
+    assert errors() == ["forbidden"] * 3
+
+
+def test_whatever_is_accepted_can_be_sent(server):
+    alice, longest = Client(server, "alice"), bytes(CONTENT_MAXIMUM)
+
+    def append(payload):
+        digest = hashlib.sha256(payload).digest()
+        return alice.call("membership.append", space=alice.space, expected_version=0, entry_hash=digest, payload=payload)
+
+    assert append(longest + b"x") == alice.push(longest + b"x").get("error") == "payload_too_large"
+    assert append(longest)["metadata_version"] == 1 and alice.push(longest)["ok"]
+    assert alice.call("pull", name="n" * 1024, spaces=[{"id": alice.space, "since": 0}]) == {"_chunks": 4}
+    assert len(alice.call("membership.list", space=alice.space)["entries"]) == 1
+    for _ in range(33):
+        alice.call("invitation.create", mailbox_id=alice.mailbox, payload="x" * (128 << 10))
+    first = alice.call("invitation.list")["invitations"]
+    assert len(first + alice.call("invitation.list", after=first[-1]["id"])["invitations"]) == 33
+    with pytest.raises(ConnectionClosed):
+        alice.call("pull", name="n" * 1025, spaces=[])
+
+
+def header(length):
+    """The header of a binary frame whose mask changes nothing."""
+    if length < 1 << 16:
+        return struct.pack(">BBHI", 0x82, 0xFE, length, 0)
+    return struct.pack(">BBQI", 0x82, 0xFF, length, 0)
+
+
+def deaf_connection(server, user, method, **params):
+    """Makes a call on a connection that reads no more than the first byte of the response."""
+    raw = server.sockets.enter_context(socket.socket())
+    raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    raw.settimeout(PATIENCE)
+    raw.connect(("127.0.0.1", server.port))
+    fields = "Host: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
+    fields += "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: betterbase-rpc-v1\r\n"
+    raw.sendall(f"GET /api/v1/ws HTTP/1.1\r\n{fields}\r\n".encode())
+    assert b" 101 " in raw.recv(4096)
+    login = {"type": NOTIFICATION, "method": "auth", "params": {"token": user.token()}}
+    for frame in map(cbor2.dumps, (login, {"type": REQUEST, "id": "n" * 126, "method": method, "params": params})):
+        raw.sendall(header(len(frame)) + frame)
+    assert raw.recv(1)
+    return raw
+
+
+def test_unread_responses_use_only_the_share_of_their_user(server):
+    alice, eve, content = Client(server, "alice"), Client(server, "eve"), bytes(CONTENT_MAXIMUM)
+    assert alice.push(content)["ok"] and eve.push(content, content)["ok"]
+
+    def is_refused():
+        for _ in range(4):
+            deaf_connection(server, eve, "pull", spaces=[{"id": eve.space, "since": 0}])
+        return server.metrics().get('varve_sync_calls_total{method="pull",outcome="rate_limited"}')
+
+    assert any(is_refused() for _ in range(15))
+    assert alice.pull() == [content]
+    server.sockets.close()
+    eve = Client(server, "eve")
+    server.wait_until("the memory to be free again", lambda: eve.pull() == [content] * 2)
+
+
+def test_unfinished_frames_use_only_the_share_of_their_user(server):
+    alice = Client(server, "alice")
+    for _ in range(5):
+        deaf_connection(server, User(server.issuer, "eve"), "pull", spaces=[]).sendall(header(51 * MIB) + b"x")
+    assert alice.pull() == []
+    assert alice.push(bytes(3 * MIB), bytes(3 * MIB))["ok"]
+
+
+def test_a_damaged_file_is_reported_and_can_be_uploaded_again(server):
+    alice, record, content = Client(server, "alice"), change(0, b"x"), bytes(range(250)) * 20
+    alice.call("push", space=alice.space, changes=[record])
+    name = f"spaces/{alice.space}/files/{uuid.uuid4()}"
+    stored = server.data / "files" / name
+
+    def request(method, body=None, generation=1):
+        fields = {"X_Record_ID": record["id"], "X_Wrapped_DEK": base64.b64encode(wrapped_key(generation)).decode()}
+        return ask(server.port, method, f"/api/v1/{name}", body, Authorization=f"Bearer {alice.token()}", **fields)[:2]
+
+    assert request("PUT", content)[0] == 201
+    for damage, found in ((lambda: stored.write_bytes(content[:1000]), "1000 bytes"), (stored.unlink, "nothing")):
+        damage()
+        assert request("GET")[0] == request("HEAD")[0] == 500
+        server.wait_for_lines("missing or damaged", path=name, found=found)
+        assert request("PUT", content, generation=2)[0] == 409
+        assert request("PUT", content)[0] == 204
+        assert request("GET") == (200, content)
+    assert request("PUT", bytes(len(content)))[0] == 204
+    assert request("GET") == (200, content)
+
+
+def test_renewed_cursors_are_later_than_those_that_a_restore_has_lost(server):
+    Client(server, "alice").push(b"old")
+    server.stop()
+    copy = shutil.copytree(server.data, server.folder / "copy")
+    cursor = 9
+    # The second restore loses the first renewal as well.
+    for _ in range(2):
+        shutil.rmtree(server.data)
+        shutil.copytree(copy, server.data)
+        server.run("sync", "renew")
+        alice = Client(server.start(), "alice")
+        latest = alice.push(b"new")["cursor"]
+        assert latest > cursor and alice.pull(since=cursor) == [b"old", b"new"]
+        cursor = latest
+        server.stop()
+
+
+def test_a_personal_space_keeps_its_records_when_its_creation_is_lost(server):
+    alice = Client(server, "alice")
+    assert alice.pull() == []
+    assert [alice.push(blob)["cursor"] for blob in (b"one", b"two")] == [1, 2]
+    server.stop()
+    segment = next((server.data / "log" / "sync-0").glob("*.log"))
+    data = bytearray(segment.read_bytes())
+    data[data.index(uuid.UUID(alice.space).bytes)] ^= 1
+    segment.write_bytes(data)
+    server.run("log", "repair", "sync", "--yes")
+    server.run("replay", "--projection", "sync", "--accept-loss")
+    alice = Client(server.start(), "alice")
+    assert alice.push(b"three")["cursor"] == 3
+    assert alice.pull() == [b"one", b"two", b"three"]
