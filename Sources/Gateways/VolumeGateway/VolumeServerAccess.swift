@@ -69,6 +69,24 @@ public struct IPAllowlist: Hashable, Sendable {
 
 /// The JWT of a request. Its claim `fid` names the one file that it authorizes access to.
 enum AccessToken {
+  /// The file ID in the request's token; nil without a valid token.
+  ///
+  /// - Parameter seconds: the current time, in seconds since 1970.
+  static func fileID(
+    of request: HTTPRequestHead, _ query: RequestQuery, _ key: JWTSigningKey, now seconds: Int64
+  ) -> String? {
+    guard let text = text(of: request.fields, query) else { return nil }
+    do throws(CryptoError) {
+      let token = try JSONWebToken(parsing: text)
+      let secret = key.secret.withUnsafeBytes { SecretBytes(copying: RawSpan(_unsafeBytes: $0)) }
+      guard token.isSigned(with: secret), token.isCurrent(at: seconds) else { return nil }
+      return token.claims["fid"]?.string
+    } catch {
+      // The client is not told why a malformed token is refused.
+      return nil
+    }
+  }
+
   /// - Parameters:
   ///   - volume: the volume ID as written in the path.
   ///   - needle: key and cookie as written in the path, without the extension.
@@ -77,18 +95,13 @@ enum AccessToken {
     _ request: HTTPRequestHead, _ query: RequestQuery, _ key: JWTSigningKey, volume: String, needle: String,
     now seconds: Int64
   ) -> Bool {
-    guard let text = text(of: request.fields, query) else { return false }
-    do throws(CryptoError) {
-      let token = try JSONWebToken(parsing: text)
-      let secret = key.secret.withUnsafeBytes { SecretBytes(copying: RawSpan(_unsafeBytes: $0)) }
-      guard token.isSigned(with: secret), token.isCurrent(at: seconds) else { return false }
-      // File IDs assigned together (`_1`, `_2`) share the token of the first.
-      let suffix = needle.lastIndex(of: "_").flatMap { $0 > needle.startIndex ? $0 : nil }
-      return token.claims["fid"]?.string == "\(volume),\(needle[..<(suffix ?? needle.endIndex)])"
-    } catch {
-      // The client is not told why a malformed token is refused.
-      return false
-    }
+    fileID(of: request, query, key, now: seconds) == "\(volume),\(withoutSuffix(needle))"
+  }
+
+  /// File IDs assigned together (`_1`, `_2`) share the token of the first.
+  static func withoutSuffix(_ text: String) -> String {
+    guard let suffix = text.lastIndex(of: "_"), suffix > text.startIndex else { return text }
+    return String(text[..<suffix])
   }
 
   /// The token from the query parameter `jwt`, else from `Authorization`, else from the cookie `AT`. Only the

@@ -51,7 +51,7 @@ package final class VolumeCoreService: Service {
     let lowPriorityPool = try BlockingPool(
       name: "volume-care", threads: 2, queueLimit: 256, lowPriority: true)
     self.lowPriorityPool.withLock { $0 = lowPriorityPool }
-    let server = try await open(options.offsetWidth ?? .four)
+    let server = try await openVolumes()
     opened.withLock { $0 = server }
     logger.info(
       "volumes opened",
@@ -69,6 +69,32 @@ package final class VolumeCoreService: Service {
     }
   }
 
+  /// Volumes with both offset widths, which one server cannot have.
+  private struct MixedOffsetWidths: Error, CustomStringConvertible {
+    let description: String
+  }
+
+  /// Without `-index.offsetBytes` the existing volumes determine the width.
+  private func openVolumes() async throws -> VolumeServer {
+    if let width = options.offsetWidth { return try await open(width) }
+    let wide: String
+    do throws(NeedleError) {
+      return try await open(.four)
+    } catch {
+      guard case .offsetWidth(let path, 5) = error else { throw error }
+      wide = "\(path)"
+    }
+    logger.info("using offset width of existing volumes", ["bytes": .int(5)])
+    do throws(NeedleError) {
+      return try await open(.five)
+    } catch {
+      guard case .offsetWidth(let path, let found) = error else { throw error }
+      throw MixedOffsetWidths(
+        description: "\(wide) says that offsets have 5 bytes, and \(path) that they have \(found): "
+          + "move the volumes of one width to another server, or restore a file that is wrong")
+    }
+  }
+
   private func open(_ width: OffsetWidth) async throws(NeedleError) -> VolumeServer {
     var volumes = VolumeStore.Configuration(
       locations: options.locations, indexDirectory: options.indexDirectory)
@@ -76,20 +102,11 @@ package final class VolumeCoreService: Service {
     var dependencies = VolumeDependencies(
       files: files, pool: pool, time: SystemTime(), offsetWidth: width, mapKind: options.mapKind)
     if let tiers = tiers.withLock({ $0 }) { dependencies.remotes = tiers.storages }
-    do throws(NeedleError) {
-      return try await VolumeServer.open(
-        options.server, access: access, volumes: volumes,
-        onShardChange: { [reporter] in reporter?.note($0) }, parts: dependencies,
-        lowPriorityPool: lowPriorityPool.withLock { $0 },
-        master: master, logger: logger)
-    } catch .offsetWidth(let path, let found) {
-      // Without -index.offsetBytes the existing volumes determine the width.
-      guard options.offsetWidth == nil, let other = OffsetWidth(rawValue: Int(found)), other != width else {
-        throw .offsetWidth(path: path, found: found)
-      }
-      logger.info("using offset width of existing volumes", ["bytes": .uint(found)])
-      return try await open(other)
-    }
+    return try await VolumeServer.open(
+      options.server, access: access, volumes: volumes,
+      onShardChange: { [reporter] in reporter?.note($0) }, parts: dependencies,
+      lowPriorityPool: lowPriorityPool.withLock { $0 },
+      master: master, logger: logger)
   }
 
   package func stop(deadline: MonotonicInstant) async {

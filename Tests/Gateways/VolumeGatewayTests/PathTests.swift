@@ -28,19 +28,6 @@ import Testing
     ])
   func parsesPathByNumberOfSlashes(path: String, expected: String) { #expect(parts(path) == expected) }
 
-  @Test(
-    arguments: [
-      ("/3,01637037d6", "01637037d6"), ("/3,01637037d6.jpg", "01637037d6"),
-      ("/3/01637037d6", "/3/01637037d6"),
-      ("/a.b/3,01637037d6", "01637037d6"), ("/3.5,0163", "0163"), ("/3,01.02.03", "01.02"), ("/3,", ""),
-      ("/3,.jpg", ""),
-    ])
-  func uploadPathHasNeedleAfterLastComma(path: String, expected: String) {
-    Array(path.utf8).withUnsafeBytes { bytes in
-      #expect(String(decoding: bytes[UploadPath.needle(in: bytes)], as: UTF8.self) == expected)
-    }
-  }
-
   private func needle(_ text: String) throws -> String {
     try Array(text.utf8).withUnsafeBytes { bytes in
       let (id, cookie) = try NeedleName.needle(bytes)

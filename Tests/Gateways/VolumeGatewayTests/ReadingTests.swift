@@ -71,6 +71,17 @@ import Testing
     #expect((request(query, fileExtension) != nil) == isAsked)
   }
 
+  @Test(
+    arguments: [
+      (2, 2, "width=1&height=64000000", false), (2, 2, "width=1&height=16384", true),
+      (2, 16_000, "width=16000&height=1", false), (3000, 2, "width=2999&height=2000", false),
+      (6000, 4000, "width=5000", true),
+    ])
+  func limitsScaledImages(width: Int, height: Int, query: String, isAllowed: Bool) throws {
+    let plan = try #require(request(query)).allowedPlan(for: ImageSize(width: width, height: height))
+    #expect((plan != nil) == isAllowed)
+  }
+
   @Test func ignoresInvalidImages() throws {
     #expect(try #require(request("width=1")).apply(to: ByteBuffer("hello")) == nil)
   }

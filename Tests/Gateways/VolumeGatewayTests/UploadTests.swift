@@ -139,7 +139,9 @@ import Testing
     #expect(
       upload.needle.flags.contains(.isCompressed) && upload.byteCount == 600 && upload.needle.data.count < 100
     )
-    #expect(GzipContent.expand(upload.needle.data) == text && GzipContent.isGzip(upload.needle.data))
+    #expect(
+      GzipContent.expand(upload.needle.data, bytesMaximum: 1 << 20) == text
+        && GzipContent.isGzip(upload.needle.data))
     var (file, options) = (UploadedFile(), UploadOptions(lastModified: 1))
     (file.data, file.declaredType, options.isReplica) = (text, "text/plain", true)
     #expect(try UploadedNeedle(file, options, id: 1, cookie: 2).needle.data == text)
@@ -163,11 +165,32 @@ import Testing
     #expect(upright.withReadableBytes(ImageOrientation.init(ofJPEG:)) == .upright)
   }
 
+  @Test func limitsDecompressedLength() throws {
+    var file = UploadedFile()
+    (file.data, file.isCompressed) = (try ContentEncoder.encode(ByteBuffer("hello"), as: .gzip), true)
+    #expect(GzipContent.expand(file.data, bytesMaximum: 4) == nil)
+    var options = UploadOptions(lastModified: 1)
+    options.expandedBytesMaximum = 5
+    #expect(try UploadedNeedle(file, options, id: 1, cookie: 2).byteCount == 5)
+    options.expandedBytesMaximum = 4
+    #expect(throws: RequestError.self) { try UploadedNeedle(file, options, id: 1, cookie: 2) }
+  }
+
+  @Test(arguments: [(0..<10, "helloworld"), (3..<7, "lowo"), (9..<10, "d"), (10..<10, "")])
+  func readsRangeAcrossGzipMembers(part: Range<Int>, expected: String) throws {
+    var data = try ContentEncoder.encode(ByteBuffer("hello"), as: .gzip)
+    data.append(try ContentEncoder.encode(ByteBuffer("world"), as: .gzip))
+    let reader = try GzipReader(data, part: part)
+    var text = ByteBuffer()
+    while let piece = try reader.next() { text.append(piece) }
+    #expect(text == ByteBuffer(expected))
+  }
+
   @Test func rejectsInvalidGzip() throws {
     var data = try ContentEncoder.encode(ByteBuffer("hello"), as: .gzip)
-    #expect(GzipContent.expand(data.slice(from: 0, count: 15)) == nil)
+    #expect(GzipContent.expand(data.slice(from: 0, count: 15), bytesMaximum: 1 << 20) == nil)
     data.append("junk")
-    #expect(GzipContent.expand(data) == nil)
+    #expect(GzipContent.expand(data, bytesMaximum: 1 << 20) == nil)
   }
 }
 

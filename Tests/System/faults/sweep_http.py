@@ -156,8 +156,8 @@ class Needles(HTTP):
                 headers = {"Content-Type": "text/plain", "Seaweed-A": "b", "Content-Length": 1}
                 return {"path": [file_id], "query": {"ts": 1, "ttl": "3m"}, "headers": headers, "body": b"x"}
             case "PUT of a manifest":
-                chunks = [{"fid": file_id, "offset": 0, "size": 10}]
-                manifest = {"name": "a", "mime": "text/plain", "size": 10, "chunks": chunks}
+                chunks = [{"fid": file_id, "offset": 0, "size": len(png())}]
+                manifest = {"name": "a", "mime": "text/plain", "size": len(png()), "chunks": chunks}
                 return {"path": [f"{self.volume},{self.key:x}00000637037d6"], "body": manifest}
         return {"path": [file_id], "query": {"ts": 1}}
 

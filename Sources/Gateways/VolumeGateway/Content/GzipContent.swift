@@ -1,46 +1,97 @@
 import Core
-import Crypto
 import HTTP
+import Synchronization
 
-/// The decompression of data that is stored with gzip.
+/// The decompression of data that is stored with gzip. It may grow a thousandfold, so every caller says how
+/// much of it may be in memory.
 enum GzipContent {
+  enum Failure: Error {
+    case corrupt, tooLong
+  }
+
   /// The maximum length of decompressed data.
   static let expandedBytesMaximum = 1 << 30
 
   static func isGzip(_ data: ByteBuffer) -> Bool { data.count >= 2 && data[0] == 0x1f && data[1] == 0x8b }
 
   /// Decompresses `data`; nil when it is corrupt or too long.
-  static func expand(_ data: ByteBuffer) -> ByteBuffer? {
-    var output = ByteBuffer(capacity: min(data.count * 4, 16 << 20))
-    return decode(data) { output.append($0) } ? output : nil
+  static func expand(_ data: ByteBuffer, bytesMaximum: Int) -> ByteBuffer? {
+    var output = ByteBuffer(capacity: min(data.count * 4, bytesMaximum))
+    guard case .success = scan(data, bytesMaximum: bytesMaximum, { output.append($0) }) else { return nil }
+    return output
   }
 
-  /// The length and MD5 of the decompressed data; nil when it is corrupt or too long.
-  static func measure(_ data: ByteBuffer) -> (count: Int, digest: Digest<MD5>)? {
-    var (count, hash) = (0, MD5())
-    let isValid = decode(data) { piece in
-      count += piece.count
-      hash.update(piece)
-    }
-    return isValid ? (count, hash.finalize()) : nil
-  }
-
-  private static func decode(_ data: ByteBuffer, _ consume: (ByteBuffer) -> Void) -> Bool {
+  /// Passes the decompressed data to `consume` piece by piece, and returns its length.
+  static func scan(
+    _ data: ByteBuffer, bytesMaximum: Int, _ consume: (ByteBuffer) -> Void
+  ) -> Result<Int, Failure> {
     do throws(HTTPError) {
-      let decoder = try ContentDecoder(.gzip, bytesMaximum: expandedBytesMaximum)
-      var (input, piece, hasMore) = (data, ByteBuffer(), true)
-      while hasMore || !input.isEmpty {
-        piece.clear()
-        let remaining = input.count
-        hasMore = try decoder.decode(&input, into: &piece)
+      var (stream, piece) = (try GzipStream(data), ByteBuffer())
+      while try stream.next(into: &piece) {
+        guard stream.position <= bytesMaximum else { return .failure(.tooLong) }
         consume(piece)
-        if !hasMore && piece.isEmpty && input.count == remaining { break }
       }
-      try decoder.finish()
-      return true
+      return .success(stream.position)
     } catch {
-      // Callers handle corrupt and oversized data alike.
-      return false
+      return .failure(.corrupt)
+    }
+  }
+}
+
+/// The state of a decompression.
+private struct GzipStream {
+  private let decoder: ContentDecoder
+  private var input: ByteBuffer
+  /// The number of decompressed bytes so far.
+  private(set) var position = 0
+
+  init(_ data: ByteBuffer) throws(HTTPError) {
+    decoder = try ContentDecoder(.gzip, bytesMaximum: .max)
+    input = data
+  }
+
+  /// Replaces the contents of `piece` with at most `count` further bytes.
+  ///
+  /// - Returns: false at the end of the data.
+  mutating func next(
+    into piece: inout ByteBuffer, upTo count: Int = ContentDecoder.stepBytes
+  ) throws(HTTPError) -> Bool {
+    piece.clear()
+    while true {
+      let remaining = input.count
+      let hasMore = try decoder.decode(&input, into: &piece, upTo: count)
+      position += piece.count
+      if !piece.isEmpty { return true }
+      if !hasMore && input.count == remaining { break }
+    }
+    try decoder.finish()
+    return false
+  }
+}
+
+/// A reader of a range of decompressed data, which holds only one piece of it at a time.
+final class GzipReader: Sendable {
+  private static let pieceBytes = 256 << 10
+
+  private let stream: Mutex<GzipStream>
+  private let part: Range<Int>
+
+  init(_ data: ByteBuffer, part: Range<Int>) throws(HTTPError) {
+    stream = Mutex(try GzipStream(data))
+    self.part = part
+  }
+
+  /// The next piece of the range; nil at its end. The first call runs long: it skips all that comes before.
+  func next() throws(HTTPError) -> ByteBuffer? {
+    try stream.withLock { stream throws(HTTPError) -> ByteBuffer? in
+      var piece = ByteBuffer()
+      while stream.position < part.upperBound {
+        let isSkipped = stream.position < part.lowerBound
+        let wanted = (isSkipped ? part.lowerBound : part.upperBound) - stream.position
+        guard try stream.next(into: &piece, upTo: min(wanted, Self.pieceBytes)) else { break }
+        if !isSkipped { return piece }
+      }
+      return nil
     }
   }
 }

@@ -57,6 +57,7 @@ extension VolumeService {
   public func writeNeedleBlob(
     _ request: VolumeServerPb_WriteNeedleBlobRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> VolumeServerPb_WriteNeedleBlobResponse {
+    try admit(call)
     try checkMaintenance()
     let volume = try volume(request.volumeID)
     let context = "write blob needle \(request.needleID) size \(request.size)"
@@ -190,7 +191,12 @@ extension VolumeService {
     do throws(NeedleError) {
       let volume = try server.store.existingVolume(id.volume)
       if checksCookie {
-        let needle = try await volume.read(id.needle)
+        // The data of a long needle is not read for its cookie.
+        let location = try volume.locate(id.needle)
+        let needle =
+          if let cached = try volume.readCached(location) { cached } else {
+            try await volume.openBody(location).needle
+          }
         guard needle.cookie == id.cookie else { return (400, 0, "File Random Cookie does not match.") }
         if needle.flags.contains(.isChunkManifest) {
           return (406, 0, "a ChunkManifest is not deleted in a batch: its chunks would stay")

@@ -5,6 +5,9 @@ import Runtime
 public import VolumeProtocol
 
 extension VolumeService {
+  /// The maximum length of a needle that is decompressed for a query.
+  private static let expandedBytesMaximum = 32 << 20
+
   /// Selects records from needles, one after the other. A wrong cookie ends the response, but is no error.
   public func query(
     _ request: VolumeServerPb_QueryRequest, _ responses: GRPCResponseWriter<VolumeServerPb_QueriedStripe>,
@@ -29,11 +32,23 @@ extension VolumeService {
     _ query: NeedleQuery, on needle: Needle, _ responses: GRPCResponseWriter<VolumeServerPb_QueriedStripe>
   ) async throws(GRPCStatus) {
     guard query.input != nil else { return }
+    let isCompressed =
+      (needle.flags.contains(.isCompressed) || query.isCompressed) && GzipContent.isGzip(needle.data)
+    if isCompressed {
+      do throws(CancellationError) {
+        try await expansionPermits.acquire()
+      } catch {
+        throw GRPCStatus(.cancelled, "the query was cancelled")
+      }
+    }
+    defer { if isCompressed { expansionPermits.release() } }
     var execution = try await onPool { () throws(RequestError) in
       var data = needle.data
-      if needle.flags.contains(.isCompressed) || query.isCompressed, GzipContent.isGzip(data) {
-        guard let expanded = GzipContent.expand(data) else {
-          throw RequestError("needle \(needle.id) cannot be decompressed")
+      if isCompressed {
+        guard let expanded = GzipContent.expand(data, bytesMaximum: Self.expandedBytesMaximum) else {
+          throw RequestError(
+            "needle \(needle.id) cannot be decompressed: it is corrupt or has over \(Self.expandedBytesMaximum) bytes"
+          )
         }
         data = expanded
       }

@@ -12,6 +12,7 @@ extension VolumeService {
   public func receiveFile(
     _ requests: GRPCRequestStream<VolumeServerPb_ReceiveFileRequest>, _ call: GRPCCall
   ) async throws(GRPCStatus) -> VolumeServerPb_ReceiveFileResponse {
+    try admit(call)
     try checkMaintenance()
     var response = VolumeServerPb_ReceiveFileResponse()
     var incoming: IncomingFile?
@@ -44,6 +45,7 @@ extension VolumeService {
     }
     if let incoming {
       do throws(GRPCStatus) {
+        try await checkDescription(incoming)
         try await incoming.finish()
         response.bytesWritten = UInt64(incoming.count)
       } catch {
@@ -59,6 +61,7 @@ extension VolumeService {
     try VolumeFileName.check(ending: info.ext)
     try VolumeFileName.check(collection: info.collection)
     let id = VolumeID(rawValue: info.volumeID)
+    let file = VolumeFile(rawValue: info.ext)
     if info.isEcVolume {
       let disks = server.shards.shards(of: id).map(\.location.index)
       guard disks.isEmpty else {
@@ -66,13 +69,25 @@ extension VolumeService {
           .failedPrecondition, "ec volume \(id) is mounted on disk_ids:\(disks); unmount before ReceiveFile")
       }
       let location = try await location(forShardsOf: id, info.collection, diskID: info.diskID)
-      return try checked(
-        VolumePaths(id: id, collection: info.collection, directory: location.settings.path)
-          .path(ending: info.ext, isIndex: false), of: id)
+      if let file, ![.info, .shardIndex, .shardJournal].contains(file) {
+        throw GRPCStatus(.invalidArgument, "\(info.ext) is not a file of an ec volume")
+      }
+      // Shards share the description with their volume, where it is the only record of the remote data.
+      if file == .info, server.store.volume(id)?.statistics.readOnly.contains(.tiered) == true {
+        throw GRPCStatus(
+          .failedPrecondition, "volume \(id) is on remote storage: its .vif cannot be received")
+      }
+      return VolumePaths(id: id, collection: info.collection, directory: location.settings.path)
+        .path(ending: info.ext, isIndex: false)
     }
     if let volume = server.store.volume(id) {
-      return try checked(
-        volume.paths.path(ending: info.ext, isIndex: VolumeFileName.isIndex(info.ext)), of: id)
+      let path = volume.paths.path(ending: info.ext, isIndex: VolumeFileName.isIndex(info.ext))
+      // The volume would not notice new data and lose later writes, and a marker would make the next start
+      // remove or replace it.
+      guard file == nil else {
+        throw GRPCStatus(.failedPrecondition, "volume \(id) is mounted: its \(path.name) cannot be received")
+      }
+      return path
     }
     guard !info.diskType.isEmpty else { throw GRPCStatus(.notFound, "volume \(id) not found") }
     let type = DiskLocationSettings.normalizedDiskType(info.diskType)
@@ -84,14 +99,25 @@ extension VolumeService {
       .path(ending: info.ext + ".copying", isIndex: false)
   }
 
-  /// Refuses the data and index files of a mounted volume: it would not notice the new ones, and lose later
-  /// writes.
-  private func checked(_ path: FilePath, of id: VolumeID) throws(GRPCStatus) -> FilePath {
-    guard let volume = server.store.volume(id),
-      path == volume.paths.path(.data) || path == volume.paths.path(.index)
-    else { return path }
-    throw GRPCStatus(
-      .failedPrecondition, "volume \(id) is mounted: unmount it before its \(path.name) is received")
+  /// Refuses a description (`.vif`) with which the server could not open the volume, or not start at all.
+  private func checkDescription(_ incoming: IncomingFile) async throws(GRPCStatus) {
+    guard let name = incoming.target?.name, name.hasSuffix(".vif") || name.hasSuffix(".vif.copying") else {
+      return
+    }
+    let (parts, path) = (server.store.parts, incoming.path)
+    let info = try await attempt(name) { () async throws(NeedleError) in
+      try await parts.pool.perform(
+        whenFull: .wait, refusal: { NeedleError.notRun($0) },
+        { () throws(NeedleError) in try VolumeInfo.load(parts.files, from: path) })
+    }
+    guard info?.files.isEmpty != false else {
+      throw GRPCStatus(.invalidArgument, "\(name) must not name remote storage")
+    }
+    if let width = info?.offsetBytes, width != 0, width != parts.offsetWidth.rawValue {
+      throw GRPCStatus(
+        .failedPrecondition,
+        "\(name) is for offsets of \(width) bytes, but this server has \(parts.offsetWidth.rawValue)")
+    }
   }
 }
 
@@ -148,9 +174,9 @@ extension VolumePaths {
 /// A file that is received over the network piece by piece.
 struct IncomingFile: Sendable {
   private let service: VolumeService
-  private let path: FilePath
+  let path: FilePath
   /// The final name, if the file is renamed when it is complete.
-  private let target: FilePath?
+  let target: FilePath?
   private let file: File
   /// The number of bytes received.
   private(set) var count = 0

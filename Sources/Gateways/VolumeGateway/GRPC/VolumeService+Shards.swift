@@ -11,6 +11,7 @@ extension VolumeService {
   public func volumeEcShardsMount(
     _ request: VolumeServerPb_VolumeEcShardsMountRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> VolumeServerPb_VolumeEcShardsMountResponse {
+    try admit(call)
     try VolumeFileName.check(collection: request.collection)
     let id = VolumeID(rawValue: request.volumeID)
     if request.recoverMissingIndex { await ShardIndexRecovery(self).run(request.volumeID) }
@@ -148,6 +149,7 @@ extension VolumeService {
   public func volumeEcBlobDelete(
     _ request: VolumeServerPb_VolumeEcBlobDeleteRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> VolumeServerPb_VolumeEcBlobDeleteResponse {
+    try admit(call)
     try checkMaintenance()
     try await onShards("locate in local ec volume") { () async throws(ErasureError) in
       try await server.shards.delete(

@@ -14,6 +14,8 @@ public struct VolumeService: VolumeServerPb_VolumeServerServiceProvider {
   let rebuilds: RebuildMetrics
   let scrubs: ScrubMetrics
   let fetching: RemoteObjectFetcher
+  /// One permit for each query that holds a decompressed needle.
+  let expansionPermits = AsyncSemaphore(permits: 4)
   /// A random name that is sent to the source of a copy. A copy first deletes the local volume, so a server has to recognize
   /// itself as the source under any of its addresses.
   let instance = String(UInt64.random(in: .min ... .max))

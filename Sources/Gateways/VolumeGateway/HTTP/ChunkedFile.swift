@@ -16,13 +16,8 @@ struct ChunkedFile: Sendable {
 
   /// Parses the chunk manifest in `needle`; nil when it has none.
   init?(_ needle: Needle, _ context: VolumeHTTPContext) async {
-    var json = needle.data
-    if needle.flags.contains(.isCompressed), GzipContent.isGzip(json) {
-      guard let plain = await context.work(on: json, { GzipContent.expand($0) }) else { return nil }
-      json = plain
-    }
     do throws(RequestError) {
-      manifest = try ChunkManifest(parsing: json)
+      manifest = try await context.manifest(in: needle)
     } catch {
       // The needle is then served as it is.
       return nil
@@ -32,14 +27,15 @@ struct ChunkedFile: Sendable {
 
   func read(_ part: Range<Int>) -> PartReader { PartReader(manifest.pieces(of: part), context) }
 
-  /// Reads the whole file, to transform an image.
-  func collect() async throws(RequestError) -> ByteBuffer {
-    // Longer files are not images.
-    guard count <= GzipContent.expandedBytesMaximum else {
-      throw RequestError("the file is too long to be changed")
-    }
+  /// Reads the whole file, to transform an image; nil when a chunk is unavailable.
+  func collect() async -> ByteBuffer? {
     var (data, reader) = (ByteBuffer(capacity: count), read(0..<count))
-    while let piece = try await reader.next() { data.append(piece) }
+    do throws(RequestError) {
+      while let piece = try await reader.next() { data.append(piece) }
+    } catch {
+      // The file is then sent unchanged, which meets the error again and reports it.
+      return nil
+    }
     return data
   }
 
@@ -79,18 +75,40 @@ struct ChunkedFile: Sendable {
         guard let (chunk, bytes) = pieces.popFirst() else { return nil }
         remaining = bytes.count
         response = try await context.fetch(chunk.fileID, from: bytes.lowerBound)
+        // Otherwise each byte of a file could make a server read a long needle.
+        if let length = response?.contentLength, length > chunk.size - bytes.lowerBound {
+          await response?.cancel()
+          throw RequestError("chunk \(chunk.fileID) is longer than its manifest says")
+        }
       }
     }
   }
 }
 
 extension VolumeHTTPContext {
+  /// Parses the chunk manifest in `needle`.
+  fileprivate func manifest(in needle: Needle) async throws(RequestError) -> ChunkManifest {
+    var json = needle.data
+    if needle.flags.contains(.isCompressed), GzipContent.isGzip(json) {
+      json = await work(on: json) { GzipContent.expand($0, bytesMaximum: ChunkManifest.bytesMaximum) } ?? json
+    }
+    let result = await work(on: json) { json -> Result<ChunkManifest, RequestError>? in
+      Result { () throws(RequestError) in try ChunkManifest(parsing: json) }
+    }
+    guard let result else { throw RequestError("the server stops") }
+    return try result.get()
+  }
+
   /// Requests the bytes of a needle from `offset` on from one of its servers.
   fileprivate func fetch(_ fileID: String, from offset: Int) async throws(RequestError) -> HTTPClientResponse
   {
-    guard let comma = fileID.firstIndex(of: ","), let volume = VolumeID(parsing: fileID[..<comma]),
-      fileID.utf8.allSatisfy(HTTPByte.isTarget)
-    else { throw RequestError("Invalid fileId \(fileID)") }
+    let id: FileID
+    do throws(FileIDError) {
+      id = try FileID(parsing: fileID)
+    } catch {
+      throw RequestError("Invalid fileId \(fileID)")
+    }
+    let volume = id.volume
     var failure = RequestError("no server has volume \(volume)")
     let addresses: [VolumeAddress]
     do throws(MasterError) {
@@ -100,11 +118,14 @@ extension VolumeHTTPContext {
     }
     for address in addresses.shuffled() {
       do throws(HTTPClientError) {
-        var request = try HTTPClientRequest(.get, "\(scheme)://\(address.url)/\(fileID)")
+        // Manifests could name each other in a circle. With `cm=false` no server follows one, and with
+        // `chunk=true` ours refuse it instead of sending its text.
+        let url = "\(scheme)://\(address.url)/\(id)"
+        var request = try HTTPClientRequest(.get, "\(url)?cm=false&chunk=true")
         if offset > 0 { request.fields.append("Range", "bytes=\(offset)-") }
         let response = try await client.execute(request)
         if response.status == (offset > 0 ? 206 : 200) { return response }
-        failure = RequestError("Read chunk needle error: [\(response.status.code)] \(request.url)")
+        failure = RequestError("Read chunk needle error: [\(response.status.code)] \(url)")
         await response.cancel()
       } catch {
         failure = RequestError("\(error)")
@@ -117,7 +138,9 @@ extension VolumeHTTPContext {
 /// The manifest of a file that is too large for one needle: a list of the needles with its chunks.
 public struct ChunkManifest: Hashable, Sendable {
   /// The maximum number of chunks.
-  public static let chunksMaximum = 1 << 20
+  public static let chunksMaximum = 1 << 16
+  /// The maximum length of the JSON text.
+  public static let bytesMaximum = 4 << 20
 
   public struct Chunk: Hashable, Sendable {
     /// The needle with the chunk, such as `3,01637037d6`.
@@ -134,16 +157,18 @@ public struct ChunkManifest: Hashable, Sendable {
   /// The length of the file as declared by its writer.
   public var size = 0
   /// The chunks, sorted by offset.
-  public var chunks: [Chunk] = []
+  public private(set) var chunks: [Chunk] = []
 
   /// The length of the file according to its chunks.
-  public var byteCount: Int { chunks.reduce(0) { $0 &+ $1.size } }
+  public private(set) var byteCount = 0
 
   public init(parsing json: ByteBuffer) throws(RequestError) {
     let value: JSONValue
     do throws(JSONError) {
-      value = try JSONValue(
-        parsing: json.readable, limits: JSONLimits(depthMaximum: 4), duplicateKeys: .keepEvery)
+      // A chunk is an object with three members.
+      let limits = JSONLimits(
+        documentBytesMaximum: Self.bytesMaximum, depthMaximum: 4, valuesMaximum: 4 * Self.chunksMaximum + 16)
+      value = try JSONValue(parsing: json.readable, limits: limits, duplicateKeys: .keepEvery)
     } catch {
       throw RequestError("\(error)")
     }
@@ -164,6 +189,7 @@ public struct ChunkManifest: Hashable, Sendable {
       guard offset >= 0, size >= 0, byteCount.addingReportingOverflow(size).overflow == false else {
         throw RequestError("a chunk has an invalid offset or size")
       }
+      byteCount += size
       chunks.append(Chunk(fileID: try Self.text(chunk["fid"]), offset: offset, size: size))
     }
     chunks.sort { $0.offset < $1.offset }
@@ -201,15 +227,22 @@ extension VolumeHTTPContext {
 
   /// Deletes the chunks of a file on every server that has a copy, with one call for each server.
   ///
+  /// Whoever may write a needle can list any file ID in it, so the cookie of each chunk is checked, as if the
+  /// client deleted it directly.
+  ///
+  /// - Parameter isAuthorized: whether the client's token is valid for a file ID.
   /// - Returns: the length of the file.
-  func deleteChunks(of needle: Needle) async throws(RequestError) -> Int {
+  func deleteChunks(of needle: Needle, isAuthorized: (String) -> Bool) async throws(RequestError) -> Int {
     let manifest: ChunkManifest
     do throws(RequestError) {
-      var json = needle.data
-      if needle.flags.contains(.isCompressed) { json = GzipContent.expand(json) ?? json }
-      manifest = try ChunkManifest(parsing: json)
+      manifest = try await self.manifest(in: needle)
     } catch {
       throw RequestError("Load chunks manifest error: \(error.explanation)")
+    }
+    if let foreign = manifest.chunks.first(where: { !isAuthorized($0.fileID) }) {
+      throw RequestError(
+        "Delete chunks error: the token is not valid for chunk \(foreign.fileID): delete the chunks with their own tokens, then the manifest with cm=false"
+      )
     }
     do throws(RequestError) {
       for (address, chunks) in try await servers(of: manifest) { try await delete(chunks, at: address) }
@@ -255,7 +288,6 @@ extension VolumeHTTPContext {
     let channel = server.master.channels.open(address)
     var request = VolumeServerPb_BatchDeleteRequest()
     request.fileIds = chunks
-    request.skipCookieCheck = true
     let result: Result<VolumeServerPb_BatchDeleteResponse, GRPCStatus>
     do throws(GRPCStatus) {
       result = .success(
@@ -268,8 +300,9 @@ extension VolumeHTTPContext {
     switch result {
     case .failure(let error): throw RequestError("chunk delete at \(address): \(error.message)")
     case .success(let response):
-      // A chunk that does not exist counts as deleted.
-      let failed = response.results.first { !$0.error.isEmpty && $0.status != 404 && $0.status != 304 }
+      // A chunk that does not exist counts as deleted. Nor is a needle with another cookie (400), or a
+      // manifest (406), a chunk of this file.
+      let failed = response.results.first { !$0.error.isEmpty && ![304, 400, 404, 406].contains($0.status) }
       if let failed { throw RequestError("chunk delete \(failed.fileID): \(failed.error)") }
     }
   }

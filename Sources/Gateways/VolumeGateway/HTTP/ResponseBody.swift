@@ -9,6 +9,8 @@ enum ResponseBody {
   case bytes(ByteBuffer)
   /// A range of a volume's data file.
   case file(NeedleBody)
+  /// Data that is decompressed while it is sent, to `count` bytes.
+  case gzip(ByteBuffer, count: Int)
   /// Needles on any server.
   case chunks(ChunkedFile)
 
@@ -16,7 +18,18 @@ enum ResponseBody {
     switch self {
     case .bytes(let buffer): buffer.count
     case .file(let body): body.count
+    case .gzip(_, let count): count
     case .chunks(let file): file.count
+    }
+  }
+
+  /// The number of ranges beyond which the whole body is sent instead. Each range decompresses its data, or
+  /// that of a chunk, from the beginning.
+  var partsMaximum: Int {
+    switch self {
+    case .bytes, .file: .max
+    case .gzip: 1
+    case .chunks: 8
     }
   }
 }
@@ -42,6 +55,14 @@ extension VolumeHTTPHandler {
       }
       try await exchange.start(HTTPResponseHead(status), length: .exactly(part.count))
       try await write(part, of: body, &exchange)
+      try await exchange.finish()
+    case .gzip(let data, _):
+      let reader = try GzipReader(data, part: part)
+      let first = try await nextPiece(of: reader) ?? ByteBuffer()
+      addGuessedType(of: first, to: &exchange.fields)
+      try await exchange.start(HTTPResponseHead(status), length: .exactly(part.count))
+      try await exchange.write(first)
+      try await write(reader, &exchange)
       try await exchange.finish()
     case .chunks(let file):
       var (reader, first) = (file.read(part), ByteBuffer())
@@ -84,10 +105,23 @@ extension VolumeHTTPHandler {
       for start in stride(from: part.lowerBound, to: part.upperBound, by: 1 << 20) {
         try await exchange.write(try await read(start..<min(part.upperBound, start + 1 << 20), of: file))
       }
+    case .gzip(let data, _): try await write(try GzipReader(data, part: part), &exchange)
     case .chunks(let file):
       var reader = file.read(part)
       try await write(&reader, &exchange)
     }
+  }
+
+  private func write(_ reader: GzipReader, _ exchange: inout Exchange) async throws(HTTPError) {
+    while let piece = try await nextPiece(of: reader) { try await exchange.write(piece) }
+  }
+
+  private func nextPiece(of reader: GzipReader) async throws(HTTPError) -> ByteBuffer? {
+    let result = await context.onPool { () -> Result<ByteBuffer?, HTTPError>? in
+      Result { () throws(HTTPError) in try reader.next() }
+    }
+    guard let result else { throw .unavailable("the server stops") }
+    return try result.get()
   }
 
   private func write(_ reader: inout ChunkedFile.PartReader, _ exchange: inout Exchange)

@@ -4,6 +4,16 @@ import HTTPServer
 import Needles
 import Runtime
 
+/// The chunks that may be deleted with their manifest.
+private enum ChunkPermission {
+  /// Writes need no tokens.
+  case all
+  /// Those that share the token for this file ID.
+  case token(String?)
+  /// The chunks stay: the client deletes them with their own tokens.
+  case manifestOnly
+}
+
 extension VolumeHTTPHandler {
   /// Handles DELETE.
   func delete(_ exchange: inout Exchange) async throws(HTTPError) {
@@ -20,11 +30,19 @@ extension VolumeHTTPHandler {
     } catch {
       return try await respondWithError(&exchange, 400, error.explanation)
     }
-    if let key = access.writeKey, !hasToken(exchange, query, key) {
-      return try await respondWithError(&exchange, 401, "wrong jwt")
+    var chunks = ChunkPermission.all
+    if let key = access.writeKey {
+      guard hasToken(exchange, query, key) else {
+        return try await respondWithError(&exchange, 401, "wrong jwt")
+      }
+      // For a replica, the first server has dealt with the chunks.
+      let keepsChunks = query["cm"] == "false" || query["type"] == "replicate"
+      let now = exchange.loop.time.wall.seconds
+      chunks =
+        keepsChunks ? .manifestOnly : .token(AccessToken.fileID(of: exchange.request, query, key, now: now))
     }
     if let volume = exchange.request.volumeID.flatMap({ server.shards(forDeletionFrom: $0) }) {
-      return try await delete(&exchange, id, cookie, fromShardsOf: volume)
+      return try await delete(&exchange, id, cookie, chunks, fromShardsOf: volume)
     }
     guard let (volume, needle) = await find(id, exchange.request) else {
       return try await respond(&exchange, 404, json: Self.receipt(0))
@@ -35,7 +53,7 @@ extension VolumeHTTPHandler {
     }
     let size: Int
     do throws(RequestError) {
-      size = try await remove(needle, cookie, from: volume, exchange.request, query)
+      size = try await remove(needle, cookie, chunks, from: volume, exchange.request, query)
     } catch {
       return try await respondWithError(&exchange, 500, error.explanation)
     }
@@ -43,8 +61,9 @@ extension VolumeHTTPHandler {
   }
 
   /// Handles DELETE of a needle in shards.
-  func delete(
-    _ exchange: inout Exchange, _ id: NeedleID, _ cookie: NeedleCookie, fromShardsOf volume: ErasureVolume
+  private func delete(
+    _ exchange: inout Exchange, _ id: NeedleID, _ cookie: NeedleCookie, _ chunks: ChunkPermission,
+    fromShardsOf volume: ErasureVolume
   ) async throws(HTTPError) {
     let needle: Needle
     do throws(ErasureError) {
@@ -59,14 +78,27 @@ extension VolumeHTTPHandler {
     guard needle.size == 0 || needle.cookie == cookie else {
       return try await respondWithError(&exchange, 400, "File Random Cookie does not match.")
     }
-    var size = Int(needle.size)
+    let size: Int
     do throws(RequestError) {
-      if needle.flags.contains(.isChunkManifest) { size = try await context.deleteChunks(of: needle) }
+      size = try await deleteChunks(of: needle, chunks)
       try await server.delete(id, of: volume)
     } catch {
       return try await respondWithError(&exchange, 500, "Deletion Failed: \(error.explanation)")
     }
     try await respond(&exchange, 202, json: Self.receipt(size))
+  }
+
+  /// Deletes the chunks of `needle` if it is a manifest.
+  ///
+  /// - Returns: the size of the record, or the length of the chunked file.
+  private func deleteChunks(of needle: Needle, _ chunks: ChunkPermission) async throws(RequestError) -> Int {
+    guard needle.flags.contains(.isChunkManifest) else { return Int(needle.size) }
+    switch chunks {
+    case .all: return try await context.deleteChunks(of: needle) { _ in true }
+    case .token(let id):
+      return try await context.deleteChunks(of: needle) { AccessToken.withoutSuffix($0) == id }
+    case .manifestOnly: return Int(needle.size)
+    }
   }
 
   private static func receipt(_ size: Int) -> ByteBuffer { ByteBuffer("{\"size\":\(size)}") }
@@ -92,7 +124,8 @@ extension VolumeHTTPHandler {
   ///
   /// - Returns: the size of the record, or the length of the chunked file.
   private func remove(
-    _ needle: Needle, _ cookie: NeedleCookie, from volume: NeedleVolume, _ request: HTTPRequestHead,
+    _ needle: Needle, _ cookie: NeedleCookie, _ chunks: ChunkPermission, from volume: NeedleVolume,
+    _ request: HTTPRequestHead,
     _ query: RequestQuery
   ) async throws(RequestError) -> Int {
     let replicas: [String]
@@ -102,8 +135,7 @@ extension VolumeHTTPHandler {
     } catch {
       throw RequestError("Deletion Failed: \(error.explanation)")
     }
-    var size = Int(needle.size)
-    if needle.flags.contains(.isChunkManifest) { size = try await context.deleteChunks(of: needle) }
+    let size = try await deleteChunks(of: needle, chunks)
     do throws(NeedleError) {
       _ = try await volume.delete(needle.id, cookie: cookie, checksum: needle.checksum)
     } catch {

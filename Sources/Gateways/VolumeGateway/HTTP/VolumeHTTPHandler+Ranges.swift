@@ -29,6 +29,8 @@ extension VolumeHTTPHandler {
     case .part(let part):
       exchange.fields.append("Content-Range", Self.contentRange(part, length))
       try await send(part, of: body, 206, &exchange)
+    case .parts(let parts) where parts.count > body.partsMaximum:
+      try await send(0..<length, of: body, 200, &exchange)
     case .parts(let parts): try await send(parts, of: body, mime, &exchange)
     case .nothing: try await exchange.respond(HTTPResponse())
     case .outside:

@@ -12,12 +12,19 @@ struct ReadFile {
   /// Empty to derive the type from the name.
   var mime: ByteBuffer
   var body: ResponseBody
+  /// The memory that decompression and image transformation have taken for the body.
+  var addedBytes = 0
 
   /// - Parameter mime: the stored type. `application/octet-stream` counts as unknown.
   init(name: ByteBuffer, mime: ByteBuffer, body: ResponseBody) {
     self.name = name
     self.body = body
     self.mime = Self.isKnown(mime) ? mime : ByteBuffer()
+  }
+
+  mutating func replaceBody(with bytes: ByteBuffer) {
+    body = .bytes(bytes)
+    addedBytes = bytes.count
   }
 
   /// Returns false for an empty type and for `application/octet-stream`.
@@ -50,10 +57,13 @@ extension VolumeHTTPHandler {
     }
     exchange.fields.append("ETag") { needle.appendETag(to: &$0) }
     if !needle.pairs.isEmpty { addPairs(needle.pairs, to: &exchange.fields) }
-    if needle.flags.contains(.isChunkManifest), request.query["cm"] != "false",
-      let chunked = await ChunkedFile(needle, context)
-    {
-      return try await respond(&exchange, request, address, chunked)
+    if needle.flags.contains(.isChunkManifest) {
+      if request.query["chunk"] == "true" {
+        return try await respondWithText(&exchange, 409, "a chunk manifest cannot be a chunk")
+      }
+      if request.query["cm"] != "false", let chunked = await ChunkedFile(needle, context) {
+        return try await respond(&exchange, request, address, chunked)
+      }
     }
     var file = ReadFile(name: needle.name, mime: needle.mime, body: body)
     if address.namesFile { file.name = ByteBuffer(exchange.request.pathText { $0.fileName } ?? "") }
@@ -70,12 +80,15 @@ extension VolumeHTTPHandler {
     let name = address.namesFile ? exchange.request.pathText { $0.fileName } ?? "" : chunked.manifest.name
     var file = ReadFile(
       name: ByteBuffer(name), mime: ByteBuffer(chunked.manifest.mime), body: .chunks(chunked))
-    do throws(RequestError) {
-      if let imageRequest = imageRequest(request, address, exchange.request, file.name) {
-        file.body = .bytes(await context.transform(try await chunked.collect(), as: imageRequest))
+    if chunked.count <= ImageLimits.chunkedBytesMaximum,
+      let imageRequest = imageRequest(request, address, exchange.request, file.name)
+    {
+      // The chunks are fetched with the permit, so that waiting requests hold none of them.
+      let image = await context.withImagePermit { () async -> ByteBuffer? in
+        guard let data = await chunked.collect() else { return nil }
+        return await context.onPool { imageRequest.apply(to: data) }
       }
-    } catch {
-      return try await respondWithChunkError(&exchange, error)
+      if let image { file.replaceBody(with: image) }
     }
     try await respond(&exchange, request, file)
   }
@@ -95,6 +108,8 @@ extension VolumeHTTPHandler {
         file.name.withReadableBytes { ContentDisposition.append($0, isAttachment: isAttachment, to: &buffer) }
       }
     }
+    if file.addedBytes > 0 { context.downloads.enter(file.addedBytes) }
+    defer { if file.addedBytes > 0 { context.downloads.leave(file.addedBytes) } }
     try await send(file.body, mime, &exchange, request)
   }
 
@@ -108,6 +123,10 @@ extension VolumeHTTPHandler {
 
   // MARK: Decompression and images
 
+  /// Files that decompress to more than this are decompressed twice instead of being kept in memory: first
+  /// to learn their length, then while they are sent.
+  private static let keptBytesMaximum = 8 << 20
+
   /// Decompresses a file, unless the client accepts gzip.
   @inline(never)
   private func expand(
@@ -120,8 +139,21 @@ extension VolumeHTTPHandler {
       exchange.fields.append("Content-Encoding", "gzip")
       return
     }
-    // The body of corrupt data is empty.
-    file.body = .bytes(await context.work(on: data) { GzipContent.expand($0) } ?? ByteBuffer())
+    let expanded = await context.work(on: data) { data -> (kept: ByteBuffer?, count: Int)? in
+      var kept: ByteBuffer? = ByteBuffer(capacity: min(data.count * 4, Self.keptBytesMaximum))
+      let length = GzipContent.scan(data, bytesMaximum: GzipContent.expandedBytesMaximum) { piece in
+        if (kept?.count ?? 0) + piece.count > Self.keptBytesMaximum { kept = nil }
+        kept?.append(piece)
+      }
+      guard case .success(let count) = length else { return nil }
+      return (kept, count)
+    }
+    if let expanded, expanded.kept == nil {
+      file.body = .gzip(data, count: expanded.count)
+    } else {
+      // The body of corrupt data is empty.
+      file.replaceBody(with: expanded?.kept ?? ByteBuffer())
+    }
   }
 
   @inline(never)
@@ -133,7 +165,8 @@ extension VolumeHTTPHandler {
     else {
       return
     }
-    file.body = .bytes(await context.transform(data, as: imageRequest))
+    let image = await context.withImagePermit { await context.onPool { imageRequest.apply(to: data) } }
+    if let image { file.replaceBody(with: image) }
   }
 
   /// The transformation to apply if the file is an image, by the extension in the path or else in the file's

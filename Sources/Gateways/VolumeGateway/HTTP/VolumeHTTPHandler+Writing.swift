@@ -1,6 +1,7 @@
 import Core
 import HTTP
 import HTTPServer
+import Images
 import JSON
 import Needles
 import Runtime
@@ -103,7 +104,10 @@ extension VolumeHTTPHandler {
   private static func needle(of request: HTTPRequestHead) throws(UploadError) -> (NeedleID, NeedleCookie) {
     do throws(RequestError) {
       return try request.withDecodedPath { path throws(RequestError) in
-        try NeedleName.needle(UnsafeRawBufferPointer(rebasing: path[UploadPath.needle(in: path)]))
+        guard path.lastIndex(of: UInt8(ascii: "/")) == 0 else {
+          throw RequestError("the path of an upload must be a file ID, such as /3,01637037d6")
+        }
+        return try NeedleName.needle(UnsafeRawBufferPointer(rebasing: path[NeedlePath(path).needle]))
       }
     } catch {
       throw .refused(error)
@@ -126,6 +130,7 @@ extension VolumeHTTPHandler {
     options.isChunkManifest = query.isTrue("cm")
     options.isReplica = isReplica
     options.fixesOrientation = server.configuration.fixesOrientation && !isReplica
+    options.expandedBytesMaximum = min(options.expandedBytesMaximum, server.configuration.uploadBytesMaximum)
     options.pairs = NeedleHeaders.encode(exchange.request.fields)
     return options
   }
@@ -163,8 +168,14 @@ extension VolumeHTTPContext {
   fileprivate func makeNeedle(
     _ file: UploadedFile, _ options: UploadOptions, _ id: NeedleID, _ cookie: NeedleCookie
   ) async throws(UploadError) -> UploadedNeedle {
-    let result = await work(on: file.data) { _ -> Result<UploadedNeedle, RequestError>? in
+    let make = { @Sendable (_: ByteBuffer) -> Result<UploadedNeedle, RequestError>? in
       Result { () throws(RequestError) in try UploadedNeedle(file, options, id: id, cookie: cookie) }
+    }
+    let result: Result<UploadedNeedle, RequestError>?
+    if options.fixesOrientation, file.data.withReadableBytes(ImageOrientation.init(ofJPEG:)) != .upright {
+      result = await withImagePermit { await onPool { make(file.data) } }
+    } else {
+      result = await work(on: file.data, make)
     }
     switch result {
     case .success(let needle): return needle

@@ -21,9 +21,7 @@ public final class VolumeHTTPContext: Sendable {
   let serverName: ByteBuffer
   /// The scheme of other volume servers.
   let scheme: HTTPScheme
-  /// Each mutex allows one image transformation at a time.
-  let imageMutexes = [AsyncMutex(), AsyncMutex()]
-  let nextImageMutex = Atomic<Int>(0)
+  fileprivate let imagePermits = AsyncSemaphore(permits: ImageLimits.concurrentMaximum)
 
   public init(
     _ server: VolumeServer, client: HTTPClient, scheme: HTTPScheme = .http, metrics registry: MetricRegistry
@@ -201,26 +199,24 @@ extension VolumeHTTPContext {
     on data: ByteBuffer, _ work: @escaping @Sendable (ByteBuffer) -> Output?
   ) async -> Output? {
     if data.count <= Self.inlineBytesMaximum { return work(data) }
+    return await onPool { work(data) }
+  }
+
+  /// Runs `work` on the pool; nil also during shutdown.
+  func onPool<Output: Sendable>(_ work: @escaping @Sendable () -> Output?) async -> Output? {
     do throws(PoolError) {
-      return try await server.store.parts.pool.run(whenFull: .wait) { work(data) }
+      return try await server.store.parts.pool.run(whenFull: .wait, work)
     } catch {
       // The pool is shut down.
       return nil
     }
   }
 
-  /// Transforms the image in `file`; returns `file` when there is nothing to change.
-  ///
-  /// Only a few images are processed at a time, because each takes four bytes per pixel.
-  func transform(_ file: ByteBuffer, as imageRequest: ImageRequest) async -> ByteBuffer {
-    let mutex = imageMutexes[nextImageMutex.wrappingAdd(1, ordering: .relaxed).newValue % imageMutexes.count]
-    await mutex.lock()
-    defer { mutex.unlock() }
-    do throws(PoolError) {
-      return try await server.store.parts.pool.run(whenFull: .wait) { imageRequest.apply(to: file) } ?? file
-    } catch {
-      return file
-    }
+  /// Runs `work` when few enough other images are in memory; nil also when the request is cancelled.
+  func withImagePermit<Output>(_ work: () async -> Output?) async -> Output? {
+    do throws(CancellationError) { try await imagePermits.acquire() } catch { return nil }
+    defer { imagePermits.release() }
+    return await work()
   }
 }
 

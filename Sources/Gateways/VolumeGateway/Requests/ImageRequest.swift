@@ -1,6 +1,37 @@
 import Core
 import Images
 
+/// The limits on images that are changed. A pixel takes four bytes, and a short file can have many of them.
+enum ImageLimits {
+  /// The number of images that are processed at a time.
+  static let concurrentMaximum = 2
+  /// The maximum length of an image that is stored in chunks.
+  static let chunkedBytesMaximum = 32 << 20
+  /// Each row and column takes memory of its own, however few pixels it has.
+  private static let sideMaximum = 16_384
+  /// The pixels that any image may have.
+  private static let basePixels = 4 << 20
+  /// The further pixels for each byte of the file. Photos have about four.
+  private static let pixelsPerByte = 8
+  private static let pixelsMaximum = 32 << 20
+
+  /// The size of the image in `file`; nil when there is none, or it is too large.
+  static func sizeIfDecodable(_ file: ByteBuffer) -> ImageSize? {
+    guard let size = file.withReadableBytes(ImageHeader.init)?.size else { return nil }
+    return fits(size, pixels: min(basePixels + file.count * pixelsPerByte, pixelsMaximum)) ? size : nil
+  }
+
+  static func allowsScaling(_ source: ImageSize, to result: ImageSize) -> Bool {
+    // libgd scales the rows first, into an image with the new width and the old height.
+    let largest = ImageSize(width: result.width, height: max(source.height, result.height))
+    return fits(largest, pixels: max(source.pixels, basePixels))
+  }
+
+  private static func fits(_ size: ImageSize, pixels: Int) -> Bool {
+    max(size.width, size.height) <= sideMaximum && size.pixels <= pixels
+  }
+}
+
 /// The image transformation that a read requests: cropping, scaling and the output format.
 struct ImageRequest: Equatable, Sendable {
   /// The way to fit an image into a box with another aspect ratio.
@@ -105,18 +136,21 @@ struct ImageRequest: Equatable, Sendable {
 
   // MARK: Transformation
 
-  /// The transformed image; nil when `file` is to be served unchanged, or is not an image. Runs long: call it
-  /// on the pool.
+  /// The plan for an image of `size`; nil also when its result would be too large.
+  func allowedPlan(for size: ImageSize) -> (part: ImageArea, result: ImageSize)? {
+    plan(for: size).flatMap { ImageLimits.allowsScaling($0.part.size, to: $0.result) ? $0 : nil }
+  }
+
+  /// The transformed image; nil when `file` is to be served unchanged, is not an image, or exceeds the limits.
+  /// Runs long: call it on the pool.
   func apply(to file: ByteBuffer) -> ByteBuffer? {
-    guard let header = file.withReadableBytes(ImageHeader.init), plan(for: header.size) != nil else {
-      return nil
-    }
+    guard let size = ImageLimits.sizeIfDecodable(file), allowedPlan(for: size) != nil else { return nil }
     do throws(ImageError) {
-      let image = try Image(decoding: file)
-      guard let plan = plan(for: image.size) else { return nil }
-      let part = try image.cropped(to: plan.part)
-      if plan.result == plan.part.size { return try part.encoded(as: format) }
-      return try part.scaled(to: plan.result).encoded(as: format)
+      var image = try Image(decoding: file)
+      guard let plan = allowedPlan(for: image.size) else { return nil }
+      if plan.part.size != image.size { image = try image.cropped(to: plan.part) }
+      if plan.result != image.size { image = try image.scaled(to: plan.result) }
+      return try image.encoded(as: format)
     } catch {
       // An image that cannot be decoded is served unchanged: clients send these parameters for any file with
       // the extension.

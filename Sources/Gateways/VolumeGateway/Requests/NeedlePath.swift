@@ -1,8 +1,8 @@
 import HTTP
 import Needles
 
-/// The positions of volume, needle and file name in the decoded path of a read or deletion. Uploads have a
-/// grammar of their own, `UploadPath`.
+/// The positions of volume, needle and file name in a decoded path. Every method and the check of
+/// its token use this one grammar, so that a token cannot be checked for one needle and used for another.
 ///
 /// `/3,01637037d6.jpg`, `/3/01637037d6.jpg` and `/3/01637037d6/holiday.jpg` name the same needle. In a path
 /// with any other number of slashes only the last segment counts, which then must have both IDs.
@@ -62,17 +62,6 @@ public struct NeedlePath: Hashable, Sendable {
         fileExtension = cut..<end
       }
     }
-  }
-}
-
-/// The grammar of an upload's path, in which only the form with a comma names a needle.
-enum UploadPath {
-  /// The range of key and cookie in the decoded path: from after the last comma to the last dot behind it.
-  /// Without a comma it is the whole path, which then cannot be parsed.
-  static func needle(in path: UnsafeRawBufferPointer) -> Range<Int> {
-    let start = path.lastIndex(of: UInt8(ascii: ",")).map { $0 + 1 } ?? 0
-    let dot = path.lastIndex(of: UInt8(ascii: ".")) ?? 0
-    return start..<(dot >= start && dot > 0 ? dot : path.count)
   }
 }
 

@@ -14,6 +14,8 @@ struct UploadOptions: Sendable {
   var isReplica = false
   /// True to rotate photos upright.
   var fixesOrientation = false
+  /// The maximum length of a compressed file after decompression.
+  var expandedBytesMaximum = GzipContent.expandedBytesMaximum
   /// The header fields to store, as JSON.
   var pairs = ByteBuffer()
 }
@@ -33,13 +35,16 @@ struct UploadedNeedle: Sendable {
   /// The MD5 that the client expects, which was verified; empty for none.
   let digest: String
 
-  /// - Throws: when the data does not have the expected MD5.
+  /// - Throws: when the data is too long, or does not have the expected MD5.
   init(
     _ file: UploadedFile, _ options: UploadOptions, id: NeedleID, cookie: NeedleCookie
   ) throws(RequestError) {
     let (mime, name) = (Self.mime(of: file, options), file.name)
     digest = file.expectedDigest
-    byteCount = try Self.check(file)
+    byteCount = try Self.check(file, bytesMaximum: options.expandedBytesMaximum)
+    if options.isChunkManifest, byteCount > ChunkManifest.bytesMaximum {
+      throw RequestError("chunk manifest over the limited \(ChunkManifest.bytesMaximum) bytes")
+    }
     var (data, flags) = (file.data, NeedleFlags([.hasName, .hasMime, .hasLastModified]))
     if options.fixesOrientation, !file.isCompressed, let upright = Self.upright(data, name, mime) {
       data = upright
@@ -88,11 +93,23 @@ struct UploadedNeedle: Sendable {
   }
 
   /// Verifies the MD5, and returns the length of the file without compression.
-  private static func check(_ file: UploadedFile) throws(RequestError) -> Int {
-    let measured = file.isCompressed ? GzipContent.measure(file.data) : nil
-    let count = measured?.count ?? file.data.count
+  private static func check(_ file: UploadedFile, bytesMaximum: Int) throws(RequestError) -> Int {
+    var (count, expandedDigest): (Int, Digest<MD5>?) = (file.data.count, nil)
+    if file.isCompressed {
+      var hash = MD5()
+      let length = GzipContent.scan(file.data, bytesMaximum: bytesMaximum) { piece in
+        if !file.expectedDigest.isEmpty { hash.update(piece) }
+      }
+      switch length {
+      case .success(let length): (count, expandedDigest) = (length, hash.finalize())
+      case .failure(.tooLong):
+        throw RequestError("file over the limited \(bytesMaximum) bytes after decompression")
+      // As in SeaweedFS, data that cannot be decompressed is stored all the same.
+      case .failure(.corrupt): break
+      }
+    }
     if file.expectedDigest.isEmpty { return count }
-    let digest = measured?.digest ?? MD5.hash(file.data)
+    let digest = expandedDigest ?? MD5.hash(file.data)
     let text = digest.withBytes { Base64.standard.encode($0) }
     if text == file.expectedDigest { return count }
     throw RequestError(
@@ -105,7 +122,7 @@ struct UploadedNeedle: Sendable {
     let fileExtension = MediaTypes.fileExtension(of: name).lowercased()
     guard mime == "image/jpeg" || fileExtension == ".jpg" || fileExtension == ".jpeg" else { return nil }
     let orientation = data.withReadableBytes(ImageOrientation.init(ofJPEG:))
-    guard orientation != .upright else { return nil }
+    guard orientation != .upright, ImageLimits.sizeIfDecodable(data) != nil else { return nil }
     do throws(ImageError) {
       return try Image(decoding: data).upright(from: orientation).encoded(as: .jpeg)
     } catch {

@@ -1,0 +1,199 @@
+"""Clients of a volume server that reach for the files of others, or for its memory."""
+
+import base64
+import gzip
+import hmac
+import http.client
+import json
+import struct
+import zlib
+from pathlib import Path
+
+import grpc
+import pytest
+
+from ..harness import PATIENCE, VARVE, Process, free_port, wait
+from ..harness.seaweedfs import Master
+
+KEY = "secret"
+MINE, THEIRS, THIRD = "1,0111111111", "1,0222222222", "1,0333333333"
+MIB = 1 << 20
+
+
+def message(*fields):
+    """A protobuf message from pairs of number and value. Numbers and lengths are below 128."""
+    encoded = b""
+    for number, value in fields:
+        value = value.encode() if isinstance(value, str) else value
+        encoded += bytes([number << 3, value]) if isinstance(value, int) else bytes([number << 3 | 2, len(value)]) + value
+    return encoded
+
+
+def token(fid):
+    def encode(data):
+        return base64.urlsafe_b64encode(data).rstrip(b"=")
+
+    signed = encode(b'{"alg":"HS256"}') + b"." + encode(json.dumps({"fid": fid}).encode())
+    return {"Authorization": b"Bearer " + signed + b"." + encode(hmac.digest(KEY.encode(), signed, "sha256"))}
+
+
+def manifest(*fids, size=4):
+    return json.dumps({"chunks": [{"fid": fid, "offset": n * size, "size": size} for n, fid in enumerate(fids)]}).encode()
+
+
+def png(width, height):
+    def chunk(kind, data):
+        return struct.pack(">I", len(data)) + kind + data + struct.pack(">I", zlib.crc32(kind + data))
+
+    header, rows = struct.pack(">IIBBBBB", width, height, 1, 0, 0, 0, 0), bytes(((width + 7) // 8 + 1) * height)
+    return b"\x89PNG\r\n\x1a\n" + chunk(b"IHDR", header) + chunk(b"IDAT", zlib.compress(rows)) + chunk(b"IEND", b"")
+
+
+class Server:
+    """A volume server with volume 1, and its master."""
+
+    def __init__(self, folder, *flags, key=""):
+        self.folder, self.port, self.master = folder, free_port(), Master(folder / "master")
+        self.environment = {"WEED_JWT_SIGNING_KEY": key} if key else {}
+        self.start(*flags)
+        self.call("AllocateVolume", message((1, 1), (4, "000"), (8, 3)))
+        wait(
+            "the master to know the volume", lambda: self.master.ask("/dir/lookup?volumeId=1").get("locations"), ignoring=OSError
+        )
+
+    def launch(self, *flags):
+        command = [VARVE, "volume", "-ip=127.0.0.1", f"-port={self.port}", f"-master={self.master.address}", "-dir=."]
+        command += ["-preStopSeconds=0", "-minFreeSpace=0", *flags]
+        self.process = Process(command, self.folder / "volume.log", self.environment, cwd=self.folder)
+
+    def start(self, *flags):
+        self.launch(*flags)
+        self.process.wait_until("the volume server to answer", lambda: self.ask("GET", "/status")[0] == 200, ignoring=OSError)
+
+    def ask(self, method, target, body=None, headers=None):
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        try:
+            connection.request(method, "/" + target.lstrip("/"), body, headers or {})
+            response = connection.getresponse()
+            return response.status, response.read()
+        finally:
+            connection.close()
+
+    def put(self, target, body, headers=None):
+        status, text = self.ask("PUT", target, body, headers)
+        assert status == 201, text
+
+    def call(self, method, *requests):
+        with grpc.insecure_channel(f"127.0.0.1:{self.port + 10_000}", [("grpc.enable_http_proxy", 0)]) as channel:
+            send = channel.stream_unary(f"/volume_server_pb.VolumeServer/{method}")
+            return send(iter(requests), timeout=PATIENCE, wait_for_ready=True)
+
+    def receive(self, ending, content, is_shard=False):
+        return self.call("ReceiveFile", message((1, message((1, 1), (2, ending), (4, int(is_shard))))), message((2, content)))
+
+    def peak_memory(self):
+        return int(Path(f"/proc/{self.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10
+
+
+def test_token_is_valid_only_for_its_own_file(tmp_path):
+    server = Server(tmp_path, key=KEY)
+    server.put(THEIRS, b"safe", token(THEIRS))
+    assert server.ask("PUT", f"1/{MINE[2:]}/{THEIRS}", b"evil", token(MINE))[0] == 400
+    server.put(f"{MINE}?cm=true", manifest(THEIRS), token(MINE))
+    status, text = server.ask("DELETE", MINE, None, token(MINE))
+    assert status == 500 and b"cm=false" in text
+    assert server.ask("DELETE", f"{MINE}?cm=false", None, token(MINE))[0] == 202
+    assert server.ask("GET", MINE)[0] == 404
+    assert server.ask("GET", THEIRS) == (200, b"safe")
+
+    server.put(f"{THIRD}_1", b"part", token(THIRD))
+    server.put(f"{THIRD}?cm=true", manifest(f"{THIRD}_1"), token(THIRD))
+    assert server.ask("DELETE", THIRD, None, token(THIRD))[0] == 202
+    assert server.ask("GET", f"{THIRD}_1")[0] == 404
+
+
+def test_manifest_reaches_only_plain_needles_with_their_cookies(tmp_path):
+    server = Server(tmp_path)
+    server.put(THEIRS, b"safe")
+    server.put(THIRD, b"part")
+    server.put(f"{MINE}?cm=true", manifest(THIRD, "1,0200000001"))
+    assert server.ask("GET", MINE, None, {"Range": "bytes=0-3"}) == (206, b"part")
+    assert server.ask("DELETE", MINE)[0] == 202
+    assert server.ask("GET", THEIRS) == (200, b"safe")
+    assert server.ask("GET", THIRD)[0] == 404
+
+    for chunk, size, reason in [
+        (f"{THIRD}?readDeleted=true", 4, b"Invalid fileId"),
+        (THEIRS, 1, b"longer than its manifest says"),
+        (MINE, 4, b"[409]"),
+    ]:
+        server.put(f"{MINE}?cm=true", manifest(chunk, size=size))
+        status, text = server.ask("GET", MINE)
+        assert status == 500 and reason in text
+    assert server.ask("DELETE", MINE)[0] == 202
+
+
+def test_white_list_guards_calls_that_change_files(tmp_path):
+    server = Server(tmp_path)
+    server.process.stop()
+    server.start("-whiteList=10.9.9.9")
+    for method in ["ReceiveFile", "WriteNeedleBlob", "VolumeEcBlobDelete", "VolumeEcShardsMount"]:
+        with pytest.raises(grpc.RpcError) as refusal:
+            server.call(method, b"")
+        assert refusal.value.code() == grpc.StatusCode.PERMISSION_DENIED, method
+
+
+def test_received_files_cannot_destroy_an_open_volume(tmp_path):
+    server = Server(tmp_path)
+    server.put(THEIRS, b"safe")
+    for ending in [".note", ".cpd", ".cpx", ".cpc", ".sdx", ".tier", ".dat", ".idx"]:
+        assert b"is mounted" in server.receive(ending, b"x")
+        assert b"not a file of an ec volume" in server.receive(ending, b"x", is_shard=True)
+    assert b"is mounted" in server.receive(".vif", b"{}")
+    assert b"offsets of 5 bytes" in server.receive(".vif", b'{"bytesOffset":5}', is_shard=True)
+    assert b"remote storage" in server.receive(".vif", b'{"files":[{"key":"k"}]}', is_shard=True)
+    server.process.stop()
+    server.start()
+    assert server.ask("GET", THEIRS) == (200, b"safe")
+
+
+def test_volumes_of_both_offset_widths_end_the_start(tmp_path):
+    server = Server(tmp_path)
+    server.call("AllocateVolume", message((1, 2), (4, "000"), (8, 3)))
+    server.put(THEIRS, b"safe")
+    server.process.stop()
+    description = (tmp_path / "1.vif").read_bytes()
+    (tmp_path / "1.vif").write_text('{"bytesOffset":5}')
+    server.launch()
+    assert server.process.wait(PATIENCE) != 0
+    assert "1.vif says that offsets have 5 bytes" in server.process.output() and "2.vif" in server.process.output()
+    (tmp_path / "1.vif").write_bytes(description)
+    server.start()
+    assert server.ask("GET", THEIRS) == (200, b"safe")
+
+
+def test_compressed_files_are_not_expanded_in_memory(tmp_path):
+    server = Server(tmp_path, "-fileSizeLimitMB=100")
+    zeros, compressed = gzip.compress(bytes(MIB)), {"Content-Encoding": "gzip"}
+    before = server.peak_memory()
+    server.put(MINE, gzip.compress(b"first") + zeros * 96 + gzip.compress(b"last"), compressed)
+    assert server.ask("GET", MINE, None, {"Range": "bytes=1-4"}) == (206, b"irst")
+    assert server.ask("GET", MINE, None, {"Range": "bytes=-5"}) == (206, b"\0last")
+    assert server.ask("GET", MINE) == (200, b"first" + bytes(96 * MIB) + b"last")
+    assert server.peak_memory() - before < 64 * MIB
+    for target, count in [(THEIRS, 101), (f"{THEIRS}?cm=true", 5)]:
+        status, text = server.ask("PUT", target, zeros * count, compressed)
+        assert status == 400 and b"over the limited" in text
+
+
+def test_images_that_would_take_much_memory_are_served_unchanged(tmp_path):
+    server = Server(tmp_path)
+    before = server.peak_memory()
+    for image, query in [
+        (png(2, 2), "width=1&height=4000000"),
+        (png(5000, 5000), "width=10"),
+        (png(2, 9000), "width=9000&height=1"),
+    ]:
+        server.put(MINE, image)
+        assert server.ask("GET", f"{MINE}.png?{query}") == (200, image)
+    assert server.peak_memory() - before < 64 * MIB
