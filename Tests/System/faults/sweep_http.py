@@ -47,7 +47,9 @@ class HTTP(Gateway):
         except BaseException:
             self.close()
             raise
-        if not response.isclosed() or "Content-Length" in headers:
+        # After refusing a large body, a server may close the connection instead of reading the rest.
+        is_unread = response.status >= 400 and len(body or b"") > 65_536
+        if not response.isclosed() or "Content-Length" in headers or is_unread:
             self.close()
         return response
 

@@ -151,7 +151,8 @@ class Coder:
 
 class Kafka(Gateway):
     # An anonymous connection has no SASL exchange to continue, and a node has no ACLs.
-    REFUSED = ("SaslAuthenticate", "DescribeAcls")
+    # Version 4 of JoinGroup has no static members, so a new member is first told its ID.
+    REFUSED = ("SaslAuthenticate", "DescribeAcls", ("JoinGroup", 4, None))
 
     def __init__(self, port, all_versions):
         self.port, self.all_versions, self.socket, self.topic = port, all_versions, None, None
