@@ -474,7 +474,7 @@ let suites: [Target] = [
     "dos-probe", "DoSProbe", .off,
     [
       "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime", "TLS",
-      "WebSocket",
+      "TestKit", "WebSocket",
     ]),
   probe("lifecycle-probe", "LifecycleProbe", .off, ["Observability", "Runtime"]),
   probe(

@@ -8,6 +8,7 @@ import IdleClients
 import Observability
 import Runtime
 import TLS
+import TestKit
 import WebSocket
 
 // A server for DoSTests in a process of its own, and idle clients: `serve [KEY=VALUE…]` prints its port,
@@ -34,13 +35,18 @@ enum Probe {
 
   private static func serve(_ settings: Settings) async throws {
     try IdleClients.raiseDescriptorLimit()
-    let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
+    // With short timeouts only `/advance` moves the clock, so that a client that lacks a core misses none.
+    let manual = ManualTime()
+    let time: any TimeSource = settings.hasShortTimeouts ? manual : SystemTime()
+    var loops = EventLoopGroup.Configuration(loops: 1)
+    loops.time = time
+    let group = try EventLoopGroup(loops)
     let (metrics, statistics) = (MetricRegistry(), StatisticsPage())
     let router = GRPCRouter(
       [Varve_Testing_V1_EchoService.service(EchoRPCService())], .init(name: "probe"), metrics: metrics,
-      logger: .disabled, otherwise: DoSTargetPages(statistics: statistics, metrics: metrics))
+      logger: .disabled, otherwise: DoSTargetPages(statistics: statistics, metrics: metrics, time: manual))
     let server = try HTTPServer(
-      try settings.configuration(), on: group, time: SystemTime(), metrics: metrics, logger: .disabled,
+      try settings.configuration(), on: group, time: time, metrics: metrics, logger: .disabled,
       handler: router)
     statistics.server.withLock { $0 = server }
     print("listening on \(server.address.port ?? 0)")
@@ -62,6 +68,8 @@ private struct Settings {
     }
   }
 
+  var hasShortTimeouts: Bool { values["timeout"] != nil }
+
   func configuration() throws -> HTTPServer.Configuration {
     var configuration = HTTPServer.Configuration(name: "probe", address: .ip(.loopbackV4, port: 0))
     if let count = values["connections"].flatMap({ Int($0) }) {
@@ -79,7 +87,11 @@ private struct Settings {
       configuration.timeouts.linger = .milliseconds(timeout)
       configuration.timeouts.idle = .milliseconds(3 * timeout)
     } else {
-      // Idle connections stay open while they are counted.
+      // Connections stay open while they are counted, and only limits end attacks.
+      configuration.timeouts.head = .seconds(3600)
+      configuration.timeouts.body = .seconds(3600)
+      configuration.timeouts.response = .seconds(3600)
+      configuration.timeouts.linger = .seconds(3600)
       configuration.timeouts.idle = .seconds(3600)
     }
     if let certificate = values["certificate"], let key = values["key"] {
@@ -106,6 +118,7 @@ struct DoSTargetPages: HTTPHandler {
   static let bodyBytesMaximum = 1 << 20
   let statistics: StatisticsPage
   let metrics: MetricRegistry
+  let time: ManualTime
 
   func respond(to exchange: inout Exchange) async throws(HTTPError) {
     switch exchange.request.path {
@@ -113,6 +126,9 @@ struct DoSTargetPages: HTTPHandler {
       try await exchange.respond(HTTPResponse(text: "hello"))
     case "/statistics":
       try await exchange.respond(HTTPResponse(text: statistics.text))
+    case "/advance":
+      time.advance(by: .milliseconds(250))
+      try await exchange.respond(HTTPResponse(text: "advanced"))
     case "/metrics":
       var page = ByteBuffer()
       metrics.render(into: &page)

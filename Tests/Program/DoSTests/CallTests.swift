@@ -73,16 +73,28 @@ import Testing
         let method = number % 4 < 2 ? "Unary" : "Expand"
         client.send(Frames.headers(id, Frames.call(method), flags: Frames.endHeaders) + message)
       }
+      // The clock advances only after the server has read the calls, which it has when it acknowledges PING.
+      client.send(Frames.frame(.ping, on: 0, [UInt8](repeating: 9, count: 8)))
       var response: [UInt8] = []
+      while !Frames.read(response).contains(where: { $0.kind == .ping }) {
+        let piece = try client.receive()
+        try #require(!piece.isEmpty)
+        response += piece
+      }
+      for _ in 0..<3 { try server.advanceClock() }
+      response += try #require(client.receiveAvailable())
+      #expect(!Frames.read(response).contains { $0.kind == .headers })
+      try server.advanceClock()
       while Frames.read(response).count(where: { $0.kind == .headers }) < Self.streams {
         let piece = try client.receive()
         try #require(!piece.isEmpty)
         response += piece
       }
-      let metrics = try server.metrics()
       for method in ["Unary", "Expand"] {
         let series = "method=\"/varve.testing.v1.Echo/\(method)\",code=\"DEADLINE_EXCEEDED\""
-        #expect(metrics.contains("varve_grpc_calls_total{server=\"probe\",\(series)} 50"))
+        try blockUntil {
+          try server.metrics().contains("varve_grpc_calls_total{server=\"probe\",\(series)} 50")
+        }
       }
     }
   }

@@ -88,10 +88,13 @@ import Testing
           slow.append((client, input.byte))
         }
       }
-      while !slow.isEmpty {
+      try blockUntil { try server.statistics().open == slow.count + 1 }
+      try blockUntil {
+        try server.advanceClock()
         try server.expectService()
         try server.expectGrowth(since: before, atMost: 400 * 96 << 10)
         slow.removeAll { $0.client.receiveAvailable() == nil || !$0.client.send([$0.byte]) }
+        return slow.isEmpty
       }
       try server.waitUntilOthersClosed()
     }
@@ -123,7 +126,9 @@ import Testing
         try server.expectService()
         try server.expectGrowth(since: before, atMost: clients.count << 20)
       }
-      try server.waitUntilOthersClosed()
+      try server.waitUntilOthersTimedOut()
+      // Otherwise they could be closed by their own end.
+      withExtendedLifetime(clients) {}
     }
   }
 }

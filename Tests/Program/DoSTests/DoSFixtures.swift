@@ -70,6 +70,13 @@ final class DoSTargetServer: Sendable {
     return (found[0], found[1])
   }
 
+  /// Advances the clock of a server with the setting `timeout` by a quarter of a second. It stands still otherwise.
+  func advanceClock() throws {
+    let response = try BlockingClient(port).sendRequest(
+      "GET /advance HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+    try #require(response.hasSuffix("advanced"))
+  }
+
   /// The server's metrics.
   func metrics() throws -> String {
     try BlockingClient(port).sendRequest("GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
@@ -80,6 +87,13 @@ final class DoSTargetServer: Sendable {
     try blockUntil { try statistics().open <= 1 }
   }
 
+  /// Advances the clock until the server has closed all other connections.
+  func waitUntilOthersTimedOut() throws {
+    try blockUntil {
+      try advanceClock()
+      return try statistics().open <= 1
+    }
+  }
 }
 
 /// A blocking client that may send any bytes, half-close its connection, or not read. It closes on deinit.
