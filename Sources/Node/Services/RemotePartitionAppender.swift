@@ -41,6 +41,7 @@ package struct RemotePartitionAppender: PartitionAppender {
 package struct RemoteEventSource: EventSource {
   private let log: RemoteLog
   private let lossesMaximum: Int?
+  package var isOtherNode: Bool { true }
 
   /// - Parameter lossesMaximum: the number of consecutive lost connections before an error; nil: unlimited.
   package init(_ log: RemoteLog, lossesMaximum: Int? = nil) {

@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import os
+import re
 import shutil
 import sqlite3
 import struct
@@ -206,6 +207,45 @@ def test_a_follower_waits_for_its_leader_and_its_commands_use_the_log_of_that(fo
             assert "if the node follows another" in follower.run(*words, code=BAD_DATA).stderr
         for words in (["cluster", "init", "other"], ["log", "verify"], ["catalogue", "import", CATALOGUE]):
             assert "follow.node is set" in command(*words, code=BAD_CONFIGURATION).stderr
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_follower_that_has_seen_a_shorter_log_stays_stopped_when_it_grows(folder, is_running):
+    as_leader, as_follower = leader_and_follower()
+    with Node(folder / "leader", as_leader) as leader, Node(folder / "follower", as_follower) as follower:
+
+        def set_policies(*paths):
+            for path in paths:
+                leader.run("cluster", "policy", "set", path, "-k", 2, "-m", 1)
+
+        def policies():
+            return re.findall(r"^/\w+", follower.run("cluster", "policy", "list", *follower.arguments()).stdout, re.M)
+
+        leader.run("cluster", "init", "lake")
+        replace_folder(leader.data, folder / "backup")
+        set_policies("/lost")
+        leader.start()
+        follower.start()
+        if not is_running:
+            follower.stop()
+        leader.stop()
+        replace_folder(folder / "backup", leader.data)
+        leader.start()
+        if not is_running:
+            Node.start(follower)
+        wait_until_not_ready(follower, "has lost events")
+        leader.stop()
+        set_policies("/first", "/second")
+        leader.start()
+        follower.stop()
+        Node.start(follower)
+        wait_until_not_ready(follower, "had lost events")
+        follower.run("replay", "--projection=cluster", "--accept-loss", *follower.arguments())
+        wait_until_ready(follower)
+        assert policies() == ["/first", "/second"]
+        follower.stop()
+        follower.start()
+        assert follower.is_ready()
 
 
 FOLLOWER = {"follow.node": "127.0.0.1:1"}

@@ -8,6 +8,8 @@ public import Log
 public enum EventLoss: Hashable, Sendable {
   /// The log ends before events that were durable and applied.
   case shortened(PartitionID, applied: LogOffset, end: LogOffset)
+  /// Another node's log was seen to end before applied events, and has grown since.
+  case overwritten(PartitionID)
   /// The topic has another id than the one whose events were applied.
   case replaced(TopicName)
   /// A repair has removed these offsets, and the tables would have to be computed without them.
@@ -19,6 +21,8 @@ extension EventLoss: CustomStringConvertible {
     switch self {
     case .shortened(let partition, let applied, let end):
       "\(partition) has lost events: it was applied up to offset \(applied), but now ends at \(end)"
+    case .overwritten(let partition):
+      "\(partition) had lost events that were applied, and may have others in their place now"
     case .replaced(let topic): "the topic \(topic) is not the one that the tables were computed from"
     case .gap(let partition, let offsets):
       "new tables would lack the offsets \(offsets.lowerBound) to \(offsets.upperBound.value - 1) of \(partition), which a repair has removed"
@@ -34,9 +38,11 @@ public struct AppliedRange: Hashable, Sendable {
   var end: Int64
   /// An operator has accepted the loss of the gaps before this offset.
   var acceptedEnd: Int64
+  /// The log was seen to end before `end`.
+  var isLost = false
 
-  /// `VAR1`.
-  private static let magic: UInt32 = 0x5641_5231
+  /// `VAR1` and `LOST`.
+  private static let (magic, magicOfLoss): (UInt32, UInt32) = (0x5641_5231, 0x4C4F_5354)
   static let byteCount = 40
 
   init(topicID: UUID, end: Int64, acceptedEnd: Int64) {
@@ -48,7 +54,7 @@ public struct AppliedRange: Hashable, Sendable {
   /// The format of docs/formats/read-models.md.
   public var bytes: [UInt8] {
     var bytes = ByteBuffer(capacity: Self.byteCount)
-    bytes.append(bigEndian: Self.magic)
+    bytes.append(bigEndian: isLost ? Self.magicOfLoss : Self.magic)
     topicID.append(to: &bytes)
     bytes.append(bigEndian: end)
     bytes.append(bigEndian: acceptedEnd)
@@ -63,6 +69,7 @@ public struct AppliedRange: Hashable, Sendable {
     self.init(
       topicID: UUID(high: number(at: 4), low: number(at: 12)), end: Int64(bitPattern: number(at: 20)),
       acceptedEnd: Int64(bitPattern: number(at: 28)))
+    isLost = number(at: 0) >> 32 == Self.magicOfLoss
     // The format is unique, so this also verifies the magic number and the checksum.
     if bytes != found || end < 0 || acceptedEnd < 0 { return nil }
   }
@@ -97,7 +104,7 @@ extension ReadModelDirectory {
     let content = ByteBuffer(range.bytes)
     try EngineError.wrapFileErrors { () throws(FileError) in
       guard let before, before.topicID == range.topicID, before.acceptedEnd == range.acceptedEnd,
-        before.end < range.end
+        before.end < range.end, !range.isLost
       else { return try files.replace(atomically: path, with: content) }
       // An earlier end is still true after a power failure, so this frequent case needs neither a sync nor free space.
       let file = try files.open(path, .write)
@@ -154,6 +161,7 @@ struct LossCheck {
       guard let applied = part.applied, applied.end > 0 else { continue }
       if applied.topicID != topicID { throw .lost(projection, .replaced(partition.topic)) }
       try await requireEvents(before: [partition: applied.end])
+      if applied.isLost { throw .lost(projection, .overwritten(partition)) }
     }
   }
 

@@ -178,6 +178,7 @@ public final class ProjectionEngine: Sendable {
         return try await currentTables(of: projection, check, from: source, on: loop)
       }
     } catch {
+      if source.isOtherNode { recordLoss(error) }
       await loop.shutdown()
       throw error
     }
@@ -310,10 +311,11 @@ public final class ProjectionEngine: Sendable {
   /// Throws if the current generations cannot be determined.
   public func adoptCurrentTables() async throws(EngineError) {
     for service in running.withLock({ $0 }) {
-      recordAppliedRanges(of: service)
       let inUse = service.tables.storage.generation
-      guard let current = try await readModels.current(of: service.name), current.version == service.version
-      else { continue }
+      let current = try await readModels.current(of: service.name)
+      // Tables that are about to be replaced may contain events that an operator has given up.
+      if current == inUse || current?.version != service.version { recordAppliedRanges(of: service) }
+      guard let current, current.version == service.version else { continue }
       if let (failed, at) = failedSwaps.withLock({ $0[service.name] }), failed == current,
         time.monotonic.since(at) < Self.swapRetryInterval
       {
@@ -353,12 +355,27 @@ public final class ProjectionEngine: Sendable {
         {
           // Earlier tables may have been further than these.
           (range.end, range.acceptedEnd) = (max(range.end, before.end), before.acceptedEnd)
+          range.isLost = before.isLost
         }
         try readModels.record(range, of: service.name, in: partition)
       }
     } catch {
       logger.warning(
         "recording applied range failed", ["projection": .string(service.name.text), "cause": .error(error)])
+    }
+    if !service.followsOwnLog { service.lastErrors.values.forEach(recordLoss) }
+  }
+
+  /// Remembers that another node's log was too short, which cannot be seen any more once it has grown.
+  private func recordLoss(_ cause: EngineError) {
+    guard case .lost(let name, .shortened(let partition, _, _)) = cause else { return }
+    do throws(EngineError) {
+      guard var range = try readModels.appliedRange(of: name, in: partition) else { return }
+      range.isLost = true
+      try readModels.record(range, of: name, in: partition)
+    } catch {
+      logger.warning(
+        "recording lost events failed", ["projection": .string(name.text), "cause": .error(error)])
     }
   }
 

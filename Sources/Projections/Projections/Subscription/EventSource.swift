@@ -18,6 +18,9 @@ public protocol EventSource: Sendable {
     -> any EventSubscription
   /// Returns the identity and the known losses of a partition; nil if the log cannot tell.
   func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory?
+  /// True for the log of another node. That node does not know how far this one has read, so after a loss it gives the same offsets
+  /// to new events.
+  var isOtherNode: Bool { get }
 }
 
 /// The facts that show whether a partition still has the events that it once had.
@@ -38,6 +41,8 @@ public struct PartitionHistory: Sendable {
 }
 
 extension EventSource {
+  public var isOtherNode: Bool { false }
+
   /// The partitions of a topic, in order.
   func partitionList(of topic: TopicName) async throws(EngineError) -> [PartitionID] {
     do throws(LogError) {

@@ -59,7 +59,7 @@ final class PartitionFollower<Applied: Projection> {
       do throws(LogError) {
         try await reader.read(into: &batch, through: end, maximum: eventsPerTransaction)
       } catch {
-        throw EngineError(reading: error)
+        throw cause(reading: error)
       }
       try await applyRead(batch)
     }
@@ -71,10 +71,17 @@ final class PartitionFollower<Applied: Projection> {
     do throws(LogError) {
       try await reader.read(into: &batch, maximum: eventsPerTransaction, waiting: waiting, end: end)
     } catch {
-      throw EngineError(reading: error)
+      throw cause(reading: error)
     }
     try await applyRead(batch)
     return !batch.isEmpty
+  }
+
+  private func cause(reading error: LogError) -> EngineError {
+    let cause = EngineError(reading: error)
+    // Another attempt would succeed once new events have taken the offsets, and would mix two histories.
+    guard source.isOtherNode, case .ahead(_, let applied, let end) = cause else { return cause }
+    return .lost(applier.projection.name, .shortened(partition, applied: applied, end: end))
   }
 
   /// Applies events read by `reader`. After a failure the reader is ahead of the tables, and has to start
