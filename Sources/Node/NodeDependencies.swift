@@ -127,7 +127,8 @@ package struct NodeDependencies: Sendable {
           access.rules, configuration.access, verifyToken: kafkaTokens?.verify),
       tokens: kafkaTokens, log: log, on: group, metrics: metrics, logger: logs.logger("kafka"), time: time)
     bridges = KafkaBridgeService(
-      configuration.bridges, reserved: configuration.reservedNames, log: log, metrics: metrics,
+      configuration.bridges, reserved: configuration.reservedNames, log: log, health: health,
+      metrics: metrics,
       logger: logs.logger("bridge"), time: time)
     canal = CanalNodeService(
       configuration.canal, log: log, projections: projections, on: group, metrics: metrics, health: health,

@@ -43,8 +43,10 @@ struct BridgeStatusCommand: DataCommand {
     var table = TextTable(
       .text("BRIDGE"), .text("DIRECTION"), .text("TOPIC"), .number("PARTITION"), .number("POSITION"),
       .number("END"), .number("LAG"), .number("RECORDS/S"))
+    var loss: BridgeError?
     for bridge in bridges {
       for state in try await states(of: bridge, in: log) {
+        loss = loss ?? state.entry.loss
         if isJSON {
           try console.printJSON { state.write(to: &$0, bridge) }
         } else {
@@ -57,6 +59,7 @@ struct BridgeStatusCommand: DataCommand {
       }
     }
     if !isJSON { try console.print(table) }
+    if let loss { throw loss }
   }
 
   private struct State {

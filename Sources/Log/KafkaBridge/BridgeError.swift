@@ -9,6 +9,8 @@ public enum BridgeError: Error, Equatable, Sendable {
   case positionUnknown(topic: String, partition: Int)
   /// The records after the position were deleted, or the source lost its last ones.
   case offsetsMissing(topic: String, partition: Int, position: Int64, first: Int64, end: Int64)
+  /// The source lost its last records, and new ones have their offsets.
+  case sourceOverwritten(topic: String, partition: Int, offset: Int64)
   /// The topic was deleted and created again.
   case topicReplaced(String)
   /// The target topic existed and is gone.
@@ -43,6 +45,9 @@ extension BridgeError: CustomStringConvertible {
           + "`varve bridge seek` skips them"
         : "\(topic)-\(partition) ends at \(end), before the position \(position): the source lost records; "
           + "`varve bridge seek` sets where to continue"
+    case .sourceOverwritten(let topic, let partition, let offset):
+      "\(topic)-\(partition) has another record at offset \(offset) than the one that was copied: the source lost records; "
+        + "`varve bridge seek` to the first record after the loss, or an earlier one, copies the new ones"
     case .topicReplaced(let topic):
       "\(topic) was deleted and created again; `varve bridge seek` begins with the new topic"
     case .targetDeleted(let topic):

@@ -13,6 +13,13 @@ public struct BridgeInspection: Sendable {
     public let end: Int64
 
     public var lag: Int64 { max(0, end - (position ?? 0)) }
+
+    /// The error of a bridge whose source ends before the position. Its lag of 0 would hide that.
+    public var loss: BridgeError? {
+      guard let position, position > end else { return nil }
+      return .offsetsMissing(
+        topic: partition.topic, partition: partition.index, position: position, first: 0, end: end)
+    }
   }
 
   public let configuration: KafkaBridge.Configuration

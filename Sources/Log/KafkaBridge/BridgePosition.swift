@@ -46,6 +46,27 @@ public struct BridgeKey: Hashable, Sendable, CustomStringConvertible {
   var transactionalID: String { "varve-bridge/\(self)" }
 }
 
+/// Identifies a record of the source. After a restore the source gives its offset to another one, which is noticed by this.
+struct RecordFingerprint: Hashable, Sendable {
+  let offset: Int64
+  let checksum: UInt32
+}
+
+extension RecordFingerprint {
+  init(_ stored: StoredRecord) {
+    var sum = CRC32C(resuming: UInt32(truncatingIfNeeded: stored.timestamp))
+    stored.record.key?.withReadableBytes { sum.update($0) }
+    stored.record.value?.withReadableBytes { sum.update($0) }
+    self.init(offset: stored.offset, checksum: sum.value)
+  }
+
+  /// A record that is missing proves nothing: retention or compaction may have removed it.
+  func require(among records: [StoredRecord], of id: BridgeProgress.Partition) throws(BridgeError) {
+    guard let found = records.first(where: { $0.offset == offset }), Self(found) != self else { return }
+    throw .sourceOverwritten(topic: id.topic, partition: id.index, offset: offset)
+  }
+}
+
 /// The progress of a bridge in a source partition.
 public struct BridgePosition: Hashable, Sendable {
   /// The source offset of the next record.
@@ -56,6 +77,8 @@ public struct BridgePosition: Hashable, Sendable {
   public var topicID: UUID?
   /// The idempotent producer of a bridge from Kafka. A new one begins at sequence 0.
   public var producer: ProducerSequence?
+  /// The last record before `source`. Nil after a seek.
+  var last: RecordFingerprint?
 
   public init(source: Int64, target: Int64, topicID: UUID? = nil, producer: ProducerSequence? = nil) {
     self.source = source
@@ -83,6 +106,10 @@ public struct BridgePosition: Hashable, Sendable {
       object["producer"] = .integer(producer.id)
       object["sequence"] = .integer(producer.sequence)
     }
+    if let last {
+      object["last"] = .integer(last.offset)
+      object["last_checksum"] = .integer(last.checksum)
+    }
     return .object(object)
   }
 
@@ -105,6 +132,11 @@ public struct BridgePosition: Hashable, Sendable {
     guard let source = json["source"]?.number?.int64, source >= 0, target >= 0 else { return nil }
     self.init(source: source, target: target)
     if let text = json["topic_id"]?.string { topicID = UUID(text) }
+    if let offset = json["last"]?.number?.int64, (0..<source).contains(offset),
+      let checksum = json["last_checksum"]?.number?.int64.flatMap(UInt32.init(exactly:))
+    {
+      last = RecordFingerprint(offset: offset, checksum: checksum)
+    }
     if let id = json["producer"]?.number?.int64, let sequence = json["sequence"]?.number?.int64, id >= 0,
       let sequence = Int32(exactly: sequence), sequence >= 0
     {

@@ -20,7 +20,7 @@ struct InboundBatches: Sendable {
   /// An estimate of a record's offset, timestamp and lengths.
   private static let recordOverhead = 32
   /// Space for the header with the position.
-  private static let positionBytes = 512
+  private static let positionBytes = 640
 
   let key: BridgeKey
   /// The ids of the two clusters.
@@ -42,6 +42,7 @@ struct InboundBatches: Sendable {
     let limit = max(1, min(Self.bytesMaximum, bytesMaximum) - Self.positionBytes)
     var batches: [Batch] = []
     var bytes = 0
+    var lastRecords: [StoredRecord] = []
     for stored in stored where stored.offset >= position.source {
       position.source = stored.offset + 1
       guard let record = local(stored) else {
@@ -55,8 +56,10 @@ struct InboundBatches: Sendable {
         || batches[batches.count - 1].records.count == Self.recordsMaximum
       {
         batches.append(Batch(records: [], producer: producer, position: position))
+        lastRecords.append(stored)
         bytes = 0
       }
+      lastRecords[batches.count - 1] = stored
       bytes += size
       position.producer = producer.advanced(by: 1)
       batches[batches.count - 1].records.append(record)
@@ -64,6 +67,8 @@ struct InboundBatches: Sendable {
       batches[batches.count - 1].position = position
     }
     for index in batches.indices {
+      position.last = RecordFingerprint(lastRecords[index])
+      batches[index].position.last = position.last
       let header = RecordHeader(key: BridgeNames.position, value: batches[index].position.header(for: key))
       batches[index].records[batches[index].records.count - 1].headers.append(header)
     }

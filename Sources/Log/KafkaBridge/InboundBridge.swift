@@ -265,11 +265,13 @@ struct InboundBridge {
       throw .offsetsMissing(
         topic: id.topic, partition: id.index, position: latest.source, first: extent.first, end: extent.end)
     }
-    return InboundPartition(key, in: partition, offsets: offsets, clusters: clusters, from: latest)
+    var opened = InboundPartition(key, in: partition, offsets: offsets, clusters: clusters, from: latest)
+    if let last = latest.last, last.offset >= extent.first { opened.unconfirmed = last }
+    return opened
   }
 
   private func assign() async throws(BridgeError) {
-    let positions = sourcePositions
+    let positions = partitions.map { KafkaPosition(topic: $0.topic, partition: $0.index, offset: $1.start) }
     try await kafka { () throws(KafkaClientError) in try await consumer.assign(positions) }
   }
 

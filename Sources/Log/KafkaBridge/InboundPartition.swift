@@ -16,7 +16,12 @@ struct InboundPartition: Sendable {
   /// Records and bytes that were appended since the last report.
   var (copied, bytes) = (0, 0)
 
+  /// The last record of an earlier run, until it was read again.
+  var unconfirmed: RecordFingerprint?
+
   var position: BridgePosition { batches.position }
+  /// The source offset to read from.
+  var start: Int64 { unconfirmed?.offset ?? position.source }
 
   /// - Parameters:
   ///   - offsets: the partition for pairs of offsets.
@@ -51,6 +56,8 @@ struct InboundPartition: Sendable {
 
   /// Appends the records that follow the position.
   mutating func append(_ records: [StoredRecord]) async throws(BridgeError) {
+    try unconfirmed?.require(among: records, of: id)
+    unconfirmed = nil
     while true {
       var next = batches
       let pending = next.add(records, bytesMaximum: partition.settings.batchBytesMaximum)
@@ -65,7 +72,10 @@ struct InboundPartition: Sendable {
   }
 
   /// Continues after offsets without records.
-  mutating func skip(to source: Int64) { batches.skip(to: source) }
+  mutating func skip(to source: Int64) {
+    unconfirmed = nil
+    batches.skip(to: source)
+  }
 
   /// Returns false if the log does not know the producer. The position is then after the appended batches.
   private mutating func append(_ pending: [InboundBatches.Batch]) async throws(BridgeError) -> Bool {

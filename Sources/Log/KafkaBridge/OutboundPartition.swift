@@ -154,6 +154,13 @@ struct OutboundPartition: Sendable {
         topic: id.topic, partition: id.index, position: stored.source, first: extent.first.value,
         end: extent.end.value)
     }
+    if let last = stored.last, last.offset >= extent.first.value {
+      let records = try await local { () throws(LogError) in
+        var subscription = try await partition.subscribe(from: .offset(LogOffset(last.offset)))
+        return try await subscription.nextIfAny()?.records(of: partition.id) ?? []
+      }
+      try last.require(among: records, of: id)
+    }
     var position = stored
     position.topicID = topic.id
     return position
@@ -197,6 +204,7 @@ struct OutboundPartition: Sendable {
     let copied = records.compactMap { conversion.message(for: $0) }
     var position = progress.position
     position.source = end
+    if let last = records.last { position.last = RecordFingerprint(last) }
     progress.skipped += end - progress.position.source - Int64(copied.count)
     if copied.isEmpty && progress.skipped < Self.recordsMaximum {
       progress.position = position

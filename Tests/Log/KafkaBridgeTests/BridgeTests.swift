@@ -301,6 +301,47 @@ import Testing
     }
   }
 
+  /// The position of a bridge that has copied "a" and "lost" meets a source in which "new" has taken the second offset.
+  @Test(arguments: [KafkaBridge.Direction.in, .out])
+  func sourceWithOtherRecordsAtCopiedOffsetsIsReported(direction: KafkaBridge.Direction) async throws {
+    try await BridgeFixture.with { fixture in
+      func write(_ values: [String], to topic: String) async throws {
+        let records = values.map { Record(key: nil, value: ByteBuffer($0), timestamp: 1_700_000_000_000) }
+        if direction == .out {
+          try await fixture.create(topic).partitions[0].append(records)
+        } else {
+          try await fixture.administrator.createTopic(topic, partitions: 1, settings: [])
+          try await fixture.produce(records.map { KafkaMessage(topic: topic, partition: 0, record: $0) })
+        }
+      }
+      try await write(["a", "lost"], to: "before")
+      try await fixture.run(fixture.bridge(direction, ["before"]))
+      let stored =
+        direction == .out
+        ? try await fixture.remoteRecords(BridgeNames.positions).last?.record.text
+        : try await fixture.localRecords("before").last?.record.header(BridgeNames.position)
+      var position = try #require(stored.flatMap { BridgePosition(parsing: ByteBuffer($0)) })
+      (position.topicID, position.target) = (nil, 0)
+
+      try await write(["a", "new", "newer", "newest"], to: "after")
+      let bridge = fixture.bridge(direction, ["after"])
+      var record = try await fixture.inspect(bridge) { inspection in
+        inspection.record(BridgeProgress.Partition(topic: "after", index: 0), source: 0, next: .zero)
+      }
+      record.value = position.encoded
+      if direction == .out {
+        try await fixture.administrator.createTopic("after", partitions: 1, settings: [])
+        try await fixture.produce([KafkaMessage(topic: BridgeNames.positions, partition: 0, record: record)])
+      } else {
+        try await fixture.log.topic(TopicName(BridgeNames.positions)).partitions[0].append([record])
+      }
+      try await fixture.run(bridge)
+      #expect(
+        bridge.progress.partitions.values.first?.error
+          == .sourceOverwritten(topic: "after", partition: 0, offset: 1))
+    }
+  }
+
   @Test func brokerThatStopsRespondingIsWaitedFor() async throws {
     try await BridgeFixture.with { fixture in
       let topic = try await fixture.create("orders")
