@@ -104,7 +104,7 @@ struct BridgeStatusCommand: DataCommand {
     case .out:
       var extents: [PartitionID: OffsetRange] = [:]
       for topic in topics where inspection.configuration.topics.contains(topic.name.text) {
-        for id in topic.partitions { extents[id] = try log.partition(id).extent() }
+        for id in topic.partitions { extents[id] = try log.partition(id, of: topic).extent() }
       }
       return try await inspection.outbound(extents)
     case .in:

@@ -127,14 +127,17 @@ extension LogDirectory: LogCatalog {
   func topicState(_ name: TopicName) async throws(LogError) -> TopicState {
     let topic = try topic(name)
     let extents = try topic.partitions.map { id throws(LogError) in
-      (id: id, extent: try partition(id).extent())
+      (id: id, extent: try partition(id, of: topic).extent())
     }
     return TopicState(topic: topic, extents: extents)
   }
 
   func consumerStates() async throws(LogError) -> [ConsumerState] {
-    try consumers().map { position throws(LogError) in
-      let extent = try partition(position.partition).extent()
+    let topics = Dictionary(uniqueKeysWithValues: try topics().map { ($0.name, $0) })
+    return try consumers().map { position throws(LogError) in
+      let id = position.partition
+      guard let topic = topics[id.topic] else { throw .unknownTopic(id.topic) }
+      let extent = try partition(id, of: topic).extent()
       let next = max(position.position, extent.first)
       return ConsumerState(position: position, lag: Int(max(0, extent.end.value - next.value)))
     }

@@ -167,14 +167,12 @@ struct LogSelection: ArgumentGroup {
       throw CommandFailure(.usage, "the argument TOPIC is required", hint: "or use --partition-dir")
     }
     let log = try location.directories(console).openForReading()
-    guard let topic else {
-      return try ([.metadata] + log.topics().map(\.name)).flatMap { name throws(LogError) in
-        try log.topic(name).partitions.map { id throws(LogError) in try log.partition(id) }
-      }
+    if let topic, let partition {
+      return [try log.partition(PartitionID(TopicName(readable: topic), partition))]
     }
-    let description = try log.topic(TopicName(readable: topic))
-    if let partition { return [try log.partition(PartitionID(description.name, partition))] }
-    return try description.partitions.map { id throws(LogError) in try log.partition(id) }
+    let topics =
+      try topic.map { [try log.topic(TopicName(readable: $0))] } ?? [log.topic(.metadata)] + log.topics()
+    return try topics.flatMap { topic in try topic.partitions.map { try log.partition($0, of: topic) } }
   }
 }
 

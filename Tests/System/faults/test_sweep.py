@@ -113,7 +113,6 @@ def test_accepted_requests_do_not_end_the_node_later(node):
     run_timers(node)
     node.stop()
     node.command("replay", "--verify")
-    # The long sweep leaves thousands of partitions.
     node.run("log", "verify", *node.arguments(), seconds=3 * PATIENCE)
 
 

@@ -62,7 +62,12 @@ public struct LogDirectory: Sendable {
 
   /// The internal topic has a partition too.
   public func partition(_ id: PartitionID) throws(LogError) -> PartitionInspector {
-    let topic = try topic(id.topic)
+    try partition(id, of: topic(id.topic))
+  }
+
+  /// For many partitions, since finding a topic by its name replays the whole list of topics.
+  public func partition(_ id: PartitionID, of topic: TopicDescription) throws(LogError) -> PartitionInspector
+  {
     guard id.index < topic.partitionCount else { throw .unknownPartition(id) }
     return try PartitionInspector(id, in: self, topic: topic)
   }
