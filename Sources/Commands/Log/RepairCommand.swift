@@ -162,6 +162,7 @@ struct RepairCommand: DataCommand {
         lost.count == 1 ? "offset \(lost.first) is" : "offsets \(lost.first) to \(lost.end.value - 1) are"
       try console.print("  \(offsets) lost")
     }
+    for doubt in plan.doubts { try console.print("  \(doubt)") }
     if let aside = plan.aside { try console.print("  removed data is in \(aside)") }
     try console.print(
       "\(plan.partition): \(plan.isExecuted ? "repaired, holds" : "would hold") offsets \(plan.extent.first) to "
@@ -197,6 +198,10 @@ struct RepairCommand: DataCommand {
         writer.member("end_offset", lost.end.value)
         writer.endObject()
       }
+      writer.endArray()
+      writer.key("doubts")
+      writer.beginArray()
+      for doubt in plan.doubts { writer.string(doubt) }
       writer.endArray()
       writer.member("aside", plan.aside?.string)
       writer.endObject()

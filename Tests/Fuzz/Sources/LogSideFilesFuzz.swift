@@ -6,7 +6,7 @@ let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in
   guard let kind = bytes.first else { return }
   let content = ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: bytes.dropFirst()))
   do throws(RecordError) {
-    switch kind % 7 {
+    switch kind % 8 {
     case 0: try checkIndexes(content)
     case 1:
       let text = ByteBuffer(try LeaderEpochCheckpoint.parse(content.readable).text)
@@ -19,6 +19,9 @@ let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in
     case 3: try checkSnapshot(content)
     case 4: try checkSnapshot(withRightChecksum(content))
     case 5: try checkControlRecord(content)
+    case 7:
+      guard let manifest = PartitionManifest(parsing: content) else { return }
+      law(ByteBuffer(manifest.text) == content, "the manifest was written otherwise")
     default: checkName(String(decoding: bytes.dropFirst(), as: UTF8.self))
     }
   } catch {

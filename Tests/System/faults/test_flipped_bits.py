@@ -255,6 +255,7 @@ OTHER_FILES = {
     "data/log/orders-0/clean-shutdown": 50,
     "data/log/orders-0/durable-end": 11,
     "data/log/orders-0/leader-epoch-checkpoint": 0,
+    "data/log/orders-0/manifest": 37,
     "data/log/orders-0/topic": 90,
     "data/log/files-0/partition.metadata": 30,
     "data/log/repaired-0/accepted-gaps": 28,
@@ -340,6 +341,36 @@ def test_a_lost_topic_list_and_a_lost_partition_stop_the_start(node):
     assert "orders-1 is missing" in node.run("log", "verify", code=BAD_DATA).stderr
     node.follow_advice()
     assert node.state() == node.intact
+
+
+def test_a_lost_transaction_index_is_rebuilt(node):
+    min(node.data.glob("log/orders-0/*.txnindex")).unlink()
+    assert node.follow_advice() == []
+    assert node.state() == node.intact
+
+
+def test_a_damaged_abort_marker_is_replaced(node):
+    path = segment(node, "orders")
+    [marker] = flip_batch(path, 4, RECORD)
+    assert node.follow_advice() == [str(marker)]
+    state = node.state()
+    # The key of the marker's record ends with its type, which is 0 for an abort.
+    assert state["records"][marker][66:70] == bytes(4)
+    assert state["aborted"] == node.intact["aborted"]
+
+
+def test_a_lost_first_segment_is_reported(node):
+    segment(node, "orders").unlink()
+    node.run("log", "verify", code=BAD_DATA)
+    assert node.follow_advice() == [f"0 to {int(segment(node, 'orders').stem) - 1}"]
+
+
+def test_swapped_partitions_are_reported(node):
+    node.run("log", "topic", "create", "jobs", "--partitions=3")
+    for old, new in [("jobs-1", "moved"), ("jobs-2", "jobs-1"), ("moved", "jobs-2")]:
+        (node.data / "log" / old).rename(node.data / "log" / new)
+    assert "has the records of partition 2" in node.run("log", "verify", code=BAD_DATA).stderr
+    node.start().wait_until("the report", lambda: "has the records of partition" in (health(node)["log"].get("reason") or ""))
 
 
 def test_a_topic_with_the_longest_name_is_deleted(folder):

@@ -308,7 +308,7 @@ final class PartitionWriter {
     segment = nil
     writtenEnd = base
     try recordDurable()
-    try writeAbortedTransactions(since: old.base)
+    try table.storeAbortedTransactions(since: old.base)
     try ProducerSnapshots(directory: directory).write(producers, at: base)
     let new = try SegmentWriter.begin(directory, base: base, preallocated: preallocator.take())
     segment = new
@@ -316,12 +316,6 @@ final class PartitionWriter {
     table.recordRoll(to: new.index, sealedBytes: old.bytes)
     shared.logger.debug(
       "segment rolled", ["partition": .string(partition.description), "base": .int(Int(base))])
-  }
-
-  private func writeAbortedTransactions(since base: Int64) throws(FileError) {
-    let entries = table.abortedTransactions.entries
-    try AbortedTransactionFiles(directory: directory).write(
-      entries[entries.partitionPoint { $0.lastOffset < base }...], base: base)
   }
 
   private func rollIfOld() throws(FileError) {
@@ -400,7 +394,7 @@ final class PartitionWriter {
       if hasMarker { return }
       guard writesMarker else { return try last.closeFile() }
       try last.close()
-      try writeAbortedTransactions(since: last.base)
+      try table.storeAbortedTransactions(since: last.base)
       try ProducerSnapshots(directory: directory).write(producers, at: highWatermark)
       let segments = table.segments
       let clean = CleanShutdown(

@@ -38,6 +38,16 @@ struct AbortedTransactions: Sendable {
     entries.removeFirst(entries.partitionPoint { $0.lastOffset < offset })
   }
 
+  /// The transactions that end at or after `offset`.
+  func entries(from offset: Int64) -> ArraySlice<AbortedTransaction> {
+    entries[entries.partitionPoint { $0.lastOffset < offset }...]
+  }
+
+  /// The CRC-32C of those transactions in the format of their files.
+  func checksum(from offset: Int64) -> UInt32 {
+    AbortedTransactionFiles.encode(entries(from: offset)).withReadableBytes { CRC32C.checksum(of: $0) }
+  }
+
   /// The transactions with records or ends in a range of offsets.
   func overlapping(_ range: Range<Int64>) -> [AbortedTransaction] {
     let start = entries.partitionPoint { $0.lastOffset < range.lowerBound }
@@ -56,6 +66,7 @@ struct AbortedTransactions: Sendable {
 
 /// The `.txnindex` files of a partition, in Kafka's layout: the aborted transactions that end in a segment. They are
 /// written when a segment is sealed and at a clean shutdown. Recovery adds those after the last producer snapshot.
+/// Their checksum is in the manifest.
 struct AbortedTransactionFiles {
   let directory: SegmentDirectory
 
@@ -67,6 +78,10 @@ struct AbortedTransactionFiles {
   /// Writes those that end in a segment. Without any there is no file.
   func write(_ entries: some Collection<AbortedTransaction>, base: Int64) throws(FileError) {
     if entries.isEmpty { return }
+    try directory.files.replace(atomically: directory.transactionIndex(base), with: Self.encode(entries))
+  }
+
+  static func encode(_ entries: some Collection<AbortedTransaction>) -> ByteBuffer {
     var bytes = ByteBuffer(capacity: entries.count * Self.entryBytes)
     for entry in entries {
       bytes.append(bigEndian: Self.version)
@@ -75,7 +90,7 @@ struct AbortedTransactionFiles {
       bytes.append(bigEndian: entry.lastOffset)
       bytes.append(bigEndian: entry.lastStableOffset)
     }
-    try directory.files.replace(atomically: directory.transactionIndex(base), with: bytes)
+    return bytes
   }
 
   /// Replaces all files, after the transactions were read from the segments with these base offsets.
@@ -101,6 +116,11 @@ struct AbortedTransactionFiles {
       if let bytes { found.append((name.base, Self.parse(bytes))) }
     }
     return found
+  }
+
+  /// The transactions of all files that are not malformed.
+  func readAll() throws(FileError) -> AbortedTransactions {
+    AbortedTransactions(try read().flatMap { $0.entries ?? [] })
   }
 
   /// Reads all files, and removes those without a transaction at or after `first`.

@@ -148,6 +148,21 @@ struct ProducerSnapshots {
     }
   }
 
+  /// The latest snapshot that is valid.
+  func latest() throws(FileError) -> (offset: Int64, snapshot: ProducerSnapshot)? {
+    for offset in try offsets().reversed() {
+      // A writer in another process may have removed it meanwhile.
+      let bytes = try FileError.nilIfNotFound { () throws(FileError) in
+        try directory.files.contents(of: directory.snapshot(offset), bytesMaximum: Self.bytesMaximum)
+      }
+      guard let bytes else { continue }
+      do throws(RecordError) { return (offset, try ProducerSnapshot.parse(bytes.readable)) } catch {
+        continue
+      }
+    }
+    return nil
+  }
+
   /// Writes a snapshot of the producers before `offset` and removes outdated ones.
   func write(_ table: ProducerTable, at offset: Int64) throws(FileError) {
     try directory.files.replace(

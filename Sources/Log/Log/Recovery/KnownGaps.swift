@@ -37,6 +37,14 @@ public struct KnownGaps: Hashable, Sendable {
     return index > 0 && offset <= ranges[index - 1].upperBound
   }
 
+  /// The parts of the gaps from `start` up to, not including, `end`.
+  func parts(from start: Int64, to end: Int64) -> [Range<Int64>] {
+    if ranges.isEmpty || end <= start { return [] }
+    return ranges[ranges.partitionPoint { $0.upperBound.value <= start }...]
+      .prefix { $0.lowerBound.value < end }
+      .map { max($0.lowerBound.value, start)..<min($0.upperBound.value, end) }
+  }
+
   /// The gaps that begin before `offset`.
   public func before(_ offset: LogOffset) -> KnownGaps {
     KnownGaps(ranges.filter { $0.lowerBound < offset }.map { $0.clamped(to: .zero..<offset) })

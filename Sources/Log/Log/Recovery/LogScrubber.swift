@@ -121,7 +121,6 @@ public struct LogScrubber: Sendable {
     let damage = try LogError.wrapFileErrors { () throws(FileError) in
       try SealedSegmentCheck(
         directory: directory, segment: segments[index],
-        isCompacted: section.partition.settings.cleanup.compacts,
         acceptedGaps: try KnownGaps.load(directory).gaps
       ).run(nextBase: segments[index + 1].base)
     }

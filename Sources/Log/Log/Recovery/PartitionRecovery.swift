@@ -12,6 +12,8 @@ struct RecoveredPartition {
   var end: Int64
   var producers: ProducerTable
   var aborted = AbortedTransactions()
+  /// True if the aborted transactions were read from the segments, and their files may say otherwise.
+  var hasReplayed = false
   var damage: Corruption?
   /// True if the marker of a clean shutdown exists, which the first write removes.
   var hasMarker: Bool
@@ -35,19 +37,55 @@ struct PartitionRecovery {
   private var files: any FileSystem { directory.files }
 
   func run() throws(LogError) -> RecoveredPartition {
-    do throws(FileError) {
-      let removed = try files.removeTemporaryFiles(in: directory.path)
-      if removed > 0 { logger.info("temporary files removed", ["partition": name, "files": .int(removed)]) }
-      try InterruptedCompactions(directory: directory).finish()
-      var recovered = try open(try listSegments())
-      try hideDeletedRecords(in: &recovered)
-      // From the first append on, other processes read up to the published high watermark.
-      if recovered.writer != nil { try HighWatermark.publish(recovered.end, directory) }
-      try recovered.writer?.closeFile()
-      return recovered
-    } catch {
-      throw .file(error)
+    try LogError.wrapFileErrors { () throws(FileError) in try PartitionManifest.read(directory) }?
+      .requirePlace(directory)
+    let recovered = try LogError.wrapFileErrors { () throws(FileError) in try recover() }
+    if let failure = recovered.failure { throw failure }
+    return recovered
+  }
+
+  private func recover() throws(FileError) -> RecoveredPartition {
+    let removed = try files.removeTemporaryFiles(in: directory.path)
+    if removed > 0 { logger.info("temporary files removed", ["partition": name, "files": .int(removed)]) }
+    try InterruptedCompactions(directory: directory).finish()
+    let segments = try listSegments()
+    // Read after the listing, because retention may still be running when a partition is reopened.
+    let manifest = try PartitionManifest.read(directory)
+    var recovered = try open(segments, manifest)
+    try confirmAbortedTransactions(of: &recovered, manifest)
+    if recovered.failure != nil { return recovered }
+    try hideDeletedRecords(in: &recovered)
+    guard let writer = recovered.writer else { return recovered }
+    // From the first append on, other processes read up to the published high watermark.
+    try HighWatermark.publish(recovered.end, directory)
+    try writer.closeFile()
+    do throws(FileError) { try storeDerivedFiles(of: recovered, manifest) } catch {
+      // The next start finds them as wrong as this one did.
+      guard error.isOutOfSpace else { throw error }
+      logger.warning("storing the manifest failed", ["partition": name, "cause": .error(error)])
     }
+    return recovered
+  }
+
+  private func storeDerivedFiles(of recovered: RecoveredPartition, _ old: PartitionManifest?)
+    throws(FileError)
+  {
+    let bases = recovered.segments.map(\.base)
+    if recovered.hasReplayed {
+      try AbortedTransactionFiles(directory: directory).replaceAll(recovered.aborted, bases: bases)
+    }
+    // Maintenance may be changing the manifest of a partition that is reopened.
+    guard cutAt == nil else { return }
+    if old == nil, try files.exists(directory.manifest) {
+      logger.warning("rewriting damaged manifest", ["partition": name])
+    }
+    let first = max(old?.firstSegment ?? 0, bases[0])
+    // Without a manifest, any sealed segment may have been compacted under earlier settings.
+    let manifest = PartitionManifest(
+      partition: directory.partition.index, firstSegment: first,
+      compactedEnd: old?.compactedEnd ?? bases[bases.count - 1],
+      abortedChecksum: recovered.aborted.checksum(from: first))
+    if old == nil || recovered.hasReplayed { try manifest.store(in: directory) }
   }
 
   /// Like `run`, but an error stops only this partition.
@@ -65,11 +103,31 @@ struct PartitionRecovery {
     }
   }
 
-  private func open(_ segments: ContiguousArray<SegmentInfo>) throws(FileError) -> RecoveredPartition {
-    if cutAt == nil, let clean = try CleanShutdown.read(directory), isCredible(clean, segments) {
+  private func open(
+    _ segments: ContiguousArray<SegmentInfo>, _ manifest: PartitionManifest?
+  ) throws(FileError) -> RecoveredPartition {
+    let lostStart = try lostStart(segments, manifest)
+    if cutAt == nil, lostStart == nil, let clean = try CleanShutdown.read(directory),
+      isCredible(clean, segments)
+    {
       if let recovered = try openClean(clean, segments) { return recovered }
     }
-    return try openByScanning(segments)
+    var recovered = try openByScanning(segments, manifest, lostStart: lostStart)
+    // Readers from the beginning must meet the damage, and not take the loss for retention.
+    if lostStart != nil, let manifest { recovered.first = manifest.firstSegment }
+    return recovered
+  }
+
+  private func lostStart(
+    _ segments: ContiguousArray<SegmentInfo>, _ manifest: PartitionManifest?
+  ) throws(FileError) -> Corruption? {
+    guard let manifest, let first = segments.first,
+      let missing = manifest.missing(before: first.base, logStart: try LogStart.load(directory))
+    else { return nil }
+    return Corruption(
+      partition: directory.partition, segment: directory.log(manifest.firstSegment), position: 0,
+      expected: "records from offset \(missing.lowerBound) on, which retention has not deleted",
+      found: "no segment before offset \(first.base)")
   }
 
   private func hideDeletedRecords(in recovered: inout RecoveredPartition) throws(FileError) {
@@ -111,8 +169,7 @@ struct PartitionRecovery {
   ) throws(FileError) -> RecoveredPartition? {
     guard
       let index = try IndexFiles.load(directory, base: clean.activeBase, segmentBytes: clean.activeBytes),
-      let snapshot = try producerSnapshot(at: clean.nextOffset),
-      let aborted = try AbortedTransactionFiles(directory: directory).load(first: clean.firstOffset)
+      let snapshot = try producerSnapshot(at: clean.nextOffset)
     else { return nil }
     let file = try files.open(directory.log(clean.activeBase), [.read, .write])
     let writer = SegmentWriter(
@@ -120,7 +177,7 @@ struct PartitionRecovery {
       preallocatedEnd: clean.activeBytes)
     return RecoveredPartition(
       segments: segments, writer: writer, first: clean.firstOffset, end: clean.nextOffset,
-      producers: ProducerTable(snapshot, entriesMaximum: settings.producersMaximum), aborted: aborted,
+      producers: ProducerTable(snapshot, entriesMaximum: settings.producersMaximum),
       damage: nil, hasMarker: true)
   }
 
@@ -145,18 +202,25 @@ struct PartitionRecovery {
   // MARK: After a crash
 
   private func openByScanning(
-    _ found: ContiguousArray<SegmentInfo>
+    _ found: ContiguousArray<SegmentInfo>, _ manifest: PartitionManifest?, lostStart: Corruption?
   ) throws(FileError) -> RecoveredPartition {
     var segments = found
     // The marker is invalid and must not be used later either.
     if try files.exists(directory.cleanShutdown) { try files.removeDurably(directory.cleanShutdown) }
-    var durableEnd = try HighWatermark.read(directory) ?? 0
+    let highWatermark = try HighWatermark.examine(directory)
+    switch highWatermark {
+    case .offset, .missing: break
+    case .restored, .torn, .damaged: logger.warning("high watermark unreadable", ["partition": name])
+    }
+    var durableEnd = highWatermark.offset ?? 0
     guard let active = segments.last else { return try openEmpty(durableEnd) }
     let gaps = try acceptedGaps()
     // After a repair the last segment may be a compacted one.
-    let scanner = SegmentScanner(
-      isContiguous: !settings.cleanup.compacts, acceptedGaps: gaps, durableEnd: durableEnd)
-    if let damage = try damageBefore(active, in: segments, gaps) {
+    let isContiguous = !settings.cleanup.compacts && active.base >= manifest?.compactedEnd ?? 0
+    let scanner = SegmentScanner(isContiguous: isContiguous, acceptedGaps: gaps, durableEnd: durableEnd)
+    var earlier = lostStart
+    if earlier == nil { earlier = try damageBefore(active, in: segments, gaps) }
+    if let damage = earlier {
       let valid = try scanner.run(try files.open(directory.log(active.base), .read), offset: active.base) {
         _, _ in
       }
@@ -178,10 +242,14 @@ struct PartitionRecovery {
       end = SegmentScanner.End(position: cutPosition, nextOffset: cut, remainder: .zeros)
     }
     var reason = "records before \(durableEnd) were durable"
-    if cut == nil, end.remainder != .nothing, try !files.exists(directory.highWatermark) {
-      // A power cut does not remove the file, so nothing suggests that valid batches further on were not durable.
-      durableEnd = try endOfBatches(after: end.position, in: file, active, gaps) ?? 0
-      reason = "valid records up to \(durableEnd) follow"
+    if cut == nil, end.remainder != .nothing, highWatermark == .missing || highWatermark == .damaged {
+      // A power cut does not do this to the file, so nothing suggests that the rest was not durable.
+      if let following = try endOfBatches(after: end.position, in: file, active, isContiguous, gaps) {
+        (durableEnd, reason) = (following, "valid records up to \(following) follow")
+      } else if highWatermark == .damaged, end.remainder != .zeros {
+        durableEnd = end.nextOffset + 1
+        reason = "\(SegmentDirectory.durableEndName) is damaged too and it may have been durable"
+      }
     }
     if end.nextOffset < durableEnd {
       let damage = Corruption(
@@ -211,10 +279,7 @@ struct PartitionRecovery {
       )
     }
     segments[segments.count - 1].bytes = end.position
-    let (producers, aborted, isRebuilt) = try producers(segments, end: end.nextOffset)
-    if isRebuilt {
-      try AbortedTransactionFiles(directory: directory).replaceAll(aborted, bases: segments.map(\.base))
-    }
+    let (producers, aborted) = try producers(segments, end: end.nextOffset)
     return RecoveredPartition(
       segments: segments, writer: writer, first: segments[0].base, end: end.nextOffset, producers: producers,
       aborted: aborted, damage: nil, hasMarker: false)
@@ -222,10 +287,10 @@ struct PartitionRecovery {
 
   /// The offset after the last valid batch that begins after a position; nil if there is none.
   private func endOfBatches(
-    after position: Int, in file: File, _ segment: SegmentInfo, _ gaps: KnownGaps
+    after position: Int, in file: File, _ segment: SegmentInfo, _ isContiguous: Bool, _ gaps: KnownGaps
   ) throws(FileError) -> Int64? {
     let scope = SegmentIterator.Scope(
-      base: segment.base, isContiguous: !settings.cleanup.compacts, acceptedGaps: gaps, records: false)
+      base: segment.base, isContiguous: isContiguous, acceptedGaps: gaps, records: false)
     var iterator = SegmentIterator(file, fileBytes: segment.bytes, scope)
     var end: Int64?
     while let step = try iterator.next() {
@@ -270,7 +335,7 @@ struct PartitionRecovery {
         "partition": name, "damage": .string(damage.description),
       ])
     // Consumers of committed records still have to skip aborted ones.
-    let (producers, aborted, _) = try producers(segments, end: validEnd)
+    let (producers, aborted) = try producers(segments, end: validEnd)
     // The end stays where it was, so that readers meet the damage and do not take the partition for a shorter one.
     return RecoveredPartition(
       segments: segments, writer: nil, first: segments[0].base, end: max(validEnd, durableEnd),
@@ -317,7 +382,7 @@ struct PartitionRecovery {
   ) throws(FileError) -> Corruption? {
     for (segment, following) in zip(segments, segments.dropFirst()) {
       let check = SealedSegmentCheck(
-        directory: directory, segment: segment, isCompacted: settings.cleanup.compacts, acceptedGaps: gaps)
+        directory: directory, segment: segment, acceptedGaps: gaps)
       if let damage = try check.run(nextBase: following.base) { return damage }
     }
     return nil
@@ -325,23 +390,49 @@ struct PartitionRecovery {
 
   // MARK: Producers
 
-  /// The producers and the aborted transactions, from the last snapshot and the batches after it. `isRebuilt` is true
-  /// if all batches were read, because there is no snapshot or a `.txnindex` file is unreadable.
+  /// Completes the aborted transactions from their files. If the manifest does not confirm those, all segments are read.
+  private func confirmAbortedTransactions(
+    of recovered: inout RecoveredPartition, _ manifest: PartitionManifest?
+  ) throws(FileError) {
+    guard let first = recovered.segments.first?.base else { return }
+    let stored = try AbortedTransactionFiles(directory: directory)
+      .load(first: min(first, manifest?.firstSegment ?? first))
+    if let stored, isReliable(stored, recovered, manifest) {
+      recovered.aborted = AbortedTransactions(stored.entries + recovered.aborted.entries)
+      return
+    }
+    logger.warning("rebuilding transaction indexes", ["partition": name])
+    var replay = try TransactionReplay(directory, gaps: try KnownGaps.load(directory).gaps)
+    try replay.run(recovered.segments.map { ($0.base, directory.log($0.base)) }, end: recovered.end)
+    (recovered.aborted, recovered.hasReplayed) = (replay.aborted, true)
+    // The outcome of a transaction may be lost with both its entry and its marker. Only a repair may decide it.
+    if let damage = recovered.damage ?? replay.damage { recovered.failure = .damaged(damage) }
+  }
+
+  private func isReliable(
+    _ stored: AbortedTransactions, _ recovered: RecoveredPartition, _ manifest: PartitionManifest?
+  ) -> Bool {
+    let hasNoProducers = recovered.producers.entries.isEmpty && stored.entries.isEmpty
+    guard let manifest else { return hasNoProducers || recovered.damage != nil }
+    guard manifest.confirms(stored) else { return false }
+    // After an interrupted deletion the checksum does not cover the first segments.
+    return hasNoProducers || recovered.damage != nil || manifest.firstSegment <= recovered.segments[0].base
+  }
+
+  /// The producers, from the last snapshot and the batches after it, and the transactions that these batches abort.
   private func producers(
     _ segments: ContiguousArray<SegmentInfo>, end: Int64
-  ) throws(FileError) -> (ProducerTable, AbortedTransactions, isRebuilt: Bool) {
+  ) throws(FileError) -> (ProducerTable, AbortedTransactions) {
     var table = ProducerTable(entriesMaximum: settings.producersMaximum)
     var from = segments[0].base
-    let stored = try AbortedTransactionFiles(directory: directory).load(first: segments[0].base)
-    for offset in try ProducerSnapshots(directory: directory).offsets().reversed()
-    where offset <= end && stored != nil {
+    for offset in try ProducerSnapshots(directory: directory).offsets().reversed() where offset <= end {
       if let snapshot = try producerSnapshot(at: offset) {
         table = ProducerTable(snapshot, entriesMaximum: settings.producersMaximum)
         from = offset
         break
       }
     }
-    var aborted = (stored?.entries ?? []).filter { $0.lastOffset < from }
+    var aborted: [AbortedTransaction] = []
     let scanner = SegmentScanner(checksums: false, isContiguous: false)
     for (index, segment) in segments.enumerated() {
       let nextBase = index + 1 < segments.count ? segments[index + 1].base : end
@@ -366,17 +457,16 @@ struct PartitionRecovery {
       if let failure { throw failure }
       try file.close()
     }
-    return (table, AbortedTransactions(aborted), from == segments[0].base)
+    return (table, AbortedTransactions(aborted))
   }
 }
 
 /// Checks a sealed segment without reading it whole: its index must lead to a batch, and the batches from
-/// there must end where the next segment begins. `varve log verify` reads every byte.
+/// there must end where the next segment begins. That holds after compaction too, which keeps the last batch.
+/// `varve log verify` reads every byte.
 struct SealedSegmentCheck {
   let directory: SegmentDirectory
   let segment: SegmentInfo
-  /// Compaction leaves gaps between offsets.
-  let isCompacted: Bool
   /// Gaps that are no corruption.
   let acceptedGaps: KnownGaps
 
@@ -419,7 +509,7 @@ struct SealedSegmentCheck {
   }
 
   private func corruption(at end: SegmentScanner.End, _ nextBase: Int64) -> Corruption? {
-    let isComplete = isCompacted ? end.nextOffset <= nextBase : end.nextOffset == nextBase
+    let isComplete = end.nextOffset == nextBase
     if isComplete || acceptedGaps.allow(LogOffset(nextBase), after: LogOffset(end.nextOffset)) { return nil }
     return Corruption(
       partition: directory.partition, segment: directory.log(segment.base), position: end.position,

@@ -42,9 +42,9 @@ struct CompactedTransactions {
 
   /// False for a batch before the log start.
   private mutating func advance(over header: RecordBatchHeader) -> Bool {
-    let (previous, base) = (next, LogOffset(header.baseOffset))
+    let previous = next
     guard header.nextOffset > previous.value else { return false }
-    if base > previous, gaps.ranges.contains(where: { $0.overlaps(previous..<base) }) { check.noteGap() }
+    if !gaps.parts(from: previous.value, to: header.baseOffset).isEmpty { check.noteGap() }
     next = LogOffset(header.nextOffset)
     return true
   }

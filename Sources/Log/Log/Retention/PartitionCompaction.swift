@@ -87,9 +87,23 @@ struct PartitionCompaction {
         if shouldStop() { return nil }
         full = try note(batch, from: start, in: &keys)
       }
+      try checkEnd(of: segment)
     }
     try transactions.confirm()
     return (keys, full ?? plan.end)
+  }
+
+  /// Throws if records are lost after a segment, which nothing would show once it is merged with the next.
+  private func checkEnd(of segment: SegmentInfo) throws(LogError) {
+    guard let next = table.segment(after: segment.base) else { return }
+    let damage = try LogError.wrapFileErrors { () throws(FileError) in
+      try SealedSegmentCheck(
+        directory: table.directory, segment: segment, acceptedGaps: try KnownGaps.load(table.directory).gaps
+      ).run(nextBase: next.base)
+    }
+    guard let damage else { return }
+    table.note(damage)
+    throw .damaged(damage)
   }
 
   /// Records the keys of a batch from an offset on. Returns the offset of the first key beyond the limit.
@@ -131,6 +145,9 @@ struct PartitionCompaction {
         return true
       case .changed: break
       }
+    }
+    do throws(FileError) { try table.announceCompaction(before: group.range.upperBound) } catch {
+      throw .file(error)
     }
     let heldBack = filter
     history.cleaned = group.range.lowerBound

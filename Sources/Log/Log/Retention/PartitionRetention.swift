@@ -72,6 +72,8 @@ struct PartitionRetention {
     _ segments: [SegmentInfo], _ history: inout PartitionMaintenance.History,
     _ part: inout RetentionReport.Part
   ) throws(FileError) {
+    guard let last = segments.last, let following = table.segment(after: last.base) else { return }
+    try table.announceDeletion(before: following.base)
     for segment in segments {
       if shouldStop() { break }
       // Readers are redirected first, so that a missing file tells them that it was deleted.

@@ -20,6 +20,8 @@ public struct SegmentDirectory: Sendable {
   public static let logStartName = "log-start"
   /// The file with the offset ranges that a repair accepted as missing.
   public static let acceptedGapsName = "accepted-gaps"
+  /// The file that says what the directory must contain.
+  public static let manifestName = "manifest"
   /// The directory for data that repair removes from segments.
   public static let asideName = "aside"
 
@@ -36,6 +38,7 @@ public struct SegmentDirectory: Sendable {
   public var highWatermark: FilePath { path / Self.durableEndName }
   public var logStart: FilePath { path / Self.logStartName }
   public var acceptedGaps: FilePath { path / Self.acceptedGapsName }
+  public var manifest: FilePath { path / Self.manifestName }
   public var aside: FilePath { path / Self.asideName }
   func swap(_ base: Int64) -> FilePath { file(base, ".log" + InterruptedCompactions.swapSuffix) }
   func cleaned(_ base: Int64) -> FilePath { file(base, ".log" + InterruptedCompactions.cleanedSuffix) }

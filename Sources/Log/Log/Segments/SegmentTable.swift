@@ -6,6 +6,8 @@ import Runtime
 final class SegmentTable: BatchSource {
   let directory: SegmentDirectory
   let readerFiles: ReaderFiles?
+  /// Orders the changes of the manifest by the writer and by maintenance.
+  let manifestLock = LockedValue(())
   private let state: LockedValue<State>
   /// Found when the partition was opened.
   private let damage: Corruption?
@@ -139,7 +141,10 @@ final class SegmentTable: BatchSource {
   func note(_ damage: Corruption) { onDamage(damage) }
 
   func damage(inSegment base: Int64) -> Corruption? {
-    damage.flatMap { $0.segment == directory.log(base) ? $0 : nil }
+    guard let damage else { return nil }
+    // Records before the first segment are only asked for if their segment is lost.
+    let isLost = state.withLock { base < $0.segments.first?.base ?? .max }
+    return isLost || damage.segment == directory.log(base) ? damage : nil
   }
 
   private static func readable(_ index: Int, in state: State) -> ReadableSegment {
@@ -232,7 +237,7 @@ final class SegmentTable: BatchSource {
       guard state.segments.count > 1, state.segments[0].base == base else { return nil }
       state.segments.removeFirst()
       state.first = max(state.first, state.segments[0].base)
-      state.aborted.removeAll(before: state.first)
+      state.aborted.removeAll(before: state.segments[0].base)
       return state.first
     }
   }

@@ -4,8 +4,8 @@ import Files
 /// durable at the start, and segments that are replaced meanwhile are read again.
 struct PartitionAnalysis {
   struct Options {
-    /// Treats missing offsets as corruption.
-    var isContiguous: Bool
+    /// Treats all missing offsets as corruption, or none; nil for those that compaction does not explain.
+    var contiguous: Bool?
     /// Validates records, not only batches.
     var records = true
     /// The caller holds the log's lock, so no writer can exist.
@@ -17,7 +17,11 @@ struct PartitionAnalysis {
   private(set) var segments: [SegmentAnalysis] = []
   let gaps: KnownGaps
   let loadedGaps: KnownGaps.ReadResult
-  let highWatermark: OffsetFileContent
+  let highWatermark: HighWatermark.Evidence
+  private(set) var manifest: PartitionManifest?
+  /// The content of the `.txnindex` files.
+  let aborted: AbortedTransactions
+  private(set) var hasTransactions = false
   let logStart: OffsetFileContent
   /// Nil if the marker of a clean shutdown does not match the last segment.
   private(set) var closed: CleanShutdown?
@@ -28,6 +32,8 @@ struct PartitionAnalysis {
   private let liveEnd: Int64?
   private let progress: (WorkProgress) -> Void
   private var transactions: TransactionCheck
+  /// The segments before which a writer has removed one during the scan.
+  private var followRemoved: Set<Int64> = []
   private var bytesDone = 0
   private var bytesTotal = 0
   private var bytesReported = 0
@@ -45,27 +51,65 @@ struct PartitionAnalysis {
     isLive = holder != nil
     liveEnd = holder == nil ? nil : try partition.extent().end.value
     let directory = partition.directory
-    highWatermark = try LogError.wrapFileErrors { () throws(FileError) in try HighWatermark.load(directory) }
+    highWatermark = try LogError.wrapFileErrors { () throws(FileError) in try HighWatermark.examine(directory)
+    }
     logStart = try LogError.wrapFileErrors { () throws(FileError) in try LogStart.load(directory) }
     loadedGaps = try LogError.wrapFileErrors { () throws(FileError) in try KnownGaps.load(directory) }
     gaps = loadedGaps.gaps
-    transactions = try LogError.wrapFileErrors { () throws(FileError) in try TransactionCheck(directory) }
+    aborted = try LogError.wrapFileErrors { () throws(FileError) in
+      try AbortedTransactionFiles(directory: directory).readAll()
+    }
+    transactions = TransactionCheck(directory, stored: aborted)
+    try readManifest()
+    // Outside of a log, the name of the directory says nothing.
+    if partition.settings != nil { try manifest?.requirePlace(directory) }
     if !isLive {
       closed = try LogError.wrapFileErrors { () throws(FileError) in try CleanShutdown.read(directory) }
     }
     try scanSegments()
+    // Retention may have deleted segments meanwhile.
+    if isLive { try readManifest() }
     findTail()
   }
 
   var directory: SegmentDirectory { partition.directory }
 
+  private mutating func readManifest() throws(LogError) {
+    let directory = directory
+    manifest = try LogError.wrapFileErrors { () throws(FileError) in try PartitionManifest.read(directory) }
+  }
+
   /// Nil beside a writer, which may add files meanwhile.
-  var transactionIssue: VerificationIssue? { isLive ? nil : transactions.issue }
+  var transactionIssue: VerificationIssue? {
+    if isLive { return nil }
+    if let issue = transactions.issue { return issue }
+    guard let manifest, !manifest.confirms(aborted) else { return nil }
+    return VerificationIssue(
+      .rebuildable, directory.transactionIndex(manifest.firstSegment),
+      expected: "the aborted transactions of the manifest's checksum, in this file and the following ones",
+      found: "others")
+  }
+
+  /// True if each segment must end where the next begins. Our compaction keeps that so, and Kafka's does not.
+  var hasAdjacentSegments: Bool { options.contiguous ?? (partition.settings != nil) }
+
+  /// True if missing offsets inside a segment are corruption.
+  func isContiguous(_ segment: SegmentAnalysis) -> Bool {
+    if let contiguous = options.contiguous { return contiguous }
+    guard let settings = partition.settings, !settings.cleanup.compacts else { return false }
+    // Without a manifest, any sealed segment may have been compacted under earlier settings.
+    return manifest.map { segment.base >= $0.compactedEnd } ?? segment.isActive
+  }
+
+  /// The offsets that are lost with the first segments.
+  var lostStart: Range<Int64>? {
+    segments.first.flatMap { manifest?.missing(before: $0.base, logStart: logStart) }
+  }
 
   /// All records before this offset were durable; nil if unknown.
   var durableEnd: Int64? {
     var ends: [Int64] = []
-    if case .offset(let end) = highWatermark { ends.append(end) }
+    if let end = highWatermark.offset { ends.append(end) }
     if let closed { ends.append(closed.nextOffset) }
     return ends.max()
   }
@@ -104,6 +148,7 @@ struct PartitionAnalysis {
       attempts = 0
       // Segments created after the start are skipped, as is the end of the previous one.
       current = files.first { $0.base > file.base && $0.base <= liveEnd ?? .max }
+      if analysis == nil || latest == nil, let current { followRemoved.insert(current.base) }
     }
   }
 
@@ -152,8 +197,9 @@ struct PartitionAnalysis {
   private mutating func scan(
     _ analysis: inout SegmentAnalysis, _ file: File, bound: Int64?
   ) throws(FileError) {
+    let isContiguous = isContiguous(analysis)
     let scope = SegmentIterator.Scope(
-      base: analysis.base, bound: bound ?? .max, isContiguous: options.isContiguous, acceptedGaps: gaps,
+      base: analysis.base, bound: bound ?? .max, isContiguous: isContiguous, acceptedGaps: gaps,
       durableEnd: analysis.isActive ? durableEnd ?? 0 : 0, records: options.records, restoresOffsets: true)
     let end = analysis.isActive ? liveEnd ?? .max : .max
     var iterator = SegmentIterator(file, fileBytes: analysis.fileBytes, scope)
@@ -165,19 +211,25 @@ struct PartitionAnalysis {
         isEmpty: analysis.fileBytes == 0)
     }
     var previousEnd = self.end
+    var start: Int64 = 0
+    if case .offset(let offset) = logStart { start = offset }
     while iterator.expected < end, let step = try iterator.next() {
       switch step {
       case .batch(let batch, let position):
-        if gaps.allow(LogOffset(batch.header.baseOffset), after: LogOffset(previousEnd)) {
-          transactions.noteGap()
+        let header = batch.header
+        let followsGap = !gaps.parts(from: previousEnd, to: header.baseOffset).isEmpty
+        if followsGap { transactions.noteGap() }
+        if header.attributes.isTransactional { hasTransactions = true }
+        // The file of the active segment is written when the log is closed, and deleted records need no entries.
+        if (!analysis.isActive || closed != nil) && header.nextOffset > start {
+          transactions.note(batch, inSegment: analysis.base)
         }
-        // The file of the active segment is written when the log is closed.
-        if !analysis.isActive || closed != nil { transactions.note(batch, inSegment: analysis.base) }
-        previousEnd = batch.header.nextOffset
-        analysis.note(batch.header, at: position, isContiguous: options.isContiguous)
+        previousEnd = header.nextOffset
+        // A repair may put a marker into the gap, between two runs.
+        analysis.note(header, at: position, isContiguous: isContiguous || followsGap)
         index?.note(batch.header, at: position)
       case .unreadable(let batch, let position, let error):
-        analysis.note(batch.header, at: position, isContiguous: options.isContiguous)
+        analysis.note(batch.header, at: position, isContiguous: isContiguous)
         analysis.recordUnreadable(error, at: position)
         index?.note(batch.header, at: position)
       case .bad(let range, let expected, let error):
@@ -202,14 +254,15 @@ struct PartitionAnalysis {
   // MARK: The tail
 
   /// Data in the last segment after the durable end is not corruption, whatever it is. If the durable end is
-  /// unknown, this applies to data that no valid batch follows.
+  /// unknown, this applies to data that no valid batch follows, unless its file is damaged.
   private mutating func findTail() {
     guard !isLive, closed == nil, var last = segments.last, last.isActive else { return }
+    if highWatermark == .damaged { return }
     let durableEnd = durableEnd
     let lastRun = last.regions.lastIndex { if case .run = $0 { true } else { false } } ?? -1
     var expected = last.base
     for (index, region) in last.regions.enumerated() {
-      if isInvalid(region, expected) && durableEnd.map({ expected >= $0 }) ?? (index > lastRun) {
+      if isInvalid(region, expected, in: last) && durableEnd.map({ expected >= $0 }) ?? (index > lastRun) {
         last.cutTail(from: index)
         segments[segments.count - 1] = last
         return
@@ -218,9 +271,11 @@ struct PartitionAnalysis {
     }
   }
 
-  private func isInvalid(_ region: SegmentAnalysis.Region, _ expected: Int64) -> Bool {
+  private func isInvalid(_ region: SegmentAnalysis.Region, _ expected: Int64, in segment: SegmentAnalysis)
+    -> Bool
+  {
     switch region {
-    case .run(let run): isMissing(from: expected, to: run.offsets.lowerBound)
+    case .run(let run): isContiguous(segment) && isMissing(from: expected, to: run.offsets.lowerBound)
     case .bad: true
     case .zeros: false
     }
@@ -228,8 +283,7 @@ struct PartitionAnalysis {
 
   /// True if offsets between `expected` and `offset` are missing without an accepted gap.
   func isMissing(from expected: Int64, to offset: Int64) -> Bool {
-    options.isContiguous && offset != expected
-      && !gaps.allow(LogOffset(offset), after: LogOffset(expected))
+    offset != expected && !gaps.allow(LogOffset(offset), after: LogOffset(expected))
   }
 }
 
@@ -237,9 +291,16 @@ extension PartitionAnalysis {
   /// All issues in the segments and their indexes, in the order of the log.
   var issues: [VerificationIssue] {
     var issues: [VerificationIssue] = []
+    if let lostStart, let manifest {
+      issues.append(
+        VerificationIssue(
+          .damage, directory.log(manifest.firstSegment),
+          expected: "records from offset \(lostStart.lowerBound) on, which retention has not deleted",
+          found: "no segment before offset \(lostStart.upperBound)"))
+    }
     var expected: Int64?
     for segment in segments {
-      if let end = expected, end != segment.base {
+      if let end = expected, end != segment.base, hasAdjacentSegments, !followRemoved.contains(segment.base) {
         issues += gap(segment.path, at: 0, from: end, to: segment.base)
       }
       issues += regionIssues(segment)
@@ -265,7 +326,7 @@ extension PartitionAnalysis {
     for region in segment.regions {
       switch region {
       case .run(let run):
-        if run.offsets.lowerBound != expected {
+        if run.offsets.lowerBound != expected && isContiguous(segment) {
           issues += gap(
             segment.path, at: run.positions.lowerBound, from: expected, to: run.offsets.lowerBound)
         }
@@ -297,7 +358,6 @@ extension PartitionAnalysis {
   private func gap(_ path: FilePath, at position: Int, from expected: Int64, to offset: Int64)
     -> [VerificationIssue]
   {
-    guard options.isContiguous else { return [] }
     let isAccepted = !isMissing(from: expected, to: offset)
     return [
       VerificationIssue(

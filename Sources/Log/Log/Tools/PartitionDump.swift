@@ -37,7 +37,7 @@ public struct PartitionDump {
     }.sorted { ($0.base, $0.rank) < ($1.base, $1.rank) }.map(\.name)
     let own = [
       SegmentDirectory.durableEndName, SegmentDirectory.logStartName, SegmentDirectory.cleanShutdownName,
-      SegmentDirectory.leaderEpochName, SegmentDirectory.metadataName,
+      SegmentDirectory.leaderEpochName, SegmentDirectory.metadataName, SegmentDirectory.manifestName,
     ].filter(names.contains)
     return (segments + (base == nil ? own : [])).map { directory / $0 }
   }

@@ -16,8 +16,7 @@ public struct PartitionRepair: Sendable {
     public var salvage = true
     /// False leaves the partition as it is if the repair would lose records.
     public var allowsLoss = true
-    /// Treats missing offsets as corruption. The default is true unless the topic is compacted or its
-    /// settings are unknown.
+    /// Treats all missing offsets as corruption, or none. By default those are that compaction does not explain.
     public var contiguous: Bool?
 
     public init() {}
@@ -85,8 +84,7 @@ public struct PartitionRepair: Sendable {
   ) throws(LogError) -> RepairPlan {
     let analysis = try PartitionAnalysis(
       partition,
-      PartitionAnalysis.Options(
-        isContiguous: options.contiguous ?? partition.isContiguous, ownsLock: ownsLock),
+      PartitionAnalysis.Options(contiguous: options.contiguous, ownsLock: ownsLock),
       progress: progress)
     let sideFileIssues = try SideFileCheck(analysis).run()
     return try RepairPlanBuilder(analysis, sideFileIssues, salvages: options.salvage).plan()
@@ -97,8 +95,8 @@ extension RepairPlan {
   /// The plan, preceded by steps that were executed before it.
   func adding(_ earlier: [RepairStep]) -> RepairPlan {
     RepairPlan(
-      partition: partition, issues: issues, steps: earlier + steps, aside: aside, lost: lost,
+      partition: partition, issues: issues, steps: earlier + steps, aside: aside, lost: lost, doubts: doubts,
       extent: extent, isExecuted: isExecuted, segmentActions: segmentActions, gaps: gaps,
-      endBefore: endBefore, isCutting: isCutting)
+      endBefore: endBefore, isCutting: isCutting, aborted: aborted)
   }
 }

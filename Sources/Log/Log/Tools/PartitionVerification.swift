@@ -5,8 +5,7 @@ public import Files
 /// writes.
 public struct PartitionVerification: Sendable {
   public struct Options: Hashable, Sendable {
-    /// Treats missing offsets as corruption. The default is true unless the topic is compacted or its
-    /// settings are unknown.
+    /// Treats all missing offsets as corruption, or none. By default those are that compaction does not explain.
     public var contiguous: Bool?
     /// Decompresses batches and validates their records.
     public var records = true
@@ -30,8 +29,7 @@ public struct PartitionVerification: Sendable {
   {
     let analysis = try PartitionAnalysis(
       partition,
-      PartitionAnalysis.Options(
-        isContiguous: options.contiguous ?? partition.isContiguous, records: options.records),
+      PartitionAnalysis.Options(contiguous: options.contiguous, records: options.records),
       progress: progress)
     var issues = VerificationIssueList(maximum: options.issuesMaximum)
     for issue in analysis.issues { issues.append(issue) }
@@ -45,12 +43,6 @@ public struct PartitionVerification: Sendable {
       extent: analysis.extent,
       wasLive: analysis.isLive)
   }
-}
-
-extension PartitionInspector {
-  /// True if missing offsets are corruption. Compaction removes records, and a topic with unknown settings
-  /// may be compacted.
-  var isContiguous: Bool { settings.map { !$0.cleanup.compacts } ?? false }
 }
 
 /// The result of a verification.

@@ -9,7 +9,7 @@ import Runtime
 /// 3. Link data to be removed into `aside`, and sync it.
 /// 4. Update gaps, leader epochs and snapshots.
 /// 5. Remove segments, the newest first, and replace rewritten ones.
-/// 6. Rebuild indexes, set `durable-end` to the new end, and remove leftovers.
+/// 6. Rebuild indexes, update the manifest, set `durable-end` to the new end, and remove leftovers.
 ///
 /// The caller holds the log's lock.
 struct RepairExecution {
@@ -27,14 +27,22 @@ struct RepairExecution {
 
   /// Returns the directory with the removed data; nil if nothing was removed.
   func run() throws(LogError) -> FilePath? {
-    var emptyBatch: RecordBatch?
-    if let end = plan.segmentActions.last?.emptyBatchBefore {
-      emptyBatch = try RecordBatch(read: [], before: end)
+    var insertions: [Int64: [Insertion]] = [:]
+    for action in plan.segmentActions {
+      for marker in action.markers {
+        insertions[action.base, default: []].append((marker.offset, try marker.encoded()))
+      }
+      if let end = action.emptyBatchBefore {
+        insertions[action.base, default: []].append((end - 1, try RecordBatch(read: [], before: end).bytes))
+      }
     }
-    do throws(FileError) { return try run(emptyBatch) } catch { throw .file(error) }
+    do throws(FileError) { return try run(insertions) } catch { throw .file(error) }
   }
 
-  private func run(_ emptyBatch: RecordBatch?) throws(FileError) -> FilePath? {
+  /// A batch that the repair adds to a segment.
+  private typealias Insertion = (offset: Int64, bytes: ByteBuffer)
+
+  private func run(_ insertions: [Int64: [Insertion]]) throws(FileError) -> FilePath? {
     try removeMarker()
     let end = plan.extent.end.value
     // Even if the file has this value already, because its writer never syncs it.
@@ -43,11 +51,9 @@ struct RepairExecution {
     if plan.isCutting || isUpdated(directory.acceptedGaps) { try plan.gaps.store(in: directory) }
     try updateEpochs(end)
     try removeOriginals()
-    try rewriteSegments(endingWith: emptyBatch)
+    try rewriteSegments(adding: insertions)
     try rebuildIndexes()
-    if plan.steps.contains(where: { SegmentFileName.parse($0.file.name)?.kind == .txnindex }) {
-      try rebuildTransactionIndexes()
-    }
+    if let aborted = plan.aborted { try store(aborted) }
     if plan.isCutting || isUpdated(directory.highWatermark) {
       try HighWatermark.replace(with: end, in: directory)
     }
@@ -155,14 +161,23 @@ struct RepairExecution {
 
   // MARK: Segments
 
-  private func rewriteSegments(endingWith emptyBatch: RecordBatch?) throws(FileError) {
+  private func rewriteSegments(adding insertions: [Int64: [Insertion]]) throws(FileError) {
     for action in plan.segmentActions.reversed() {
       guard case .rewrite(let runs) = action.action else { continue }
       let source = try files.open(action.path, .read)
       let (file, temporary) = try files.createTemporaryFile(
         in: directory.path, for: action.path.name)
       var end = 0
+      var pending = (insertions[action.base] ?? [])[...]
+      func insert(before offset: Int64) throws(FileError) {
+        while let next = pending.first, next.offset < offset {
+          try file.write(next.bytes, at: end)
+          end += next.bytes.count
+          pending.removeFirst()
+        }
+      }
       for run in runs {
+        try insert(before: run.offsets.lowerBound)
         try source.copy(at: run.positions.lowerBound, length: run.positions.count, to: file, at: end)
         for batch in action.misplaced where run.positions.contains(batch.position) {
           var offset = ByteBuffer()
@@ -171,7 +186,7 @@ struct RepairExecution {
         }
         end += run.positions.count
       }
-      if let emptyBatch, action.emptyBatchBefore != nil { try file.write(emptyBatch.bytes, at: end) }
+      try insert(before: .max)
       try file.sync()
       try file.close()
       try source.close()
@@ -200,27 +215,15 @@ struct RepairExecution {
     }
   }
 
-  private func rebuildTransactionIndexes() throws(FileError) {
+  /// Replaces the `.txnindex` files, and makes the manifest describe the repaired partition.
+  private func store(_ aborted: AbortedTransactions) throws(FileError) {
     let bases = plan.segmentActions.filter { $0.action != .moveAside }.map(\.base)
-    var producers = ProducerTable(entriesMaximum: RecordLimits.producersMaximum)
-    var aborted: [AbortedTransaction] = []
-    for base in bases {
-      let file = try files.open(directory.log(base), .read)
-      let scope = SegmentIterator.Scope(base: base, isContiguous: false, records: false)
-      var iterator = SegmentIterator(file, fileBytes: try file.status().bytes, scope)
-      while let step = try iterator.next() {
-        guard case .batch(let batch, _) = step, batch.header.attributes.isTransactional else { continue }
-        if batch.header.attributes.isControl,
-          let ended = batch.bytes.withReadableBytes({
-            producers.abortedTransaction(endedBy: batch.header, $0)
-          })
-        {
-          aborted.append(ended)
-        }
-        producers.note(batch.header)
-      }
-    }
-    try AbortedTransactionFiles(directory: directory).replaceAll(AbortedTransactions(aborted), bases: bases)
+    try AbortedTransactionFiles(directory: directory).replaceAll(aborted, bases: bases)
+    guard var manifest = try PartitionManifest.read(directory) else { return }
+    manifest.firstSegment = bases.first ?? plan.extent.end.value
+    manifest.compactedEnd = min(manifest.compactedEnd, plan.extent.end.value)
+    manifest.abortedChecksum = aborted.checksum(from: manifest.firstSegment)
+    try manifest.store(in: directory)
   }
 
   // MARK: Side files

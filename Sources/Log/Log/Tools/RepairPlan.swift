@@ -11,6 +11,8 @@ public struct RepairPlan: Sendable {
   /// Offsets that are missing after the repair. When the partition is truncated these include valid records
   /// after the corruption, and new records get these offsets.
   public let lost: [OffsetRange]
+  /// A sentence for each transaction that may have lost its end marker, and whose outcome is therefore uncertain.
+  public let doubts: [String]
   /// The range of offsets after the repair.
   public let extent: OffsetRange
 
@@ -26,6 +28,8 @@ public struct RepairPlan: Sendable {
   let endBefore: Int64
   /// True if records are removed, which changes the end or leaves a gap.
   let isCutting: Bool
+  /// The new content of the `.txnindex` files; nil if they stay.
+  let aborted: AbortedTransactions?
 }
 
 /// The treatment of a segment.
@@ -46,6 +50,8 @@ struct SegmentAction {
   var misplaced: [SegmentIterator.Misplaced] = []
   /// The end of the partition, if a batch without records has to mark it.
   var emptyBatchBefore: Int64?
+  /// Replacements for lost end markers, in the order of their offsets.
+  var markers: [TransactionReplay.Marker] = []
 }
 
 /// A change to one file by a repair.

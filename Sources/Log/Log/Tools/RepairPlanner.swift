@@ -10,6 +10,7 @@ struct RepairPlanner {
 
   private(set) var segmentActions: [SegmentAction] = []
   private(set) var newGaps: [Range<LogOffset>] = []
+  private var lostStart: Range<LogOffset>?
   private var lostEnd: Range<LogOffset>?
   private var end: Int64?
   /// The offset at which the partition is truncated.
@@ -23,6 +24,7 @@ struct RepairPlanner {
     for segment in analysis.segments { plan(segment) }
     if salvages { keepEnd() }
     keepFirstSegment()
+    recordLostStart()
     recordLostEnd()
   }
 
@@ -31,13 +33,18 @@ struct RepairPlanner {
 
   /// The offsets that are missing after the repair.
   var lost: [OffsetRange] {
-    KnownGaps(newGaps + [lostEnd].compactMap { $0 }).ranges.map {
+    KnownGaps(newGaps + [lostStart, lostEnd].compactMap { $0 }).ranges.map {
       OffsetRange(first: $0.lowerBound, end: $0.upperBound)
     }
   }
 
   /// The highest end of the segments and the high watermark.
-  var endBefore: Int64 { max(analysis.segments.map(\.end).max() ?? 0, analysis.durableEnd ?? 0) }
+  var endBefore: Int64 {
+    var end = analysis.segments.map(\.end).max() ?? 0
+    // Without a high watermark, invalid bytes at the end that are no unfinished tail stand for at least one record.
+    if analysis.durableEnd == nil, case .bad? = analysis.segments.last?.regions.last { end += 1 }
+    return max(end, analysis.durableEnd ?? 0)
+  }
 
   private mutating func plan(_ segment: SegmentAnalysis) {
     var action = SegmentAction(base: segment.base, path: segment.path, action: .keep)
@@ -46,7 +53,9 @@ struct RepairPlanner {
     defer { segmentActions.append(action) }
     // The invalid bytes cannot hide records, because no offset is missing.
     if end == segment.base { followsInvalidData = false }
-    if cut == nil, let end { handleGap(from: end, to: segment.base) }
+    if cut == nil, let end {
+      handleGap(from: end, to: segment.base, isContiguous: analysis.hasAdjacentSegments)
+    }
     if cut != nil {
       action.action = .moveAside
       action.reason = "it comes after the cut at offset \(nextOffset)"
@@ -73,7 +82,7 @@ struct RepairPlanner {
     for region in segment.regions {
       switch region {
       case .run(let run):
-        handleGap(from: expected, to: run.offsets.lowerBound)
+        handleGap(from: expected, to: run.offsets.lowerBound, isContiguous: analysis.isContiguous(segment))
         if cut != nil { return (kept, false) }
         kept.append(run)
         expected = run.offsets.upperBound
@@ -89,10 +98,9 @@ struct RepairPlanner {
   }
 
   /// Truncates the partition, or accepts the gap.
-  private mutating func handleGap(from expected: Int64, to offset: Int64) {
+  private mutating func handleGap(from expected: Int64, to offset: Int64, isContiguous: Bool) {
     if offset <= expected { return }
-    let isMissing =
-      analysis.options.isContiguous ? analysis.isMissing(from: expected, to: offset) : followsInvalidData
+    let isMissing = isContiguous ? analysis.isMissing(from: expected, to: offset) : followsInvalidData
     if !isMissing { return }
     if !salvages {
       cut = expected
@@ -124,6 +132,35 @@ struct RepairPlanner {
     segmentActions[0].rebuildsIndex = true
   }
 
+  /// The first segments may be missing, or have no batch to keep.
+  private mutating func recordLostStart() {
+    guard let kept = segmentActions.first(where: { $0.action != .moveAside }) else { return }
+    let first = analysis.lostStart?.lowerBound ?? analysis.extent.first.value
+    if first < kept.base { lostStart = LogOffset(first)..<LogOffset(kept.base) }
+  }
+
+  /// Puts end markers into the gaps. Without its marker, consumers would take a transaction and the producer's next
+  /// one for the same.
+  mutating func insert(_ markers: [TransactionReplay.Marker]) {
+    for marker in markers.sorted(by: { $0.offset < $1.offset }) {
+      guard
+        let index = segmentActions.lastIndex(where: { $0.action != .moveAside && $0.base <= marker.offset })
+      else { preconditionFailure("a marker follows a batch that is kept") }
+      var action = segmentActions[index]
+      if action.action == .keep {
+        action.action = .rewrite(analysis.segments[index].runs)
+        action.reason = "all its batches are kept"
+      }
+      action.reason +=
+        ", and offset \(marker.offset) \(marker.kind == .abort ? "aborts" : "commits") the transaction of "
+        + "producer \(marker.last.producerID)"
+      action.rebuildsIndex = true
+      action.markers.append(marker)
+      if action.emptyBatchBefore == marker.offset + 1 { action.emptyBatchBefore = nil }
+      segmentActions[index] = action
+    }
+  }
+
   private mutating func recordLostEnd() {
     if segmentActions.isEmpty && endBefore > 0 {
       lostEnd = .zero..<LogOffset(endBefore)
@@ -137,12 +174,30 @@ struct RepairPlanner {
 struct RepairPlanBuilder {
   private let analysis: PartitionAnalysis
   private let sideFileIssues: [VerificationIssue]
-  private let planner: RepairPlanner
+  private var planner: RepairPlanner
+  /// Nil if the repair does not concern transactions.
+  private var transactions: TransactionReplay?
 
-  init(_ analysis: PartitionAnalysis, _ sideFileIssues: [VerificationIssue], salvages: Bool) {
+  init(_ analysis: PartitionAnalysis, _ sideFileIssues: [VerificationIssue], salvages: Bool) throws(LogError)
+  {
     self.analysis = analysis
     self.sideFileIssues = sideFileIssues
     planner = RepairPlanner(analysis, salvages: salvages)
+    do throws(FileError) { try replayTransactions() } catch { throw .file(error) }
+  }
+
+  private mutating func replayTransactions() throws(FileError) {
+    // An earlier repair may have left a gap without its marker.
+    guard rebuildsTransactionIndexes || !gaps.ranges.isEmpty else { return }
+    var replay = try TransactionReplay(directory, gaps: gaps, newGaps: KnownGaps(planner.newGaps))
+    if analysis.hasTransactions { try replay.run(analysis.segments.map { ($0.base, $0.path) }, end: end) }
+    if end < planner.endBefore { replay.noteTruncation() }
+    planner.insert(replay.markers)
+    transactions = replay
+  }
+
+  private var rebuildsTransactionIndexes: Bool {
+    isCutting || sideFileIssues.contains { SegmentFileName.parse($0.file.name)?.kind == .txnindex }
   }
 
   private var directory: SegmentDirectory { analysis.directory }
@@ -152,6 +207,7 @@ struct RepairPlanBuilder {
   private var isCutting: Bool {
     planner.segmentActions.contains { $0.action != .keep } || planner.cut != nil || !planner.newGaps.isEmpty
       || end < planner.endBefore || (analysis.segments.isEmpty && planner.endBefore > 0)
+      || analysis.lostStart != nil
   }
 
   private var gaps: KnownGaps { analysis.gaps.before(LogOffset(end)).union(planner.newGaps) }
@@ -169,10 +225,11 @@ struct RepairPlanBuilder {
     let first = analysis.segments.isEmpty ? end : analysis.extent.first.value
     return RepairPlan(
       partition: analysis.partition.id, issues: analysis.issues + sideFileIssues, steps: unique(steps),
-      aside: nil, lost: planner.lost,
+      aside: nil, lost: planner.lost, doubts: transactions?.doubts ?? [],
       extent: OffsetRange(first: LogOffset(min(first, end)), end: LogOffset(end)),
       segmentActions: planner.segmentActions,
-      gaps: gaps, endBefore: planner.endBefore, isCutting: isCutting)
+      gaps: gaps, endBefore: planner.endBefore, isCutting: isCutting,
+      aborted: rebuildsTransactionIndexes ? transactions?.aborted : nil)
   }
 
   private func checkLimits() throws(LogError) {
@@ -205,6 +262,10 @@ struct RepairPlanBuilder {
     if gaps != analysis.gaps || analysis.loadedGaps == .malformed {
       steps.append(RepairStep(.update, directory.acceptedGaps, "\(gaps.ranges.count) gaps are accepted"))
     }
+    if let lostStart = analysis.lostStart {
+      steps.append(
+        RepairStep(.update, directory.manifest, "the records begin with offset \(lostStart.upperBound)"))
+    }
     steps.append(RepairStep(.update, directory.highWatermark, "the records end with offset \(end)"))
     return steps
   }
@@ -219,6 +280,8 @@ struct RepairPlanBuilder {
         return RepairStep(.update, file, "the records end with offset \(end)")
       case SegmentDirectory.acceptedGapsName:
         return RepairStep(.update, file, "\(gaps.ranges.count) gaps are accepted")
+      case SegmentDirectory.manifestName:
+        return RepairStep(.remove, file, "it is malformed, and the next start writes it again")
       case LeaderEpochCheckpoint.fileName: return RepairStep(.update, file, "it is malformed")
       // Opening the log writes it again, or explains why it does not.
       case SegmentDirectory.metadataName: return nil

@@ -39,9 +39,15 @@ struct SideFileCheck {
           .rebuildable, directory.logStart, expected: "the first readable offset",
           found: "invalid content, so deleted records are readable"))
     }
+    if analysis.manifest == nil, try files.exists(directory.manifest) {
+      issues.append(
+        VerificationIssue(
+          .rebuildable, directory.manifest, expected: "the manifest",
+          found: "invalid content, so lost first segments would not be noticed"))
+    }
     // A writer may be updating the other files.
     if analysis.isLive { return issues }
-    if analysis.highWatermark == .malformed {
+    if try HighWatermark.load(directory) == .malformed {
       issues.append(
         VerificationIssue(
           .rebuildable, directory.highWatermark, expected: "the high watermark",

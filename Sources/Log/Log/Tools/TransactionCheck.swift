@@ -1,7 +1,7 @@
 import Core
 import Files
 
-/// Checks the `.txnindex` files of a partition against its end markers. The files have no checksum, and a wrong
+/// Checks the `.txnindex` files of a partition against its end markers. A wrong
 /// entry would show aborted records to consumers, or hide committed ones.
 struct TransactionCheck {
   /// The batches of a transaction so far, by what the files say about them.
@@ -15,11 +15,6 @@ struct TransactionCheck {
   private var open: [Int64: OpenTransaction] = [:]
   /// The first contradiction. One is enough, because all files are rebuilt together.
   private(set) var issue: VerificationIssue?
-
-  init(_ directory: SegmentDirectory) throws(FileError) {
-    let entries = try AbortedTransactionFiles(directory: directory).read().flatMap { $0.entries ?? [] }
-    self.init(directory, stored: AbortedTransactions(entries))
-  }
 
   init(_ directory: SegmentDirectory, stored: AbortedTransactions) {
     self.directory = directory

@@ -213,7 +213,7 @@ struct TopicDirectories {
   private func content(of directory: FilePath) throws(FileError) -> Content {
     let ownNames = [
       SegmentDirectory.metadataName, SegmentDirectory.leaderEpochName, SegmentDirectory.topicName,
-      SegmentDirectory.cleanShutdownName, SegmentDirectory.durableEndName,
+      SegmentDirectory.cleanShutdownName, SegmentDirectory.durableEndName, SegmentDirectory.manifestName,
     ]
     var content = Content.unused
     for entry in try files.list(directory) {

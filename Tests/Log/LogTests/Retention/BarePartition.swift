@@ -46,6 +46,9 @@ struct BarePartition {
       segments.append(SegmentInfo(base: writer.base, bytes: writer.bytes))
     }
     try HighWatermark(directory).write(end)
+    try PartitionManifest(
+      partition: 0, firstSegment: 0, compactedEnd: 0, abortedChecksum: AbortedTransactions().checksum(from: 0)
+    ).store(in: directory)
     files = disk.afterCrash(.everything)
   }
 

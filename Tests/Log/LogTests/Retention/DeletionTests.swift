@@ -78,10 +78,17 @@ struct DeletionTests {
         let table = partition.table(on: files)
         var history = PartitionMaintenance.History()
         let rule = files.faults.add(FaultRule(.fail(error), at: .call(call)))
-        #expect(throws: FileError.self, "call \(call)") {
-          _ = try Self.run(partition, on: table, &history)
-        }
+        let result = Result { try Self.run(partition, on: table, &history) }
         files.faults.remove(rule)
+        switch result {
+        case .failure(let failure): #expect(failure is FileError, "call \(call)")
+        case .success:
+          // A full disk costs the manifest instead, and a failed close of a file that was only read is harmless.
+          let failed = files.faults.record.filter { $0.fault != nil }
+          let isWithoutManifest = try !files.exists(table.directory.manifest)
+          #expect(
+            error == .noSpace && isWithoutManifest || failed.map(\.operation) == [.close], "call \(call)")
+        }
         // Concurrent readers see a suffix without gaps.
         let seen = try table.contents()
         #expect(seen == partition.records.suffix(seen.count))

@@ -142,6 +142,10 @@ import Testing
     for file in try files.list(directory.path) where file.name.hasSuffix(".txnindex") {
       try files.remove(directory.path / file.name)
     }
+    // Otherwise the start would notice it.
+    var manifest = try #require(try PartitionManifest.read(directory))
+    manifest.abortedChecksum = AbortedTransactions().checksum(from: 0)
+    try manifest.store(in: directory)
     try await fixture.withLog { log in
       let error = await #expect(throws: LogError.self) { try await log.compact(name) }
       #expect(error?.description.contains("`varve log repair orders --partition 0`") == true)
@@ -155,6 +159,117 @@ import Testing
       let values = try await committed(log.topic(name).partitions[0])
       #expect(values.filter { $0.count < 900 } == ["good"])
     }
+  }
+
+  // MARK: Lost indexes and markers
+
+  /// A partition with a batch for each letter: `t` of a transaction, `A` its abort, `C` its commit, and `.` a large one
+  /// of no transaction, four of which fill a segment. The text of a record begins with its offset.
+  private func written(_ history: String, isClosed: Bool = true) async throws -> ToolsFixture {
+    let fixture = try ToolsFixture()
+    let running = try await fixture.withLog { log in
+      let partition = try await log.createTopic(fixture.id.topic, ToolsFixture.settings).partitions[0]
+      for (offset, letter) in history.enumerated() {
+        switch letter {
+        case ".": try await partition.append(Record("\(offset)" + String(repeating: " ", count: 880)))
+        case "t":
+          try await partition.append(
+            RecordBatch(transactional: [Record("\(offset)")], producerID: 7, producerEpoch: 0, timestamp: 1))
+        default:
+          try await partition.append(
+            RecordBatch(
+              ending: letter == "A" ? .abort : .commit, producerID: 7, producerEpoch: 0, coordinatorEpoch: 0,
+              timestamp: 1))
+        }
+      }
+      return fixture.files.copy()
+    }
+    return isClosed ? fixture : try fixture.on(running)
+  }
+
+  /// The offsets of the transactional records that a consumer of committed records gets.
+  private func visible(_ fixture: ToolsFixture) async throws -> [Int] {
+    try await fixture.withLog { log in
+      let partition = try log.partition(fixture.id)
+      #expect(partition.lastStableOffset == partition.extent().end)
+      return try await committed(partition).compactMap { Int($0) }
+    }
+  }
+
+  private func transactionIndex(_ fixture: ToolsFixture) throws -> String {
+    try #require(try fixture.files.list(fixture.directory).first { $0.name.hasSuffix(".txnindex") }).name
+  }
+
+  private func damageBatch(_ offset: Int64, in fixture: ToolsFixture) throws {
+    let base = try #require(try fixture.bases().last { $0 <= offset })
+    let batch = try #require(try fixture.batches(of: base).first { $0.header.baseOffset == offset })
+    try fixture.flip(segmentName(base), at: batch.position + 65)
+  }
+
+  enum IndexDamage: CaseIterable, Sendable { case missing, missingWithManifest, empty, stale, changed }
+
+  @Test(arguments: IndexDamage.allCases, [false, true])
+  func startRebuildsWrongTransactionIndex(_ damage: IndexDamage, isClosed: Bool) async throws {
+    let fixture = try await written("tAtCtA.....tC", isClosed: isClosed)
+    let name = try transactionIndex(fixture)
+    switch damage {
+    case .missing: try fixture.remove(name)
+    case .missingWithManifest: for name in [name, SegmentDirectory.manifestName] { try fixture.remove(name) }
+    case .empty: try fixture.truncate(name, to: 0)
+    case .stale: try fixture.truncate(name, to: 34)
+    case .changed: try fixture.flip(name, at: 9)
+    }
+    #expect(try fixture.verify().issues.contains { $0.file.name == name })
+    #expect(try await visible(fixture) == [2, 11])
+    #expect(try fixture.verify().issues.isEmpty)
+  }
+
+  @Test func partitionThatLostBothIndexAndMarkerIsNotRead() async throws {
+    let fixture = try await written("tAtC.....")
+    try fixture.remove(try transactionIndex(fixture))
+    try damageBatch(1, in: fixture)
+    await #expect(throws: LogError.self) { try await visible(fixture) }
+    #expect(try fixture.repair(salvage: true).doubts.count == 1)
+  }
+
+  @Test(arguments: [Int64(2), 12])
+  func deletedRecordsLeaveTransactionIndexesValid(start: Int64) async throws {
+    let fixture = try await written("tA.....tA.....tAtC")
+    try await fixture.withLog { log in
+      try await log.deleteRecords(in: fixture.id, before: LogOffset(start))
+      try await log.applyRetention()
+    }
+    for _ in 0..<2 {
+      // Retention outdates the marker of the previous shutdown.
+      #expect(try fixture.verify().issues.allSatisfy { $0.file.name == SegmentDirectory.cleanShutdownName })
+      #expect(try await visible(fixture) == [16])
+    }
+  }
+
+  @Test(
+    arguments: [
+      ("tAtC", 1, true, [2], 0), ("tCtA", 1, true, [0], 0), ("tCtC", 1, true, [0, 2], 0),
+      ("tAtA", 1, true, [], 0), ("tA", 1, true, [], 0), ("tC", 1, true, [0], 0),
+      ("t.AtC", 1, true, [3], 0), ("t.CtA", 1, true, [0], 0), ("ttAtC", 0, true, [3], 0),
+      ("t.....A.....tC", 6, false, [12], 0), ("tC.....tA", 1, false, [0], 0),
+      // After a crash, nothing else has the outcomes in the last segment.
+      ("tAtC", 1, false, [0, 2], 1), ("tC.", 1, false, [], 1),
+    ] as [(String, Int64, Bool, [Int], Int)])
+  func repairKeepsOutcomesOrNamesItsDoubts(
+    _ history: String, damaged: Int64, isClosed: Bool, expected: [Int], doubts: Int
+  ) async throws {
+    let fixture = try await written(history, isClosed: isClosed)
+    try damageBatch(damaged, in: fixture)
+    #expect(try fixture.repair(salvage: true).doubts.count == doubts)
+    #expect(try fixture.verify().issues.allSatisfy { $0.severity == .acceptedGap })
+    #expect(try fixture.repair(salvage: true).isEmpty)
+    #expect(try await visible(fixture) == expected)
+    // The segments alone say the same.
+    for entry in try fixture.files.list(fixture.directory)
+    where entry.name.hasSuffix(".txnindex") || entry.name.hasSuffix(".snapshot") {
+      try fixture.remove(entry.name)
+    }
+    #expect(try await visible(fixture) == expected)
   }
 
   @Test func producerWithOpenTransactionIsNotEvicted() throws {

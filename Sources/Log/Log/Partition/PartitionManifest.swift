@@ -1,0 +1,141 @@
+public import Core
+import Files
+import Runtime
+
+/// The file `manifest`: what a partition's directory must contain, as far as its other files cannot show that they
+/// are missing or in the wrong place. Lines of text, the last of which is the checksum of the others.
+///
+/// A start that finds no valid manifest writes one from the directory as it is.
+public struct PartitionManifest: Hashable, Sendable {
+  /// The index of the partition. All partitions of a topic have the same topic id.
+  var partition: Int
+  /// Earlier segments may be missing. Retention raises it before it deletes them.
+  var firstSegment: Int64
+  /// Segments that begin before this offset may have gaps, whatever the topic's settings are now. Compaction raises it
+  /// before it replaces them.
+  var compactedEnd: Int64
+  /// The checksum of the aborted transactions in the `.txnindex` files, from `firstSegment` on.
+  var abortedChecksum: UInt32
+
+  private static let title = "varve partition manifest 1"
+  /// Above the size of any valid file.
+  private static let bytesMaximum = 1024
+
+  public var text: String {
+    let body = """
+      \(Self.title)
+      partition \(partition)
+      first_segment \(firstSegment)
+      compacted_end \(compactedEnd)
+      aborted_crc32c \(abortedChecksum)
+
+      """
+    return body + "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n"
+  }
+
+  /// Nil if the file is missing or invalid.
+  static func read(_ directory: SegmentDirectory) throws(FileError) -> PartitionManifest? {
+    do {
+      return PartitionManifest(
+        parsing: try directory.files.contents(of: directory.manifest, bytesMaximum: bytesMaximum))
+    } catch .fileTooLarge {
+      return nil
+    } catch {
+      if error.isNotFound { return nil }
+      throw error
+    }
+  }
+
+  func store(in directory: SegmentDirectory) throws(FileError) {
+    try directory.files.replace(atomically: directory.manifest, with: ByteBuffer(text))
+  }
+
+  /// True if these are the aborted transactions that were stored.
+  func confirms(_ aborted: AbortedTransactions) -> Bool {
+    aborted.checksum(from: firstSegment) == abortedChecksum
+  }
+
+  /// The offsets that are missing before the segment at `base`, if that is the first one; nil if none are.
+  func missing(before base: Int64, logStart: OffsetFileContent) -> Range<Int64>? {
+    var first = firstSegment
+    if case .offset(let start) = logStart { first = max(first, start) }
+    return first < base ? first..<base : nil
+  }
+
+  /// Throws if the directory has the name of another partition.
+  func requirePlace(_ directory: SegmentDirectory) throws(LogError) {
+    if partition == directory.partition.index { return }
+    let owner = PartitionID(directory.partition.topic, partition)
+    throw .malformedFile(
+      path: directory.path,
+      reason:
+        "has the records of partition \(partition), so it is left as it is. With the node stopped, give it the "
+        + "name \(owner.directoryName) again and put the right directory in its place. If it was moved here on "
+        + "purpose, remove its file \(SegmentDirectory.manifestName), which the next start writes again")
+  }
+}
+
+extension PartitionManifest {
+  /// Parses the format of `text`; nil for anything else.
+  public init?(parsing bytes: ByteBuffer) {
+    guard let text = String(validating: bytes) else { return nil }
+    let values = text.split(separator: "\n").dropFirst().compactMap { $0.split(separator: " ").last }
+    guard values.count == 5, let partition: Int = TextLines.number(values[0]),
+      partition <= Int32.max, let first: Int64 = TextLines.number(values[1]),
+      let compactedEnd: Int64 = TextLines.number(values[2]),
+      let checksum: UInt32 = TextLines.number(values[3])
+    else { return nil }
+    self.init(
+      partition: partition, firstSegment: first, compactedEnd: compactedEnd, abortedChecksum: checksum)
+    // The format is unique, so this also verifies the checksum.
+    if self.text != text { return nil }
+  }
+}
+
+extension SegmentTable {
+  /// Changes the manifest durably, if there is a valid one. It is written even if it stays the same, because the sync
+  /// of an earlier attempt may have failed.
+  private func updateManifest(_ change: (inout PartitionManifest) throws(FileError) -> Void) throws(FileError)
+  {
+    guard var manifest = try PartitionManifest.read(directory) else { return }
+    try change(&manifest)
+    try manifest.store(in: directory)
+  }
+
+  /// Writes the aborted transactions that end in the last segment, which begins at `base`.
+  func storeAbortedTransactions(since base: Int64) throws(FileError) {
+    try manifestLock.withLock { _ throws(FileError) in
+      let aborted = abortedTransactions
+      let entries = aborted.entries(from: base)
+      if entries.isEmpty { return }
+      try AbortedTransactionFiles(directory: directory).write(entries, base: base)
+      try updateManifest { $0.abortedChecksum = aborted.checksum(from: $0.firstSegment) }
+    }
+  }
+
+  /// Allows gaps in the segments before `end`.
+  func announceCompaction(before end: Int64) throws(FileError) {
+    try manifestLock.withLock { _ throws(FileError) in
+      try updateManifest { $0.compactedEnd = max($0.compactedEnd, end) }
+    }
+  }
+
+  /// Allows the segments before `base` to be missing.
+  func announceDeletion(before base: Int64) throws(FileError) {
+    try manifestLock.withLock { _ throws(FileError) in
+      do throws(FileError) {
+        try updateManifest { manifest throws(FileError) in
+          // Files that are wrong must not get a right checksum.
+          let stored = try AbortedTransactionFiles(directory: directory).readAll()
+          let isConfirmed = manifest.confirms(stored)
+          manifest.firstSegment = max(manifest.firstSegment, base)
+          if isConfirmed { manifest.abortedChecksum = stored.checksum(from: manifest.firstSegment) }
+        }
+      } catch {
+        // Deleting segments is the remedy for a full disk, so it must not need space.
+        guard error.isOutOfSpace else { throw error }
+        try directory.files.removeDurably(directory.manifest)
+      }
+    }
+  }
+}
