@@ -176,6 +176,9 @@ struct NamespaceDecider {
     var attributes = try await existing(inode)
     let directory = try await directory(number, with: name, caller)
     if try await entry(name, in: number) != nil { throw refuse(.exists) }
+    if !Permissions.allowLink(to: attributes, by: caller) {
+      throw refuse(.notPermitted, "a link to another user's file needs the permission to read and write it")
+    }
     try check { () throws(FileOperationError) in try Permissions.check(.write, of: directory, for: caller) }
     if attributes.kind == .directory { throw refuse(.notPermitted, "a directory has one name") }
     if attributes.links == 0 || directory.links == 0 { throw refuse(.notFound) }

@@ -16,11 +16,22 @@ public struct Permissions: OptionSet, Sendable {
   public static func check(
     _ permissions: Permissions, of attributes: FileAttributes, for caller: Caller
   ) throws(FileOperationError) {
-    if !caller.isRestricted { return }
-    let shift: UInt32 = attributes.user == caller.user ? 6 : caller.isMember(of: attributes.group) ? 3 : 0
-    if !permissions.isSubset(of: Permissions(rawValue: attributes.mode >> shift & 7)) {
+    if caller.isRestricted && !granted(by: attributes, to: caller).isSuperset(of: permissions) {
       throw FileOperationError(.accessDenied)
     }
+  }
+
+  private static func granted(by attributes: FileAttributes, to caller: Caller) -> Permissions {
+    let shift: UInt32 = attributes.user == caller.user ? 6 : caller.isMember(of: attributes.group) ? 3 : 0
+    return Permissions(rawValue: attributes.mode >> shift & 7)
+  }
+
+  /// The rule of Linux's `fs.protected_hardlinks`. Without it a user could keep the secrets and privileged programs of others
+  /// beyond their deletion.
+  static func allowLink(to attributes: FileAttributes, by caller: Caller) -> Bool {
+    if !caller.isRestricted || caller.user == attributes.user { return true }
+    return attributes.kind == .file && !attributes.hasPrivileges
+      && granted(by: attributes, to: caller).isSuperset(of: [.read, .write])
   }
 
   /// Throws EACCES if the caller may not change a directory, and EPERM if its sticky bit protects an inode in it.

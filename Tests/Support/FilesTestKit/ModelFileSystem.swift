@@ -146,6 +146,12 @@ extension ModelFileSystem {
       let inode = try state.inode(inode)
       let directory = try state.directory(directory, search: name, as: caller)
       if directory.names[name] != nil { throw FileOperationError(.exists) }
+      if caller.needsCheck && ![0, inode.attributes.user].contains(caller.user) {
+        let mode = inode.attributes.mode >> (caller.isMember(of: inode.attributes.group) ? 3 : 0)
+        if inode.kind != .file || inode.attributes.hasPrivileges || mode & 6 != 6 {
+          throw FileOperationError(.notPermitted)
+        }
+      }
       try directory.check(.write, as: caller)
       if inode.kind == .directory { throw FileOperationError(.notPermitted) }
       // It was removed and is still open.
