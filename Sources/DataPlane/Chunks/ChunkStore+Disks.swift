@@ -113,7 +113,7 @@ extension ChunkStore {
       do throws(FileError) {
         if disk.state == .suspect || disk.state == .offline && disk.wasOnline { try probe(path) }
         space = try files.space(at: path)
-        try syncs.open(number, path, in: files)
+        lock(try syncs.open(number, path, in: files), of: disk)
       } catch {
         throw .file(error)
       }
@@ -136,6 +136,14 @@ extension ChunkStore {
     if change?.to == .validating {
       let failure = validate(disk)
       report(state.withLock { $0.monitor.validated(number, failure: failure) })
+    }
+  }
+
+  /// Shows other processes that the disk is in use, for as long as its root is open.
+  private func lock(_ root: File, of disk: DiskInfo) {
+    do throws(FileError) { try root.lock() } catch {
+      // Some file systems cannot lock a directory. Otherwise the next check tries again.
+      log.debug("disk not locked", ["disk": .string(disk.id), "cause": .error(error)])
     }
   }
 

@@ -46,12 +46,17 @@ final class SyncRounds: Sendable {
     }
   }
 
-  /// Opens the root of a disk, unless it is open.
-  func open(_ disk: DiskNumber, _ path: FilePath, in files: any FileSystem) throws(FileError) {
-    if state.withLock({ $0.roots[disk] != nil }) { return }
+  /// Opens the root of a disk, unless it is open, and returns it.
+  func open(_ disk: DiskNumber, _ path: FilePath, in files: any FileSystem) throws(FileError) -> File {
+    if let root = state.withLock({ $0.roots[disk]?.file }) { return root }
     let root = try files.open(path, [.read, .directory])
     let device = try root.status().device
-    state.withLock { $0.roots[disk] = (root, device) }
+    return state.withLock { state in
+      // Checks may run at the same time.
+      if let first = state.roots[disk]?.file { return first }
+      state.roots[disk] = (root, device)
+      return root
+    }
   }
 
   /// Closes the root of a disk that is offline, so that it can be unmounted.

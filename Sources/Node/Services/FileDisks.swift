@@ -33,7 +33,12 @@ struct FileDisks {
     let registry = DiskRegistry(
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id, pool: pool)
     let known = try await registry.disks(includingRetired: true)
-    for (name, disk) in configuration.disks.sorted(by: { $0.key < $1.key }) {
+    let sorted = configuration.disks.sorted { $0.key < $1.key }
+    // All are examined before the first is taken over.
+    for (name, disk) in sorted where !Self.areRetired(known.filter { $0.name == name.text }) {
+      try checkUnused(name.text, at: try FilePath(absolute: disk.path))
+    }
+    for (name, disk) in sorted {
       try await register(name.text, disk, known.filter { $0.name == name.text }, in: registry)
     }
     var disks: [DiskConfiguration] = []
@@ -76,11 +81,31 @@ struct FileDisks {
     return id
   }
 
+  private static func areRetired(_ disks: [ClusterDisk]) -> Bool {
+    !disks.isEmpty && disks.allSatisfy { $0.state == .retired }
+  }
+
+  /// Refuses a disk whose directory the chunk store of another process has locked.
+  private func checkUnused(_ name: String, at path: FilePath) throws(CommandFailure) {
+    do throws(FileError) {
+      let root = try LocalFileSystem().open(path, [.read, .directory])
+      try root.lock()
+      try root.close()
+    } catch {
+      // A new disk has no directory yet, and the chunk store reports one that fails.
+      guard error.number == .wouldBlock else { return }
+      throw CommandFailure(
+        .configuration,
+        "files.disks.\(name): \(path) is in use by a running node with another data directory",
+        hint: "name the data directory of that node with --data, or give this node disks of its own")
+    }
+  }
+
   /// - Parameter known: the cluster's disks of this name.
   private func register(
     _ name: String, _ disk: FileDiskConfiguration, _ known: [ClusterDisk], in registry: DiskRegistry
   ) async throws {
-    if !known.isEmpty && known.allSatisfy({ $0.state == .retired }) {
+    if Self.areRetired(known) {
       return logger.warning(
         "retired disk ignored",
         [
@@ -100,7 +125,9 @@ struct FileDisks {
     } catch {
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(error.reason ?? "\(error)")",
-        hint: error.number == .exists ? "if the data directory was lost, run: varve files recover" : nil)
+        hint: error.number == .exists
+          ? "is --data the directory that belongs to these disks? Only if that is lost, run: varve files recover"
+          : nil)
     }
   }
 

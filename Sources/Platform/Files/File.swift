@@ -150,7 +150,7 @@ public final class File: Sendable {
 
   /// Takes an exclusive lock against all other opens of the file, in this process or another; throws
   /// `wouldBlock` when it is locked. `FileLock` manages a whole lock file.
-  func lock() throws(FileError) {
+  public func lock() throws(FileError) {
     try attempt(.lock) { backend, descriptor throws(ErrorNumber) in try backend.lock(descriptor) }
   }
 }
