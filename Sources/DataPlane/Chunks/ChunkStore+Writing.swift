@@ -33,29 +33,37 @@ extension ChunkStore {
       disks: [DiskNumber?](repeating: nil, count: codec.chunks))
     var description = stripe.description
     description.stripeBytes = UInt64(coding.stripeBytes)
-    try write(encoded, Array(0..<codec.chunks), of: &stored, description)
+    try write(encoded, Array(0..<codec.chunks), of: &stored, description, isNew: true)
     return stored
   }
 
   /// Writes chunks of a stripe to disks that have none of it, and sets their disks.
   ///
-  /// Disks that fail are replaced. Missing parity is an error only if the configuration does not allow it.
+  /// Disks that fail are replaced. Missing parity is an error if the configuration does not allow it.
+  ///
+  /// - Parameter isNew: also makes it an error if a disk is left out because it is full. Unlike a failure, that does not pass, and
+  ///   all later stripes would be without protection. A repair adds as many chunks as it can.
   func write(
     _ encoded: StripeCodec.EncodedStripe, _ chunks: [Int], of stripe: inout StoredStripe,
-    _ description: FileDescription
+    _ description: FileDescription, isNew: Bool = false
   ) throws(ChunkError) {
     let headers = try headers(encoded, chunks, of: stripe, description)
     let fileBytes = encoded.shardBytes + (headers.first?.count ?? 0)
     var pending = Array(chunks.indices)
     var failedDisks: Set<DiskNumber> = []
-    var attempt = 0
+    var (attempt, hasMetFullDisk) = (0, false)
     while !pending.isEmpty {
       let occupied = failedDisks.union(stripe.disks.compactMap(\.self))
+      let lacksSpace =
+        hasMetFullDisk
+        || disks.contains { $0.takesWrites && !occupied.contains($0.number) && !$0.hasSpace(for: fileBytes) }
+      let mayOmitParity = configuration.allowsMissingParity && !(isNew && lacksSpace)
       let placement: ChunkPlacement
       do throws(PlacementError) {
-        placement = try place(pending.count, of: stripe, fileBytes, occupied, attempt)
+        placement = try place(
+          pending.count, of: stripe, fileBytes, occupied, attempt, mayOmitParity: mayOmitParity)
       } catch {
-        if configuration.allowsMissingParity, stripe.spareChunks >= 0 { break }
+        if mayOmitParity, stripe.spareChunks >= 0 { break }
         removeChunks(chunks, of: stripe)
         throw .placement(error)
       }
@@ -76,6 +84,7 @@ extension ChunkStore {
         case .file(let error):
           recordFailure(of: disk, error)
           failedDisks.insert(disk)
+          if error.isOutOfSpace { hasMetFullDisk = true }
           unwritten.append(position)
         }
       }
@@ -91,7 +100,8 @@ extension ChunkStore {
 
   /// Chooses disks for chunks: fewer than wanted if only parity is left out.
   private func place(
-    _ count: Int, of stripe: StoredStripe, _ fileBytes: Int, _ occupied: Set<DiskNumber>, _ attempt: Int
+    _ count: Int, of stripe: StoredStripe, _ fileBytes: Int, _ occupied: Set<DiskNumber>, _ attempt: Int,
+    mayOmitParity: Bool
   ) throws(PlacementError) -> ChunkPlacement {
     try state.withLock { state throws(PlacementError) in
       let disks = state.monitor.disks
@@ -101,7 +111,7 @@ extension ChunkStore {
           chunks: count, chunkBytes: fileBytes, on: disks, occupied: occupied, attempt: attempt)
       } catch {
         let present = stripe.disks.count { $0 != nil }
-        guard case .tooFewDisks(_, let available) = error, configuration.allowsMissingParity,
+        guard case .tooFewDisks(_, let available) = error, mayOmitParity,
           available < count, present + available >= stripe.dataChunks
         else { throw error }
         placement = try state.strategy.place(

@@ -10,8 +10,8 @@ public struct ChunkStoreConfiguration: Sendable {
   public var disks: [DiskConfiguration]
   public var monitoring = DiskMonitoringPolicy()
   public var placement = PlacementPolicy()
-  /// Writes a stripe also when there are disks for its data and not for all of its parity. `repair` adds the missing
-  /// chunks when there are disks again.
+  /// Writes a stripe also when there are disks for its data and not for all of its parity, unless a disk is left out because
+  /// it is full. `repair` adds the missing chunks when there are disks again.
   public var allowsMissingParity = true
 
   public init(nodeID: String, clusterID: String, disks: [DiskConfiguration]) {
@@ -76,6 +76,11 @@ public final class ChunkStore: Sendable {
 
   /// The disks with their states, in the order of their numbers.
   public var disks: [DiskInfo] { state.withLock { $0.monitor.disks } }
+
+  /// Returns whether all chunks of a stripe have a place when all disks work.
+  public func hasDisks(for coding: StripeCoding) -> Bool {
+    configuration.placement.allowsDegraded || disks.count >= coding.chunks
+  }
 
   public var diskStatistics: DiskStatistics { state.withLock { $0.monitor.statistics } }
 

@@ -79,7 +79,7 @@ package final class FilesNodeService: Service {
       service, disks: registry, addresses: configuration.addresses.map { "\($0)" })
     try await service.updatePolicies()
     try await service.start()
-    warnOfMissingDisks(chunks.disks, for: service.policies.standard)
+    warnOfMissingDisks(of: chunks, for: service.policies.standard)
     let tasks = [
       group.next().spawn { await service.maintain() },
       group.next().spawn { await chunks.monitorDisks() },
@@ -103,13 +103,18 @@ package final class FilesNodeService: Service {
     logger.info("file system open", ["disks": .int(disks.count)])
   }
 
-  private func warnOfMissingDisks(_ disks: [DiskInfo], for coding: StripeCoding) {
+  private func warnOfMissingDisks(of chunks: ChunkStore, for coding: StripeCoding) {
+    let disks = chunks.disks
     for disk in disks where disk.state == .offline {
       logger.warning("disk offline", ["disk": .string(disk.id), "reason": .string(disk.lastError ?? "")])
     }
     if disks.count >= coding.chunks { return }
     logger.warning(
-      "fewer disks than a stripe has chunks", ["disks": .int(disks.count), "policy": .describing(coding)])
+      "fewer disks than a stripe has chunks",
+      [
+        "disks": .int(disks.count), "policy": .describing(coding),
+        "effect": .string(chunks.hasDisks(for: coding) ? "chunks share disks" : "writes are refused"),
+      ])
   }
 
   /// The addresses of the API; empty before the start.

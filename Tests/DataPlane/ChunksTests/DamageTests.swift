@@ -218,6 +218,18 @@ struct DamageTests {
     }
   }
 
+  @Test(arguments: [false, true])
+  func `a full disk does not cost new stripes their parity`(isKnownBefore: Bool) async throws {
+    let files = SimulatedFileSystem()
+    let fixture = try await StoreFixture(disks: 6, files: files) {
+      if isKnownBefore { $0.disks[2].minFreeBytes = 1 << 60 }
+    }
+    files.faults.add(FaultRule(.fail(.noSpace), on: [.write], of: .inside("/disks/3")))
+    let error = await #expect(throws: ChunkError.self) { try await fixture.write(content(100), .fourPlusTwo) }
+    #expect(error == .placement(isKnownBefore ? .tooFewDisks(needed: 6, available: 5) : .noDisks))
+    for disk in 1...6 { #expect(try files.list(FilePath("/disks/\(disk)/434")).isEmpty) }
+  }
+
   @Test func `a disk that returns with corrupt chunks takes no writes`() async throws {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(disks: 3, files: files)
