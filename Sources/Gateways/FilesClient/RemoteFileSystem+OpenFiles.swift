@@ -78,22 +78,29 @@ extension RemoteFileSystem {
   {
     let file = try files.file(handle)
     return try await perform { attempt throws(CallError) in
-      var request = Wormfs_ReadRequest()
-      request.handle = try await self.files.handle(of: file, in: attempt.session)
-      request.offset = offset
-      request.length = UInt32(clamping: count)
-      let call = try await attempt.session.start(Methods.read)
-      return try await call.call { [request] () throws(GRPCStatus) in
-        try await call.requests.send(request)
-        try await call.requests.finish()
-        // Most reads have one part, which is not copied.
-        var content = try await call.responses.next()?.data ?? ByteBuffer()
-        while let part = try await call.responses.next() {
-          content.reserve(count - min(count, content.count))
-          content.append(part.data)
-        }
-        return content
+      let remote = try await self.files.handle(of: file, in: attempt.session)
+      return try await self.read(remote: remote, at: offset, count: count, attempt)
+    }
+  }
+
+  private func read(
+    remote handle: ByteBuffer, at offset: UInt64, count: Int, _ attempt: Attempt
+  ) async throws(CallError) -> ByteBuffer {
+    var request = Wormfs_ReadRequest()
+    request.handle = handle
+    request.offset = offset
+    request.length = UInt32(clamping: count)
+    let call = try await attempt.session.start(Methods.read)
+    return try await call.call { [request] () throws(GRPCStatus) in
+      try await call.requests.send(request)
+      try await call.requests.finish()
+      // Most reads have one part, which is not copied.
+      var content = try await call.responses.next()?.data ?? ByteBuffer()
+      while let part = try await call.responses.next() {
+        content.reserve(count - min(count, content.count))
+        content.append(part.data)
       }
+      return content
     }
   }
 
@@ -182,11 +189,7 @@ extension RemoteFileSystem {
     open.reopens = true
     if let caller = attempt.caller(file.caller) { open.caller = caller }
     let handle = try await attempt.session.call(Methods.open, open).handle
-    var read = Wormfs_ReadRequest()
-    read.handle = handle
-    read.offset = offset
-    read.length = UInt32(count)
-    let content = try await attempt.session.call(Methods.read, read).data
+    let content = try await read(remote: handle, at: offset, count: count, attempt)
     try await attempt.session.release(handle)
     return content
   }

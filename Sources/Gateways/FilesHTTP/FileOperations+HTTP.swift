@@ -59,12 +59,16 @@ extension FileOperations {
 
   /// Passes the bytes of `range` to `body`, with their offsets.
   func read(
-    _ range: Range<Int64>, of file: OpenedFile, _ body: (ByteBuffer, UInt64) async throws -> Void
+    _ range: Range<Int64>, of file: OpenedFile, into memory: MemoryBudget.Reservation,
+    _ body: (ByteBuffer, UInt64) async throws -> Void
   ) async throws {
+    defer { memory.resize(to: 0) }
     var offset = range.lowerBound
     while offset < range.upperBound {
+      let partBytes =
+        memory.tryResize(to: Batch.contentBytes) ? Batch.contentBytes : MemoryBudget.smallMessageBytes
       // Aligned reads touch each stripe once.
-      let count = min(Batch.contentBytes - Int(offset) % Batch.contentBytes, Int(range.upperBound - offset))
+      let count = min(partBytes - Int(offset) % partBytes, Int(range.upperBound - offset))
       let bytes = try await read(file.handle, at: UInt64(offset), count: count)
       if bytes.count < count { throw HTTPError.conflict("the file was truncated while it was read") }
       try await body(bytes, UInt64(offset))

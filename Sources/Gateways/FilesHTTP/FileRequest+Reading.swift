@@ -64,7 +64,9 @@ extension FileRequest {
     if head.method == .head { return }
     for (index, part) in parts.enumerated() {
       if let framing { try await exchange.write(framing.head(of: index)) }
-      try await files.read(part, of: file) { bytes, _ in try await exchange.write(bytes) }
+      try await files.read(part, of: file, into: contentMemory()) { bytes, _ in
+        try await exchange.write(bytes)
+      }
     }
     if let framing { try await exchange.write(framing.tail) }
   }

@@ -32,6 +32,8 @@ struct FileRequest: Sendable {
   }
 
   var files: any FileOperations { server.files }
+  /// A new, empty reservation for the content that this request reads.
+  func contentMemory() -> MemoryBudget.Reservation { .init(server.contentMemory, user: user.name) }
   var caller: Caller { Caller(user: user.user, group: user.group) }
 
   /// The value of Depth; nil for infinity, which is the default.

@@ -34,6 +34,8 @@ public final class FilesHTTPHandler: HTTPHandler {
   let locks: LockedValue<WriteLocks>
   /// Held from the evaluation of a request's conditions to its change.
   let paths = KeyedMutex<ResourcePath>()
+  /// The content that downloads and copies hold. Beyond it they go on in small parts.
+  let contentMemory = MemoryBudget(bytesMaximum: 64 << 20)
   private let users: @Sendable (String) -> FileUser?
 
   /// - Parameter users: returns the user of a name. It is called for each request.

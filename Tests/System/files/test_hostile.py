@@ -275,7 +275,7 @@ def name_like_uploads(root, alice, home):
     def upload(attributes):
         return f".upload-{uuid.UUID(bytes=attributes.file_id)}".encode()
 
-    root.StoreFile(path="/victim", mode=0o600, data=b"precious")
+    root.StoreFile(path="/victim", mode=0o666, data=b"precious")
     victim = alice.GetAttr(ref={"path": "/victim"}).attr
     alice.Link(ref={"ino": victim.ino}, parent=home, name=upload(victim))
     directory = alice.Mkdir(parent=home, name=b"upload", mode=0o700).attr
@@ -308,8 +308,21 @@ def test_impossible_policies_are_refused(root, alice, home):
     for policy, cause in ((b"1+254/67108864", "with its parity"), (b"1+2/67108864", "with its parity"), (b"200+1/4096", "disks")):
         alice.refused(errno.EINVAL, "SetXattr", cause, ref=file, name=b"user.wormfs.policy", value=policy)
     alice.SetXattr(ref=file, name=b"user.wormfs.policy", value=b"1+2/4096")
+    wide = {"data_shards": 1, "parity_shards": 3, "stripe_size": 4096}
+    root.refused(errno.EINVAL, "StoreFile", "needs 4 disks", path="/wide", policy=wide, data=b"x")
+    root.refused(errno.EINVAL, "SetStoragePolicy", "needs 4 disks", scope_path="/home", policy=wide)
     root.refused(errno.EINVAL, "SetStoragePolicy", "", scope_path="/home", policy={"data_shards": 2, "stripe_size": 4096})
     assert root.GetStoragePolicy(scope_path="/home").policy.parity_shards == 1, "a refused policy is not stored"
+
+
+def test_files_of_others_are_linked_only_by_who_may_read_and_write_them(root, alice, home):
+    for mode, is_allowed in {0o600: False, 0o644: False, 0o622: False, 0o4666: False, 0o2676: False, 0o666: True}.items():
+        name = f"{mode:o}".encode()
+        link = {"ref": {"ino": root.Create(parent=1, name=name, mode=mode).attr.ino}, "parent": home, "name": name}
+        assert alice.outcome("Link", link)[1] == (0 if is_allowed else errno.EPERM), name
+    own = {"ino": alice.Create(parent=home, name=b"own", mode=0o400).attr.ino}
+    alice.Link(ref=own, parent=home, name=b"by its owner")
+    root.Link(ref=own, parent=home, name=b"by root")
 
 
 def test_listings_cope_with_odd_names_and_deep_trees(node, root):

@@ -85,7 +85,7 @@ extension FilesRPCService {
     }
     let (end, overflow) = request.offset.addingReportingOverflow(UInt64(request.length))
     let parts = ContentParts(
-      files: client.files, handle: handle, offset: request.offset, end: overflow ? .max : end)
+      client: client, handle: handle, offset: request.offset, end: overflow ? .max : end)
     try await parts.forEach(self, call) { offset, data, isLast throws(GRPCStatus) in
       var response = Wormfs_ReadResponse()
       response.offset = offset
@@ -97,7 +97,7 @@ extension FilesRPCService {
 
   /// The content of a range, in parts. While one is sent, the next is read.
   struct ContentParts {
-    let files: any FileOperations
+    let client: Client
     let handle: FileHandle
     var offset: UInt64
     let end: UInt64
@@ -107,14 +107,19 @@ extension FilesRPCService {
       _ service: FilesRPCService, _ call: GRPCCall,
       _ body: (UInt64, ByteBuffer, Bool) async throws(GRPCStatus) -> Void
     ) async throws(GRPCStatus) {
+      let memory = MemoryBudget.Reservation(service.contentMemory, user: client.user.name)
+      defer { memory.resize(to: 0) }
+      let partBytes =
+        memory.tryResize(to: 2 * FilesRPCService.partBytes)
+        ? FilesRPCService.partBytes : MemoryBudget.smallMessageBytes
       var offset = offset
-      var part = try await read(at: offset, service, call)
+      var part = try await read(partBytes, at: offset, service, call)
       while true {
         let next = offset + UInt64(part.count)
-        let endsFile = part.count < min(end - offset, UInt64(FilesRPCService.partBytes))
+        let endsFile = part.count < min(end - offset, UInt64(partBytes))
         if endsFile || next == end { return try await body(offset, part, endsFile) }
         async let following = Result { () async throws(GRPCStatus) -> ByteBuffer in
-          try await read(at: next, service, call)
+          try await read(partBytes, at: next, service, call)
         }
         try await body(offset, part, false)
         part = try await following.get()
@@ -123,11 +128,10 @@ extension FilesRPCService {
     }
 
     private func read(
-      at offset: UInt64, _ service: FilesRPCService, _ call: GRPCCall
+      _ count: Int, at offset: UInt64, _ service: FilesRPCService, _ call: GRPCCall
     ) async throws(GRPCStatus) -> ByteBuffer {
       try await service.attempt(call) { () throws(FileOperationError) in
-        try await files.read(
-          handle, at: offset, count: Int(min(end - offset, UInt64(FilesRPCService.partBytes))))
+        try await client.files.read(handle, at: offset, count: Int(min(end - offset, UInt64(count))))
       }
     }
   }

@@ -64,7 +64,7 @@ extension FilesRPCService {
         try await inode(of: request.ref, client, as: caller), .read, as: caller)
     }
     let result = await Result { () async throws(GRPCStatus) in
-      let parts = ContentParts(files: client.files, handle: file.handle, offset: 0, end: .max)
+      let parts = ContentParts(client: client, handle: file.handle, offset: 0, end: .max)
       try await parts.forEach(self, call) { _, data, _ throws(GRPCStatus) in
         var response = Wormfs_RetrieveFileResponse()
         response.data = data

@@ -54,6 +54,8 @@ public final class FilesRPCService: Sendable {
   /// Distinguishes this run of the node from others.
   let epoch: UInt64
   private let refusals: LogThrottle
+  /// The content that calls hold for their clients. Beyond it they go on in small parts.
+  let contentMemory = MemoryBudget(bytesMaximum: 128 << 20)
   /// Held while data is appended to a file.
   let appending = KeyedMutex<InodeNumber>()
   /// The number of watches of each user. They are not counted in sessions, since they outlive them.

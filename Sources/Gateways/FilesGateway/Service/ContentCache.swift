@@ -43,7 +43,8 @@ final class ContentCache: Sendable {
       state.bytes += content.count - (old?.content.count ?? 0)
       if state.bytes <= bytesMaximum { return }
       // A quarter at once, so that the search for the oldest is rare.
-      for (key, entry) in state.entries.sorted(by: { $0.value.lastUse < $1.value.lastUse }) {
+      // The new entry stays, or each part of a large stripe would read all of it again.
+      for (key, entry) in state.entries.sorted(by: { $0.value.lastUse < $1.value.lastUse }).dropLast() {
         if state.bytes <= bytesMaximum / 4 * 3 { break }
         state.entries[key] = nil
         state.bytes -= entry.content.count

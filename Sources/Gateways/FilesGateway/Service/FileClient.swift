@@ -305,6 +305,8 @@ public final class FileClient: FileOperations {
     let found = try writable(handle)
     if bytes.isEmpty { return }
     let file = found.file
+    let admitted = try await service.admitChange(of: file)
+    defer { service.changing.release(admitted) }
     try await service.limitBuffers(beforeWriting: file)
     if !found.isRoot { file.dropPrivileges() }
     do {

@@ -17,6 +17,7 @@ extension FileService {
     if overflow || end > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
     let stripeBytes = try file.state.withLock { state throws(FileOperationError) in
       if state.handles == 0 { throw FileOperationError(.stale) }
+      try checkDisks(for: state.coding, orThrow: .noSpace)
       // From now on a new policy does not change the size of stripes.
       state.isModified = true
       return UInt64(state.coding.stripeBytes)
@@ -48,6 +49,13 @@ extension FileService {
   /// Keeps events well below the size of a batch.
   static let stripesPerEvent = 1000
 
+  /// Waits until a stripe of the file may be added to the buffers, and returns the bytes to release in `changing`.
+  func admitChange(of file: OpenFile) async throws(FileOperationError) -> Int {
+    let stripeBytes = file.state.withLock { $0.coding.stripeBytes }
+    try await changing.acquire(stripeBytes)
+    return stripeBytes
+  }
+
   /// Stores buffers if there are too many, and throws if too many remain. The caller holds no mutex of a file, since this takes
   /// those of others.
   func limitBuffers(beforeWriting file: OpenFile) async throws(FileOperationError) {
@@ -66,22 +74,26 @@ extension FileService {
     if file.state.withLock({ $0.buffers[index] != nil }) { return }
     guard let stripe = try await self.stripe(index, of: file) else { return }
     if range.lowerBound == 0 && range.upperBound >= stripe.contentBytes { return }
-    let content = try await self.content(of: stripe, in: file)
+    let content = try await self.content(0..<stripe.contentBytes, of: stripe, in: file)
     file.state.withLock { $0.buffers[index] = StripeBuffer(content) }
     buffered.add(content.count, ordering: .relaxed)
   }
 
   /// Encodes a stripe and writes its chunks, while the caller continues.
   private func storeInBackground(_ index: UInt64, of file: OpenFile) async throws(FileOperationError) {
-    do throws(CancellationError) { try await encoding.acquire() } catch {
+    let bytes = file.state.withLock { $0.buffers[index]?.count ?? 0 }
+    let permits = min(1 + bytes / Self.bytesPerEncodingPermit, configuration.encodedStripesMaximum)
+    do throws(CancellationError) { try await encoding.acquire(permits) } catch {
       throw FileOperationError(.interrupted)
     }
-    guard let buffer = takeBuffer(index, of: file) else { return encoding.release() }
+    guard let buffer = takeBuffer(index, of: file) else { return encoding.release(permits) }
     group.next().spawn { [self] in
       await store(buffer, index, of: file)
-      encoding.release()
+      encoding.release(permits)
     }
   }
+
+  private static let bytesPerEncodingPermit = 8 << 20
 
   private func takeBuffer(_ index: UInt64, of file: OpenFile) -> StripeBuffer? {
     let syncFailures = chunks.syncFailures
@@ -196,7 +208,10 @@ extension FileService {
 
   private func storeBuffers(of file: OpenFile) async throws(FileOperationError) {
     let dirty = file.state.withLock { $0.buffers.keys.sorted() }
-    if dirty.count == 1, let index = dirty.first, let buffer = takeBuffer(index, of: file) {
+    let isSmall = file.state.withLock {
+      $0.buffers.values.allSatisfy { $0.count <= MemoryBudget.smallMessageBytes }
+    }
+    if dirty.count == 1, isSmall, let index = dirty.first, let buffer = takeBuffer(index, of: file) {
       await store(buffer, index, of: file)
     } else {
       for index in dirty { try await storeInBackground(index, of: file) }
@@ -248,6 +263,8 @@ extension FileService {
     if mode & ~0x13 != 0 || (removes && !keepsSize) { throw FileOperationError(.notSupported) }
     if range.isEmpty { throw FileOperationError(.invalid) }
     if range.upperBound > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
+    let admitted = try await admitChange(of: file)
+    defer { changing.release(admitted) }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     if file.state.withLock({ $0.handles == 0 }) { throw FileOperationError(.stale) }
@@ -320,6 +337,8 @@ extension FileService {
   /// Changes the size of a file. If that fails, the file is as it was.
   func resize(_ file: OpenFile, to size: UInt64) async throws(FileOperationError) {
     if size > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
+    let admitted = try await admitChange(of: file)
+    defer { changing.release(admitted) }
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     await file.awaitEncoding()
@@ -329,6 +348,7 @@ extension FileService {
     if size < former {
       file.state.withLock { $0.hasFreshNames = false }
       if length > 0 {
+        try checkDisks(for: file.state.withLock { $0.coding }, orThrow: .noSpace)
         // The cut stripe gets a new version without the bytes behind the end.
         try await prepare(index, of: file, for: 0..<0)
         cut.buffers[index] = file.state.withLock { $0.buffers[index] }
@@ -411,16 +431,13 @@ extension FileService {
     }
     var part: ByteBuffer
     if let buffered {
-      part = buffered
+      part = buffered.detached
     } else if let stripe = try await stripe(index, of: file) {
-      let content: ByteBuffer
-      do throws(FileOperationError) { content = try await self.content(of: stripe, in: file) } catch {
+      do throws(FileOperationError) { part = try await content(range, of: stripe, in: file) } catch {
         // Its chunks are removed if it was replaced meanwhile.
         if try await self.stripe(index, of: file) == stripe { throw error }
         return try await read(index, of: file, range)
       }
-      let clamped = range.clamped(to: 0..<content.count)
-      part = content.slice(from: clamped.lowerBound, count: clamped.count)
     } else {
       part = ByteBuffer()
     }
@@ -453,21 +470,31 @@ extension FileService {
     }
   }
 
-  /// Returns the content of a stripe, from the cache or its chunks.
-  private func content(of stripe: FileStripe, in file: OpenFile) async throws(FileOperationError)
-    -> ByteBuffer
-  {
+  /// Returns what a stripe has of a range, from the cache or its chunks.
+  private func content(
+    _ range: Range<Int>, of stripe: FileStripe, in file: OpenFile
+  ) async throws(FileOperationError) -> ByteBuffer {
     let key = ContentCache.Key(inode: file.inode, stripe: stripe.index, version: stripe.version)
-    if let content = content.value(key) {
-      counters.cacheHits.add(1, ordering: .relaxed)
-      return content
+    func part(of bytes: ByteBuffer) -> ByteBuffer {
+      let clamped = range.clamped(to: 0..<bytes.count)
+      return bytes.slice(from: clamped.lowerBound, count: clamped.count).detached
     }
+    func cachedPart() -> ByteBuffer? {
+      guard let bytes = content.value(key) else { return nil }
+      counters.cacheHits.add(1, ordering: .relaxed)
+      return part(of: bytes)
+    }
+    if let cached = cachedPart() { return cached }
+    try await loading.acquire(stripe.contentBytes)
+    defer { loading.release(stripe.contentBytes) }
+    // Another reader may have loaded it during the wait.
+    if let cached = cachedPart() { return cached }
     do throws(ChunkError) {
       let (bytes, damage) = try await chunks.read(file.location(of: stripe))
       if !damage.isEmpty { reportDamage(damage, of: stripe, in: file.inode) }
       content.insert(bytes, key)
       counters.readBytes.add(bytes.count, ordering: .relaxed)
-      return bytes
+      return part(of: bytes)
     } catch {
       logger.error(
         "reading a stripe failed",

@@ -1,5 +1,6 @@
 import Chunks
 import Cluster
+import Core
 import Database
 import Files
 import FilesProtocol
@@ -18,17 +19,27 @@ extension FileService {
     if coding.shardBytes * coding.chunks > Self.encodedStripeBytesMaximum {
       throw FileOperationError(.invalid, "a stripe may have up to 128 MiB with its parity")
     }
-    // Stripes that cannot be stored would fill the write buffers of all users.
+    try checkDisks(for: coding, orThrow: .invalid)
+    // If chunks may share a disk, a user could otherwise create hundreds of chunk files with each stripe.
     let disks = chunks.disks.count
     if caller.user != 0 && coding.chunks > max(disks, policies.standard.chunks) {
       throw FileOperationError(.invalid, "\(coding.chunks) chunks need more than \(disks) disks")
     }
   }
 
+  /// Refuses a policy whose stripes would lack chunks even while all disks work.
+  func checkDisks(for coding: StripeCoding, orThrow number: ErrorNumber) throws(FileOperationError) {
+    if chunks.hasDisks(for: coding) { return }
+    throw FileOperationError(
+      number,
+      "the policy \(coding) needs \(coding.chunks) disks, and the node has \(chunks.disks.count): add disks, or choose fewer chunks"
+    )
+  }
+
   /// Sets a policy; nil removes it.
   func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {
     guard let cluster else { throw FileOperationError(.notSupported, "there is no cluster") }
-    if let coding { _ = try StripeCoding(coding) }
+    if let coding { try checkDisks(for: try StripeCoding(coding), orThrow: .invalid) }
     try await cluster.change(coding.map { .setPolicy(path, $0) } ?? .removePolicy(path))
     try await updatePolicies()
   }

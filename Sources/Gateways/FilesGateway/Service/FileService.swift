@@ -23,7 +23,7 @@ public final class FileService: Sendable {
     public var fileBytesMaximum: UInt64 = 100 << 30
     /// Written content in memory, of all files.
     public var bufferedBytesMaximum = 64 << 20
-    /// Stripes whose chunks are written at the same time.
+    /// Stripes whose chunks are written at the same time. Large ones count as several.
     public var encodedStripesMaximum = 16
     /// Content that was read, kept for the next reads.
     public var cachedBytesMaximum = 64 << 20
@@ -73,6 +73,10 @@ public final class FileService: Sendable {
   /// The bytes in the buffers of all files.
   let buffered = Atomic(0)
   let encoding: AsyncSemaphore
+  /// Stripes that are read from their chunks. Its holders wait for nothing but the disks.
+  let loading = StripeMemory()
+  /// Stripes that changes may add to the buffers. It is taken before the mutex of a file.
+  let changing = StripeMemory()
   /// Commands at once, fewer than the namespace would refuse.
   private let commands = AsyncSemaphore(permits: 512)
   let writeBack = AsyncMutex()

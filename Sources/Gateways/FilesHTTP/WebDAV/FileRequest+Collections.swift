@@ -239,7 +239,8 @@ extension FileRequest {
   }
 
   private func copyContent(of source: OpenedFile, to copy: OpenedFile) async throws {
-    try await files.read(0..<Int64(source.attributes.size), of: source) { bytes, offset in
+    try await files.read(0..<Int64(source.attributes.size), of: source, into: contentMemory()) {
+      bytes, offset in
       try await files.write(bytes, to: copy.handle, at: offset)
     }
   }
