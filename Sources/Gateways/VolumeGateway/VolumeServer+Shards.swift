@@ -50,7 +50,10 @@ extension VolumeServer {
   /// Deletes erasure-coded volumes whose TTL has expired.
   func sweepExpiredShards() async {
     do throws(ErasureError) {
-      try await shards.sweepExpired()
+      try await shards.sweepExpired { volume in
+        logger.info(
+          "deleted expired shards", ["volume": .describing(volume.id), "expiry": .describing(volume.info.expiresAt)])
+      }
     } catch {
       logger.error("deleting expired shards failed", ["cause": .error(error)])
     }

@@ -49,9 +49,11 @@ public final class VolumeServer: Sendable {
     let shards = try await openShards(
       beside: store, configuration, lowPriorityPool, onShardChange, master, logger)
     let state = try await ServerState.load(store)
-    return VolumeServer(
+    let server = VolumeServer(
       configuration, access: access, store: store, shards: shards, state: state, master: master,
       logger: logger)
+    try await server.logDamage()
+    return server
   }
 
   private init(
@@ -89,8 +91,7 @@ public final class VolumeServer: Sendable {
 extension VolumeServer {
   /// Mounts volumes that were added to the directories since the start.
   public func discoverVolumes() async throws(NeedleError) {
-    let found = Set(try await names(ending: .index).compactMap { VolumePaths.parse(name: $0[...])?.id })
-    for id in found.sorted() where store.volume(id) == nil {
+    for id in try await indexedVolumes().sorted() where store.volume(id) == nil {
       do throws(NeedleError) {
         try await store.mount(id)
         logger.info("mounted new volume", ["volume": .describing(id)])
@@ -99,6 +100,28 @@ extension VolumeServer {
       }
     }
     await discoverShards()
+  }
+
+  /// Logs the damage that did not make a mount fail, and would otherwise go unnoticed.
+  private func logDamage() async throws(NeedleError) {
+    for volume in store.volumes where volume.statistics.readOnly.contains(.damaged) {
+      logger.error(
+        "volume is read-only", ["volume": .describing(volume.id), "cause": .error(NeedleError.damaged(volume.id))])
+    }
+    for entry in shards.open where entry.volume.hasInvalidExpiry {
+      logger.error(
+        "ignoring an expiry before the encoding: correct expireAtSec in the .vif",
+        ["volume": .describing(entry.volume.id), "directory": .string(entry.volume.paths.directory.string)])
+    }
+    for id in try await indexedVolumes().subtracting(store.failures.map(\.paths.id)).sorted()
+    where store.volume(id) == nil && shards.volume(id) == nil {
+      logger.error(
+        "volume has an index but no data: restore its .dat, or copy a replica", ["volume": .describing(id)])
+    }
+  }
+
+  private func indexedVolumes() async throws(NeedleError) -> Set<VolumeID> {
+    Set(try await names(ending: .index).compactMap { VolumePaths.parse(name: $0[...])?.id })
   }
 
   /// The names, without extension, of all files of one kind.

@@ -74,7 +74,7 @@ import Testing
     #expect(try volume.read(located).text == "old 2")
   }
 
-  @Test func removesExpiredAndUnreadableNeedles() async throws {
+  @Test func removesExpiredNeedlesAndKeepsCorruptOnes() async throws {
     let fixture = try VolumeFixture()
     let volume = try fixture.create()
     _ = try await volume.write(needle(1, "mortal", ttl: TimeToLive(parsing: "5m")))
@@ -86,11 +86,15 @@ import Testing
     fixture.time.advance(by: .seconds(600))
     let report = try #require(try await volume.compact())
     #expect(report.expired == 1)
-    #expect(report.unreadable == [3])
+    #expect(report.corrupt == [3])
     try await volume.commitCompaction()
     #expect(try await volume.read(2).text == "still young")
     #expect(try await volume.read(4).text == "kept")
-    await #expect(throws: NeedleError.notFound(3)) { try await volume.read(3) }
+    await #expect(throws: NeedleError.notFound(1)) { try await volume.read(1) }
+    await #expect(throws: NeedleError.self) { try await volume.read(3) }
+    let moved = try volume.locate(3).offset
+    try fixture.edit(.data) { file, _ in try file.write(ByteBuffer("o"), at: moved + 22) }
+    #expect(try await volume.read(3).text == "spoiled")
   }
 
   @Test func commitRequiresCompaction() async throws {

@@ -15,6 +15,10 @@ public enum ErasureError: FileErrorWrapper, Equatable, Sendable {
   case unknownLayout(VolumeID, String)
   /// All needles are deleted, so there is no volume to decode.
   case noLiveNeedles(VolumeID)
+  /// The data has needles that the shard index lacks, or a row of the index is invalid.
+  case incompleteIndex(VolumeID, String)
+  /// The decoded data does not have what the index and the description say.
+  case undecodable(VolumeID, String)
   /// The file with the checksums is invalid.
   case unusableChecksums(VolumeID, String)
   /// More shards differ from their checksums than there are parity shards, so the checksums are stale.
@@ -38,6 +42,12 @@ extension ErasureError: CustomStringConvertible {
         + "missing shards: \(missing)"
     case .unknownLayout(let id, let reason): "ec volume \(id): unknown layout of the shards: \(reason)"
     case .noLiveNeedles(let id): "ec volume \(id) has no live entries"
+    case .incompleteIndex(let id, let fault):
+      "ec volume \(id): the .ecx does not account for the data: \(fault); keep the shards, and restore the "
+        + ".ecx from another server that has some"
+    case .undecodable(let id, let fault):
+      "ec volume \(id): the decoded data is wrong: \(fault); keep the shards, restore the .vif and the .ecx "
+        + "from another server that has some, and run ec.scrub; delete a needle only if no other is affected"
     case .unusableChecksums(let id, let reason):
       "ec volume \(id): the checksums of its shards cannot be used: \(reason); remove the .ecsum file to go without"
     case .staleChecksums(let id, let shards):

@@ -37,6 +37,8 @@ final class CompactionWriter: @unchecked Sendable {
     width = volume.parts.offsetWidth
     version = content.superblock.version
     let statistics = volume.statistics
+    let audit = try IndexAudit(
+      volume, content, dataBytes: statistics.dataBytes, indexBytes: statistics.indexBytes)
     let needed = max(minimumFreeBytes, statistics.dataBytes + statistics.indexBytes)
     let free = try NeedleError.wrapFileErrors { () throws(FileError) in
       try files.space(at: volume.paths.directory)
@@ -51,18 +53,16 @@ final class CompactionWriter: @unchecked Sendable {
     superblock.extraBytes = 0
     superblock.placement = volume.placement
     dataBytes = Superblock.bytes
-    (needles, data, index) = try NeedleError.wrapFileErrors {
-      [width, version, checkpoint] () throws(FileError) in
+    needles = try audit.run()
+    (data, index) = try NeedleError.wrapFileErrors { () throws(FileError) in
       if content.data.options.contains(.write) {
         try content.data.syncData()
         try content.index.syncData()
       }
-      let replay = try IndexReplay(
-        content.index, of: content.data, bytes: checkpoint.indexBytes, version: version, width: width)
       let data = try files.open(volume.paths.path(.compactedData), [.read, .write, .create, .truncate])
       let index = try files.open(volume.paths.path(.compactedIndex), [.read, .write, .create, .truncate])
       try data.write(superblock.encoded, at: 0)
-      return (replay.map.rows, data, index)
+      return (data, index)
     }
   }
 
@@ -81,22 +81,18 @@ final class CompactionWriter: @unchecked Sendable {
 
   private func copy(_ row: IndexEntry, _ now: UInt64) throws(NeedleError) {
     let length = version.recordBytes(size: row.size)
+    let record = try window.read(row.offset, length)
     do throws(NeedleError) {
-      let record = try window.read(row.offset, length)
       let needle = try Needle(record: record, version: version, expectedSize: row.size)
       if let end = needle.expiresAt, end <= now {
         report.expired += 1
         return
       }
-      records.append(record)
     } catch {
-      // Needles that are corrupt are dropped; a failing disk ends the vacuum.
-      if case .file(let cause) = error {
-        guard case .unexpectedEnd = cause else { throw error }
-      }
-      report.unreadable.append(row.id)
-      return
+      // The header matches the row, so these are the needle's bytes, and most of them may be intact.
+      report.corrupt.append(row.id)
     }
+    records.append(record)
     IndexEntry(id: row.id, offset: dataBytes, size: row.size).append(to: &rows, width: width)
     dataBytes += length
     report.copied += 1

@@ -10,8 +10,8 @@ public struct CompactionReport: Hashable, Sendable {
   public var copiedBytes = 0
   /// Needles that were left out because their TTL is over.
   public var expired = 0
-  /// Needles that were left out because they are corrupt.
-  public var unreadable: [NeedleID] = []
+  /// Needles that are corrupt, and were copied as they are.
+  public var corrupt: [NeedleID] = []
 }
 
 /// State of the volume at the start of a vacuum.
@@ -25,7 +25,7 @@ extension NeedleVolume {
   public var garbageRatio: Double { statistics.garbageRatio }
 
   /// Vacuums the volume: copies its live needles to new files in order of IDs, while the volume remains in
-  /// use. `commitCompaction` then replaces the old files.
+  /// use. `commitCompaction` then replaces the old files. Fails if the index does not account for the data.
   ///
   /// - Parameters:
   ///   - bytesPerSecondMaximum: rate limit; 0 for none.

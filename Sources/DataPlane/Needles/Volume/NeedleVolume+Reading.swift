@@ -109,7 +109,8 @@ extension NeedleVolume {
     guard parts.offsetWidth == .four, location.offset < OffsetWidth.four.volumeBytesMaximum,
       case .sizeMismatch = error
     else { return nil }
-    return location.offset + OffsetWidth.four.volumeBytesMaximum
+    let offset = location.offset + OffsetWidth.four.volumeBytesMaximum
+    return offset < state.withLock({ $0.dataBytes }) ? offset : nil
   }
 
   /// Runs blocking work on the threads that read the volume's data.

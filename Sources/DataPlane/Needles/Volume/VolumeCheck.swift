@@ -113,7 +113,7 @@ struct VolumeCheck {
     }
     var rows = ByteBuffer()
     var scan = DataFileIterator(content.data, version: version, from: recordsEnd, to: dataBytes)
-    while let record = try scan.next(), try isValid(record) {
+    while let record = try scan.next(), try record.isValid(in: content.data, version: version) {
       let size = record.header.size
       IndexEntry(
         id: record.header.id, offset: record.offset, size: size > 0 ? size : IndexEntry.tombstoneSize
@@ -168,13 +168,14 @@ struct VolumeCheck {
       offset += count
     }
   }
+}
 
+extension ScannedRecord {
   /// False for zeros and for remains of other data.
-  private func isValid(_ record: ScannedRecord) throws(FileError) -> Bool {
+  func isValid(in data: File, version: NeedleVersion) throws(FileError) -> Bool {
     var bytes = ByteBuffer()
     // Padding may be missing at the end of the file.
-    try content.data.read(
-      into: &bytes, count: version.recordBytes(size: record.header.size), at: record.offset)
+    try data.read(into: &bytes, count: version.recordBytes(size: header.size), at: offset)
     do throws(NeedleError) {
       let needle = try Needle(record: bytes, version: version)
       return needle.size > 0 || needle.id.rawValue > 0

@@ -36,6 +36,12 @@ struct VolumeLoader {
     let check = VolumeCheck(content, dataBytes: dataBytes, parts)
     var report = try NeedleError.wrapFileErrors { () throws(FileError) in try check.run() }
     if !report.isSound, parts.repairsTails, readOnly.isDisjoint(with: [.unwritable, .tiered]) {
+      // With the wrong version all records have the wrong length, and a repair would cut intact ones.
+      if let described = info?.version, described != 0, described != UInt32(superblock.version.rawValue) {
+        throw .malformed(
+          "volume \(paths.id) has version \(superblock.version.rawValue) in the first byte of its .dat and "
+            + "\(described) in its .vif; unmount it and correct the wrong one, or replace it by a replica")
+      }
       report = try NeedleError.wrapFileErrors { () throws(FileError) in try check.repair() }
     }
     if !report.isSound, !readOnly.contains(.tiered) { readOnly.insert(.damaged) }

@@ -28,8 +28,8 @@ extension VolumeService {
     try checkMaintenance()
     let volume = try volume(request.volumeID) { "volume id \($0) is not found during compact" }
     let reported = LockedValue(0)
-    try await attempt("compact volume \(volume.id)") { () async throws(NeedleError) in
-      _ = try await vacuums.measure(.compact, by: call.loop.time) { () async throws(NeedleError) in
+    let report = try await attempt("compact volume \(volume.id)") { () async throws(NeedleError) in
+      try await vacuums.measure(.compact, by: call.loop.time) { () async throws(NeedleError) in
         try await volume.compact(
           bytesPerSecondMaximum: server.configuration.compactionBytesPerSecond ?? 0,
           minimumFreeBytes: Int(clamping: request.preallocate)
@@ -42,6 +42,11 @@ extension VolumeService {
           if isDue { try await Self.notify(bytes, responses) }
         }
       }
+    }
+    if let corrupt = report?.corrupt, let first = corrupt.first {
+      server.logger.error(
+        "vacuum kept corrupt needles",
+        ["volume": .describing(volume.id), "count": .int(corrupt.count), "first": .describing(first)])
     }
   }
 

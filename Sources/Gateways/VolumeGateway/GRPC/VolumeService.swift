@@ -134,7 +134,7 @@ extension GRPCStatus {
       case .noFreeSpace, .insufficientSpace, .overloaded: .resourceExhausted
       case .notRun(.cancelled): .cancelled
       case .notRun, .remoteStorage: .unavailable
-      case .checksum, .sizeMismatch, .malformed, .compactionFailed: .dataLoss
+      case .checksum, .sizeMismatch, .malformed, .compactionFailed, .damaged, .unaccountedData: .dataLoss
       case .file: .internal
       }
     self.init(code, context.isEmpty ? "\(error)" : "\(context): \(error)")
@@ -149,7 +149,7 @@ extension GRPCStatus {
     case .noIndex, .shardNotFound: code = .notFound
     case .tooFewShards, .unknownLayout, .noLiveNeedles, .unusableChecksums, .staleChecksums, .stopped:
       code = .failedPrecondition
-    case .inconsistentShards: code = .dataLoss
+    case .inconsistentShards, .incompleteIndex, .undecodable: code = .dataLoss
     }
     self.init(code, context.isEmpty ? "\(error)" : "\(context): \(error)")
   }

@@ -138,12 +138,17 @@ final class TemporaryFileSet: Sendable {
     }
   }
 
+  func file(_ number: Int) -> File {
+    guard let entry = entries[number] else { preconditionFailure("no file \(number)") }
+    return entry.file
+  }
+
   /// Writes a range of a file.
   func write(_ bytes: UnsafeMutableRawBufferPointer, of number: Int, at offset: Int) throws(FileError) {
-    guard let entry = entries[number] else { preconditionFailure("no file \(number)") }
-    try entry.file.write(UnsafeRawBufferPointer(bytes), at: offset)
+    let file = file(number)
+    try file.write(UnsafeRawBufferPointer(bytes), at: offset)
     // Start writing to the disk now, since `publish` waits for it.
-    try entry.file.startWriteBack(at: offset, length: bytes.count)
+    try file.startWriteBack(at: offset, length: bytes.count)
   }
 
   /// Syncs all files, and renames them to their targets.

@@ -23,6 +23,9 @@ public struct VolumeDecoder: Sendable {
   /// Writes the data file, and an index of the live needles. Neither the volume nor its shards may change
   /// meanwhile. The data of deleted needles remains until a vacuum.
   ///
+  /// The caller removes the shards after a success, and after `noLiveNeedles`. So both require that every
+  /// live needle is intact, and that the index accounts for the data.
+  ///
   /// - Parameters:
   ///   - paths: paths of the shards and of the volume.
   ///   - otherDirectories: other directories with shards.
@@ -58,9 +61,12 @@ public struct VolumeDecoder: Sendable {
     let outcome = try await parts.pool.onShards { () throws(ErasureError) in
       try Self.extent(of: needles, version, layout, paths.id)
     }
-    try await writeData(paths, shards, checksums, layout, outcome.dataBytes)
+    let new = try await writeData(paths, shards, checksums, layout)
     try await parts.pool.onShards { () throws(ErasureError) in
+      try Self.verify(new.file(0), bytes: layout.certainBytes, needles, version, paths.id)
+      guard outcome.needles > 0 else { throw .noLiveNeedles(paths.id) }
       try ErasureError.wrapFileErrors { () throws(FileError) in
+        try new.publish(bytesEach: outcome.dataBytes)
         // An old index beside the data would take precedence.
         if paths.directory != paths.indexDirectory {
           try parts.files.removeIfExists(paths.directory / paths.path(.index).name)
@@ -84,7 +90,6 @@ public struct VolumeDecoder: Sendable {
       outcome.liveBytes += length
       outcome.dataBytes = max(outcome.dataBytes, row.offset + length)
     }
-    guard outcome.needles > 0 else { throw .noLiveNeedles(id) }
     guard outcome.dataBytes <= layout.certainBytes else {
       throw .unknownLayout(
         id, "needles up to \(outcome.dataBytes) bytes, and the layout is certain for \(layout.certainBytes)")
@@ -92,13 +97,42 @@ public struct VolumeDecoder: Sendable {
     return outcome
   }
 
-  /// Writes the blocks of the data shards in order. Missing shards are reconstructed. If some turn out to be
-  /// corrupt, it starts again without them.
+  /// Compares the decoded data with the index. Blocks.
+  private static func verify(
+    _ data: File, bytes: Int, _ needles: LiveEntries, _ version: NeedleVersion, _ id: VolumeID
+  ) throws(ErasureError) {
+    var window = RecordWindow(data)
+    let superblock = try withNeedles { () throws(NeedleError) in
+      let head = try window.read(0, Superblock.bytes)
+      return try Superblock(parsing: head.readable)
+    }
+    guard superblock.version == version else {
+      throw .undecodable(id, "it has version \(superblock.version.rawValue), not \(version.rawValue)")
+    }
+    var lost = try LostShardRows(needles.rows, of: id)
+    try needles.forEach { row throws(ErasureError) in
+      do throws(NeedleError) {
+        let record = try window.read(row.offset, version.recordBytes(size: row.size))
+        let found = try Needle(record: record, version: version, expectedSize: row.size).id
+        guard found == row.id else { throw .malformed("a record of needle \(found)") }
+      } catch {
+        if case .file(let cause) = error { throw .file(cause) }
+        throw .undecodable(id, "needle \(row.id) at \(row.offset): \(error)")
+      }
+    }
+    var records = DataFileIterator(data, version: version, from: superblock.firstRecordOffset, to: bytes)
+    try ErasureError.wrapFileErrors { () throws(FileError) in
+      while let record = try records.next() { lost.note(record.header) }
+    }
+    try lost.check(deleted: needles.deleted)
+  }
+
+  /// Writes the blocks of the data shards in order to a temporary file. Missing shards are reconstructed. If
+  /// some turn out to be corrupt, it starts again without them.
   private func writeData(
-    _ paths: VolumePaths, _ shards: ShardSet, _ checksums: ShardChecksums?, _ layout: ShardLayout,
-    _ dataBytes: Int
-  ) async throws(ErasureError) {
-    let files = parts.files
+    _ paths: VolumePaths, _ shards: ShardSet, _ checksums: ShardChecksums?, _ layout: ShardLayout
+  ) async throws(ErasureError) -> TemporaryFileSet {
+    let (files, dataBytes) = (parts.files, layout.certainBytes)
     var present = shards.present(layout.shardBytes)
     while true {
       let new = try await parts.pool.onShards { () throws(ErasureError) in
@@ -119,11 +153,7 @@ public struct VolumeDecoder: Sendable {
       }
       let corrupt = rows.filter { checksums?.matches($0.value, of: $0.key) == false }.keys.filter(
         present.contains)
-      if corrupt.isEmpty {
-        return try await parts.pool.onShards { () throws(ErasureError) in
-          try ErasureError.wrapFileErrors { () throws(FileError) in try new.publish(bytesEach: dataBytes) }
-        }
-      }
+      if corrupt.isEmpty { return new }
       present.removeAll(where: corrupt.contains)
     }
   }

@@ -42,8 +42,9 @@ public struct VolumeEncoder: Sendable {
     let (files, paths) = (parts.files, volume.paths)
     let counts = counts ?? ShardCounts(volume.info.shards)
     let snapshot = try await parts.pool.onShards { () throws(ErasureError) in
+      let snapshot = try withNeedles { () throws(NeedleError) in try volume.snapshot() }
       _ = try ErasureError.wrapFileErrors { () throws(FileError) in try paths.removeShards(files) }
-      return try withNeedles { () throws(NeedleError) in try volume.snapshot() }
+      return snapshot
     }
     var configuration = VolumeInfo.ShardConfiguration()
     configuration.dataShards = UInt32(counts.data)
@@ -178,17 +179,14 @@ public struct VolumeSnapshot: Sendable {
   private let parts: VolumeDependencies
 
   fileprivate init(
-    _ content: VolumeFiles, dataBytes: Int, indexBytes: Int, _ parts: VolumeDependencies
+    _ content: VolumeFiles, dataBytes: Int, rows: NeedleMapEntries, _ parts: VolumeDependencies
   ) throws(FileError) {
     data = content.data
     superblock = content.superblock
     // Records begin at multiples of eight, so the next offset may lie behind the end of the file.
     self.dataBytes = min(dataBytes, try content.data.status().bytes)
     self.parts = parts
-    rows = try IndexReplay(
-      content.index, of: content.data, bytes: indexBytes, version: superblock.version,
-      width: parts.offsetWidth
-    ).map.rows
+    self.rows = rows
   }
 
   /// Writes the rows of live needles, sorted by ID, to a new file that appears complete and durable. Blocks.
@@ -202,12 +200,13 @@ public struct VolumeSnapshot: Sendable {
 }
 
 extension NeedleVolume {
-  /// Takes a snapshot of the current state. Blocks.
+  /// Takes a snapshot of the current state. Fails if the index does not account for the data. Blocks.
   public func snapshot() throws(NeedleError) -> VolumeSnapshot {
     let content = try openContent()
     let (dataBytes, indexBytes) = state.withLock { ($0.dataBytes, $0.indexBytes) }
+    let rows = try IndexAudit(self, content, dataBytes: dataBytes, indexBytes: indexBytes).run()
     return try NeedleError.wrapFileErrors { () throws(FileError) in
-      try VolumeSnapshot(content, dataBytes: dataBytes, indexBytes: indexBytes, parts)
+      try VolumeSnapshot(content, dataBytes: dataBytes, rows: rows, parts)
     }
   }
 

@@ -8,6 +8,8 @@ extension ErasureStore {
   /// Encodes a volume into shards beside it, and replaces existing ones. The new shards are not mounted.
   public func encode(_ volume: NeedleVolume) async throws(ErasureError) {
     try await locks.withLock(volume.id) { () async throws(ErasureError) in
+      // Existing shards may be the only intact copy of a damaged volume.
+      if volume.statistics.readOnly.contains(.damaged) { throw .needle(.damaged(volume.id)) }
       try await deleteAllLocked(volume.id, volume.collection)
       try await VolumeEncoder(lowPriorityParts, layout: layout).run(volume)
       onChange(.made(volume.id, .encoded))

@@ -161,10 +161,13 @@ extension ErasureStore {
   }
 
   /// Deletes volumes whose TTL is over. Called at every heartbeat.
-  public func sweepExpired() async throws(ErasureError) {
+  ///
+  /// - Parameter onDeletion: receives each volume that was deleted.
+  public func sweepExpired(onDeletion: (ErasureVolume) -> Void = { _ in }) async throws(ErasureError) {
     let now = UInt64(max(0, parts.time.wall.seconds))
-    for volume in open.map(\.volume) where volume.info.expiresAt > 0 && volume.info.expiresAt < now {
+    for volume in open.map(\.volume) where volume.expiresAt > 0 && volume.expiresAt < now {
       try await deleteAll(volume.id, collection: volume.collection)
+      onDeletion(volume)
     }
   }
 }

@@ -125,7 +125,7 @@ extension MountedShards {
     ShardSummary(
       id: volume.id, collection: volume.collection, diskType: diskType, locationIndex: location.index,
       shards: shards.map { ShardSummary.Shard(number: $0.shard, bytes: $0.bytes) }, counts: volume.counts,
-      encodedAt: volume.encodedAt, expiresAt: volume.info.expiresAt, needles: volume.needleCount,
+      encodedAt: volume.encodedAt, expiresAt: volume.expiresAt, needles: volume.needleCount,
       deletedNeedles: volume.deletedCount)
   }
 }

@@ -74,6 +74,18 @@ public final class ErasureVolume: Sendable {
   /// unknown.
   public var encodedAt: Int64 { info.shards?.encodedAt ?? 0 }
 
+  /// True when the description has an expiry before the encoding. The expiry is counted from the encoding, so
+  /// the description, which has no checksum, is damaged.
+  public var hasInvalidExpiry: Bool {
+    info.expiresAt > 0 && info.expiresAt < UInt64(max(encodedAt / 1_000_000_000, Self.earliestEncoding))
+  }
+
+  /// Expiry in seconds since 1970; 0 for none, and for an invalid one.
+  var expiresAt: UInt64 { hasInvalidExpiry ? 0 : info.expiresAt }
+
+  /// A time before all encodings, in seconds since 1970, for descriptions that do not have theirs.
+  private static let earliestEncoding: Int64 = 1_000_000_000
+
   /// True when shards with this encoding time may belong to the volume. If a time is unknown (0), only the
   /// checksums of needles can tell.
   public func matches(encodedAt time: Int64) -> Bool {

@@ -1,0 +1,160 @@
+import Core
+import Files
+import Needles
+import Runtime
+import Testing
+
+@Suite("Operations that discard the old copy") struct AccountingTests {
+  private static let rowBytes = OffsetWidth.five.rowBytes
+  private static let counts = ShardCounts(data: 2, parity: 1) ?? .usual
+
+  private func flip(_ mask: UInt8, at offset: Int, of file: VolumeFile, _ fixture: ErasureFixture) throws {
+    let path = fixture.paths.path(file)
+    let byte = try fixture.content(path)[offset]
+    try fixture.files.open(path, [.write]).write(ByteBuffer([byte ^ mask]), at: offset)
+  }
+
+  private func truncate(_ file: VolumeFile, rows: Int, _ fixture: ErasureFixture) throws {
+    try fixture.files.open(fixture.paths.path(file), [.write]).truncate(to: rows * Self.rowBytes)
+  }
+
+  /// Needles 1 to 5 of equal length, of which 2 is deleted by the fifth row.
+  private func prepare() async throws -> ErasureFixture {
+    let fixture = try ErasureFixture()
+    let volume = try await fixture.create([20, 20, 20, 20])
+    _ = try await volume.delete(2)
+    _ = try await volume.write(needle(5, 20))
+    try await volume.close()
+    return fixture
+  }
+
+  private func expectNeedles(_ volume: NeedleVolume, _ comment: Comment? = nil) async throws {
+    for id in [1, 3, 4, 5] {
+      #expect(try await volume.read(needle(id, 20).id).data == needle(id, 20).data, comment)
+    }
+  }
+
+  /// Whether the vacuum is refused or not, a rebuilt index finds all needles afterwards.
+  @Test(arguments: 0..<6) func vacuumLosesNothingToFlippedIndexBit(row: Int) async throws {
+    // Low bits of the ID, bits of the offset within and beyond the file, the sign, and bits of the size.
+    let bits: [(Int, UInt8)] = [(7, 1), (7, 2), (7, 4), (9, 1), (11, 1), (11, 8), (13, 128), (14, 1), (16, 1)]
+    for (byte, mask) in bits {
+      let fixture = try await prepare()
+      try flip(mask, at: row * Self.rowBytes + byte, of: .index, fixture)
+      let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+      try await volume.markWritable()
+      do throws(NeedleError) {
+        try await volume.compact()
+        try await volume.commitCompaction()
+      } catch {
+        guard case .unaccountedData = error else { throw error }
+        #expect(throws: error) { try volume.snapshot() }
+      }
+      try await volume.close()
+      try fixture.files.remove(fixture.paths.path(.index))
+      try await expectNeedles(NeedleVolume.open(fixture.paths, fixture.parts), "byte \(byte), mask \(mask)")
+    }
+  }
+
+  @Test func damagedVolumeIsVacuumedAndEncodedOnlyAfterRepair() async throws {
+    let fixture = try await prepare()
+    try truncate(.index, rows: 2, fixture)
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    await #expect(throws: NeedleError.damaged(7)) { try await volume.compact() }
+    await #expect(throws: ErasureError.needle(.damaged(7))) {
+      try await VolumeEncoder(fixture.parts).run(volume)
+    }
+    try await volume.markWritable()
+    try await volume.compact()
+    try await volume.commitCompaction()
+    try await expectNeedles(volume)
+  }
+
+  @Test(arguments: [1, 2] as [UInt8]) func wrongVersionIsNotRepaired(mask: UInt8) async throws {
+    let fixture = try await prepare()
+    try flip(mask, at: 0, of: .data, fixture)
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    await #expect(throws: NeedleError.self) { try await volume.markWritable() }
+    await #expect(throws: NeedleError.damaged(7)) { try await volume.compact() }
+    try await volume.close()
+    try flip(mask, at: 0, of: .data, fixture)
+    let corrected = try NeedleVolume.open(fixture.paths, fixture.parts)
+    #expect(corrected.statistics.isWritable)
+    try await expectNeedles(corrected)
+  }
+
+  @Test func vacuumContinuesAfterDeletionOfNeedleWithoutRecord() async throws {
+    let fixture = try await prepare()
+    try flip(1, at: Superblock.bytes + 15, of: .data, fixture)
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    await #expect(throws: NeedleError.self) { try await volume.compact() }
+    _ = try await volume.delete(1)
+    #expect(try await volume.compact()?.copied == 3)
+  }
+
+  @Test func sizeMismatchIsReportedAsSuch() async throws {
+    let fixture = try VolumeFixture(width: .four)
+    let volume = try fixture.create()
+    let size = try await volume.write(needle(1, "x")).size
+    try fixture.edit(.data) { file, _ in try file.write(ByteBuffer([0]), at: Superblock.bytes + 15) }
+    await #expect(throws: NeedleError.sizeMismatch(id: 1, stored: 0, indexed: size)) {
+      try await volume.read(1)
+    }
+  }
+
+  private func decodingFailure(_ fixture: ErasureFixture) async throws -> String {
+    let error = await #expect(throws: ErasureError.self) {
+      try await VolumeDecoder(fixture.parts).run(fixture.paths)
+    }
+    #expect(try !fixture.files.exists(fixture.paths.path(.data)))
+    return error?.description ?? ""
+  }
+
+  @Test(arguments: [0, 2]) func truncatedShardIndexIsNotDecoded(rows: Int) async throws {
+    let fixture = try ErasureFixture()
+    try await fixture.createShards([20, 20, 20], Self.counts)
+    try truncate(.shardIndex, rows: rows, fixture)
+    #expect(try await decodingFailure(fixture).contains("lacks \(3 - rows) in all"))
+  }
+
+  @Test(arguments: [(7, 1), (11, 1), (13, 128), (16, 1)] as [(Int, UInt8)])
+  func flippedShardIndexBitIsNotDecoded(byte: Int, mask: UInt8) async throws {
+    let fixture = try ErasureFixture()
+    try await fixture.createShards([20, 20, 20], Self.counts)
+    try flip(mask, at: Self.rowBytes + byte, of: .shardIndex, fixture)
+    #expect(try await decodingFailure(fixture).contains("keep the shards"))
+  }
+
+  @Test func wrongLayoutIsNotDecoded() async throws {
+    let fixture = try ErasureFixture()
+    try await fixture.createShards([2_200_000], Self.counts, .oneRow)
+    try fixture.files.remove(fixture.paths.shardChecksumsPath)
+    var info = try #require(try VolumeInfo.load(fixture.files, from: fixture.paths.path(.info)))
+    info.shards?.blockBytes = 0
+    try info.store(fixture.files, at: fixture.paths.path(.info))
+    #expect(try await decodingFailure(fixture).contains("the decoded data is wrong"))
+  }
+
+  @Test func needlesDeletedBeforeEncodingAreAccountedFor() async throws {
+    let fixture = try ErasureFixture()
+    let volume = try await fixture.create([20, 20])
+    _ = try await volume.delete(2)
+    try await VolumeEncoder(fixture.parts, counts: Self.counts).run(volume)
+    try await volume.close()
+    try fixture.removeVolume()
+    #expect(try await VolumeDecoder(fixture.parts).run(fixture.paths).needles == 1)
+  }
+
+  @Test func expiryBeforeEncodingDeletesNothing() async throws {
+    let fixture = try ErasureFixture()
+    try await fixture.createShards([20], Self.counts)
+    var info = try #require(try VolumeInfo.load(fixture.files, from: fixture.paths.path(.info)))
+    info.expiresAt = 1
+    try info.store(fixture.files, at: fixture.paths.path(.info))
+    let volumes = try await VolumeStore.open(
+      VolumeStore.Configuration(locations: [DiskLocationSettings(path: "/data")]), fixture.parts)
+    let (store, _) = try await ErasureStore.open(beside: volumes)
+    try await store.sweepExpired()
+    #expect(store.volume(7)?.hasInvalidExpiry == true)
+  }
+}
