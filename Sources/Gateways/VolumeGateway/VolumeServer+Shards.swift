@@ -52,7 +52,8 @@ extension VolumeServer {
     do throws(ErasureError) {
       try await shards.sweepExpired { volume in
         logger.info(
-          "deleted expired shards", ["volume": .describing(volume.id), "expiry": .describing(volume.info.expiresAt)])
+          "deleted expired shards",
+          ["volume": .describing(volume.id), "expiry": .describing(volume.info.expiresAt)])
       }
     } catch {
       logger.error("deleting expired shards failed", ["cause": .error(error)])

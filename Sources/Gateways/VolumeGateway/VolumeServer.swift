@@ -17,6 +17,8 @@ public final class VolumeServer: Sendable {
 
   private let currentAccess: LockedValue<VolumeServerAccess>
   private let stopping = LockedValue(false)
+  /// Volumes that the start found and could not mount.
+  private let unmounted = LockedValue<Set<VolumeID>>([])
 
   /// Opens the volumes and reads the persistent state. A master must have responded before.
   ///
@@ -102,19 +104,36 @@ extension VolumeServer {
     await discoverShards()
   }
 
+  /// The volumes that need an operator: damaged ones, and those that have not been mounted since the start.
+  public func damagedVolumes() -> [VolumeID] {
+    let mounted = unmounted.withLock { $0 }.filter { isMounted($0) }
+    var ids = unmounted.withLock { ids in
+      ids.subtract(mounted)
+      return ids
+    }
+    ids.formUnion(store.volumes.filter { $0.statistics.readOnly.contains(.damaged) }.map(\.id))
+    ids.formUnion(shards.open.map(\.volume).filter(\.hasInvalidExpiry).map(\.id))
+    return ids.sorted()
+  }
+
+  private func isMounted(_ id: VolumeID) -> Bool { store.volume(id) != nil || shards.volume(id) != nil }
+
   /// Logs the damage that did not make a mount fail, and would otherwise go unnoticed.
   private func logDamage() async throws(NeedleError) {
     for volume in store.volumes where volume.statistics.readOnly.contains(.damaged) {
       logger.error(
-        "volume is read-only", ["volume": .describing(volume.id), "cause": .error(NeedleError.damaged(volume.id))])
+        "volume is read-only",
+        ["volume": .describing(volume.id), "cause": .error(NeedleError.damaged(volume.id))])
     }
     for entry in shards.open where entry.volume.hasInvalidExpiry {
       logger.error(
         "ignoring an expiry before the encoding: correct expireAtSec in the .vif",
         ["volume": .describing(entry.volume.id), "directory": .string(entry.volume.paths.directory.string)])
     }
-    for id in try await indexedVolumes().subtracting(store.failures.map(\.paths.id)).sorted()
-    where store.volume(id) == nil && shards.volume(id) == nil {
+    let failed = Set(store.failures.map(\.paths.id))
+    let withoutData = try await indexedVolumes().subtracting(failed).filter { !isMounted($0) }
+    unmounted.withLock { $0 = failed.union(withoutData) }
+    for id in withoutData.sorted() {
       logger.error(
         "volume has an index but no data: restore its .dat, or copy a replica", ["volume": .describing(id)])
     }

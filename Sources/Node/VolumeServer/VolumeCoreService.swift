@@ -15,6 +15,7 @@ package final class VolumeCoreService: Service {
   private let pool: BlockingPool
   private let master: MasterClient
   private let logger: Logger
+  private let health: HealthComponent
   private let reporter: VolumeChangeReporter?
   private let metrics: MetricRegistry
   private let credentials: StorageCredentials
@@ -28,8 +29,9 @@ package final class VolumeCoreService: Service {
   package init(
     _ options: VolumeOptions, access: VolumeServerAccess, files: any FileSystem, pool: BlockingPool,
     master: MasterClient, reporter: VolumeChangeReporter?, credentials: StorageCredentials,
-    metrics: MetricRegistry, logger: Logger
+    metrics: MetricRegistry, logger: Logger, health: HealthComponent
   ) {
+    self.health = health
     self.credentials = credentials
     self.reporter = reporter
     self.metrics = metrics
@@ -53,6 +55,7 @@ package final class VolumeCoreService: Service {
     self.lowPriorityPool.withLock { $0 = lowPriorityPool }
     let server = try await openVolumes()
     opened.withLock { $0 = server }
+    reportDamage()
     logger.info(
       "volumes opened",
       [
@@ -61,11 +64,21 @@ package final class VolumeCoreService: Service {
       ])
   }
 
-  /// Runs the maintenance of remote storages.
+  /// Runs the maintenance of remote storages, and keeps the health up to date.
   package func run() async throws {
     while true {
       if tiers.withLock({ $0 }) != nil { await server?.maintainRemoteStorages() }
       try await SystemTime().sleep(for: VolumeServer.remoteMaintenanceInterval)
+      reportDamage()
+    }
+  }
+
+  private func reportDamage() {
+    let damaged = server?.damagedVolumes() ?? []
+    if let first = damaged.first {
+      health.state = .degraded(reason: "volume \(first) is damaged (\(damaged.count) in all), see the log")
+    } else if case .degraded = health.state {
+      health.state = .ready
     }
   }
 

@@ -63,7 +63,7 @@ package struct VolumeNode: Sendable {
       options, access: try Self.access(options, security, logger), files: files, pool: group.pool,
       master: master, reporter: reporter,
       credentials: StorageCredentials(environment: environment, files: files), metrics: metrics,
-      logger: logger)
+      logger: logger, health: health.component("volumes"))
     if let directory = options.eventLog, let reporter {
       map = VolumeMapService(
         directory, core: core, reporter: reporter, logger: logs.logger("map"),

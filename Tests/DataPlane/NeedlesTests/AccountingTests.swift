@@ -34,10 +34,12 @@ import Testing
     }
   }
 
-  /// Whether the vacuum is refused or not, a rebuilt index finds all needles afterwards.
+  /// The vacuum may succeed or be refused, but a rebuilt index finds all needles afterwards.
   @Test(arguments: 0..<6) func vacuumLosesNothingToFlippedIndexBit(row: Int) async throws {
     // Low bits of the ID, bits of the offset within and beyond the file, the sign, and bits of the size.
-    let bits: [(Int, UInt8)] = [(7, 1), (7, 2), (7, 4), (9, 1), (11, 1), (11, 8), (13, 128), (14, 1), (16, 1)]
+    let bits: [(Int, UInt8)] = [
+      (7, 1), (7, 2), (7, 4), (9, 1), (11, 1), (11, 8), (13, 128), (14, 1), (16, 1),
+    ]
     for (byte, mask) in bits {
       let fixture = try await prepare()
       try flip(mask, at: row * Self.rowBytes + byte, of: .index, fixture)

@@ -1,4 +1,4 @@
-"""Clients of a volume server that reach for the files of others, or for its memory."""
+"""A volume server with damaged files, and with clients that reach for the files of others or for its memory."""
 
 import base64
 import gzip
@@ -12,7 +12,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from ..harness import PATIENCE, VARVE, Process, free_port, wait
+from ..harness import PATIENCE, VARVE, Process, free_port, get, wait
 from ..harness.seaweedfs import Master
 
 KEY = "secret"
@@ -197,3 +197,23 @@ def test_images_that_would_take_much_memory_are_served_unchanged(tmp_path):
         server.put(MINE, image)
         assert server.ask("GET", f"{MINE}.png?{query}") == (200, image)
     assert server.peak_memory() - before < 64 * MIB
+
+
+def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(tmp_path):
+    server = Server(tmp_path)
+    for fid in (MINE, THEIRS):
+        server.put(fid, fid.encode())
+    server.process.stop()
+    index = tmp_path / "1.idx"
+    index.write_bytes(index.read_bytes()[:16])
+    (tmp_path / "2.idx").write_bytes(index.read_bytes())
+    metrics_port = free_port()
+    server.start(f"-metricsPort={metrics_port}")
+    for method in ("VacuumVolumeCompact", "VolumeEcShardsGenerate"):
+        with pytest.raises(grpc.RpcError, match="volume 1 is damaged"):
+            server.call(method, message((1, 1)))
+    for text in ("volume 1 is damaged", "volume has an index but no data"):
+        wait(f"the log to say that {text}", lambda text=text: text in (tmp_path / "volume.log").read_text())
+    wait("the health to name it", lambda: b"volume 1 is damaged (2 in all)" in get(metrics_port, "/readyz"), ignoring=OSError)
+    server.call("VolumeMarkWritable", message((1, 1)))
+    assert server.ask("GET", THEIRS) == (200, THEIRS.encode())

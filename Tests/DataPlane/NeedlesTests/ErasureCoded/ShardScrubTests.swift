@@ -145,6 +145,16 @@ import Testing
     #expect(found.faults.texts[0].contains("needle 99") && found.faults.texts[0].contains("beyond the end"))
   }
 
+  @Test func reportsTruncatedIndex() async throws {
+    let (fixture, store) = try await open()
+    store.close()
+    try fixture.files.open(fixture.paths.path(.shardIndex), [.write]).truncate(
+      to: 2 * OffsetWidth.five.rowBytes)
+    let found = try await scrub(try await open(fixture), .localNeedles)
+    #expect(found.brokenShards.isEmpty && found.faults.count == 1)
+    #expect(found.faults.texts.first?.contains("ends before needle 3, and lacks 2 in all") == true)
+  }
+
   @Test func reportsEmptyIndex() async throws {
     let (fixture, store) = try await open()
     store.close()

@@ -23,6 +23,10 @@ extension ErasureStore {
     do throws(ErasureError) {
       let needles = try NeedleScrub([volume] + siblings, includesDeleted: includesDeleted)
       try await self.scrub(needles, depth, from: others, &limiter, into: &scrub)
+      // Corrupt data could look like needles without a row.
+      if scrub.isSound { try await checkEnd(of: needles, depth, from: others, &limiter) }
+    } catch .incompleteIndex(let id, let why) {
+      scrub.add(.volume(.incompleteIndex(id, why)))
     } catch .unknownLayout(let id, let why) {
       scrub.add(.volume(.unknownLayout(id, why)))
     }
@@ -73,6 +77,41 @@ extension ErasureStore {
       try await pause(after: batch.bytes, &limiter)
       if volume.index == nil { throw .stopped(volume.id) }
     }
+  }
+
+  /// Reads the headers behind the last record of the index, and throws if they show that it has lost rows.
+  /// Finds nothing if a shard is unavailable.
+  private func checkEnd(
+    of needles: NeedleScrub, _ depth: ShardScrubDepth, from others: some ShardSource,
+    _ limiter: inout BackgroundRateLimiter
+  ) async throws(ErasureError) {
+    let (volume, layout, rows) = (needles.volumes[0], needles.layout, needles.index)
+    var (lost, offset) = try await lowPriorityParts.pool.onShards { () throws(ErasureError) in
+      (try LostShardRows(rows, of: volume.id), (0..<rows.count).reduce(0) { max($0, rows[$1].offset) })
+    }
+    guard offset > 0 else { return }
+    while offset + NeedleVersion.headerBytes <= layout.certainBytes {
+      var found: [ByteBuffer] = []
+      for piece in layout.pieces(of: offset..<min(offset + (64 << 10), layout.certainBytes)) {
+        let local = try await lowPriorityParts.pool.onShards { () throws(ErasureError) in needles.read(piece)
+        }
+        if case .bytes(let bytes) = local {
+          found.append(bytes)
+        } else {
+          guard depth != .localNeedles, let bytes = try await others.read(piece, of: 0) else { return }
+          found.append(bytes)
+        }
+      }
+      let (window, start) = (ByteBuffer(joining: found), offset)
+      while offset + NeedleVersion.headerBytes <= start + window.count {
+        let bytes = window.slice(from: offset - start, count: NeedleVersion.headerBytes)
+        guard let header = NeedleHeader(bytes.readable), header.size >= 0 else { return }
+        offset += volume.version.recordBytes(size: header.size)
+        if offset <= layout.certainBytes { lost.note(header) }
+      }
+      try await pause(after: window.count, &limiter)
+    }
+    try lost.check(deleted: volume.shardIndex.deleted)
   }
 
   /// Issues of a needle that is incomplete or corrupt on this server.

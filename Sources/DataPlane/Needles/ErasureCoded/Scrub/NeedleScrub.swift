@@ -50,8 +50,8 @@ struct NeedleScrub: Sendable {
   let volumes: [ErasureVolume]
   /// Also reads needles that were deleted since the encoding.
   let includesDeleted: Bool
-  private let layout: ShardLayout
-  private let index: SortedIndexFile
+  let layout: ShardLayout
+  let index: SortedIndexFile
   private var position = 0
 
   private static let batchBytes = 4 << 20
@@ -90,7 +90,8 @@ struct NeedleScrub: Sendable {
     return ScrubbedNeedle(row: row, pieces: pieces, results: pieces.map(read))
   }
 
-  private func read(_ piece: ShardRange) -> ScrubbedNeedle.ReadResult {
+  /// Reads a range of a local shard. Blocks.
+  func read(_ piece: ShardRange) -> ScrubbedNeedle.ReadResult {
     for volume in volumes {
       guard let shard = volume.state.withLock({ $0.shards[piece.shard] }) else { continue }
       var bytes = ByteBuffer(capacity: min(piece.count, shard.bytes))
