@@ -6,13 +6,10 @@ import SyncProtocol
 
 /// Reads the changes of a space for a client that may be slow.
 ///
-/// The pages come from one snapshot, so that the records of a push stay together. An open snapshot occupies a
-/// reader of the database and delays its cleanup: after some seconds the rest is read from a newer one.
-/// Records that have changed since are left out, because their changes come after the end of this pull.
+/// An open snapshot occupies one of the few readers of the database, so each page has its own, which ends before the
+/// page is sent. The pull ends at the cursor that the space had at its beginning. A record that changes in the meantime
+/// may be left out: it gets a later cursor, so the next pull has it.
 struct PullCursor: Sendable {
-  /// Maximum age of a snapshot.
-  static let snapshotLifetime = Duration.seconds(5)
-
   enum Page: Sendable {
     /// The state of the space: always the first page.
     case began(StoredSpace)
@@ -50,66 +47,55 @@ struct PullCursor: Sendable {
   func begin() -> AsyncChannel<Page> {
     let pages = AsyncChannel<Page>()
     loop.spawn {
-      await read(into: pages)
+      do throws(QueryError) { try await send(to: pages) } catch { _ = await pages.send(.failed(error)) }
       pages.end()
     }
     return pages
   }
 
-  private func read(into pages: AsyncChannel<Page>) async {
-    var (position, end): (EntryPosition?, SpaceCursor?) = (.after(repetition.since), nil)
+  /// Sends pages until the last one, or until the receiver ends the channel.
+  private func send(to pages: AsyncChannel<Page>) async throws(QueryError) {
+    guard let (end, first) = try await sendBeginning(to: pages) else { return }
+    var position: EntryPosition? = first
     while let from = position {
-      do throws(QueryError) {
-        let bound = end
-        (position, end) = try await spaces.read { tables throws(DatabaseError) in
-          try await read(SyncQueries(tables), from: from, through: bound, into: pages)
-        }
-      } catch {
-        _ = await pages.send(.failed(error))
-        return
+      let (page, next) = try await spaces.read { tables throws(DatabaseError) in
+        try await readPage(SyncQueries(tables), from: from, through: end)
       }
-    }
-  }
-
-  /// Reads from one snapshot until it is too old.
-  ///
-  /// - Parameter bound: the last change to include; nil for the current one.
-  /// - Returns: the position to continue at, or nil at the end, and the last change to include.
-  private func read(
-    _ view: SyncQueries, from start: EntryPosition, through bound: SpaceCursor?,
-    into pages: AsyncChannel<Page>
-  ) async throws(DatabaseError) -> (EntryPosition?, SpaceCursor?) {
-    let began = loop.time.monotonic
-    var end = bound
-    if end == nil {
-      guard let state = try await view.space(space) else { return (nil, nil) }
-      guard await pages.send(.began(state)) else { return (nil, nil) }
-      end = state.cursor
-      for id in repetition.records {
-        guard let record = try await view.record(id, in: space), record.cursor <= repetition.since else {
-          continue
-        }
-        guard await pages.send(.entries([.record(record)])) else { return (nil, nil) }
-      }
-    }
-    guard let end else { return (nil, nil) }
-    var position = start
-    while true {
-      guard let next = try await readPage(view, from: position, through: end, into: pages) else {
-        return (nil, end)
-      }
-      if loop.time.monotonic.since(began) > Self.snapshotLifetime { return (next, end) }
+      if let page, await !pages.send(page) { return }
       position = next
     }
   }
 
-  /// Reads and sends a page.
+  /// Sends the state of the space, the repeated records and the first page. That page is read together with the
+  /// state, so that most pulls need only one snapshot.
   ///
-  /// - Returns: the position of the next one; nil at the end, or when the receiver has ended the channel.
+  /// - Returns: the last change to include and the position of the second page; nil when there is no more to send.
+  private func sendBeginning(
+    to pages: AsyncChannel<Page>
+  ) async throws(QueryError) -> (SpaceCursor, EntryPosition)? {
+    let beginning = try await spaces.read {
+      tables throws(DatabaseError) -> (StoredSpace, Page?, EntryPosition?)? in
+      let view = SyncQueries(tables)
+      guard let state = try await view.space(space) else { return nil }
+      let (page, next) = try await readPage(view, from: .after(repetition.since), through: state.cursor)
+      return (state, page, next)
+    }
+    guard let (state, page, next) = beginning, await pages.send(.began(state)) else { return nil }
+    for id in repetition.records {
+      let record = try await spaces.read { tables throws(DatabaseError) in
+        try await SyncQueries(tables).record(id, in: space)
+      }
+      guard let record, record.cursor <= repetition.since else { continue }
+      guard await pages.send(.entries([.record(record)])) else { return nil }
+    }
+    if let page, await !pages.send(page) { return nil }
+    return next.map { (state.cursor, $0) }
+  }
+
+  /// Returns a page, unless it is empty, and the position of the next one, unless it is the last.
   private func readPage(
-    _ view: SyncQueries, from position: EntryPosition, through end: SpaceCursor,
-    into pages: AsyncChannel<Page>
-  ) async throws(DatabaseError) -> EntryPosition? {
+    _ view: SyncQueries, from position: EntryPosition, through end: SpaceCursor
+  ) async throws(DatabaseError) -> (Page?, EntryPosition?) {
     // A client without any data does not need deletions.
     let includesDeleted = since != 0
     if try await view.canScanRecords(of: space, from: position, includesDeleted: includesDeleted) {
@@ -118,16 +104,14 @@ struct PullCursor: Sendable {
       let next = try view.scanRecords(
         of: space, from: position, through: end, includesDeleted: includesDeleted, limit: Self.framesLimit
       ) { id, cursor, content, key in frames.append(id, at: cursor, content, key: key) }
-      if frames.count > 0, await !pages.send(.records(frames)) { return nil }
-      return next
+      return (frames.count > 0 ? .records(frames) : nil, next)
     }
     // Older and imported logs can have membership entries that no frame holds. They must not block the rest of the space.
     let page = try await view.entries(
       of: space, from: position, includesDeleted: includesDeleted,
       memberBytesMaximum: SyncLimits.frameBytesMaximum)
     let entries = page.entries.filter { $0.cursor <= end }
-    if !entries.isEmpty, await !pages.send(.entries(entries)) { return nil }
-    return entries.count == page.entries.count ? page.next : nil
+    return (entries.isEmpty ? nil : .entries(entries), entries.count == page.entries.count ? page.next : nil)
   }
 }
 

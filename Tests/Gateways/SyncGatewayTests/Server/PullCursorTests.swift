@@ -30,6 +30,10 @@ import Testing
       frames: RecordFrames(call: "7", in: Self.name))
     let pages = reading.begin()
     defer { pages.end() }
+    return try await receive(pages)
+  }
+
+  private func receive(_ pages: AsyncChannel<PullCursor.Page>) async throws -> Pulled {
     var pulled = Pulled()
     while let page = await pages.receive() {
       switch page {
@@ -114,6 +118,34 @@ import Testing
         #expect(try await pulled.frames == expected(sync, since: since), "since \(since)")
         #expect((pulled.scanned > 0) == (kind == .sqlite), "since \(since)")
       }
+    }
+    await loop.shutdown()
+  }
+
+  @Test(arguments: StoreKind.allCases)
+  func recordsThatChangeDuringAPullComeWithTheNext(_ kind: StoreKind) async throws {
+    let fixture = try DomainFixture<SyncDomain>(try SyncDomain(), kind)
+    let loop = try EventLoop.start(name: "pull", pool: fixture.pool)
+    try await fixture.withDomain { sync, _ in
+      let rootKey = try #require(FixedBytes<33>([2] + [UInt8](repeating: 9, count: 32)))
+      _ = try await sync.submit(.createSpace(Self.space, client: "app", rootKey: rootKey))
+      // Each record fills a page.
+      try await change(sync, .push((1...4).map { record($0, bytes: 600 << 10) }))
+      let before = try await expected(sync, since: 0)
+      let pages = PullCursor(
+        Self.space, since: 0, in: sync, on: loop, frames: RecordFrames(call: "7", in: Self.name)
+      ).begin()
+      defer { pages.end() }
+      guard case .began(let state) = await pages.receive() else {
+        Issue.record("the state is not the first page")
+        return
+      }
+      try await change(
+        sync, .push([record(1, at: 1, bytes: 1), record(3, at: 1, bytes: nil), record(5, bytes: 1)]))
+      let pulled = try await receive(pages)
+      #expect(state.cursor == 1)
+      #expect(pulled.frames == [before[0], before[1], before[3]])
+      #expect(try await pull(sync, since: state.cursor, on: loop).frames.count == 3)
     }
     await loop.shutdown()
   }
