@@ -12,8 +12,8 @@ public final class ConnectionHub: Sendable {
   public struct Configuration: Sendable {
     public var connection = ConnectionLimits()
     public var connectionsPerMailbox = SyncLimits.connectionsPerMailboxMaximum
-    /// Memory for frames of more than `SyncLimits.frameBytesMaximum`, over all connections.
-    public var largeFrameBytes = 256 << 20
+    /// Memory for frames that are being received, wait or are being handled, over all connections.
+    public var receivedBytes = 256 << 20
     /// Memory for responses and notifications that clients have not read yet, over all connections.
     public var unsentBytes = 256 << 20
     /// The limits for each of the other servers.
@@ -73,8 +73,7 @@ public final class ConnectionHub: Sendable {
     presence = LockedValue(PresenceState(registry: PresenceRegistry(names: configuration.names)))
     quotas = LockedValue(PeerQuotas(configuration.peers))
     webSocket = WebSocketConfiguration(configuration.connection, metrics)
-    receiveBudget = MemoryBudget(
-      bytesMaximum: configuration.largeFrameBytes, uncountedBytes: SyncLimits.frameBytesMaximum)
+    receiveBudget = MemoryBudget(bytesMaximum: configuration.receivedBytes)
     sendBudget = MemoryBudget(bytesMaximum: configuration.unsentBytes)
     loop = group.loops[0]
   }

@@ -64,9 +64,13 @@ public struct ConnectionStateMachine: Sendable {
   /// True when no more should be read: until the client is authenticated, while a large frame is handled, and when the
   /// backlog is full.
   public var isFull: Bool {
-    phase == .authenticating || bytesInProgress > SyncLimits.frameBytesMaximum
+    if phase == .closed { return false }
+    return phase == .authenticating || bytesInProgress > SyncLimits.frameBytesMaximum
       || backlog.count >= limits.backlogFrames || backlog.bytes >= limits.backlogBytes
   }
+
+  /// The size of the frames that wait or are being handled.
+  var pendingBytes: Int { phase == .closed ? 0 : bytesInProgress + backlog.bytes }
 
   /// The time to call `tick`.
   public var deadline: MonotonicInstant {

@@ -50,7 +50,10 @@ public final class SyncConnection: @unchecked Sendable {
   /// Set when the connection is removed from everything that the hub shares.
   private(set) var isDetached = false
   private var worker: Task<Void, Never>?
-  private var acceptsLargeFrames = false
+  /// The memory for the frame that is being received; nil until large frames are accepted.
+  private var frameMemory: MemoryBudget.Reservation?
+  /// The memory for the frames that wait or are being handled; nil before authentication.
+  private var pendingMemory: MemoryBudget.Reservation?
   /// The memory for the response to the running call; nil before authentication.
   private(set) var responseMemory: MemoryBudget.Reservation?
   /// Signalled when the backlog has capacity again.
@@ -109,21 +112,22 @@ public final class SyncConnection: @unchecked Sendable {
   @inline(never) private func end() {
     (remote.isClient ? hub.metrics.clients : hub.metrics.peers).decrement()
     hub.metrics.closed(socket.sentClose)
+    (frameMemory, pendingMemory) = (nil, nil)
   }
 
   /// Handles the next event; false at the end of the connection.
   ///
   /// Idle connections wait here, and keep the memory of this function. So it has as little as possible.
   private func receiveNext(from connection: inout WebSocketConnection) async throws(WebSocketError) -> Bool {
-    if machine.isFull { await waitForCapacity() }
-    if !acceptsLargeFrames { acceptLargeFrames(from: &connection) }
+    if isFull { await waitForCapacity() }
+    if frameMemory == nil { acceptLargeFrames(from: &connection) }
     return process(try await connection.next(until: machine.deadline))
   }
 
   @inline(never) private func acceptLargeFrames(from connection: inout WebSocketConnection) {
     guard let responseMemory else { return }
-    acceptsLargeFrames = true
-    connection.memory = MemoryBudget.Reservation(hub.receiveBudget, user: responseMemory.user)
+    frameMemory = MemoryBudget.Reservation(hub.receiveBudget, user: responseMemory.user)
+    connection.memory = frameMemory
     connection.limits = .sync(SyncLimits.receivedFrameBytesMaximum)
   }
 
@@ -131,6 +135,8 @@ public final class SyncConnection: @unchecked Sendable {
     switch event {
     case .message(let message):
       perform(machine.received(message.kind == .binary ? message.payload : nil, now: loop.now))
+      pendingMemory?.resize(to: machine.pendingBytes)
+      frameMemory?.resize(to: 0)
       // Deadlines also pass while messages keep coming.
       checkDeadlines()
     case .deadline: checkDeadlines()
@@ -140,10 +146,16 @@ public final class SyncConnection: @unchecked Sendable {
     return true
   }
 
+  /// True when no more should be read. Small frames are always received, so the budget has to stop them from piling up.
+  private var isFull: Bool {
+    machine.isFull
+      || (machine.pendingBytes > MemoryBudget.smallMessageBytes && pendingMemory?.hasCapacity == false)
+  }
+
   @inline(never) private func waitForCapacity() async {
     let capacity = capacity ?? AsyncCondition(loop)
     self.capacity = capacity
-    while machine.isFull {
+    while isFull {
       switch await capacity.wait(until: machine.deadline) {
       case .woken: continue
       case .timedOut: checkDeadlines()
@@ -199,7 +211,8 @@ public final class SyncConnection: @unchecked Sendable {
       case .notification(let method, let parameters): await handleNotification(method, parameters)
       }
       step = machine.finished()
-      if !machine.isFull { capacity?.wake() }
+      pendingMemory?.resize(to: machine.pendingBytes)
+      if !isFull { capacity?.wake() }
     }
     worker = nil
     perform(step)
@@ -324,6 +337,7 @@ extension SyncConnection {
     authenticatedIdentity = identity
     let user = "\(identity.issuer)\0\(identity.user)"
     responseMemory = MemoryBudget.Reservation(hub.sendBudget, user: user)
+    pendingMemory = MemoryBudget.Reservation(hub.receiveBudget, user: user)
     socket.countQueue(in: hub.sendBudget, user: user)
     return true
   }
