@@ -7,6 +7,7 @@ import shutil
 import socket
 import struct
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import cbor2
 import pytest
@@ -161,6 +162,54 @@ def test_unfinished_frames_use_only_the_share_of_their_user(server):
         deaf_connection(server, User(server.issuer, "eve"), "pull", spaces=[]).sendall(header(51 * MIB) + b"x")
     assert alice.pull() == []
     assert alice.push(bytes(3 * MIB), bytes(3 * MIB))["ok"]
+
+
+def test_unread_pulls_do_not_occupy_the_readers_of_the_database(server):
+    alice, eve = Client(server, "alice"), Client(server, "eve")
+    assert eve.push(*[bytes(MIB)] * 16)["ok"]
+    for _ in range(8):
+        deaf_connection(server, eve, "pull", spaces=[{"id": eve.space, "since": 0}])
+    assert alice.push(b"x")["ok"] and alice.pull() == [b"x"]
+    # Nobody had to wait until one of these pulls was given up.
+    assert not server.metrics().get('varve_sync_calls_total{method="pull",outcome="internal"}')
+
+
+def test_frames_below_the_size_of_a_record_count_in_the_share_of_their_user(server):
+    alice, eve = Client(server, "alice"), Client(server, "eve")
+    assert eve.pull() == []
+    # These take the whole share. The server has seen the header when it responds to the ping before it.
+    hoarders = [deaf_connection(server, eve, "pull", spaces=[]) for _ in range(32)]
+    for raw in hoarders:
+        raw.sendall(struct.pack(">BBI", 0x89, 0x84, 0) + b"ping" + header(4 * MIB))
+        received = b""
+        while b"ping" not in received:
+            received += raw.recv(4096) or pytest.fail("the connection has ended")
+    push = {"space": eve.space, "changes": [change(0, bytes(MIB))]}
+    frame = cbor2.dumps({"type": REQUEST, "id": "1", "method": "push", "params": push})
+    with ThreadPoolExecutor() as threads:
+        sent = threads.submit(eve.socket.send, frame)
+        assert alice.push(bytes(3 * MIB))["ok"]
+        other = Client(server, "eve")
+        assert other.pull() == []
+        hoarders[0].close()
+        sent.result(PATIENCE)
+    server.wait_until("the push that had to wait", lambda: other.pull() == [bytes(MIB)])
+
+
+def test_a_repeated_upload_replaces_a_content_that_was_never_recorded(server):
+    alice, record = Client(server, "alice"), change(0, b"x")
+    alice.call("push", space=alice.space, changes=[record])
+    fields = {"X_Record_ID": record["id"], "X_Wrapped_DEK": base64.b64encode(wrapped_key(1)).decode()}
+    for left in (b"with one key", b"of another size"):
+        name = f"spaces/{alice.space}/files/{uuid.uuid4()}"
+        stored = server.data / "files" / name
+        stored.parent.mkdir(parents=True, exist_ok=True)
+        stored.write_bytes(left)
+        for method, body, response in (("PUT", b"with another", (201, b"")), ("GET", None, (200, b"with another"))):
+            assert (
+                ask(server.port, method, f"/api/v1/{name}", body, Authorization=f"Bearer {alice.token()}", **fields)[:2]
+                == response
+            )
 
 
 def test_a_damaged_file_is_reported_and_can_be_uploaded_again(server):

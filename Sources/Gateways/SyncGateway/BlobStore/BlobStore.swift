@@ -3,14 +3,14 @@ public import Files
 public import Runtime
 public import S3
 
-/// Storage for the encrypted contents of files. A content is written once, and again only to repair it.
+/// Storage for the encrypted contents of files. A content is written once, and again only if it is damaged or its file was never recorded.
 public protocol BlobStore: Sendable {
   /// Begins an upload; nil when the file has a content, which stays.
   ///
   /// - Parameter bytes: the size of the content.
   func begin(_ blob: BlobName, bytes: Int) async throws(BlobError) -> (any BlobWriter)?
 
-  /// Begins an upload that replaces a damaged content when it is finished.
+  /// Begins an upload that replaces the content when it is finished.
   func replace(_ blob: BlobName) async throws(BlobError) -> any BlobWriter
 
   /// Opens a content for reading; nil when there is none.

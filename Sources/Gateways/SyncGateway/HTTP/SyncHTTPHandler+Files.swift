@@ -13,7 +13,7 @@ extension SyncHTTPHandler {
   /// Handles a request about a file.
   ///
   /// An upload first stores the content durably, and then records the file in the log. When the server stops
-  /// in between, a repeated upload finds the content and records the file.
+  /// in between, a repeated upload replaces the content, because it may be encrypted with another key.
   func respond(
     to exchange: inout Exchange, about reference: FileReference, in files: any BlobStore,
     _ credentials: SpaceAuthorizer.Credentials
@@ -160,7 +160,7 @@ extension SyncHTTPHandler {
           throw .refused(409, "the file exists with another key")
         }
         let writer = try await Self.wrapErrors { () async throws(BlobError) in try await files.replace(blob) }
-        try await copy(upload, from: &exchange, to: writer)
+        _ = try await finish(try await copy(upload, from: &exchange, to: writer))
         service.logger.info("the content of a file was repaired", ["path": .string(blob.path)])
       }
       return try await exchange.respond(HTTPResponse(204))
@@ -169,10 +169,41 @@ extension SyncHTTPHandler {
       try await view.hasRecord(upload.recordID, in: space)
     }
     guard hasRecord else { throw .refused(400, "record not found in this space") }
-    try await storeContent(of: blob, upload, files, &exchange)
+    let writer = try await Self.wrapErrors { () async throws(BlobError) -> any BlobWriter in
+      if let writer = try await files.begin(blob, bytes: upload.size) { return writer }
+      return try await files.replace(blob)
+    }
+    let written = try await copy(upload, from: &exchange, to: writer)
     let file = NewFile(blob.file, of: upload.recordID, size: upload.size, key: upload.key)
-    let isNew = try await record(file, in: space, by: caller)
+    let isNew = try await uploads.withLock(blob) { () async throws(HTTPError) in
+      try await complete(written, as: file, in: space, by: caller)
+    }
     try await exchange.respond(HTTPResponse(isNew ? 201 : 204))
+  }
+
+  /// Stores the content and records the file, unless a concurrent upload has done so.
+  ///
+  /// - Returns: false when the file was recorded before.
+  private func complete(
+    _ writer: any BlobWriter, as file: NewFile, in space: SpaceID, by caller: Caller
+  ) async throws(HTTPError) -> Bool {
+    var writer = writer
+    let existing: StoredFile?
+    do throws(HTTPError) {
+      existing = try await find(file.id, in: space)
+    } catch {
+      await writer.abandon()
+      throw error
+    }
+    if let existing, !existing.isDeleted {
+      await writer.abandon()
+      guard existing.size == file.size else { throw .refused(409, "the file exists with another size") }
+      return false
+    }
+    guard try await finish(writer) else {
+      throw .refused(409, "another upload of the file has interfered: try again")
+    }
+    return try await record(file, in: space, by: caller)
   }
 
   /// Records a file in the log.
@@ -194,25 +225,21 @@ extension SyncHTTPHandler {
     }
   }
 
-  /// Stores the content of a file, unless there is one.
-  private func storeContent(
-    of blob: BlobName, _ upload: FileUpload, _ files: any BlobStore, _ exchange: inout Exchange
-  ) async throws(HTTPError) {
-    let newWriter = try await Self.wrapErrors { () async throws(BlobError) in
-      try await files.begin(blob, bytes: upload.size)
+  /// Stores a content. Returns false when another upload has finished first.
+  private func finish(_ writer: any BlobWriter) async throws(HTTPError) -> Bool {
+    var writer = writer
+    do throws(BlobError) {
+      return try await writer.finish()
+    } catch {
+      await writer.abandon()
+      throw .refused(500, "internal error", cause: error)
     }
-    if let newWriter, try await copy(upload, from: &exchange, to: newWriter) { return }
-    // The content is that of an interrupted or concurrent upload.
-    let content = try await Self.wrapErrors { () async throws(BlobError) in try await files.content(of: blob)
-    }
-    guard content?.bytes == upload.size else { throw .refused(409, "the file exists with another size") }
   }
 
-  /// Writes the body of a request. Returns false when another upload has finished first.
-  @discardableResult
+  /// Writes the body of a request, and returns the writer, which the caller finishes or abandons.
   private func copy(
     _ upload: FileUpload, from exchange: inout Exchange, to writer: any BlobWriter
-  ) async throws(HTTPError) -> Bool {
+  ) async throws(HTTPError) -> any BlobWriter {
     var writer = writer
     do throws(HTTPError) {
       var count = 0
@@ -224,7 +251,7 @@ extension SyncHTTPHandler {
       guard count == upload.size else {
         throw HTTPError.refused(400, "Content-Length does not match request body length")
       }
-      return try await Self.wrapErrors { () async throws(BlobError) in try await writer.finish() }
+      return writer
     } catch {
       await writer.abandon()
       throw error

@@ -14,6 +14,8 @@ public struct SyncHTTPHandler: HTTPHandler {
   let service: SyncService
   /// Nil disables files.
   let files: (any BlobStore)?
+  /// Held from storing a content until its file is recorded, so that content and key come from the same upload.
+  let uploads = KeyedMutex<BlobName>()
   /// Nil disables the identity provider.
   private let accounts: TrialAccountsHandler?
 
