@@ -182,7 +182,9 @@ struct DamageTests {
     #expect(stripe.lostChunks == [5])
     for stripe in stripes {
       let repaired = try await store.repair(stripe)
-      #expect(repaired.spareChunks == 1)
+      // A stripe from before the deletions still names the offline disk whose chunk has no replacement.
+      let online = repaired.disks.compactMap { $0?.rawValue }.filter { $0 != 2 && $0 != 5 }
+      #expect(online.sorted() == [1, 3, 4, 6, 7])
       #expect(try await store.read(repaired).content == content(1000, seed: stripe.index))
     }
   }
