@@ -5,6 +5,7 @@ import gzip
 import hmac
 import http.client
 import json
+import socket
 import struct
 import zlib
 from pathlib import Path
@@ -90,6 +91,16 @@ class Server:
 
     def receive(self, ending, content, is_shard=False):
         return self.call("ReceiveFile", message((1, message((1, 1), (2, ending), (4, int(is_shard))))), message((2, content)))
+
+    def leave_unread(self, count, target, fields=""):
+        """Requests a file on new connections. Returns them, and the statuses, after which nothing is read."""
+        connections = [socket.socket() for _ in range(count)]
+        for connection in connections:
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            connection.settimeout(PATIENCE)
+            connection.connect(("127.0.0.1", self.port))
+            connection.sendall(f"GET /{target} HTTP/1.1\r\nHost: a\r\n{fields}\r\n".encode())
+        return connections, [int(connection.recv(12)[9:]) for connection in connections]
 
     def peak_memory(self):
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10
@@ -184,6 +195,54 @@ def test_compressed_files_are_not_expanded_in_memory(tmp_path):
     for target, count in [(THEIRS, 101), (f"{THEIRS}?cm=true", 5)]:
         status, text = server.ask("PUT", target, zeros * count, compressed)
         assert status == 400 and b"over the limited" in text
+
+
+def test_unread_responses_hold_few_decompressed_files(tmp_path):
+    server = Server(tmp_path, "-idleTimeout=600")
+    server.put(MINE, gzip.compress(bytes(7 * MIB)), {"Content-Encoding": "gzip"})
+    before = server.peak_memory()
+    connections, statuses = server.leave_unread(64, MINE)
+    assert set(statuses) == {200}
+    assert server.ask("GET", MINE) == (200, bytes(7 * MIB))
+    assert server.peak_memory() - before < 320 * MIB
+    for connection in connections:
+        connection.close()
+
+
+def test_unread_responses_hold_few_needles(tmp_path):
+    server = Server(tmp_path, "-idleTimeout=600", "-inflightDownloadDataTimeout=100ms")
+    stored, plain = gzip.compress(bytes(32 * MIB), compresslevel=0), bytes(range(256)) * 2048
+    server.put(MINE, stored, {"Content-Encoding": "gzip"})
+    server.put(THEIRS, plain)
+    server.put(THIRD, gzip.compress(b"small"), {"Content-Encoding": "gzip"})
+    connections, statuses = server.leave_unread(20, MINE, "Accept-Encoding: gzip\r\n")
+    assert sorted(statuses) == [200] * 16 + [429] * 4
+    assert server.ask("GET", THEIRS) == (200, plain)
+    assert server.ask("GET", THIRD) == (200, b"small")
+    for connection in connections:
+        connection.close()
+    wait("the memory to be free", lambda: server.ask("GET", MINE, None, {"Accept-Encoding": "gzip"}) == (200, stored))
+
+
+def test_unread_ranges_of_http2_do_not_hold_their_needles(tmp_path):
+    def frame(kind, flags, stream, payload):
+        return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload
+
+    server = Server(tmp_path, "-idleTimeout=600")
+    server.put(MINE, gzip.compress(bytes(7 * MIB)), {"Content-Encoding": "gzip"})
+    before = server.peak_memory()
+    fields = {":method": "GET", ":scheme": "http", ":authority": "a", ":path": f"/{MINE}", "range": "bytes=0-19999"}
+    block = b"".join(b"\0%c%b%c%b" % (len(name), name.encode(), len(text), text.encode()) for name, text in fields.items())
+    with socket.create_connection(("127.0.0.1", server.port), PATIENCE) as connection, connection.makefile("rb") as frames:
+        # With a window of 0, the server can send nothing but HEADERS (1).
+        connection.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, struct.pack(">HI", 4, 0)))
+        for stream in range(1, 100, 2):
+            connection.sendall(frame(1, 5, stream, block))
+            kind = None
+            while kind != 1:
+                head = frames.read(9)
+                kind, _ = head[3], frames.read(int.from_bytes(head[:3]))
+    assert server.peak_memory() - before < 192 * MIB
 
 
 def test_images_that_would_take_much_memory_are_served_unchanged(tmp_path):

@@ -24,7 +24,11 @@ extension NeedleVolume {
   public func read(
     _ id: NeedleID, includingDeleted: Bool = false
   ) async throws(NeedleError) -> Needle {
-    let location = try locate(id, includingDeleted: includingDeleted)
+    try await read(at: try locate(id, includingDeleted: includingDeleted))
+  }
+
+  /// The same for a needle that was located before.
+  public func read(at location: NeedleLocation) async throws(NeedleError) -> Needle {
     if let needle = try readCached(location) { return needle }
     return try await onPool { [self] () throws(NeedleError) in try read(location) }
   }

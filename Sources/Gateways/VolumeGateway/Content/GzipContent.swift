@@ -71,8 +71,6 @@ private struct GzipStream {
 
 /// A reader of a range of decompressed data, which holds only one piece of it at a time.
 final class GzipReader: Sendable {
-  private static let pieceBytes = 256 << 10
-
   private let stream: Mutex<GzipStream>
   private let part: Range<Int>
 
@@ -88,7 +86,7 @@ final class GzipReader: Sendable {
       while stream.position < part.upperBound {
         let isSkipped = stream.position < part.lowerBound
         let wanted = (isSkipped ? part.lowerBound : part.upperBound) - stream.position
-        guard try stream.next(into: &piece, upTo: min(wanted, Self.pieceBytes)) else { break }
+        guard try stream.next(into: &piece, upTo: min(wanted, ContentDecoder.stepBytes)) else { break }
         if !isSkipped { return piece }
       }
       return nil

@@ -21,11 +21,11 @@ final class ByteBudget: Sendable {
   static let waitingMaximum = 16_384
 
   private let limit: InFlightLimit
-  private let level: Gauge
+  private let level: Gauge?
   private let state = LockedValue(State())
 
   /// - Parameter level: the gauge of bytes in flight.
-  init(_ limit: InFlightLimit, level: Gauge) {
+  init(_ limit: InFlightLimit, level: Gauge? = nil) {
     self.limit = limit
     self.level = level
   }
@@ -43,7 +43,7 @@ final class ByteBudget: Sendable {
 
   /// Adds `count` bytes without waiting.
   func enter(_ count: Int) {
-    level.increment(by: Int64(count))
+    level?.increment(by: Int64(count))
     if limit.bytesMaximum != nil { state.withLock { $0.bytes += count } }
   }
 
@@ -79,13 +79,13 @@ final class ByteBudget: Sendable {
       }
     }
     timer?.cancel()
-    if hasEntered { level.increment(by: Int64(count)) }
+    if hasEntered { level?.increment(by: Int64(count)) }
     return hasEntered
   }
 
   /// Subtracts `count` bytes, and resumes the waiting requests that now fit.
   func leave(_ count: Int) {
-    level.decrement(by: Int64(count))
+    level?.decrement(by: Int64(count))
     guard let maximum = limit.bytesMaximum else { return }
     let released = state.withLock { state -> [WaitingRequest] in
       state.bytes -= count

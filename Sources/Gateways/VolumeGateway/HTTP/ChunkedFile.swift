@@ -14,6 +14,13 @@ struct ChunkedFile: Sendable {
 
   var count: Int { manifest.byteCount }
 
+  /// An estimate of the memory that a response needs for the manifest, which may be stored in a thousandth of
+  /// that. The name and the type are copied on their way into the header.
+  var memoryBytes: Int {
+    let fieldBytes = manifest.name.utf8.count + manifest.mime.utf8.count
+    return manifest.chunks.reduce(4 * fieldBytes) { $0 + 128 + $1.fileID.utf8.count }
+  }
+
   /// Parses the chunk manifest in `needle`; nil when it has none.
   init?(_ needle: Needle, _ context: VolumeHTTPContext) async {
     do throws(RequestError) {

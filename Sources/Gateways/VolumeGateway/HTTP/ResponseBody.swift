@@ -43,7 +43,12 @@ extension VolumeHTTPHandler {
     case .bytes(let buffer):
       let bytes = part.count == buffer.count ? buffer : buffer.slice(from: part.lowerBound, count: part.count)
       addGuessedType(of: bytes, to: &exchange.fields)
-      try await exchange.respond(status, body: bytes)
+      guard needsCopy(buffer, exchange.request) else {
+        return try await exchange.respond(status, body: bytes)
+      }
+      try await exchange.start(HTTPResponseHead(status), length: .exactly(part.count))
+      try await write(part, of: body, &exchange)
+      try await exchange.finish()
     case .file(let file):
       if part.count <= Self.bytesSentAtOnce, let bytes = try readCached(part, of: file) {
         addGuessedType(of: bytes, to: &exchange.fields)
@@ -86,6 +91,9 @@ extension VolumeHTTPHandler {
   /// Ranges up to this length are copied, which costs less than letting the kernel send them.
   private static let bytesSentAtOnce = 64 << 10
 
+  /// The number of bytes that are read from remote storage at a time.
+  static let remotePieceBytes = 1 << 20
+
   /// The number of bytes that are fetched from chunks before a response begins.
   private static let bytesFetchedFirst = 64 << 10
 
@@ -94,6 +102,11 @@ extension VolumeHTTPHandler {
     _ part: Range<Int>, of body: ResponseBody, _ exchange: inout Exchange
   ) async throws(HTTPError) {
     switch body {
+    case .bytes(let buffer) where needsCopy(buffer, exchange.request):
+      for start in stride(from: part.lowerBound, to: part.upperBound, by: Self.bytesSentAtOnce) {
+        let piece = buffer.slice(from: start, count: min(Self.bytesSentAtOnce, part.upperBound - start))
+        try await exchange.write(ByteBuffer(copying: piece.readable))
+      }
     case .bytes(let buffer):
       try await exchange.write(buffer.slice(from: part.lowerBound, count: part.count))
     case .file(let file):
@@ -102,14 +115,21 @@ extension VolumeHTTPHandler {
         return withExtendedLifetime(file) {}
       }
       // Data that the kernel cannot send, as that on remote storage, is read piece by piece.
-      for start in stride(from: part.lowerBound, to: part.upperBound, by: 1 << 20) {
-        try await exchange.write(try await read(start..<min(part.upperBound, start + 1 << 20), of: file))
+      for start in stride(from: part.lowerBound, to: part.upperBound, by: Self.remotePieceBytes) {
+        let end = min(part.upperBound, start + Self.remotePieceBytes)
+        try await exchange.write(try await read(start..<end, of: file))
       }
     case .gzip(let data, _): try await write(try GzipReader(data, part: part), &exchange)
     case .chunks(let file):
       var reader = file.read(part)
       try await write(&reader, &exchange)
     }
+  }
+
+  /// An HTTP/2 stream keeps its last bytes after the handler has returned. As a slice they would keep all of a
+  /// large buffer in memory, which no budget counts any more.
+  private func needsCopy(_ buffer: ByteBuffer, _ request: HTTPRequestHead) -> Bool {
+    request.version == .http2 && buffer.capacity > MemoryBudget.smallMessageBytes
   }
 
   private func write(_ reader: GzipReader, _ exchange: inout Exchange) async throws(HTTPError) {

@@ -14,7 +14,7 @@ extension VolumeHTTPHandler {
 
   /// Handles GET and HEAD.
   ///
-  /// Needles in the page cache are sent from the event loop without a suspension. Every other case has a
+  /// Small needles in the page cache are sent from the event loop without a suspension. Every other case has a
   /// function of its own, so that this path stays short.
   func read(_ exchange: inout Exchange) async throws(HTTPError) {
     let request = ReadRequest(exchange.request)
@@ -45,11 +45,11 @@ extension VolumeHTTPHandler {
     defer { context.downloads.leave(bytes) }
     let needle: Needle?
     do throws(NeedleError) {
-      needle = try volume.readCached(location)
+      needle = bytes <= MemoryBudget.smallMessageBytes ? try volume.readCached(location) : nil
     } catch {
       return try await respond(&exchange, error)
     }
-    guard let needle else { return try await readFromDisk(&exchange, request, address, volume, location) }
+    guard let needle else { return try await read(&exchange, request, address, volume, location) }
     if request.isPlain, needle.isPlain, !address.namesFile, needle.cookie == address.cookie,
       exchange.request.method == .get
     {
@@ -59,34 +59,41 @@ extension VolumeHTTPHandler {
     try await respond(&exchange, request, address, needle, .bytes(needle.data))
   }
 
-  /// Reads a needle that is not in the page cache, or too long for the event loop.
+  /// Reads a needle that is not small, or not in the page cache.
   @inline(never)
-  private func readFromDisk(
+  private func read(
     _ exchange: inout Exchange, _ request: ReadRequest, _ address: NeedleAddress, _ volume: NeedleVolume,
     _ location: NeedleLocation
   ) async throws(HTTPError) {
-    let (needle, body): (Needle, ResponseBody)
+    let file: NeedleBody?
     do throws(NeedleError) {
-      (needle, body) = try await open(location, in: volume, isWhole: request.mayTransformImage)
+      file = request.mayTransformImage ? nil : try await openBody(location, in: volume)
     } catch {
       return try await respond(&exchange, error)
     }
-    try await respond(&exchange, request, address, needle, body)
+    let bytes = file == nil ? Int(location.size) : location.isRemote ? Self.remotePieceBytes : 0
+    guard await reserveMemory(bytes, on: exchange.loop) else { return try await refuseForMemory(&exchange) }
+    defer { releaseMemory(bytes) }
+    if let file { return try await respond(&exchange, request, address, file.needle, .file(file)) }
+    let needle: Needle
+    do throws(NeedleError) {
+      needle = try await volume.read(at: location)
+    } catch {
+      return try await respond(&exchange, error)
+    }
+    try await respond(&exchange, request, address, needle, .bytes(needle.data))
   }
 
-  /// - Parameter isWhole: true to read the needle into memory whatever its length.
-  private func open(
-    _ location: NeedleLocation, in volume: NeedleVolume, isWhole: Bool
-  ) async throws(NeedleError) -> (Needle, ResponseBody) {
+  /// Opens a needle to be sent from its file; nil when it is to be read into memory.
+  private func openBody(
+    _ location: NeedleLocation, in volume: NeedleVolume
+  ) async throws(NeedleError) -> NeedleBody? {
     let isRemote = location.isRemote
-    if location.size > (isRemote ? Self.remoteRecordBytesMaximum : Self.wholeRecordBytesMaximum), !isWhole {
-      let body = try await volume.openBody(location, isChecked: !isRemote)
-      if body.needle.flags.isDisjoint(with: [.isCompressed, .isChunkManifest]) {
-        return (body.needle, .file(body))
-      }
-    }
-    let needle = try await volume.onPool { () throws(NeedleError) in try volume.read(location) }
-    return (needle, .bytes(needle.data))
+    let isLong = location.size > (isRemote ? Self.remoteRecordBytesMaximum : Self.wholeRecordBytesMaximum)
+    let savesMemory = !isRemote && location.size > MemoryBudget.smallMessageBytes
+    guard isLong || (savesMemory && context.needleMemory.isExceeded) else { return nil }
+    let body = try await volume.openBody(location, isChecked: !isRemote)
+    return body.needle.flags.isDisjoint(with: [.isCompressed, .isChunkManifest]) ? body : nil
   }
 
   /// Reads a needle from shards. Its checksum is always verified.
@@ -102,6 +109,10 @@ extension VolumeHTTPHandler {
     }
     context.downloads.enter(Int(entry.size))
     defer { context.downloads.leave(Int(entry.size)) }
+    guard await reserveMemory(Int(entry.size), on: exchange.loop) else {
+      return try await refuseForMemory(&exchange)
+    }
+    defer { releaseMemory(Int(entry.size)) }
     let needle: Needle
     do throws(ErasureError) {
       needle = try await server.read(entry, of: volume)
@@ -142,6 +153,24 @@ extension VolumeHTTPHandler {
   }
 
   // MARK: Overload
+
+  /// Waits until a needle of this length may be read into memory.
+  ///
+  /// - Returns: false after the timeout.
+  private func reserveMemory(_ bytes: Int, on loop: EventLoop) async -> Bool {
+    if bytes <= MemoryBudget.smallMessageBytes { return true }
+    return await context.needleMemory.enter(bytes, waitingOn: loop)
+  }
+
+  private func releaseMemory(_ bytes: Int) {
+    if bytes > MemoryBudget.smallMessageBytes { context.needleMemory.leave(bytes) }
+  }
+
+  @inline(never)
+  func refuseForMemory(_ exchange: inout Exchange) async throws(HTTPError) {
+    context.metrics.count(.downloadLimit)
+    try await respondWithError(&exchange, 429, "other downloads hold too much memory: try again later")
+  }
 
   /// Waits until fewer bytes are in flight, or forwards the request to a replica.
   ///

@@ -14,6 +14,8 @@ struct ReadFile {
   var body: ResponseBody
   /// The memory that decompression and image transformation have taken for the body.
   var addedBytes = 0
+  /// To be kept until the file is sent.
+  private(set) var reservations: [MemoryBudget.Reservation] = []
 
   /// - Parameter mime: the stored type. `application/octet-stream` counts as unknown.
   init(name: ByteBuffer, mime: ByteBuffer, body: ResponseBody) {
@@ -22,9 +24,24 @@ struct ReadFile {
     self.mime = Self.isKnown(mime) ? mime : ByteBuffer()
   }
 
-  mutating func replaceBody(with bytes: ByteBuffer) {
+  /// Counts memory that the file holds besides its needle.
+  ///
+  /// - Returns: false when others have used up the budget.
+  mutating func reserve(_ bytes: Int, in budget: MemoryBudget) -> Bool {
+    if bytes <= MemoryBudget.smallMessageBytes { return true }
+    let reservation = MemoryBudget.Reservation(budget, user: nil)
+    guard reservation.hasCapacity else { return false }
+    reservation.resize(to: bytes)
+    reservations.append(reservation)
+    return true
+  }
+
+  /// - Returns: false when others have used up the budget. The body then remains.
+  mutating func replaceBody(with bytes: ByteBuffer, in budget: MemoryBudget) -> Bool {
+    guard reserve(bytes.capacity, in: budget) else { return false }
     body = .bytes(bytes)
     addedBytes = bytes.count
+    return true
   }
 
   /// Returns false for an empty type and for `application/octet-stream`.
@@ -67,8 +84,12 @@ extension VolumeHTTPHandler {
     }
     var file = ReadFile(name: needle.name, mime: needle.mime, body: body)
     if address.namesFile { file.name = ByteBuffer(exchange.request.pathText { $0.fileName } ?? "") }
-    if needle.flags.contains(.isCompressed) { try await expand(&file, request, address, &exchange) }
-    if !request.query.parameters.isEmpty { await resize(&file, request, address, exchange.request) }
+    if needle.flags.contains(.isCompressed), !(await expand(&file, request, address, &exchange)) {
+      return try await refuseForMemory(&exchange)
+    }
+    if !request.query.parameters.isEmpty, !(await resize(&file, request, address, exchange.request)) {
+      return try await refuseForMemory(&exchange)
+    }
     try await respond(&exchange, request, file)
   }
 
@@ -80,6 +101,9 @@ extension VolumeHTTPHandler {
     let name = address.namesFile ? exchange.request.pathText { $0.fileName } ?? "" : chunked.manifest.name
     var file = ReadFile(
       name: ByteBuffer(name), mime: ByteBuffer(chunked.manifest.mime), body: .chunks(chunked))
+    guard file.reserve(chunked.memoryBytes, in: context.derivedMemory) else {
+      return try await refuseForMemory(&exchange)
+    }
     if chunked.count <= ImageLimits.chunkedBytesMaximum,
       let imageRequest = imageRequest(request, address, exchange.request, file.name)
     {
@@ -88,7 +112,9 @@ extension VolumeHTTPHandler {
         guard let data = await chunked.collect() else { return nil }
         return await context.onPool { imageRequest.apply(to: data) }
       }
-      if let image { file.replaceBody(with: image) }
+      if let image, !file.replaceBody(with: image, in: context.derivedMemory) {
+        return try await refuseForMemory(&exchange)
+      }
     }
     try await respond(&exchange, request, file)
   }
@@ -110,6 +136,7 @@ extension VolumeHTTPHandler {
     }
     if file.addedBytes > 0 { context.downloads.enter(file.addedBytes) }
     defer { if file.addedBytes > 0 { context.downloads.leave(file.addedBytes) } }
+    defer { withExtendedLifetime(file.reservations) {} }
     try await send(file.body, mime, &exchange, request)
   }
 
@@ -124,20 +151,21 @@ extension VolumeHTTPHandler {
   // MARK: Decompression and images
 
   /// Files that decompress to more than this are decompressed twice instead of being kept in memory: first
-  /// to learn their length, then while they are sent.
+  /// to learn their length, then while they are sent. So are shorter ones when memory is scarce.
   private static let keptBytesMaximum = 8 << 20
 
   /// Decompresses a file, unless the client accepts gzip.
+  ///
+  /// - Returns: false when there is no memory for an image that is to be changed.
   @inline(never)
   private func expand(
     _ file: inout ReadFile, _ request: ReadRequest, _ address: NeedleAddress, _ exchange: inout Exchange
-  ) async throws(HTTPError) {
-    guard case .bytes(let data) = file.body, GzipContent.isGzip(data) else { return }
-    if request.conditionalHeaders.contains(.gzip),
-      imageRequest(request, address, exchange.request, file.name) == nil
-    {
+  ) async -> Bool {
+    guard case .bytes(let data) = file.body, GzipContent.isGzip(data) else { return true }
+    let isImage = imageRequest(request, address, exchange.request, file.name) != nil
+    if request.conditionalHeaders.contains(.gzip), !isImage {
       exchange.fields.append("Content-Encoding", "gzip")
-      return
+      return true
     }
     let expanded = await context.work(on: data) { data -> (kept: ByteBuffer?, count: Int)? in
       var kept: ByteBuffer? = ByteBuffer(capacity: min(data.count * 4, Self.keptBytesMaximum))
@@ -148,25 +176,29 @@ extension VolumeHTTPHandler {
       guard case .success(let count) = length else { return nil }
       return (kept, count)
     }
-    if let expanded, expanded.kept == nil {
-      file.body = .gzip(data, count: expanded.count)
-    } else {
-      // The body of corrupt data is empty.
-      file.replaceBody(with: expanded?.kept ?? ByteBuffer())
+    // The body of corrupt data is empty.
+    let (kept, count) = expanded ?? (ByteBuffer(), 0)
+    if let kept {
+      if file.replaceBody(with: kept, in: context.derivedMemory) { return true }
+      if isImage { return false }
     }
+    file.body = .gzip(data, count: count)
+    return true
   }
 
+  /// - Returns: false when there is no memory for the changed image.
   @inline(never)
   private func resize(
     _ file: inout ReadFile, _ request: ReadRequest, _ address: NeedleAddress, _ head: HTTPRequestHead
-  ) async {
+  ) async -> Bool {
     guard case .bytes(let data) = file.body,
       let imageRequest = imageRequest(request, address, head, file.name)
     else {
-      return
+      return true
     }
     let image = await context.withImagePermit { await context.onPool { imageRequest.apply(to: data) } }
-    if let image { file.replaceBody(with: image) }
+    guard let image else { return true }
+    return file.replaceBody(with: image, in: context.derivedMemory)
   }
 
   /// The transformation to apply if the file is an image, by the extension in the path or else in the file's

@@ -16,6 +16,11 @@ public final class VolumeHTTPContext: Sendable {
   let metrics: VolumeHTTPMetrics
   let uploads: ByteBudget
   let downloads: ByteBudget
+  /// The needles that responses hold in memory. Unlike `downloads`, it always has a limit.
+  let needleMemory: ByteBudget
+  /// The decompressed data, changed images and lists of chunks that responses hold. They never wait for this
+  /// memory, because they already hold a needle, for whose memory others may wait.
+  let derivedMemory = MemoryBudget(bytesMaximum: 128 << 20)
   let requestIDs = AmzRequestIDGenerator()
   /// The value of `Server` in all responses.
   let serverName: ByteBuffer
@@ -33,6 +38,9 @@ public final class VolumeHTTPContext: Sendable {
     self.metrics = metrics
     uploads = ByteBudget(server.configuration.uploads, level: metrics.uploadBytes)
     downloads = ByteBudget(server.configuration.downloads, level: metrics.downloadBytes)
+    var limit = server.configuration.downloads
+    limit.bytesMaximum = max(limit.bytesMaximum ?? 0, 512 << 20)
+    needleMemory = ByteBudget(limit)
     serverName = ByteBuffer("SeaweedFS Volume \(server.versionText)")
     StoreMetrics.register(server, in: registry)
   }
