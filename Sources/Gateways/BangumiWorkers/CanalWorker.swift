@@ -96,6 +96,7 @@ public final class CanalWorker: BangumiWorker {
       }
     }
     await reader.run { batch in try await self.process(batch) }
+    await services.deadLetters.close()
   }
 
   public func stop() { reader.stop() }

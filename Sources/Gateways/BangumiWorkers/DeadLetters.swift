@@ -38,10 +38,7 @@ struct DeadLetter: Error, Sendable {
 /// The topic for messages that can never be processed. It is created with the first one.
 public enum DeadLetters: Sendable {
   case log(EventLog, TopicName)
-  case kafka(KafkaClientSettings, topic: String)
-
-  private static let fenceTimeout = Duration.seconds(30)
-  private static let messageBytesMaximum = 64 << 20
+  case kafka(DeadLetterProducer)
 
   func add(_ letters: [DeadLetter]) async throws {
     if letters.isEmpty { return }
@@ -50,13 +47,55 @@ public enum DeadLetters: Sendable {
     case .log(let log, let name):
       let topic = try await log.topic(name, creating: TopicSettings())
       for record in records { try await topic.partitions[0].append(record) }
-    case .kafka(let settings, let topic): try await Self.send(records, to: topic, settings)
+    case .kafka(let producer): try await producer.send(records)
     }
   }
 
-  private static func send(_ records: [Record], to topic: String, _ settings: KafkaClientSettings)
-    async throws
-  {
+  func close() async {
+    if case .kafka(let producer) = self { await producer.close() }
+  }
+}
+
+/// Writes the dead letters of one worker to a Kafka cluster. It keeps its client, because a new one takes a second to start.
+public final class DeadLetterProducer: Sendable {
+  private static let fenceTimeout = Duration.seconds(30)
+  private static let messageBytesMaximum = 64 << 20
+
+  private let settings: KafkaClientSettings
+  private let topic: String
+  private let kept = LockedValue<KafkaProducer?>(nil)
+
+  public init(_ settings: KafkaClientSettings, topic: String) {
+    self.settings = settings
+    self.topic = topic
+  }
+
+  fileprivate func send(_ records: [Record]) async throws(KafkaClientError) {
+    let messages = records.map { KafkaMessage(topic: topic, partition: 0, record: $0) }
+    if let producer = kept.withLock({ $0 }) {
+      do throws(KafkaClientError) {
+        _ = try await producer.transact(messages)
+        return
+      } catch {
+        // Another worker of the group may have fenced the client since its last letter, or the topic may be gone.
+        await close()
+        if Task.isCancelled { throw error }
+      }
+    }
+    try await createTopic()
+    let producer = try KafkaProducer(
+      settings, transactionalID: topic, messageBytesMaximum: Self.messageBytesMaximum)
+    do throws(KafkaClientError) {
+      try await producer.fence(within: Self.fenceTimeout)
+      _ = try await producer.transact(messages)
+    } catch {
+      await producer.close()
+      throw error
+    }
+    kept.withLock { $0 = producer }
+  }
+
+  private func createTopic() async throws(KafkaClientError) {
     let administrator = try KafkaAdministrator(settings)
     let created = await Result { () async throws(KafkaClientError) in
       if try await administrator.topics()[topic] != nil { return }
@@ -64,13 +103,7 @@ public enum DeadLetters: Sendable {
     }
     await administrator.close()
     try created.get()
-    let producer = try KafkaProducer(
-      settings, transactionalID: topic, messageBytesMaximum: messageBytesMaximum)
-    let sent = await Result { () async throws(KafkaClientError) in
-      try await producer.fence(within: fenceTimeout)
-      _ = try await producer.transact(records.map { KafkaMessage(topic: topic, partition: 0, record: $0) })
-    }
-    await producer.close()
-    try sent.get()
   }
+
+  fileprivate func close() async { await kept.withLock { $0.take() }?.close() }
 }

@@ -62,6 +62,7 @@ public final class TimelineWorker: BangumiWorker {
       isPrepared = true
       try await process(batch)
     }
+    await deadLetters.close()
   }
 
   public func stop() { reader.stop() }

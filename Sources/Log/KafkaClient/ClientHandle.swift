@@ -9,17 +9,24 @@ final class ClientHandle: Sendable {
   /// For one attempt of a request to a leader, so that time remains for finding another leader.
   private static let attemptMilliseconds = timeoutMilliseconds / 2
   private static let retryDelay = Duration.milliseconds(100)
+  /// The longest wait for the coordinator to confirm that a consumer has left its group.
+  private static let leaveTimeout = Duration.seconds(2)
 
   /// `ThreadConfined`: librdkafka's functions are safe between threads, and `close` ends the calls first.
   private let client: ThreadConfined<OpaquePointer>
   private let pool: BlockingPool
   private let context: ClientContext
+  private let isMember: Bool
   private let isClosed = LockedValue(false)
 
-  /// - Parameter deliveries: is updated by the delivery reports of a producer.
+  /// - Parameters:
+  ///   - deliveries: is updated by the delivery reports of a producer.
+  ///   - isMember: true for a consumer that joins its group.
   init(
-    _ kind: rd_kafka_type_t, _ settings: KafkaClientSettings, deliveries: DeliveryReports? = nil
+    _ kind: rd_kafka_type_t, _ settings: KafkaClientSettings, deliveries: DeliveryReports? = nil,
+    isMember: Bool = false
   ) throws(KafkaClientError) {
+    self.isMember = isMember
     do throws(ThreadError) {
       pool = try BlockingPool(name: "kafka", threads: 1, queueLimit: 64)
     } catch {
@@ -137,14 +144,31 @@ final class ClientHandle: Sendable {
       return !isClosed
     }
     guard isFirst else { return }
-    let (client, context) = (client, context)
+    let (client, context, isMember) = (client, context, isMember)
     do throws(PoolError) {
       try pool.start {
+        if isMember { Self.leaveGroup(client.value, context.logger) }
         rd_kafka_destroy_flags(client.value, RD_KAFKA_DESTROY_F_NO_CONSUMER_CLOSE)
         withExtendedLifetime(context) {}
       }
     } catch {
       preconditionFailure("only `close` stops the pool: \(error)")
+    }
+  }
+
+  /// Without this, the group assigns the member's partitions to nobody else until its session has expired.
+  ///
+  /// `rd_kafka_consumer_close` is no alternative: it has no timeout.
+  private static func leaveGroup(_ client: OpaquePointer, _ logger: Logger) {
+    guard let queue = rd_kafka_queue_get_consumer(client) else { return }
+    defer { rd_kafka_queue_destroy(queue) }
+    if let error = KafkaClientError(consuming: rd_kafka_consumer_close_queue(client, queue)) {
+      return logger.warning("leaving the consumer group failed", ["cause": .error(error)])
+    }
+    let time = SystemTime()
+    let end = time.monotonic.advanced(by: leaveTimeout)
+    while rd_kafka_consumer_closed(client) == 0 && time.monotonic < end {
+      if let message = rd_kafka_consumer_poll(client, 10) { rd_kafka_message_destroy(message) }
     }
   }
 

@@ -43,13 +43,14 @@ public final class KafkaConsumer: Sendable {
         ]))
   }
 
-  /// Joins a consumer group, which assigns the partitions. Without a committed position, a partition is read from its beginning.
+  /// Joins a consumer group, which assigns the partitions, until `close`. Without a committed position, a partition is read from its
+  /// beginning.
   public init(
     _ settings: KafkaClientSettings, joining group: String, topics: [String]
   ) async throws(KafkaClientError) {
     handle = try ClientHandle(
       RD_KAFKA_CONSUMER,
-      settings.with(Self.settings + [("group.id", group), ("auto.offset.reset", "earliest")]))
+      settings.with(Self.settings + [("group.id", group), ("auto.offset.reset", "earliest")]), isMember: true)
     try await handle.perform { client throws(KafkaClientError) in
       let list = topics.map { KafkaPosition(topic: $0, partition: -1, offset: 0) }.list
       defer { rd_kafka_topic_partition_list_destroy(list) }

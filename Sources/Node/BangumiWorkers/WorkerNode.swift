@@ -30,7 +30,7 @@ package struct WorkerNode: Sendable {
       brokers: settings.brokers, client: "varve/\(VarveVersion.text)/\(settings.worker.rawValue)",
       logger: logs.logger("kafka"))
     let input = KafkaInput(client, group: settings.group, topics: settings.topics)
-    let deadLetters = DeadLetters.kafka(client, topic: "\(settings.group).dead-letters")
+    let deadLetters = DeadLetters.kafka(DeadLetterProducer(client, topic: "\(settings.group).dead-letters"))
     let loop = group.next()
     let worker = BangumiWorkerService(settings.worker.rawValue, on: loop, health: health, time: time) {
       loop, health in

@@ -315,8 +315,8 @@ def test_the_timeline_gets_each_action_once(folder, database):
     site.node.stop()
 
 
-def post(text):
-    return json.dumps({"op": "statusTsukkomi", "message": {"uid": 1, "createdAt": 1_700_000_000, "text": text}})
+def post(text, user=1):
+    return json.dumps({"op": "statusTsukkomi", "message": {"uid": user, "createdAt": 1_700_000_000, "text": text}})
 
 
 def posts(site):
@@ -374,6 +374,57 @@ def test_a_message_of_the_largest_size_becomes_a_dead_letter(folder, database):
     site.node.wait_until("the next post", lambda: posts(site) == ["after"])
     site.node.stop()
     assert "varve_truncated" in site.node.run("log", "cat", "timeline.dead-letters", "--json").stdout
+
+
+def test_a_worker_keeps_its_producer_of_dead_letters_until_it_is_fenced(folder, database):
+    site = Site(folder, database)
+    site.node.settings["bangumi.timeline"] = True
+    site.node.start_streaming()
+    worker, topic = site.move_out_of_node("timeline"), "go-timeline-worker.dead-letters"
+
+    def refuse(count, then):
+        for _ in range(count):
+            produce(site, post("refused", user=1 << 24))
+        produce(site, post(then))
+        worker.wait_until("the next post", lambda: then in posts(site))
+
+    def producers():
+        return site.node.metrics()['varve_kafka_requests_total{call="InitProducerId"}']
+
+    refuse(1, "first")
+    before = producers()
+    refuse(3, "second")
+    assert producers() == before
+    other = confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{site.kafka_port}", "transactional.id": topic})
+    other.init_transactions(PATIENCE)
+    other.close()
+    refuse(1, "third")
+    worker.stop()
+    site.node.stop()
+    assert site.node.run("log", "cat", topic, "--json").stdout.count("varve_error") == 5
+
+
+@pytest.mark.parametrize("broker", ["running", "suspended", "killed"])
+def test_a_worker_that_stops_leaves_its_group_if_the_broker_responds(folder, database, broker):
+    site = Site(folder, database)
+    node = site.node
+    node.settings["bangumi.timeline"] = True
+    node.start_streaming()
+    worker = site.move_out_of_node("timeline")
+    admin = confluent_kafka.admin.AdminClient({"bootstrap.servers": f"127.0.0.1:{site.kafka_port}"})
+    worker.wait_until("the worker to read", lambda: node.metrics().get('varve_kafka_requests_total{call="Fetch"}'))
+
+    def members():
+        return admin.describe_consumer_groups(["go-timeline-worker"])["go-timeline-worker"].result(PATIENCE).members
+
+    assert len(members()) == 1
+    if broker != "running":
+        node.process.send_signal(signal.SIGSTOP if broker == "suspended" else signal.SIGKILL)
+    worker.stop()
+    if broker == "running":
+        wait("the request to leave", lambda: node.metrics().get('varve_kafka_requests_total{call="LeaveGroup"}'))
+        wait("an empty group", lambda: members() == [])
+    node.kill()
 
 
 def test_a_worker_that_fails_is_reported_until_it_works_again(folder, database):
