@@ -32,7 +32,7 @@ public enum NeedleError: FileErrorWrapper, Equatable, Sendable {
   /// The volume was opened with files that do not match, so a vacuum or an encoding could lose needles.
   case damaged(VolumeID)
   /// The index does not account for the data, so a vacuum or an encoding would lose needles.
-  case unaccountedData(VolumeID, String)
+  case unaccountedData(VolumeID, fault: String, remedy: String)
   /// There is no vacuumed copy to commit.
   case notCompacted(VolumeID)
   /// The vacuumed copy is unusable.
@@ -88,9 +88,9 @@ extension NeedleError: CustomStringConvertible {
     case .damaged(let id):
       "volume \(id) is damaged: its .dat, .idx and .vif do not match; replace it by a replica, or keep a copy "
         + "of its files and repair it with volume.mark -writable"
-    case .unaccountedData(let id, let fault):
+    case .unaccountedData(let id, let fault, let remedy):
       "volume \(id): the index does not account for the data: \(fault); replace the volume by a replica, or "
-        + "unmount it, keep a copy of its files, remove the .idx and mount it, which rebuilds the index"
+        + "keep a copy of its files and \(remedy)"
     case .notCompacted(let id): "volume \(id) has no compacted copy to commit"
     case .compactionFailed(let id, let reason): "volume \(id): the compacted copy cannot be used: \(reason)"
     case .compactionCommitting(let id): "volume \(id): a compaction is being committed"

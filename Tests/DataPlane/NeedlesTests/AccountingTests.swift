@@ -89,9 +89,106 @@ import Testing
     let fixture = try await prepare()
     try flip(1, at: Superblock.bytes + 15, of: .data, fixture)
     let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
-    await #expect(throws: NeedleError.self) { try await volume.compact() }
+    #expect(await refusal(volume).contains("the record of needle 1 at 8 is damaged"))
     _ = try await volume.delete(1)
     #expect(try await volume.compact()?.copied == 3)
+  }
+
+  /// Calls `change` with the offset of a needle's record, while the volume is closed.
+  private func damage(_ id: NeedleID, _ fixture: ErasureFixture, _ change: (Int) throws -> Void) async throws
+  {
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    let offset = try volume.locate(id).offset
+    try await volume.close()
+    try change(offset)
+  }
+
+  private func refusal(_ volume: NeedleVolume) async -> String {
+    await #expect(throws: NeedleError.self) { try await volume.compact() }?.description ?? ""
+  }
+
+  /// Needle 1 has the first record, and a tombstone follows that of needle 4.
+  @Test(arguments: [1, 4], [false, true])
+  func recordsBehindDamagedSizeAreIndexed(damaged: Int, isRebuilt: Bool) async throws {
+    let id = needle(damaged, 20).id
+    for (byte, mask) in [(12, 128), (12, 64), (13, 1), (14, 4), (15, 64), (15, 16), (15, 1), (19, 64)]
+      as [(Int, UInt8)]
+    {
+      let comment: Comment = "byte \(byte), mask \(mask)"
+      let fixture = try await prepare()
+      try await damage(id, fixture) { try flip(mask, at: $0 + byte, of: .data, fixture) }
+      // An empty index is rebuilt, a short one is repaired.
+      try truncate(.index, rows: isRebuilt ? 0 : 1, fixture)
+      let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+      try await volume.markWritable()
+      let error = await #expect(throws: NeedleError.self, comment) { try await volume.read(id) }
+      if isRebuilt { #expect(error != .notFound(id), comment) }
+      _ = try await volume.delete(id)
+      #expect(try await volume.compact()?.copied == 3, comment)
+      try await volume.commitCompaction()
+      for other in [1, 3, 4, 5] where other != damaged {
+        #expect(try await volume.read(needle(other, 20).id).data == needle(other, 20).data, comment)
+      }
+    }
+  }
+
+  @Test func recordsWithinTornUploadAreNotIndexed() async throws {
+    let fixture = try await prepare()
+    var volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    var forged = needle(1, 30)
+    var upload = ByteBuffer([0, 0, 0, 0])
+    upload.append(try forged.record(version: .three))
+    upload.append(needle(6, 100).data)
+    _ = try await volume.write(Needle(id: 6, cookie: 6, data: upload))
+    let bytes = volume.statistics.dataBytes
+    try await volume.close()
+    try fixture.files.open(fixture.paths.path(.data), [.write]).truncate(to: bytes - 50)
+    volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    try await volume.markWritable()
+    try await expectNeedles(volume)
+  }
+
+  @Test func dataWithoutAnyRowIsDamaged() async throws {
+    let fixture = try ErasureFixture()
+    try await fixture.create([20]).close()
+    try flip(1, at: Superblock.bytes + 13, of: .data, fixture)
+    try truncate(.index, rows: 0, fixture)
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    await #expect(throws: NeedleError.damaged(7)) { try await volume.compact() }
+  }
+
+  @Test(arguments: [11, 16]) func damagedRowIsRemediedByRebuilding(byte: Int) async throws {
+    let fixture = try await prepare()
+    try flip(2, at: byte, of: .index, fixture)
+    let text = await refusal(try NeedleVolume.open(fixture.paths, fixture.parts))
+    #expect(text.contains("the row of needle 1") && text.contains("and rebuild the index"))
+  }
+
+  @Test func damagedIDIsRemediedByWritingAgain() async throws {
+    let fixture = try await prepare()
+    try await damage(3, fixture) { try flip(2, at: $0 + 11, of: .data, fixture) }
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    for id in [3, 1] as [NeedleID] {
+      let text = await refusal(volume)
+      #expect(text.contains("needle 3 in the index and needle 1 in the data") && text.contains("read both"))
+      let saved = try await volume.read(id)
+      _ = try await volume.delete(id)
+      _ = try await volume.write(Needle(id: id, cookie: saved.cookie, data: saved.data))
+    }
+    try await volume.compact()
+    try await volume.commitCompaction()
+    try await expectNeedles(volume)
+  }
+
+  @Test func damagedTombstoneIsRemediedByDeletingAgain() async throws {
+    let fixture = try await prepare()
+    let tombstoneBytes = NeedleVersion.three.recordBytes(size: 0)
+    try await damage(5, fixture) { try flip(1, at: $0 - tombstoneBytes + 11, of: .data, fixture) }
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    #expect(await refusal(volume).contains("write and delete needle 2 again"))
+    _ = try await volume.write(needle(2, 1))
+    _ = try await volume.delete(2)
+    #expect(try await volume.compact()?.copied == 4)
   }
 
   @Test func sizeMismatchIsReportedAsSuch() async throws {

@@ -75,7 +75,7 @@ struct PartialIndexRows {
   let data: File
   let width: OffsetWidth
 
-  private static let sectorBytes = 512
+  static let sectorBytes = 512
 
   /// Finds the torn rows in a block of the index that begins with a whole row.
   ///

@@ -50,7 +50,8 @@ struct VolumeCheck {
       return report
     }
     guard var row = report.replay.last else {
-      report.isSound = isWhole
+      let firstRecord = content.superblock.firstRecordOffset
+      report.isSound = isWhole && dataBytes < firstRecord + NeedleVersion.alignmentBytes
       return report
     }
     if end(of: row) != dataBytes, let farthest = report.replay.farthest { row = farthest }
@@ -89,7 +90,7 @@ struct VolumeCheck {
   private static let candidatesMaximum = 1 << 16
 
   /// Makes a volume writable after a crash: adds rows for the last records that lack one, blanks rows without
-  /// a record, and truncates the data after the last complete record. All readable needles remain.
+  /// a record, and truncates the data after the last intact record. All readable needles remain.
   func repair() throws(FileError) -> VolumeCheckResult {
     let rowBytes = parts.offsetWidth.rowBytes
     let indexBytes = try content.index.status().bytes / rowBytes * rowBytes
@@ -112,14 +113,12 @@ struct VolumeCheck {
       return row.offset >= lastValid?.offset ?? 0 || end(of: row) > recordsEnd || torn.contains(rowIndex)
     }
     var rows = ByteBuffer()
-    var scan = DataFileIterator(content.data, version: version, from: recordsEnd, to: dataBytes)
-    while let record = try scan.next(), try record.isValid(in: content.data, version: version) {
-      let size = record.header.size
-      IndexEntry(
-        id: record.header.id, offset: record.offset, size: size > 0 ? size : IndexEntry.tombstoneSize
-      )
-      .append(to: &rows, width: parts.offsetWidth)
-      recordsEnd = record.offset + version.recordBytes(size: size)
+    var scan = RecordScan(content.data, version: version, from: recordsEnd, to: dataBytes)
+    while let found = try scan.next() {
+      // A write that a crash has torn must not replace the previous version of its needle.
+      guard found.isIntact else { continue }
+      found.row.append(to: &rows, width: parts.offsetWidth)
+      recordsEnd = end(of: found.row)
     }
     try content.index.truncate(to: indexBytes)
     try content.index.write(rows, at: indexBytes)
@@ -166,22 +165,6 @@ struct VolumeCheck {
         }
       }
       offset += count
-    }
-  }
-}
-
-extension ScannedRecord {
-  /// False for zeros and for remains of other data.
-  func isValid(in data: File, version: NeedleVersion) throws(FileError) -> Bool {
-    var bytes = ByteBuffer()
-    // Padding may be missing at the end of the file.
-    try data.read(into: &bytes, count: version.recordBytes(size: header.size), at: offset)
-    do throws(NeedleError) {
-      let needle = try Needle(record: bytes, version: version)
-      return needle.size > 0 || needle.id.rawValue > 0
-    } catch {
-      // Invalid bytes are an expected result.
-      return false
     }
   }
 }

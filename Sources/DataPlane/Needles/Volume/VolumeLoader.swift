@@ -230,20 +230,14 @@ struct IndexRebuilder {
     self.width = width
   }
 
-  /// Writes the index of a data file to `path`. Records without data count as tombstones, which look the
-  /// same.
+  /// Writes the index of a data file to `path`.
   func run(
     _ data: File, _ dataBytes: Int, _ superblock: Superblock, to path: FilePath
   ) throws(FileError) {
     var index = try IndexFile(files, at: path, width: width)
-    var scan = DataFileIterator(
+    var scan = RecordScan(
       data, version: superblock.version, from: superblock.firstRecordOffset, to: dataBytes)
-    while let record = try scan.next() {
-      let size = record.header.size
-      try index.append(
-        IndexEntry(
-          id: record.header.id, offset: record.offset, size: size > 0 ? size : IndexEntry.tombstoneSize))
-    }
+    while let found = try scan.next() { try index.append(found.row) }
     try index.finish()
   }
 
