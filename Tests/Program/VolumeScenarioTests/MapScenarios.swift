@@ -36,7 +36,7 @@ import VolumeProtocol
     }
   }
 
-  /// Waits until the map is as expected: a server may respond before its event is written.
+  /// Waits until the map is as expected: a server may respond before its event is written, or even its map created.
   private func expectMap(
     of server: SeaweedServer, _ expected: [String], at location: SourceLocation = #_sourceLocation,
     _ text: (Line) -> String = { "\($0.volume) \($0.state)" }
@@ -44,7 +44,7 @@ import VolumeProtocol
     var found: [String] = []
     let end = ContinuousClock.now + Self.timeout
     repeat {
-      found = try map(in: events(server)).map(text)
+      do { found = try map(in: events(server)).map(text) } catch { found = ["\(error)"] }
       if found == expected { return }
     } while ContinuousClock.now < end
     Issue.record(
@@ -144,6 +144,7 @@ import VolumeProtocol
         } while ContinuousClock.now < end
         Issue.record("\(found): no \(line)", sourceLocation: location)
       }
+      for server in [first, second] { try expectMap(of: server, []) }
       try await scenario.allocate(1, collection: "c")
       try await scenario.put(1, in: 1, "hello")
       try await scenario.encode(1, in: "c", opening: Array(0..<5) + [9])
