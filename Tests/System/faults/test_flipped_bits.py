@@ -359,6 +359,39 @@ def test_a_damaged_abort_marker_is_replaced(node):
     assert state["aborted"] == node.intact["aborted"]
 
 
+@pytest.mark.parametrize("is_open", [True, False])
+def test_the_coordinator_ends_a_transaction_that_a_repair_cannot_judge(node, is_open):
+    node.start()
+    with node.client() as client:
+        assert not client.create("jobs")
+        response = client.request_ok("InitProducerId", 0)
+        producer = {key: response[key] for key in ("producer_id", "producer_epoch")}
+        client.request_ok("AddPartitionsToTxn", 0, name="jobs", **producer)
+        assert not client.produce(b"in doubt", "jobs", **producer)
+        if not is_open:
+            # The marker is lost, and the producer's next transaction never comes to this partition.
+            client.request_ok("EndTxn", 0, committed=False, **producer)
+            client.request_ok("AddPartitionsToTxn", 0, **producer)
+        assert not client.produce(b"plain", "jobs") and not client.produce(b"last", "jobs")
+    node.kill()
+    path = segment(node, "jobs")
+    flip(path, len(next(batches(path.read_bytes()))[1]) + RECORD)
+    assert "nothing confirms how" in node.run("log", "repair", "jobs", "--yes").stdout
+    node.start()
+    with node.client() as client:
+        client.request_ok("EndTxn", 0, committed=True, **producer)
+
+        def stable():
+            partition = client.request_ok("Fetch", 4, name="jobs", fetch_offset=0, isolation_level=1)["topics"][0]["partitions"][
+                0
+            ]
+            return partition["last_stable_offset"] == partition["high_watermark"] and partition
+
+        partition = wait("the end of the transaction", stable)
+    assert b"in doubt" in partition["records"]
+    assert len(partition["aborted_transactions"]) == (0 if is_open else 1)
+
+
 def test_a_lost_first_segment_is_reported(node):
     segment(node, "orders").unlink()
     node.run("log", "verify", code=BAD_DATA)

@@ -348,23 +348,28 @@ final class TransactionCoordinator: Sendable {
     }
   }
 
-  /// Aborts transactions in partitions that no producer here has open. Otherwise they would hold back readers of
-  /// committed records for good.
+  /// Aborts transactions in partitions where their producers have none open, as after a repair that lost a marker.
+  /// Otherwise they would hold back readers of committed records for good.
   private func abortUnknownTransactions() async {
-    var known: Set<Int64> = []
-    for producer in producers.withLock({ $0.values.map { $0 } }) {
-      let state = producer.state.withLock { $0 }
-      if !state.partitions.isEmpty { known.insert(state.producerID) }
+    let open = log.topics.flatMap(\.partitions).flatMap { partition in
+      partition.producers.filter { $0.currentTransactionFirstOffset >= 0 }.map { (partition.id, $0) }
     }
-    for partition in log.topics.flatMap(\.partitions) {
-      for producer in partition.producers
-      where producer.currentTransactionFirstOffset >= 0 && !known.contains(producer.producerID) {
-        let target = TopicPartition(topic: partition.id.topic.text, partition: Int32(partition.id.index))
-        logger.warning(
-          "transaction without a coordinator aborted",
-          ["partition": .string(partition.id.description), "producer": .int(Int(producer.producerID))])
-        _ = await writeMarker(false, to: target, producerID: producer.producerID, epoch: producer.epoch)
-      }
+    // Requests are served meanwhile. Read in this order, no new producer is taken for an unknown one.
+    var known: [Int64: Producer] = [:]
+    for producer in producers.withLock({ $0.values.map { $0 } }) {
+      known[producer.state.withLock { $0.producerID }] = producer
+    }
+    for (partition, entry) in open {
+      let target = TopicPartition(topic: partition.topic.text, partition: Int32(partition.index))
+      // The marker must not end a transaction that the producer begins now.
+      let producer = known[entry.producerID]
+      await producer?.mutex.lock()
+      defer { producer?.mutex.unlock() }
+      if let producer, producer.state.withLock({ $0.partitions.contains(target) }) { continue }
+      logger.warning(
+        "transaction without a coordinator aborted",
+        ["partition": .string(partition.description), "producer": .int(Int(entry.producerID))])
+      _ = await writeMarker(false, to: target, producerID: entry.producerID, epoch: entry.epoch)
     }
   }
 

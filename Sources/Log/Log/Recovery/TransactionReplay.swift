@@ -78,7 +78,7 @@ struct TransactionReplay {
       let isLast = index + 1 == segments.count
       let scope = SegmentIterator.Scope(
         base: segment.base, bound: isLast ? .max : segments[index + 1].base, isContiguous: false,
-        durableEnd: isLast ? end : 0, records: false, restoresOffsets: true)
+        acceptedGaps: gaps, durableEnd: isLast ? end : 0, records: false, restoresOffsets: true)
       let file = try directory.files.open(segment.path, .read)
       var iterator = SegmentIterator(file, fileBytes: try file.status().bytes, scope)
       while iterator.expected < end, let step = try iterator.next() {
@@ -101,12 +101,15 @@ struct TransactionReplay {
     for transaction in open.values.sorted(by: { $0.first < $1.first }) { resolve(transaction, before: nil) }
   }
 
+  /// The outcome of a transaction that stays open.
+  private static let openOutcome =
+    "holds back consumers of committed records until a node with the Kafka gateway starts, which aborts it, unless "
+    + "its producer has a transaction open in this partition, whose outcome it then shares"
+
   /// Adds a doubt for each transaction that a truncation leaves without its marker.
   mutating func noteTruncation() {
     for transaction in open.values.sorted(by: { $0.first < $1.first }) {
-      doubts.append(
-        "\(name(of: transaction)) has no end marker before the cut: consumers of committed records stop there "
-          + "until the producer ends another transaction, whose outcome it then shares")
+      doubts.append("\(name(of: transaction)) has no end marker before the cut: it \(Self.openOutcome)")
     }
   }
 
@@ -165,9 +168,9 @@ struct TransactionReplay {
       && (next.map(isCommitted) ?? false || end(transaction, .commit))
     {
       if trust != .confirmed { doubt(transaction, "counts as committed") }
-    } else if next == nil && isNew(transaction) && end(transaction, .abort) {
-      // Left open, it would stop all consumers of committed records.
-      doubt(transaction, "counts as aborted")
+    } else if next == nil {
+      // Its producer may still commit it, which only the coordinator knows.
+      doubt(transaction, Self.openOutcome)
     } else {
       doubt(transaction, "shares the outcome of the producer's next end marker")
     }

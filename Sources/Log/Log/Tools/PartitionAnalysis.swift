@@ -309,10 +309,13 @@ extension PartitionAnalysis {
           .unsupported, segment.path, at: $0.position, expected: "records that can be read",
           found: $0.error.description)
       }
+      let doubt =
+        isContiguous(segment)
+        ? "" : "; beside gaps of compaction, only its order among its neighbours is certain"
       issues += segment.misplaced.map {
         VerificationIssue(
           .damage, segment.path, at: $0.position, expected: "base offset \($0.offset)",
-          found: "\($0.stored) in a batch that is otherwise intact")
+          found: "\($0.stored) in a batch that is otherwise intact\(doubt)")
       }
       issues += segment.indexIssues
       expected = max(segment.end, segment.base)

@@ -27,7 +27,7 @@ struct SegmentIterator {
     var durableEnd: Int64 = 0
     /// Validates records too.
     var records = true
-    /// Returns a batch whose base offset has one changed bit with its true offset, and lists it in `misplaced`.
+    /// Returns a batch whose base offset has one changed bit with one that fits, and lists it in `misplaced`.
     var restoresOffsets = false
   }
 
@@ -96,9 +96,16 @@ struct SegmentIterator {
         .malformedHeader("last offset \(header.lastOffset) in a segment that ends at \(bound)"),
         from: position + 1)
     }
-    if header.baseOffset != expected, try !isConfirmedByNextBatch(header) {
-      return try bad(
-        .malformedHeader("base offset \(header.baseOffset) where \(expected) should be"), from: position + 1)
+    if header.baseOffset != expected, try !isConfirmedByNextBatch(header), try !nextBatchMovesUp(header) {
+      var reason = "base offset \(header.baseOffset) where \(expected) should be"
+      if !scope.isContiguous, let following = try self.header(after: header),
+        following.baseOffset < header.nextOffset
+      {
+        reason =
+          "offsets \(header.baseOffset) to \(header.lastOffset) before a batch with base offset "
+          + "\(following.baseOffset) at \(position + header.totalBytes), either of which may be the damaged one"
+      }
+      return try bad(.malformedHeader(reason), from: position + 1)
     }
     if scope.records, let error = BatchDetector.validate(batch) {
       switch error {
@@ -122,44 +129,71 @@ struct SegmentIterator {
   /// following batch continues from a lower one.
   private mutating func isConfirmedByNextBatch(_ header: RecordBatchHeader) throws(FileError) -> Bool {
     if !followsInvalidData && header.jumps(from: expected, beyond: scope.durableEnd) { return false }
-    let end = position + header.totalBytes
-    let following = BatchDetector.header(try bytes.window(at: end, minimum: RecordBatchHeader.byteCount))
+    let following = try self.header(after: header)
     if let following, following.baseOffset >= expected { return following.baseOffset >= header.nextOffset }
     // Without a following batch a gap is a corrupt offset, unless gaps are allowed.
     return !scope.isContiguous || followsInvalidData
       || scope.acceptedGaps.allow(LogOffset(header.baseOffset), after: LogOffset(expected))
   }
 
-  /// The batch at the position with the expected base offset, if one bit of that offset is all that is wrong with it:
-  /// its checksum is right, and it ends exactly where the following records begin.
-  private mutating func restoreOffset() throws(FileError) -> RecordBatch? {
+  /// The header that follows the batch at the position.
+  private mutating func header(after header: RecordBatchHeader) throws(FileError) -> RecordBatchHeader? {
+    BatchDetector.header(
+      try bytes.window(at: position + header.totalBytes, minimum: RecordBatchHeader.byteCount))
+  }
+
+  /// Beside gaps, either of two overlapping batches may have the damaged offset. If the later one can move up, it
+  /// does, because a consumer then reads a record twice at worst, and skips none.
+  private mutating func nextBatchMovesUp(_ header: RecordBatchHeader) throws(FileError) -> Bool {
+    guard scope.restoresOffsets, !scope.isContiguous, !header.jumps(from: expected, beyond: scope.durableEnd),
+      let next = try restoration(at: position + header.totalBytes, from: header.nextOffset)?.batch.header
+    else { return false }
+    // Offsets that a repair has given up were not those of an intact batch.
+    return scope.acceptedGaps.parts(from: next.baseOffset, to: next.nextOffset).isEmpty
+  }
+
+  /// The batch at `position` with another base offset, if one bit of that offset is all that is wrong with it: its
+  /// checksum is right, and it fits between `lowest` and the following records. It has to fit exactly unless gaps are
+  /// allowed; then the highest of the possible offsets is taken.
+  private mutating func restoration(
+    at position: Int, from lowest: Int64
+  ) throws(FileError) -> (batch: RecordBatch, stored: Int64)? {
     let (headerBytes, offsetBytes) = (RecordBatchHeader.byteCount, MemoryLayout<Int64>.size)
+    func moved(_ batch: ByteBuffer, count: Int, to offset: Int64) -> ByteBuffer {
+      var moved = ByteBuffer()
+      moved.append(bigEndian: offset)
+      moved.append(batch.slice(from: offsetBytes, count: count - offsetBytes))
+      return moved
+    }
     var window = try bytes.window(at: position, minimum: headerBytes)
-    if window.count < headerBytes { return nil }
-    let stored = window.withReadableBytes { Int64(bigEndian: $0.loadUnaligned(as: Int64.self)) }
-    if (stored ^ expected).nonzeroBitCount != 1 { return nil }
-    var restored = ByteBuffer()
-    restored.append(bigEndian: expected)
-    restored.append(window.slice(from: offsetBytes, count: headerBytes - offsetBytes))
-    guard let header = BatchDetector.header(restored), header.nextOffset <= bound else { return nil }
-    window = try bytes.window(at: position, minimum: header.totalBytes + headerBytes)
-    guard window.count >= header.totalBytes,
-      window.withReadableBytes({ RecordBatch.checksumIsRight(header, $0) })
+    guard window.count >= headerBytes,
+      var header = BatchDetector.header(moved(window, count: headerBytes, to: lowest)),
+      header.nextOffset <= bound
     else { return nil }
+    let stored = window.withReadableBytes { Int64(bigEndian: $0.loadUnaligned(as: Int64.self)) }
+    window = try bytes.window(at: position, minimum: header.totalBytes + headerBytes)
+    if window.count < header.totalBytes { return nil }
     let following = BatchDetector.header(
       window.slice(from: header.totalBytes, count: window.count - header.totalBytes))
-    guard header.nextOffset == following?.baseOffset ?? (scope.bound == .max ? scope.durableEnd : scope.bound)
+    let end = following?.baseOffset ?? (scope.bound == .max ? scope.durableEnd : scope.bound)
+    let highest = end - (header.nextOffset - lowest)
+    let mayLeaveGap = !scope.isContiguous && (following?.nextOffset ?? end) <= bound
+    guard highest == lowest || (highest > lowest && mayLeaveGap) else { return nil }
+    // Compaction keeps the last batch of a segment, so no gap follows that one.
+    let possible = (following == nil ? highest : lowest)...highest
+    let candidates = (0..<Int64.bitWidth).map { (bit: Int) -> Int64 in stored ^ (1 << bit) }
+    guard let offset = candidates.filter({ possible.contains($0) }).max(),
+      window.withReadableBytes({ RecordBatch.checksumIsRight(header, $0) })
     else { return nil }
-    restored.append(window.slice(from: headerBytes, count: header.totalBytes - headerBytes))
-    let batch = RecordBatch(trusted: header, bytes: restored)
-    if BatchDetector.validate(batch) != nil { return nil }
-    misplaced.append(Misplaced(position: position, stored: stored, offset: expected))
-    return batch
+    header.baseOffset = offset
+    let batch = RecordBatch(trusted: header, bytes: moved(window, count: header.totalBytes, to: offset))
+    return BatchDetector.validate(batch) == nil ? (batch, stored) : nil
   }
 
   /// Skips invalid bytes up to the next batch or the end.
   private mutating func bad(_ error: RecordError, from start: Int) throws(FileError) -> Step {
-    if scope.restoresOffsets, let batch = try restoreOffset() {
+    if scope.restoresOffsets, let (batch, stored) = try restoration(at: position, from: expected) {
+      misplaced.append(Misplaced(position: position, stored: stored, offset: batch.header.baseOffset))
       defer { advance(batch.header) }
       return .batch(batch, at: position)
     }

@@ -128,6 +128,44 @@ struct FlippedBitTests {
     }
   }
 
+  /// A log whose first segment has the offsets 2, 3, 6 and 10.
+  private func compacted() async throws -> (files: SimulatedFileSystem, segment: FilePath, [StoredRecord]) {
+    let (files, segments) = try await filled { $0.cleanup = .compact }
+    let records = try await withPartition(on: files) { partition, log in
+      for key in [0, 1, 4, 5, 7, 8, 9] + Array(100..<110) {
+        try await partition.append(Record(String(repeating: "x", count: 900), key: "\(key)"))
+      }
+      try await log.compact(id.topic)
+      return try partition.contents()
+    }
+    return (files, segments[0], records)
+  }
+
+  @Test func overlappingBatchesThatNoBitExplainsAreBothNamed() async throws {
+    let (files, segment, _) = try await compacted()
+    for bit in [0, 2] { try files.flipBit(bit, in: segment, at: 7) }
+    let plan = try repair(files, allowsLoss: false)
+    #expect(!plan.isExecuted)
+    #expect(plan.issues.contains { $0.found.contains("offsets 7 to 7 before a batch with base offset 3") })
+  }
+
+  @Test(
+    arguments: [
+      (1, 0, [2, 3, 6, 10]), (0, 0, [2, 3, 6, 10]), (0, 2, [2, 3, 6, 10]), (0, 63, [2, 3, 6, 10]),
+      (3, 3, [2, 3, 6, 10]), (1, 1, [2, 5, 6, 10]), (2, 2, [2, 3, 6, 10]), (1, 2, [2, 5, 6, 10]),
+    ] as [(Int, Int, [Int64])])
+  func overlappingBatchesBesideGapsAreBothKept(batch: Int, bit: Int, expected: [Int64]) async throws {
+    let (files, segment, before) = try await compacted()
+    let position = try files.batchPositions(in: segment)[batch]
+    try files.flipBit(bit % 8, in: segment, at: position + 7 - bit / 8)
+    let plan = try repair(files, allowsLoss: false)
+    #expect(plan.isExecuted && plan.issues.contains { $0.found.contains("only its order") })
+    #expect(try repair(files).isEmpty)
+    let after = try await withPartition(on: files) { partition, _ in try partition.contents() }
+    #expect(after.map(\.text) == before.map(\.text))
+    #expect(after.prefix(4).map(\.offset) == expected)
+  }
+
   @Test func compactionDoesNotTakeAnOldRecordForTheLatest() async throws {
     let (files, segments) = try await filled { $0.cleanup = .compact }
     try await withPartition(on: files) { partition, log in

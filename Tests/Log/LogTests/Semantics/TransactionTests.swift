@@ -253,7 +253,7 @@ import Testing
       ("t.AtC", 1, true, [3], 0), ("t.CtA", 1, true, [0], 0), ("ttAtC", 0, true, [3], 0),
       ("t.....A.....tC", 6, false, [12], 0), ("tC.....tA", 1, false, [0], 0),
       // After a crash, nothing else has the outcomes in the last segment.
-      ("tAtC", 1, false, [0, 2], 1), ("tC.", 1, false, [], 1),
+      ("tAtC", 1, false, [0, 2], 1),
     ] as [(String, Int64, Bool, [Int], Int)])
   func repairKeepsOutcomesOrNamesItsDoubts(
     _ history: String, damaged: Int64, isClosed: Bool, expected: [Int], doubts: Int
@@ -270,6 +270,24 @@ import Testing
       try fixture.remove(entry.name)
     }
     #expect(try await visible(fixture) == expected)
+  }
+
+  @Test(arguments: ["t..", "tC."], [ControlRecord.Kind.commit, .abort])
+  func repairLeavesAnUnknownOutcomeToTheCoordinator(_ history: String, _ kind: ControlRecord.Kind)
+    async throws
+  {
+    let fixture = try await written(history, isClosed: false)
+    try damageBatch(1, in: fixture)
+    #expect(try fixture.repair(salvage: true).doubts.count == 1)
+    #expect(try fixture.repair(salvage: true).isEmpty)
+    try await fixture.withLog { log in
+      let partition = try log.partition(fixture.id)
+      #expect(partition.lastStableOffset == 0)
+      try await partition.append(
+        RecordBatch(ending: kind, producerID: 7, producerEpoch: 0, coordinatorEpoch: 0, timestamp: 1))
+    }
+    #expect(try fixture.repair(salvage: true).isEmpty)
+    #expect(try await visible(fixture) == (kind == .commit ? [0] : []))
   }
 
   @Test func producerWithOpenTransactionIsNotEvicted() throws {
