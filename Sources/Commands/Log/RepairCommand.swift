@@ -116,6 +116,11 @@ struct RepairCommand: DataCommand {
           : "but its settings are unknown: it keeps all records until `varve log topic alter` sets them"
         try console.print(
           "topic \(topic.name): \(plan.isExecuted ? "restored" : "would be restored") \(settings)")
+        for position in restoration.droppedPositions {
+          try console.print(
+            "  position \(position.position) of \(position.name) in \(position.partition) "
+              + "\(plan.isExecuted ? "is" : "would be") dropped: it does not belong to the restored records")
+        }
         continue
       }
       try console.printJSON { writer in
@@ -124,6 +129,7 @@ struct RepairCommand: DataCommand {
         writer.member("partitions", topic.partitionCount)
         writer.member("has_settings", restoration.hasSettings)
         writer.member("held", restoration.isHeld)
+        writer.member("dropped_positions", restoration.droppedPositions.count)
         writer.member("done", plan.isExecuted)
         writer.endObject()
       }

@@ -13,6 +13,8 @@ public struct TopicListRepair: Sendable {
     let entry: TopicEntry
     /// False if no copy of the topic's settings survived. It then keeps all records until they are set again.
     public let hasSettings: Bool
+    /// Positions that were committed for another topic of this name, or in partitions that this one lacks.
+    public internal(set) var droppedPositions: [ConsumerPosition] = []
 
     /// True if the topic's retention and compaction are suspended.
     public var isHeld: Bool { entry.needsHold }
@@ -59,7 +61,13 @@ public struct TopicListRepair: Sendable {
       try LogError.wrapFileErrors { () throws(FileError) in
         try log.directories.placeHolds(on: restorations.map(\.entry).filter(\.needsHold).map(\.name))
       }
-      for restoration in restorations { try await list.commit(.topicSet(restoration.entry)) }
+      for restoration in restorations {
+        // These come first: once the topic is listed, a repeated repair would take them for its own.
+        for position in restoration.droppedPositions {
+          try await list.removeConsumer(position.name, position.partition)
+        }
+        try await list.commit(.topicSet(restoration.entry))
+      }
       result = .success(restorations)
     } catch {
       result = .failure(error)
@@ -83,6 +91,14 @@ public struct TopicListRepair: Sendable {
     }
     for name in Set(unknown.keys).union(withoutRecords.keys).sorted() where catalogue.topic(name) == nil {
       restorations.append(restore(name, from: (unknown[name] ?? []) + (unused[name] ?? [])))
+    }
+    let positions = Dictionary(grouping: catalogue.consumers, by: \.partition.topic)
+    for index in restorations.indices {
+      let entry = restorations[index].entry
+      let replacesAnother = catalogue.topic(entry.name).map { $0.id != entry.id } ?? false
+      restorations[index].droppedPositions = positions[entry.name, default: []].filter {
+        replacesAnother || $0.partition.index >= entry.settings.partitions
+      }
     }
     // No two topics have the same id: an operator has copied or renamed the directories of the second.
     var names = Dictionary(survey.topics.map { ($0.id, $0.name) }) { first, _ in first }

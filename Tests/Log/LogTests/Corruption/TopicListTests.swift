@@ -83,10 +83,14 @@ struct TopicListTests {
   @Test(arguments: 0..<4)
   func anyRecordOfTheListCanBeLost(_ index: Int) async throws {
     let entries = [try await fill(orders), try await fill(TopicName("users"))]
+    try await fixture.withLog {
+      try await $0.commit(ConsumerName("reader"), PartitionID(orders, 1), position: 1)
+    }
     try damageRecord(index)
     #expect(try await refusal().contains("`varve log repair __varve --partition 0`"))
     try await repairList()
     for entry in entries { try await expectIntact(entry) }
+    #expect(try await fixture.withLog { $0.consumers }.count == 1)
   }
 
   @Test func lostListIsRebuilt() async throws {
@@ -257,12 +261,20 @@ struct TopicListTests {
     try await fixture.withLog { try await $0.deleteTopic(orders) }
     if isCreatedAgain {
       try await fill(orders)
-      for index in 0..<2 { try files.removeTree(fixture.path / "orders-\(index)") }
+      try await fixture.withLog { log in
+        try await log.alterTopic(orders) { $0.partitions = 3 }
+        try await log.commit(ConsumerName("reader"), PartitionID(orders, 1), position: 1)
+        try await log.commit(ConsumerName("reader"), PartitionID(orders, 2), position: 0)
+      }
+      for index in 0..<3 { try files.removeTree(fixture.path / "orders-\(index)") }
     }
     for index in 0..<2 { try copy(FilePath("/backup-\(index)"), to: fixture.path / "orders-\(index)") }
     let message = try await refusal()
     #expect(message.contains("deleted topic") && message.contains("run `varve log repair __varve`"))
-    #expect(try await repairList().map(\.isHeld) == [true])
+    let restorations = try await repairList()
+    #expect(restorations.map(\.isHeld) == [true])
+    #expect(restorations.flatMap(\.droppedPositions).count == (isCreatedAgain ? 2 : 0))
+    #expect(try await fixture.withLog { $0.consumers }.isEmpty)
     try await expectIntact(entry)
   }
 
