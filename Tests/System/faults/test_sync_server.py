@@ -116,6 +116,14 @@ def test_whatever_is_accepted_can_be_sent(server):
         alice.call("pull", name="n" * 1025, spaces=[])
 
 
+def test_a_space_counts_once_in_a_call(server):
+    alice = Client(server, "alice")
+    assert alice.push(b"x")["ok"]
+    spaces = [{"id": name, "since": 0} for name in (alice.space, alice.space.upper())] * 500
+    assert [space["id"] for space in alice.call("subscribe", spaces=spaces)["spaces"]] == [alice.space]
+    assert alice.call("pull", spaces=spaces) == {"_chunks": 3}
+
+
 def header(length):
     """The header of a binary frame whose mask changes nothing."""
     if length < 1 << 16:

@@ -98,7 +98,8 @@ extension SyncService {
     _ call: PullCall, _ connection: SyncConnection, _ chunks: inout ChunkWriter
   ) async throws(RPCError) -> PullResult {
     try call.check()
-    for entry in call.spaces {
+    var granted: Set<SpaceID> = []
+    for entry in call.spaces where !granted.contains(named: entry.id) {
       let space: SpaceID
       do throws(RPCError) { space = try SpaceID(parameter: entry.id) } catch { continue }
       let credentials = credentials(connection, entry.ucan)
@@ -106,9 +107,13 @@ extension SyncService {
         let state = try await authorizer.open(space, toRead: credentials)
         if entry.since > state.cursor { await renewCursors(of: space, after: entry.since, credentials) }
       } catch {
-        if case .otherServer(let server) = error { try await pull(entry, at: server, &chunks) }
+        if case .otherServer(let server) = error {
+          granted.insert(space)
+          try await pull(space, entry, at: server, connection, &chunks)
+        }
         continue
       }
+      granted.insert(space)
       try await pull(space, as: entry.id, since: entry.since, connection, &chunks) { state in
         authorizer.isAdministrator(of: state, credentials)
       }

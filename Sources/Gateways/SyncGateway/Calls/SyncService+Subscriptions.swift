@@ -13,9 +13,12 @@ extension SyncService {
     try call.check()
     var authorized: [AuthorizedSpace] = []
     var refusals: [SubscribeResult.Refusal] = []
-    for entry in call.spaces {
+    var granted: Set<SpaceID> = []
+    for entry in call.spaces where !granted.contains(named: entry.id) {
       do throws(RPCError) {
-        authorized.append(try await authorize(entry, connection))
+        let space = try await authorize(entry, connection)
+        authorized.append(space)
+        granted.insert(space.id)
       } catch {
         refusals.append(SubscribeResult.Refusal(entry.id, error.code))
       }
@@ -26,6 +29,8 @@ extension SyncService {
     for space in authorized where !space.tokens.isEmpty { connection.setUCANs(space.tokens, for: space.id) }
     let (states, errors) = try await states(of: authorized)
     var result = SubscribeResult()
+    let withPresence = authorized.filter { $0.entry.presence == true && states[$0.id] != nil }
+    let peers = connection.peers(in: withPresence.map(\.id))
     for space in authorized {
       let name = space.entry.id
       guard var state = states[space.id] else {
@@ -41,7 +46,7 @@ extension SyncService {
         connection.pulls.began(space.id, since: state.cursor, upTo: state.cursor, now: now)
         connection.pulls.ended(space.id, records: 0, now: now)
       }
-      if space.entry.presence == true { state.peers = connection.peers(in: space.id) }
+      state.peers = peers[space.id]
       result.spaces.append(state)
     }
     if !refusals.isEmpty { result.errors = refusals }
@@ -104,6 +109,12 @@ extension SyncService {
     }
     return (states, errors)
   }
+}
+
+extension Set<SpaceID> {
+  /// Finds a space in any spelling. Calls skip the entries of a space that is granted already, since each would repeat the work
+  /// and the response.
+  func contains(named name: String) -> Bool { SpaceID(named: name).map { contains($0) } ?? false }
 }
 
 extension SyncQueries {

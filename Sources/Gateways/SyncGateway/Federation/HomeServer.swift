@@ -9,7 +9,7 @@ public import TLS
 /// A client of the home server of spaces that have subscribers here. It forwards calls, and relays
 /// notifications to the subscribers.
 ///
-/// Pulls have a connection of their own, so that slow readers do not delay notifications.
+/// Pulls have a connection of their own, so that large ones do not delay notifications.
 ///
 /// `@unchecked Sendable`: mutable state is used on `loop` only.
 public final class HomeServer: @unchecked Sendable {
@@ -89,9 +89,10 @@ public final class HomeServer: @unchecked Sendable {
 
   /// Pulls a space.
   ///
-  /// - Parameter relay: receives the chunks of the response; false cancels the pull.
+  /// - Parameter relay: receives the chunks of the response, and ends the pull by throwing. It cannot wait, because all users share
+  ///   the connection.
   public func pull(
-    _ space: PullCall.Space, _ relay: (String, ByteBuffer?) async -> Bool
+    _ space: PullCall.Space, _ relay: (String, ByteBuffer?) throws(PeerError) -> Void
   ) async throws(PeerError) {
     await pullMutex.lock()
     defer { pullMutex.unlock() }
@@ -100,7 +101,8 @@ public final class HomeServer: @unchecked Sendable {
 
   /// Sends a call, and repeats it when the connection is lost before any part of the response.
   private func send<Call: SyncCall>(
-    _ call: Call, over client: PeerClient, _ relay: (String, ByteBuffer?) async -> Bool = { _, _ in true }
+    _ call: Call, over client: PeerClient,
+    _ relay: (String, ByteBuffer?) throws(PeerError) -> Void = { _, _ in }
   ) async throws(PeerError) -> Call.Result {
     do throws(PeerError) {
       let id = "fed-\(number.wrappingAdd(1, ordering: .relaxed).newValue)"
@@ -124,7 +126,7 @@ public final class HomeServer: @unchecked Sendable {
 
   private func result<Call: SyncCall>(
     of call: Call, _ frame: ByteBuffer, _ id: String, _ client: PeerClient,
-    _ relay: (String, ByteBuffer?) async -> Bool
+    _ relay: (String, ByteBuffer?) throws(PeerError) -> Void
   ) async throws(PeerError) -> Call.Result {
     let events = try await loop.run { () async throws(PeerError) in try await client.send(frame, as: id) }
     defer { events.end() }
@@ -133,7 +135,7 @@ public final class HomeServer: @unchecked Sendable {
       switch event {
       case .chunk(let name, let data):
         hasBegun = true
-        guard await relay(name, data) else { throw .unwanted }
+        try relay(name, data)
       case .response(let response):
         do throws(RPCError) { return try response.result(of: Call.self) } catch { throw .refused(error) }
       }

@@ -205,6 +205,8 @@ public enum PeerError: Error, Equatable, Sendable {
   case unwanted
   /// The server responded with an error.
   case refused(RPCError)
+  /// The server sent a chunk that must not be relayed, for the given reason.
+  case invalidChunk(String)
 }
 
 extension PeerError: CustomStringConvertible {
@@ -216,6 +218,7 @@ extension PeerError: CustomStringConvertible {
     case .unanswered: "no response"
     case .unwanted: "cancelled by the caller"
     case .refused(let error): "error response: \(error)"
+    case .invalidChunk(let reason): "invalid chunk: \(reason)"
     }
   }
 
@@ -227,6 +230,7 @@ extension PeerError: CustomStringConvertible {
     case .unanswered: "unanswered"
     case .unwanted: "unwanted"
     case .refused(let error): error.code.rawValue
+    case .invalidChunk: "invalid"
     }
   }
 }

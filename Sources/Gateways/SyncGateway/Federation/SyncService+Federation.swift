@@ -29,11 +29,13 @@ extension SyncService: PeerCalls {
     try call.check()
     var authorized: [(id: SpaceID, name: String, end: Int64?)] = []
     var refusals: [SubscribeResult.Refusal] = []
-    for entry in call.spaces {
+    var granted: Set<SpaceID> = []
+    for entry in call.spaces where !granted.contains(named: entry.id) {
       do throws(RPCError) {
         let id = try SpaceID(parameter: entry.id)
         let end = try await subscriptionEnd(of: peer, to: id, entry, connection.loop)
         authorized.append((id, entry.id, end))
+        granted.insert(id)
       } catch {
         refusals.append(SubscribeResult.Refusal(entry.id, error.code))
       }
@@ -123,7 +125,8 @@ extension SyncService: PeerCalls {
     _ call: PullCall, for connection: SyncConnection, _ chunks: inout ChunkWriter
   ) async throws(RPCError) -> PullResult {
     try call.check()
-    for entry in call.spaces {
+    var granted: Set<SpaceID> = []
+    for entry in call.spaces where !granted.contains(named: entry.id) {
       let space: SpaceID
       do throws(RPCError) {
         space = try SpaceID(parameter: entry.id)
@@ -131,6 +134,7 @@ extension SyncService: PeerCalls {
       } catch {
         continue
       }
+      granted.insert(space)
       try await pull(space, as: entry.id, since: entry.since, connection, &chunks)
     }
     return PullResult { $0.chunks = chunks.count }
@@ -225,24 +229,19 @@ extension SyncService {
   }
 
   /// Pulls a space of another server. One that cannot be read is skipped, as a local one is.
-  func pull(_ space: PullCall.Space, at name: String, _ chunks: inout ChunkWriter) async throws(RPCError) {
+  func pull(
+    _ space: SpaceID, _ entry: PullCall.Space, at name: String, _ connection: SyncConnection,
+    _ chunks: inout ChunkWriter
+  ) async throws(RPCError) {
     let server: HomeServer
     do throws(RPCError) { server = try home(name) } catch { return }
-    var connectionError: RPCError?
-    do throws(PeerError) {
-      try await server.pull(space) { name, data in
-        do throws(RPCError) {
-          try await chunks.relay(name, data)
-          return true
-        } catch {
-          connectionError = error
-          return false
-        }
+    let pull = ForwardedPull(of: space, entry, call: chunks.id, on: connection)
+    connection.loop.spawn {
+      do throws(PeerError) { try await pull.receive(from: server) } catch {
+        if pull.failure == nil { _ = rpcError(for: error, name) }
       }
-    } catch {
-      if let connectionError { throw connectionError }
-      _ = rpcError(for: error, name)
     }
+    try await pull.send(to: &chunks)
   }
 
   /// Creates an invitation on another server, which has to be trusted.

@@ -1,4 +1,4 @@
-public import Core
+import Core
 import Observability
 import Runtime
 import Sync
@@ -35,7 +35,8 @@ public protocol PeerCalls: Sendable {
 
 /// Sends the chunks of one response.
 public struct ChunkWriter: Sendable {
-  private let id: String
+  /// The id of the call.
+  let id: String
   private let socket: WebSocket
   private let memory: MemoryBudget.Reservation?
   /// The size of the data that the caller keeps while it sends chunks, such as a page of records.
@@ -53,9 +54,7 @@ public struct ChunkWriter: Sendable {
   fileprivate func reserve(_ frame: ByteBuffer) throws(RPCError) {
     let needed = heldBytes + frame.count
     guard let memory, needed > max(memory.bytes, MemoryBudget.smallMessageBytes) else { return }
-    guard memory.tryResize(to: needed) else {
-      throw RPCError(.rateLimited, "too many responses are unread: try again later")
-    }
+    guard memory.tryResize(to: needed) else { throw .unreadResponses }
   }
 
   /// Sends a chunk. Suspends while the client reads too slowly.
@@ -73,12 +72,7 @@ public struct ChunkWriter: Sendable {
     for index in 0..<frames.count { try await send(frame: frames[index]) }
   }
 
-  /// Sends a chunk that another server encoded.
-  public mutating func relay(_ name: String, _ data: ByteBuffer?) async throws(RPCError) {
-    try await send(frame: .chunk(id: id, name: name, data: data))
-  }
-
-  private mutating func send(frame: ByteBuffer) async throws(RPCError) {
+  mutating func send(frame: ByteBuffer) async throws(RPCError) {
     try reserve(frame)
     do throws(WebSocketError) {
       try await socket.send(.binary(frame))
@@ -87,6 +81,10 @@ public struct ChunkWriter: Sendable {
     }
     count += 1
   }
+}
+
+extension RPCError {
+  static let unreadResponses = RPCError(.rateLimited, "too many responses are unread: try again later")
 }
 
 extension SyncConnection {

@@ -8,6 +8,8 @@ struct PresenceRegistry {
   /// Time after which an entry expires.
   static let lifetime = Duration.seconds(45)
   static let sweepInterval = Duration.seconds(15)
+  /// The number of peers after which no further spaces are listed, so that the result of a subscription fits into a frame.
+  private static let listedMaximum = SyncLimits.listedBytesMaximum / SyncLimits.presenceBytesMaximum
 
   /// The expired presence of a connection in a space.
   struct Departure: Equatable {
@@ -73,6 +75,18 @@ struct PresenceRegistry {
       }
     }
     .sorted { $0.peer < $1.peer }
+  }
+
+  /// The peers in several spaces, up to a limit. Clients learn of the others when these renew their presence.
+  func peers(in spaces: [SpaceID], except caller: UUID) -> [SpaceID: [SubscribeResult.Peer]] {
+    var listed: [SpaceID: [SubscribeResult.Peer]] = [:]
+    var count = 0
+    for space in spaces where count < Self.listedMaximum {
+      let present = peers(in: space, except: caller)
+      if !present.isEmpty { listed[space] = present }
+      count += present.count
+    }
+    return listed
   }
 
   /// Removes expired entries.

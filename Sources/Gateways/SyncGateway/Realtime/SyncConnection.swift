@@ -432,9 +432,8 @@ extension SyncConnection {
     ucans[space]?.contains(token) == true
   }
 
-  /// The other peers in a space; nil when there are none.
-  public func peers(in space: SpaceID) -> [SubscribeResult.Peer]? {
-    let peers = hub.presence.withLock { $0.registry.peers(in: space, except: id) }
-    return peers.isEmpty ? nil : peers
+  /// The other peers in those of the spaces that have any, as far as they fit into a result.
+  public func peers(in spaces: [SpaceID]) -> [SpaceID: [SubscribeResult.Peer]] {
+    hub.presence.withLock { $0.registry.peers(in: spaces, except: id) }
   }
 }

@@ -30,7 +30,7 @@ extension ByteBuffer {
     return frame.finish("data", data)
   }
 
-  /// A chunk whose payload another server encoded.
+  /// A chunk whose payload is encoded already.
   public static func chunk(id: String, name: String, data: ByteBuffer?) -> ByteBuffer {
     var frame = FrameWriter(.chunk, members: data == nil ? 3 : 4)
     frame.member("id", id)

@@ -82,7 +82,7 @@ final class FakeSpaces: ClientCalls, PeerCalls {
       result.spaces = zip(call.spaces, spaces).map { entry, space in
         SubscribeResult.Space {
           ($0.id, $0.cursor) = (entry.id, SpaceCursor(cursors.withLock { $0[space] ?? 0 }))
-          if entry.presence == true { $0.peers = connection.peers(in: space) }
+          if entry.presence == true { $0.peers = connection.peers(in: [space])[space] }
         }
       }
     }

@@ -23,6 +23,21 @@ import Testing
       Self.connection(number), in: space, ByteBuffer(text), now: Self.start.advanced(by: .seconds(seconds)))
   }
 
+  @Test mutating func listsNoMorePeersThanFitIntoAFrame() {
+    let spaces = (1...50).map { SpaceID.numbered($0) }
+    let text = String(repeating: "x", count: SyncLimits.presenceBytesMaximum)
+    for space in spaces {
+      for number in 1...SyncLimits.presentMaximum { _ = show(number, in: space, text) }
+    }
+    let peers = registry.peers(in: spaces, except: Self.connection(0))
+    #expect(Set(peers.keys) == Set(spaces.prefix(31)))
+    var result = SubscribeResult()
+    result.spaces = spaces.map { space in
+      SubscribeResult.Space { ($0.id, $0.peers) = (space.description, peers[space]) }
+    }
+    #expect(ByteBuffer.response(id: "1", result).count <= SyncLimits.frameBytesMaximum)
+  }
+
   @Test mutating func listsOtherConnectionsByPseudonym() {
     #expect(show(1) && show(2, "hello"))
     let peers = registry.peers(in: Self.space, except: Self.connection(1))
