@@ -84,10 +84,11 @@ def test_large_messages_of_strangers_are_not_read(node, path):
     connection.close()
 
 
-def test_unfinished_messages_share_a_budget(node):
+def test_unfinished_messages_of_one_user_take_half_of_the_budget(node):
     first, second = Connection(port(node, "grpc")), Connection(port(node, "grpc"))
-    assert [first.is_buffered(APPEND, 60 << 20, "neighbour") for _ in range(5)] == [True] * 5
+    assert [first.is_buffered(APPEND, 60 << 20, "neighbour") for _ in range(3)] == [True] * 3
     assert not second.is_buffered(APPEND, 4 << 20, "neighbour")
+    assert second.is_buffered(APPEND, 4 << 20, "owner")
     first.close()
     node.wait_until("the memory to be returned", lambda: second.is_buffered(APPEND, 4 << 20, "neighbour"))
     second.close()
