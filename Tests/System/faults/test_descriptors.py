@@ -64,7 +64,7 @@ class LimitedNode(FilesNode):
         errors, producer = [], Producer(self.kafka | {"enable.idempotence": True})
         for topic, partition in partitions:
             producer.produce(topic, value, partition=partition, on_delivery=lambda error, _: errors.append(error))
-        producer.flush(PATIENCE)
+        producer.flush(PATIENCE * (1 + len(partitions) / 10_000))
         assert errors == [None] * len(partitions)
 
     def consume(self, partitions, count):
