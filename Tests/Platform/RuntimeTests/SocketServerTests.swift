@@ -224,8 +224,8 @@ import Testing
       precondition(send(client, "hello", 5, 0) == 5)
       let loop = group.loops[0]
       let before = loop.statistics
-      // The acceptor has set its retry timer.
-      try await waitUntil { loop.statistics.timers > 0 }
+      // The acceptor sets its retry timer. Suspending would need a timer of Dispatch, which crashes without a descriptor.
+      try blockUntil { loop.statistics.timers > 0 }
       // Long enough to see a busy loop.
       usleep(120_000)  // lint:allow-sleep
       let turns = loop.statistics.turns - before.turns
