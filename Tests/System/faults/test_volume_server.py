@@ -106,8 +106,8 @@ class Server:
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10
 
 
-def test_token_is_valid_only_for_its_own_file(tmp_path):
-    server = Server(tmp_path, key=KEY)
+def test_token_is_valid_only_for_its_own_file(folder):
+    server = Server(folder, key=KEY)
     server.put(THEIRS, b"safe", token(THEIRS))
     assert server.ask("PUT", f"1/{MINE[2:]}/{THEIRS}", b"evil", token(MINE))[0] == 400
     server.put(f"{MINE}?cm=true", manifest(THEIRS), token(MINE))
@@ -123,8 +123,8 @@ def test_token_is_valid_only_for_its_own_file(tmp_path):
     assert server.ask("GET", f"{THIRD}_1")[0] == 404
 
 
-def test_manifest_reaches_only_plain_needles_with_their_cookies(tmp_path):
-    server = Server(tmp_path)
+def test_manifest_reaches_only_plain_needles_with_their_cookies(folder):
+    server = Server(folder)
     server.put(THEIRS, b"safe")
     server.put(THIRD, b"part")
     server.put(f"{MINE}?cm=true", manifest(THIRD, "1,0200000001"))
@@ -144,8 +144,8 @@ def test_manifest_reaches_only_plain_needles_with_their_cookies(tmp_path):
     assert server.ask("DELETE", MINE)[0] == 202
 
 
-def test_white_list_guards_calls_that_change_files(tmp_path):
-    server = Server(tmp_path)
+def test_white_list_guards_calls_that_change_files(folder):
+    server = Server(folder)
     server.process.stop()
     server.start("-whiteList=10.9.9.9")
     for method in ["ReceiveFile", "WriteNeedleBlob", "VolumeEcBlobDelete", "VolumeEcShardsMount"]:
@@ -154,8 +154,8 @@ def test_white_list_guards_calls_that_change_files(tmp_path):
         assert refusal.value.code() == grpc.StatusCode.PERMISSION_DENIED, method
 
 
-def test_received_files_cannot_destroy_an_open_volume(tmp_path):
-    server = Server(tmp_path)
+def test_received_files_cannot_destroy_an_open_volume(folder):
+    server = Server(folder)
     server.put(THEIRS, b"safe")
     for ending in [".note", ".cpd", ".cpx", ".cpc", ".sdx", ".tier", ".dat", ".idx"]:
         assert b"is mounted" in server.receive(ending, b"x")
@@ -168,23 +168,23 @@ def test_received_files_cannot_destroy_an_open_volume(tmp_path):
     assert server.ask("GET", THEIRS) == (200, b"safe")
 
 
-def test_volumes_of_both_offset_widths_end_the_start(tmp_path):
-    server = Server(tmp_path)
+def test_volumes_of_both_offset_widths_end_the_start(folder):
+    server = Server(folder)
     server.call("AllocateVolume", message((1, 2), (4, "000"), (8, 3)))
     server.put(THEIRS, b"safe")
     server.process.stop()
-    description = (tmp_path / "1.vif").read_bytes()
-    (tmp_path / "1.vif").write_text('{"bytesOffset":5}')
+    description = (folder / "1.vif").read_bytes()
+    (folder / "1.vif").write_text('{"bytesOffset":5}')
     server.launch()
     assert server.process.wait(PATIENCE) != 0
     assert "1.vif says that offsets have 5 bytes" in server.process.output() and "2.vif" in server.process.output()
-    (tmp_path / "1.vif").write_bytes(description)
+    (folder / "1.vif").write_bytes(description)
     server.start()
     assert server.ask("GET", THEIRS) == (200, b"safe")
 
 
-def test_compressed_files_are_not_expanded_in_memory(tmp_path):
-    server = Server(tmp_path, "-fileSizeLimitMB=100")
+def test_compressed_files_are_not_expanded_in_memory(folder):
+    server = Server(folder, "-fileSizeLimitMB=100")
     zeros, compressed = gzip.compress(bytes(MIB)), {"Content-Encoding": "gzip"}
     before = server.peak_memory()
     server.put(MINE, gzip.compress(b"first") + zeros * 96 + gzip.compress(b"last"), compressed)
@@ -197,8 +197,8 @@ def test_compressed_files_are_not_expanded_in_memory(tmp_path):
         assert status == 400 and b"over the limited" in text
 
 
-def test_unread_responses_hold_few_decompressed_files(tmp_path):
-    server = Server(tmp_path, "-idleTimeout=600")
+def test_unread_responses_hold_few_decompressed_files(folder):
+    server = Server(folder, "-idleTimeout=600")
     server.put(MINE, gzip.compress(bytes(7 * MIB)), {"Content-Encoding": "gzip"})
     before = server.peak_memory()
     connections, statuses = server.leave_unread(64, MINE)
@@ -209,8 +209,8 @@ def test_unread_responses_hold_few_decompressed_files(tmp_path):
         connection.close()
 
 
-def test_unread_responses_hold_few_needles(tmp_path):
-    server = Server(tmp_path, "-idleTimeout=600", "-inflightDownloadDataTimeout=100ms")
+def test_unread_responses_hold_few_needles(folder):
+    server = Server(folder, "-idleTimeout=600", "-inflightDownloadDataTimeout=100ms")
     stored, plain = gzip.compress(bytes(32 * MIB), compresslevel=0), bytes(range(256)) * 2048
     server.put(MINE, stored, {"Content-Encoding": "gzip"})
     server.put(THEIRS, plain)
@@ -224,11 +224,11 @@ def test_unread_responses_hold_few_needles(tmp_path):
     wait("the memory to be free", lambda: server.ask("GET", MINE, None, {"Accept-Encoding": "gzip"}) == (200, stored))
 
 
-def test_unread_ranges_of_http2_do_not_hold_their_needles(tmp_path):
+def test_unread_ranges_of_http2_do_not_hold_their_needles(folder):
     def frame(kind, flags, stream, payload):
         return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload
 
-    server = Server(tmp_path, "-idleTimeout=600")
+    server = Server(folder, "-idleTimeout=600")
     server.put(MINE, gzip.compress(bytes(7 * MIB)), {"Content-Encoding": "gzip"})
     before = server.peak_memory()
     fields = {":method": "GET", ":scheme": "http", ":authority": "a", ":path": f"/{MINE}", "range": "bytes=0-19999"}
@@ -245,8 +245,8 @@ def test_unread_ranges_of_http2_do_not_hold_their_needles(tmp_path):
     assert server.peak_memory() - before < 192 * MIB
 
 
-def test_images_that_would_take_much_memory_are_served_unchanged(tmp_path):
-    server = Server(tmp_path)
+def test_images_that_would_take_much_memory_are_served_unchanged(folder):
+    server = Server(folder)
     before = server.peak_memory()
     for image, query in [
         (png(2, 2), "width=1&height=4000000"),
@@ -258,21 +258,21 @@ def test_images_that_would_take_much_memory_are_served_unchanged(tmp_path):
     assert server.peak_memory() - before < 64 * MIB
 
 
-def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(tmp_path):
-    server = Server(tmp_path)
+def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folder):
+    server = Server(folder)
     for fid in (MINE, THEIRS):
         server.put(fid, fid.encode())
     server.process.stop()
-    index = tmp_path / "1.idx"
+    index = folder / "1.idx"
     index.write_bytes(index.read_bytes()[:16])
-    (tmp_path / "2.idx").write_bytes(index.read_bytes())
+    (folder / "2.idx").write_bytes(index.read_bytes())
     metrics_port = free_port()
     server.start(f"-metricsPort={metrics_port}")
     for method in ("VacuumVolumeCompact", "VolumeEcShardsGenerate"):
         with pytest.raises(grpc.RpcError, match="volume 1 is damaged"):
             server.call(method, message((1, 1)))
     for text in ("volume 1 is damaged", "volume has an index but no data"):
-        wait(f"the log to say that {text}", lambda text=text: text in (tmp_path / "volume.log").read_text())
+        wait(f"the log to say that {text}", lambda text=text: text in (folder / "volume.log").read_text())
     wait("the health to name it", lambda: b"volume 1 is damaged (2 in all)" in get(metrics_port, "/readyz"), ignoring=OSError)
     server.call("VolumeMarkWritable", message((1, 1)))
     assert server.ask("GET", THEIRS) == (200, THEIRS.encode())
