@@ -76,13 +76,13 @@ class Worker:
         self.interruptions = self.operations = 0
 
     def persist(self, what, call):
-        """Repeats a call that changes nothing until the server is back."""
+        """Repeats a call that changes nothing until the server is back, and its disks have space for what a sync stores."""
         end = time.monotonic() + self.options.patience
         while True:
             try:
                 return call()
             except OSError as error:
-                if error.errno not in INTERRUPTED:
+                if error.errno not in INTERRUPTED | FULL:
                     raise AssertionError(f"{what}: {error}") from error
                 if time.monotonic() > end:
                     raise AssertionError(f"{what} has failed for {self.options.patience} s: {error}") from error
