@@ -118,7 +118,7 @@ final class ClientHandle: Sendable {
   /// Sends ListOffsets for a time, or for one of the negative numbers that stand for the ends of a partition.
   ///
   /// `rd_kafka_query_watermark_offsets` is no alternative: before librdkafka 2.3 it ignores its timeout, and calls a stopped broker
-  /// for ever.
+  /// forever.
   func listOffset(_ time: Int64, topic: String, partition: Int) async throws(KafkaClientError) -> Int64 {
     try await performOnLeader(of: topic) { client throws(KafkaClientError) in
       let list = [KafkaPosition(topic: topic, partition: partition, offset: time)].list

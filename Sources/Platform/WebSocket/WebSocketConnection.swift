@@ -149,7 +149,7 @@ public struct WebSocketConnection: ~Copyable {
     guard let memory, decoder.neededBytes > max(memory.bytes, MemoryBudget.smallMessageBytes) else {
       return true
     }
-    // A user's share is at most half of the budget, and a longer message would wait for ever.
+    // A user's share is at most half of the budget, and a longer message would wait forever.
     return memory.tryResize(to: min(decoder.neededBytes, memory.budget.bytesMaximum / 2))
   }
 

@@ -242,7 +242,7 @@ final class SQLiteBackend: Sendable {
   ) async throws(Failure) -> Output {
     let connection = writer.value
     await checkpointer.awaitCapacity()
-    // No checkpoint gets past a damaged page, so the write-ahead log would grow for ever.
+    // No checkpoint gets past a damaged page, so the write-ahead log would grow forever.
     if let failure = checkpointer.failure, case .damaged = failure { throw wrap(failure) }
     do throws(DatabaseError) { try connection.begin(.write) } catch { throw wrap(error) }
     let output: Output

@@ -234,7 +234,7 @@ extension VolumeHTTPContext {
 
   /// Deletes the chunks of a file on every server that has a copy, with one call for each server.
   ///
-  /// Whoever may write a needle can list any file ID in it, so the cookie of each chunk is checked, as if the
+  /// A client that may write a needle can list any file ID, so the cookie of each chunk is checked, as if the
   /// client deleted it directly.
   ///
   /// - Parameter isAuthorized: whether the client's token is valid for a file ID.
