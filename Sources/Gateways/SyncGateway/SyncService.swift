@@ -115,13 +115,15 @@ public struct SyncService: ClientCalls {
     switch error {
     case .refused(let refusal):
       if let mapped = refused(refusal) ?? Self.commonError(refusal) { return mapped }
-    case .overloaded: return RPCError(.rateLimited, "the server is busy: try again later")
+    case .overloaded: return Self.busy
     case .tooLarge: return RPCError(.payloadTooLarge, "\(error)")
     case .badIdentifier, .unavailable: break
     }
     logger.warning("sync command failed", ["cause": .string("\(error)")])
     return .internal
   }
+
+  private static let busy = RPCError(.rateLimited, "the server is busy: try again later")
 
   /// Refusals that any change of a space can meet.
   private static func commonError(_ refusal: SyncError) -> RPCError? {
@@ -139,6 +141,8 @@ public struct SyncService: ClientCalls {
   ) async throws(RPCError) -> Output {
     do throws(QueryError) {
       return try await spaces.read { tables throws(DatabaseError) in try await body(SyncQueries(tables)) }
+    } catch .database(.overloaded) {
+      throw Self.busy
     } catch {
       logger.warning("reading sync tables failed", ["cause": .string("\(error)")])
       throw .internal

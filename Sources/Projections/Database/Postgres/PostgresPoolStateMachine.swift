@@ -7,7 +7,7 @@ struct PostgresPoolStateMachine {
     /// Connections, including those being established.
     var connectionsMaximum = 8
     /// Callers waiting for a connection.
-    var waitersMaximum = 1024
+    var waitersMaximum = 16_384
     /// The maximum wait for a connection.
     var waitTimeout = Duration.seconds(5)
     /// Idle connections are closed after this time.

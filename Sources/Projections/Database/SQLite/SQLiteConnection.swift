@@ -309,8 +309,9 @@ public struct SQLiteSettings: Hashable, Sendable {
   public var statementsMaximum = 256
   /// The number of reading connections.
   public var readers = 2
-  /// The maximum number of callers waiting for a reader.
-  public var readersQueueMaximum = 1024
+  /// The maximum number of callers waiting for a reader. Waiting costs little, and after a restart all
+  /// clients of a gateway call at once.
+  public var readersQueueMaximum = 65_536
 
   public init() {}
 }
