@@ -28,7 +28,7 @@ enum Optimization: String {
 /// The targets that tests import with `@testable`. Tests link the modules of the release build, so that everything is compiled
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
-  "Catalogue", "CatalogueGateway", "Cluster", "Commands", "Crypto", "Database", "FilesGateway", "FilesHTTP",
+  "Catalogue", "CatalogueGateway", "Cluster", "Commands", "Crypto", "Database", "FileService", "FilesHTTP",
   "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "Log", "log-crash-probe", "MySQL",
   "MySQLCapture", "Needles", "Observability", "Projections", "Protobuf", "protoc-gen-varve", "Redis",
   "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket", "websocket-probe",
@@ -208,6 +208,16 @@ let projections: [Target] = [
     ["Core", "Crypto", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
 ]
 
+let services: [Target] = [
+  library("FileInterface", in: "Services", .speed, ["Cluster", "Core", "Files", "Namespace", "Runtime"]),
+  library(
+    "FileService", in: "Services", .speed,
+    [
+      "Chunks", "Cluster", "Core", "Database", "FileInterface", "Files", "Log", "Namespace", "Observability",
+      "Projections", "Runtime",
+    ]),
+]
+
 let gateways: [Target] = [
   library(
     "AdminGateway", in: "Gateways", .off, ["Core", "HTTP", "HTTPServer", "JSON", "Observability", "Runtime"]),
@@ -243,28 +253,28 @@ let gateways: [Target] = [
     ]),
   library(
     "FilesProtocol", in: "Gateways", .speed,
-    ["Cluster", "Core", "Crypto", "Files", "GRPC", "Namespace", "Protobuf", "Runtime"]),
+    ["Core", "Crypto", "FileInterface", "Files", "GRPC", "Namespace", "Protobuf", "Runtime"]),
   library(
     "FilesClient", in: "Gateways", .size,
     [
-      "Core", "Crypto", "Files", "FilesProtocol", "GRPC", "HTTP", "Namespace", "Observability", "Protobuf",
-      "Runtime", "TLS",
+      "Core", "Crypto", "FileInterface", "Files", "FilesProtocol", "GRPC", "HTTP", "Namespace",
+      "Observability", "Protobuf", "Runtime", "TLS",
     ]),
   library(
     "FilesGateway", in: "Gateways", .speed,
     [
-      "Chunks", "Cluster", "Core", "Crypto", "Database", "Files", "FilesProtocol", "GRPC", "HTTP",
-      "HTTPServer", "Log", "Namespace", "Observability", "Projections", "Protobuf", "Runtime", "TLS",
+      "Cluster", "Core", "Crypto", "FileInterface", "Files", "FilesProtocol", "GRPC", "HTTP", "HTTPServer",
+      "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
     ]),
   library(
     "FilesHTTP", in: "Gateways", .size,
     [
-      "Core", "Crypto", "Files", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace", "Observability",
-      "Runtime", "XML",
+      "Core", "Crypto", "FileInterface", "Files", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace",
+      "Observability", "Runtime", "XML",
     ]),
   library(
     "Mount", in: "Gateways", .speed,
-    ["CFuse", "Core", "Files", "FilesProtocol", "Namespace", "Observability", "Runtime"]),
+    ["CFuse", "Core", "FileInterface", "Files", "Namespace", "Observability", "Runtime"]),
   library("SyncProtocol", in: "Gateways", .speed, ["CBOR", "Core", "Crypto", "JSON", "Protobuf", "Sync"]),
   library(
     "SyncGateway", in: "Gateways", .speed,
@@ -279,10 +289,10 @@ let node: [Target] = [
     "Node", .off,
     [
       "AdminGateway", "BangumiWorkers", "Canal", "Catalogue", "CatalogueGateway", "Chunks", "Cluster",
-      "CommandLine", "Configuration", "Core", "Crypto", "Database", "Files", "FilesClient", "FilesGateway",
-      "FilesHTTP", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "JSON", "KafkaBridge",
-      "KafkaClient", "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL",
-      "MySQLCapture", "Namespace", "Needles", "Observability", "Projections", "Protobuf", "Redis", "Runtime",
+      "CommandLine", "Configuration", "Core", "Crypto", "Database", "FileInterface", "Files", "FilesClient",
+      "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "HTTPServer",
+      "KafkaBridge", "KafkaClient", "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway", "Mount",
+      "MySQL", "MySQLCapture", "Namespace", "Needles", "Observability", "Projections", "Redis", "Runtime",
       "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
     ])
 ]
@@ -293,11 +303,10 @@ let programs: [Target] = [
     "Commands", .off,
     [
       "AdminGateway", "Canal", "CatalogueGateway", "Chunks", "Cluster", "CommandLine", "Configuration",
-      "Core", "Crypto", "Database", "Files", "FilesClient", "FilesGateway", "FilesProtocol", "GRPC", "HTTP",
-      "HTTPClient", "HTTPServer", "JSON", "KafkaBridge", "KafkaClient", "KafkaLog", "Log", "LogClient",
-      "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability",
-      "Projections", "Protobuf", "RecordStreams", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol",
-      "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
+      "Core", "Crypto", "Database", "Files", "FileService", "FilesProtocol", "GRPC", "HTTP", "HTTPServer",
+      "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace", "Node",
+      "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync", "SyncGateway", "TLS",
+      "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
@@ -333,16 +342,16 @@ let suites: [Target] = [
   tests("DoSTests", in: "Program", ["Core", "dos-probe", "HTTP", "IdleClients", "TestKit"]),
   tests("ErasureCodingTests", in: "DataPlane", ["CIsal", "Core", "ErasureCoding", "Runtime", "TestKit"]),
   tests(
-    "FilesGatewayTests", in: "Gateways",
+    "FileServiceTests", in: "Services",
     [
-      "Chunks", "Core", "Database", "DomainTestKit", "Files", "FilesGateway", "FilesProtocol", "FilesTesting",
+      "Chunks", "Core", "Database", "DomainTestKit", "FileInterface", "Files", "FileService", "FilesTesting",
       "FilesTestKit", "Log", "Namespace", "Observability", "Projections", "Runtime", "TestKit",
     ]),
   tests(
     "FilesClientTests", in: "Gateways",
     [
-      "Cluster", "Core", "Crypto", "Files", "FilesClient", "FilesGateway", "FilesProtocol", "FilesTestKit",
-      "GRPC", "HTTPServer", "Namespace", "Observability", "Protobuf", "Runtime", "TestKit", "TLS",
+      "Cluster", "Core", "Crypto", "FileInterface", "Files", "FilesClient", "FileService", "FilesGateway",
+      "FilesTestKit", "GRPC", "Namespace", "Observability", "Runtime", "TestKit", "TLS",
     ]),
   tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime", "XML"]),
   tests("FilesTests", in: "Platform", ["Core", "Files", "FilesTesting", "Runtime", "TestKit"]),
@@ -389,7 +398,7 @@ let suites: [Target] = [
   tests(
     "MountTests", in: "Gateways",
     [
-      "Core", "Files", "FilesProtocol", "FilesTestKit", "Mount", "mount-probe", "Namespace", "Observability",
+      "Core", "FileInterface", "Files", "FilesTestKit", "Mount", "mount-probe", "Namespace", "Observability",
       "Runtime", "TestKit",
     ]),
   tests("MySQLCaptureTests", in: "Gateways", ["MySQLCapture"]),
@@ -464,7 +473,7 @@ let suites: [Target] = [
   support(
     "DomainTestKit", .off, ["Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
   support("FilesTesting", .size, ["CLinux", "Core", "Files", "Runtime", "TestKit"]),
-  support("FilesTestKit", .speed, ["Core", "Files", "FilesProtocol", "Namespace", "Runtime", "TestKit"]),
+  support("FilesTestKit", .speed, ["Core", "FileInterface", "Files", "Namespace", "Runtime", "TestKit"]),
   support("IdleClients", .speed, ["Core", "Runtime", "TestKit", "TLS"]),
   support("KafkaTestKit", .off, ["Core", "KafkaProtocol", "Log", "Runtime"]),
   support("TokenTestKit", .speed, ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
@@ -480,7 +489,7 @@ let suites: [Target] = [
   probe(
     "log-crash-probe", "LogCrashProbe", .off, ["Core", "Files", "FilesTesting", "Log", "Runtime", "TestKit"]),
   probe(
-    "mount-probe", "MountProbe", .off, ["FilesProtocol", "FilesTestKit", "Mount", "Observability", "Runtime"]),
+    "mount-probe", "MountProbe", .off, ["FileInterface", "FilesTestKit", "Mount", "Observability", "Runtime"]),
   probe("needle-crash-probe", "NeedleCrashProbe", .off, ["Core", "Files", "Needles", "Runtime"]),
   probe(
     "projection-crash-probe", "ProjectionCrashProbe", .off,
@@ -492,14 +501,13 @@ let suites: [Target] = [
     "Canal", "Catalogue", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
     "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP", "Images", "JSON", "KafkaProtocol", "Log", "MySQL",
     "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3",
-    "Sync",
-    "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
+    "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
   ]),
 ]
 
 /// The libraries that the package in Benchmarks/ builds on.
 let libraries: [Product] =
-  (platform + log + dataPlane + projections + gateways + node).map(\.name).map {
+  (platform + log + dataPlane + projections + services + gateways + node).map(\.name).map {
     .library(name: $0, targets: [$0])
   }
   + ["EchoService", "IdleClients", "TestKit", "TokenTestKit"].map {
@@ -509,7 +517,7 @@ let libraries: [Product] =
 let package = Package(
   name: "varve",
   products: libraries + [.executable(name: "varve", targets: ["varve"])],
-  targets: systemLibraries + platform + log + dataPlane + projections + gateways + node + programs
+  targets: systemLibraries + platform + log + dataPlane + projections + services + gateways + node + programs
     + suites,
   swiftLanguageModes: [.v6],
   cLanguageStandard: .c17

@@ -1,7 +1,7 @@
 import CommandLine
 import Configuration
 import Core
-import FilesGateway
+import FileService
 import FilesProtocol
 import GRPC
 import JSON

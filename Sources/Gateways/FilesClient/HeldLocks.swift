@@ -1,4 +1,5 @@
 import Core
+import FileInterface
 import FilesProtocol
 import Namespace
 import Runtime

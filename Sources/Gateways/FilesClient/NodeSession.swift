@@ -1,5 +1,6 @@
 import Core
 import Crypto
+import FileInterface
 import Files
 import FilesProtocol
 import GRPC

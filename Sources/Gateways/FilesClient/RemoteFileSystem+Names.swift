@@ -1,4 +1,5 @@
 public import Core
+public import FileInterface
 import Files
 public import FilesProtocol
 import GRPC
@@ -245,7 +246,7 @@ extension RemoteFileSystem {
   // MARK: Directories
 
   public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
-    async throws(FileOperationError) -> [FilesProtocol.DirectoryEntry]
+    async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   {
     try await perform { attempt throws(CallError) in
       var request = Wormfs_ReadDirRequest()
@@ -259,7 +260,7 @@ extension RemoteFileSystem {
         guard let cookie = DirectoryCursor.cookie(entry.cursor) else {
           throw .failed(FileOperationError(.inputOutput, "the node sent an invalid cursor"))
         }
-        return FilesProtocol.DirectoryEntry(
+        return FileInterface.DirectoryEntry(
           name: entry.name, cookie: cookie, attributes: try FileAttributes(received: entry.attr))
       }
     }

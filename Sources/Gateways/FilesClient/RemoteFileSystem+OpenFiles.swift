@@ -1,6 +1,7 @@
 public import Core
+public import FileInterface
 import Files
-public import FilesProtocol
+import FilesProtocol
 import GRPC
 public import Namespace
 import Observability

@@ -1,7 +1,8 @@
 public import Core
 public import Crypto
+public import FileInterface
 import Files
-public import FilesProtocol
+import FilesProtocol
 import GRPC
 import HTTP
 import Namespace

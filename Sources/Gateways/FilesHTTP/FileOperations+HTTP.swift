@@ -1,6 +1,6 @@
 import Core
+import FileInterface
 import Files
-import FilesProtocol
 import HTTP
 import Namespace
 import Runtime
@@ -46,7 +46,7 @@ extension FileOperations {
   }
 
   func forEachEntry(
-    of directory: InodeNumber, as caller: Caller, _ body: (FilesProtocol.DirectoryEntry) async throws -> Void
+    of directory: InodeNumber, as caller: Caller, _ body: (FileInterface.DirectoryEntry) async throws -> Void
   ) async throws {
     var cookie: UInt64 = 0
     while true {

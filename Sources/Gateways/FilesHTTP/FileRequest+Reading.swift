@@ -1,6 +1,6 @@
 import Core
+import FileInterface
 import Files
-import FilesProtocol
 import HTTP
 import HTTPServer
 import JSON
@@ -94,7 +94,7 @@ extension FileRequest {
     return response
   }
 
-  private func json(_ entries: [FilesProtocol.DirectoryEntry], next: UInt64?) -> HTTPResponse {
+  private func json(_ entries: [FileInterface.DirectoryEntry], next: UInt64?) -> HTTPResponse {
     .json { writer in
       writer.beginObject()
       writer.key("entries")
@@ -121,7 +121,7 @@ extension FileRequest {
     }
   }
 
-  private func html(_ entries: [FilesProtocol.DirectoryEntry], next: UInt64?, limit: Int) -> HTTPResponse {
+  private func html(_ entries: [FileInterface.DirectoryEntry], next: UInt64?, limit: Int) -> HTTPResponse {
     let title = ("/" + path.names.map { $0.lossyText + "/" }.joined()).escapedForHTML
     var page = ByteBuffer(
       """

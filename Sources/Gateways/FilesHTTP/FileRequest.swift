@@ -1,4 +1,5 @@
 import Core
+import FileInterface
 import Files
 import FilesProtocol
 import HTTP

@@ -1,4 +1,5 @@
 import Core
+public import FileInterface
 import Files
 public import FilesProtocol
 public import HTTP

@@ -1,4 +1,5 @@
 public import Core
+public import FileInterface
 import Glibc
 public import Namespace
 import Protobuf

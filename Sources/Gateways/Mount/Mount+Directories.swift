@@ -1,7 +1,7 @@
 import CFuse
 import Core
+import FileInterface
 import Files
-import FilesProtocol
 import Glibc
 import Namespace
 
@@ -142,7 +142,7 @@ private struct DirectoryPage {
   }
 
   /// Returns false if there is no space left.
-  mutating func append(_ entry: FilesProtocol.DirectoryEntry, _ timeouts: KernelCache.Timeouts) -> Bool {
+  mutating func append(_ entry: FileInterface.DirectoryEntry, _ timeouts: KernelCache.Timeouts) -> Bool {
     entry.name.withReadableBytes { name in
       withUnsafeTemporaryAllocation(byteCount: name.count + 1, alignment: 1) { text in
         text.copyMemory(from: name)

@@ -1,7 +1,7 @@
 import CFuse
 import Core
+import FileInterface
 import Files
-import FilesProtocol
 import Glibc
 import Namespace
 import Runtime

@@ -1,6 +1,6 @@
 import CFuse
 import Core
-public import FilesProtocol
+public import FileInterface
 import Glibc
 import Namespace
 public import Observability

@@ -1,6 +1,6 @@
 import CFuse
 import Core
-import FilesProtocol
+import FileInterface
 import Glibc
 import Namespace
 import Observability

@@ -1,5 +1,5 @@
 import CFuse
-import FilesProtocol
+import FileInterface
 import Glibc
 import Namespace
 import Runtime

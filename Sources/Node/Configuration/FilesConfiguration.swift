@@ -1,5 +1,6 @@
 import Chunks
 package import Configuration
+import FileService
 package import FilesGateway
 import Runtime
 

@@ -3,8 +3,8 @@ import Cluster
 package import CommandLine
 import Core
 import Database
+import FileService
 package import Files
-import FilesGateway
 import Glibc
 import Namespace
 import Observability

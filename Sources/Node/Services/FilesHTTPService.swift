@@ -1,4 +1,5 @@
 import Core
+import FileService
 package import Files
 import FilesGateway
 import FilesHTTP

@@ -2,9 +2,10 @@ import Chunks
 import Cluster
 import CommandLine
 import Core
+import FileInterface
+package import FileService
 package import Files
-package import FilesGateway
-import FilesProtocol
+import FilesGateway
 import Mount
 import Namespace
 package import Observability

@@ -1,6 +1,6 @@
 import Core
+import FileInterface
 import Files
-import FilesProtocol
 import FilesTestKit
 import Namespace
 import Runtime
@@ -172,7 +172,7 @@ final class CrashingFileSystem: FileOperations {
   }
 
   func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
-    async throws(FileOperationError) -> [FilesProtocol.DirectoryEntry]
+    async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   { try await model.entries(of: directory, after: cookie, maximum: maximum, as: caller) }
 
   func read(_ handle: FileHandle, at offset: UInt64, count: Int) async throws(FileOperationError)

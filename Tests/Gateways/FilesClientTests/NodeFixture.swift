@@ -1,10 +1,10 @@
 import Cluster
 import Core
 import Crypto
+import FileInterface
 import Files
 import FilesClient
 import FilesGateway
-import FilesProtocol
 import FilesTestKit
 import Foundation
 import GRPC
@@ -195,7 +195,7 @@ struct TestAdministration: FileAdministration {
   }
 
   /// The files in the root directory.
-  private func all() async throws(FileOperationError) -> [FilesProtocol.DirectoryEntry] {
+  private func all() async throws(FileOperationError) -> [FileInterface.DirectoryEntry] {
     try await files.entries(of: .root, after: 0, maximum: 1000, as: .root)
   }
 

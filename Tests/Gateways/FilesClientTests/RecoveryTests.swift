@@ -1,8 +1,9 @@
 import Core
+import FileInterface
+import FileService
 import Files
 import FilesClient
 import FilesGateway
-import FilesProtocol
 import FilesTestKit
 import Namespace
 import Runtime

@@ -1,7 +1,7 @@
 import Core
+import FileInterface
 import Files
 import FilesClient
-import FilesProtocol
 import FilesTestKit
 import Namespace
 import Runtime

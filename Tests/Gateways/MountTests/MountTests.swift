@@ -1,6 +1,6 @@
 import Core
+import FileInterface
 import Files
-import FilesProtocol
 import FilesTestKit
 import Foundation
 import Glibc

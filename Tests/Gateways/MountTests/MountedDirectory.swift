@@ -1,4 +1,4 @@
-import FilesProtocol
+import FileInterface
 import FilesTestKit
 import Foundation
 import Glibc

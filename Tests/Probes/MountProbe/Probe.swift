@@ -1,6 +1,6 @@
 // A process that mounts an in-memory file system until it gets a signal: `mount-probe DIRECTORY [OPTION,…] [LOOPS]`.
 
-import FilesProtocol
+import FileInterface
 import FilesTestKit
 import Glibc
 import Mount

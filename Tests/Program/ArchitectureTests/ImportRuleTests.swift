@@ -50,6 +50,9 @@ import Testing
       ("JSON", "Platform/JSON", "Runtime", "Platform/Runtime"),
       ("Runtime", "Platform/Runtime", "HTTPServer", "Platform/HTTPServer"),
       ("AdminGateway", "Gateways/AdminGateway", "Node", "Node"),
+      ("FileService", "Services/FileService", "FilesProtocol", "Gateways/FilesProtocol"),
+      ("FileService", "Services/FileService", "GRPC", "Platform/GRPC"),
+      ("Namespace", "Projections/Namespace", "FileService", "Services/FileService"),
       ("Node", "Node", "varve", "varve"),
       ("Node", "Node", "Commands", "Commands"),
     ])

@@ -3,7 +3,7 @@ import TestKit
 
 /// The layers of the source tree, from the lowest.
 enum Layer {
-  case system, platform, log, dataPlane, projections, gateways, node, commands, executables, tests
+  case system, platform, log, dataPlane, projections, services, gateways, node, commands, executables, tests
 }
 
 /// One target of the manifest.
@@ -24,6 +24,7 @@ struct PackageTarget {
     case "Log": .log
     case "DataPlane": .dataPlane
     case "Projections": .projections
+    case "Services": .services
     case "Gateways": .gateways
     case "Node": .node
     case "Commands", "RecordStreams": .commands
@@ -99,7 +100,7 @@ enum ImportRules {
     ["WebSocket", "GRPC", "S3"],
   ]
 
-  /// Targets with sockets. Of the log, the data plane and the projections only LogClient imports them.
+  /// Targets with sockets. Below the gateways only LogClient imports them.
   static let networkTargets: Set<String> = [
     "TLS", "HTTPServer", "HTTPClient", "WebSocket", "GRPC", "MySQL", "Redis", "S3",
   ]
@@ -107,7 +108,7 @@ enum ImportRules {
   /// The gateways that may import each protocol's messages.
   static let protocolUsers: [String: Set<String>] = [
     "KafkaProtocol": ["KafkaGateway"], "VolumeProtocol": ["VolumeGateway"], "SyncProtocol": ["SyncGateway"],
-    "FilesProtocol": ["FilesGateway", "FilesClient", "FilesHTTP", "Mount"],
+    "FilesProtocol": ["FilesGateway", "FilesClient", "FilesHTTP"],
   ]
 
   /// The reason why an import is forbidden; nil when it is allowed.
@@ -131,6 +132,9 @@ enum ImportRules {
     case .dataPlane: return objection(to: source, importing: destination, from: [.platform, .dataPlane])
     case .projections:
       return objection(to: source, importing: destination, from: [.platform, .log, .projections])
+    case .services:
+      return objection(
+        to: source, importing: destination, from: [.platform, .log, .dataPlane, .projections, .services])
     case .gateways:
       if destination.layer == .node { return "gateways import only lower layers" }
       guard destination.layer == .gateways else { return nil }
@@ -147,7 +151,7 @@ enum ImportRules {
     to source: PackageTarget, importing destination: PackageTarget, from allowed: [Layer]
   ) -> String? {
     if networkTargets.contains(destination.name) && source.name != "LogClient" {
-      return "the log, the data plane and projections do not import network targets"
+      return "layers below the gateways do not import network targets"
     }
     return allowed.contains(destination.layer) ? nil : "imports go to lower layers"
   }

@@ -1,6 +1,6 @@
 import Core
+public import FileInterface
 import Files
-public import FilesProtocol
 import Glibc
 import Namespace
 import Runtime
@@ -160,8 +160,8 @@ public final class FileSystemComparison {
   /// Lists a directory in small pages.
   private static func allEntries(
     of directory: InodeNumber, in files: any FileOperations
-  ) async throws(FileOperationError) -> [FilesProtocol.DirectoryEntry] {
-    var entries: [FilesProtocol.DirectoryEntry] = []
+  ) async throws(FileOperationError) -> [FileInterface.DirectoryEntry] {
+    var entries: [FileInterface.DirectoryEntry] = []
     while true {
       let page = try await files.entries(
         of: directory, after: entries.last?.cookie ?? 0, maximum: 7, as: .root)

@@ -1,5 +1,5 @@
 public import Core
-public import FilesProtocol
+public import FileInterface
 public import Namespace
 
 /// A file system that calls a function before each operation of another one, for tests of errors and delays.

@@ -1,6 +1,6 @@
 public import Core
+public import FileInterface
 import Files
-public import FilesProtocol
 import Glibc
 public import Namespace
 public import Runtime
@@ -243,14 +243,14 @@ extension ModelFileSystem {
   }
 
   public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
-    async throws(FileOperationError) -> [FilesProtocol.DirectoryEntry]
+    async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   {
     try perform { state throws(FileOperationError) in
       let directory = try state.inode(directory)
       guard directory.kind == .directory else { throw FileOperationError(.notDirectory) }
       try directory.check(.read, as: caller)
       state.recordAccess(to: directory)
-      var entries: [FilesProtocol.DirectoryEntry] = []
+      var entries: [FileInterface.DirectoryEntry] = []
       var next = max(cookie + 1, directory.firstCookie)
       while entries.count < maximum && next < directory.nextCookie {
         if let name = directory.order[Int(next - directory.firstCookie)], let entry = directory.names[name] {

@@ -1,6 +1,6 @@
 import Core
+import FileInterface
 import Files
-import FilesProtocol
 import Namespace
 import Observability
 import Runtime

@@ -1,6 +1,6 @@
 import Core
+import FileInterface
 import Files
-import FilesProtocol
 import HTTP
 import HTTPServer
 import Namespace
@@ -93,7 +93,7 @@ extension FileRequest {
 
   private func forEachMember(
     of directory: FileAttributes, at path: ResourcePath, _ failures: inout Failures,
-    _ body: (FilesProtocol.DirectoryEntry, inout Failures) async throws -> Void
+    _ body: (FileInterface.DirectoryEntry, inout Failures) async throws -> Void
   ) async throws {
     if path.names.count > ResourcePath.depthMaximum { throw FileOperationError(.nameTooLong) }
     try Permissions.check([.read, .execute], of: directory, for: caller)

@@ -1,0 +1,120 @@
+public import Core
+import Files
+import Glibc
+public import Namespace
+
+/// Finds inodes by path, as POSIX describes: with the caller's permissions, through symbolic links.
+public struct PathResolver {
+  public typealias Entry = (directory: InodeNumber, name: ByteBuffer)
+
+  static let pathBytesMaximum = 4095
+  static let linksMaximum = 40
+
+  public let files: any FileOperations
+  private let caller: Caller
+
+  public init(files: any FileOperations, caller: Caller) {
+    self.files = files
+    self.caller = caller
+  }
+
+  /// The inode at a path from the root.
+  ///
+  /// - Parameter followsLast: false for a symbolic link itself.
+  public func inode(at path: String, followsLast: Bool = true) async throws(FileOperationError) -> InodeNumber
+  {
+    var walk = Walk(try Self.names(of: path))
+    while let name = walk.remaining.popLast() {
+      try await step(name, &walk, follows: followsLast || !walk.remaining.isEmpty)
+    }
+    return walk.current
+  }
+
+  /// The directory and the name of a path whose last part need not exist.
+  ///
+  /// - Parameters:
+  ///   - createsDirectories: creates those that are missing, with the mode 0755.
+  ///   - created: called for each of them.
+  public func entry(
+    at path: String, createsDirectories: Bool = false, created: (Entry) -> Void = { _ in }
+  ) async throws(FileOperationError) -> Entry {
+    var names = try Self.names(of: path)
+    guard let last = names.popLast() else { throw FileOperationError(.isDirectory, "the path is the root") }
+    var walk = Walk(names)
+    while let name = walk.remaining.popLast() {
+      do throws(FileOperationError) {
+        try await step(name, &walk, follows: true)
+      } catch {
+        guard createsDirectories && error.number == .notFound else { throw error }
+        try await createDirectory(name, &walk, created)
+      }
+    }
+    return (walk.current, last)
+  }
+
+  private struct Walk {
+    /// The directories from the root on, for `..` in links.
+    var directories: [InodeNumber] = [.root]
+    /// The next name is the last element.
+    var remaining: [ByteBuffer]
+    var links = 0
+
+    init(_ names: [ByteBuffer]) { remaining = names.reversed() }
+
+    var current: InodeNumber { directories[directories.count - 1] }
+  }
+
+  private func step(_ name: ByteBuffer, _ walk: inout Walk, follows: Bool) async throws(FileOperationError) {
+    if name == ByteBuffer("..") {
+      if walk.directories.count > 1 { walk.directories.removeLast() }
+      return
+    }
+    let attributes = try await files.lookUp(name, in: walk.current, as: caller)
+    guard attributes.kind == .symbolicLink && follows else {
+      return walk.directories.append(attributes.inode)
+    }
+    walk.links += 1
+    if walk.links > Self.linksMaximum { throw FileOperationError(.tooManyLevels) }
+    let target = try await files.target(ofLink: attributes.inode)
+    let names = Self.split(target)
+    if !target.isEmpty && target[0] == UInt8(ascii: "/") { walk.directories = [.root] }
+    walk.remaining += names.reversed()
+  }
+
+  private func createDirectory(_ name: ByteBuffer, _ walk: inout Walk, _ created: (Entry) -> Void)
+    async throws(FileOperationError)
+  {
+    do throws(FileOperationError) {
+      let new = try await files.create(
+        NewNode(.directory, mode: 0o755), as: name, in: walk.current, as: caller)
+      created((walk.current, name))
+      walk.directories.append(new.inode)
+    } catch {
+      // Another client was first.
+      if error.number != .exists { throw error }
+      try await step(name, &walk, follows: true)
+    }
+  }
+
+  /// The parts of a path of a request, which may not have `.` and `..`.
+  private static func names(of path: String) throws(FileOperationError) -> [ByteBuffer] {
+    if path.utf8.count > pathBytesMaximum { throw FileOperationError(.nameTooLong) }
+    if path.utf8.contains(0) { throw FileOperationError(.invalid, "the path has a NUL") }
+    let parts = path.utf8.split(separator: UInt8(ascii: "/"))
+    if parts.contains(where: { $0.elementsEqual(".".utf8) || $0.elementsEqual("..".utf8) }) {
+      throw FileOperationError(.invalid, "the path has the part . or ..")
+    }
+    return parts.map { ByteBuffer($0) }
+  }
+
+  /// The parts of a link's target, without `.`.
+  private static func split(_ target: ByteBuffer) -> [ByteBuffer] {
+    [UInt8](target).split(separator: UInt8(ascii: "/")).filter { !$0.elementsEqual(".".utf8) }
+      .map { ByteBuffer($0) }
+  }
+}
+
+extension ErrorNumber {
+  /// ELOOP: too many symbolic links in a path.
+  fileprivate static let tooManyLevels = ErrorNumber(rawValue: ELOOP)
+}

@@ -1,0 +1,274 @@
+import Chunks
+public import Cluster
+public import Core
+import Database
+public import FileInterface
+import Files
+import Log
+public import Namespace
+import Projections
+import Runtime
+import Synchronization
+
+/// The operations of the API beyond those of POSIX, on the node that has the files.
+public struct FileAdministrator: FileAdministration {
+  let service: FileService
+  let disks: DiskRegistry
+  /// Host and port of the API, in order of preference.
+  let addresses: [String]
+
+  private var cluster: DomainService<ClusterDomain> { disks.cluster }
+  private var node: NodeID { disks.node }
+  /// The client that makes changes, so that all others learn of them.
+  private static let client = UUID(high: 0, low: 0)
+
+  public init(_ service: FileService, disks: DiskRegistry, addresses: [String]) {
+    self.service = service
+    self.disks = disks
+    self.addresses = addresses
+  }
+
+  // MARK: Files
+
+  public func inode(of fileID: UUID) async throws(FileOperationError) -> InodeNumber {
+    try await stored(fileID).attributes.inode
+  }
+
+  private func stored(_ fileID: UUID) async throws(FileOperationError) -> StoredInode {
+    let inode = try await service.read { queries throws(DatabaseError) in
+      try await queries.inode(withID: fileID)
+    }
+    guard let inode, inode.attributes.links > 0 else {
+      throw FileOperationError(.notFound, "there is no file \(fileID)")
+    }
+    return inode
+  }
+
+  public func files(
+    withPrefix prefix: String, after path: ByteBuffer?, maximum: Int
+  ) async throws(FileOperationError) -> [FileSummary] {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.files(withPrefix: prefix, after: path, maximum: maximum)
+    }
+  }
+
+  public func remove(_ inode: InodeNumber, as caller: Caller) async throws(FileOperationError) {
+    let names = try await service.read { queries throws(DatabaseError) in
+      try await queries.names(of: inode).map { Name(name: $0.name, directory: $0.directory) }
+    }
+    if names.isEmpty { throw FileOperationError(.notFound) }
+    let files = service.connect(as: Self.client)
+    for name in names { try await files.unlink(name.name, in: name.directory, as: caller) }
+  }
+
+  public func discard(_ inode: InodeNumber) async throws(FileOperationError) {
+    try await remove(inode, as: .root)
+    try await service.removeDeleted([inode])
+  }
+
+  public func uploads() async throws(FileOperationError) -> [InodeNumber] {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.uploads().map(\.inode)
+    }
+  }
+
+  public func isReachable(_ inode: InodeNumber, by caller: Caller) async throws(FileOperationError) -> Bool {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.isReachable(inode, by: caller)
+    }
+  }
+
+  public func totals() async throws(FileOperationError) -> NamespaceTotals {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in try await queries.totals() }
+  }
+
+  public func deletedFiles(
+    after count: Int, maximum: Int
+  ) async throws(FileOperationError) -> [DeletedFileSummary] {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      var files: [DeletedFileSummary] = []
+      let deleted = try await queries.deletedFiles(until: .max, onlyRegular: true, maximum: count + maximum)
+      for file in deleted.dropFirst(count) {
+        guard let inode = try await queries.inode(file.inode) else { continue }
+        let directory = try await queries.path(of: file.directory)
+        let name = file.name.withReadableBytes { String(decoding: $0, as: UTF8.self) }
+        files.append(
+          DeletedFileSummary(
+            path: directory.map { $0 == "/" ? "/" + name : "\($0)/\(name)" }, fileID: inode.attributes.fileID,
+            size: inode.attributes.size, deleted: Timestamp(nanoseconds: file.deleted * 1_000_000)))
+      }
+      return files
+    }
+  }
+
+  public func restore(_ fileID: UUID, as path: String?) async throws(FileOperationError) -> String {
+    let found = try await service.read { queries throws(DatabaseError) in
+      let inode = try await queries.inode(withID: fileID)
+      let deleted = try await queries.deletedFiles(until: .max, maximum: .max)
+      return (inode, deleted.first { $0.inode == inode?.attributes.inode })
+    }
+    guard let inode = found.0, let deleted = found.1 else {
+      throw FileOperationError(.notFound, "there is no deleted file \(fileID)")
+    }
+    let number = inode.attributes.inode
+    var (directory, name) = (deleted.directory, deleted.name)
+    if let path {
+      let files = service.connect(as: fileID)
+      (directory, name) = try await PathResolver(files: files, caller: .root).entry(
+        at: path, createsDirectories: true)
+    }
+    _ = try await service.submit(.restore(number, name: name, in: directory))
+    service.changes.publish([.name(name, in: directory), .inode(directory)], from: Self.client)
+    return try await service.read { queries throws(DatabaseError) in try await queries.path(of: number) }
+      ?? ""
+  }
+
+  public func check(
+    _ options: FileCheckOptions, found: (FileIssue) async -> Void, progress: (FileCheckReport) async -> Void
+  ) async throws(FileOperationError) -> FileCheckReport {
+    try await service.check(options, found: found, progress: progress)
+  }
+
+  private struct Name: Sendable {
+    let name: ByteBuffer
+    let directory: InodeNumber
+  }
+
+  // MARK: Locks
+
+  public func addLockHolder(_ client: UUID) async throws(FileOperationError) {
+    try await service.addLockHolder(client)
+  }
+
+  public func update(_ change: LockHolderChange, ofLockHolder client: UUID) async {
+    await service.update(change, ofLockHolder: client)
+  }
+
+  // MARK: Disks
+
+  public func addDisk(_ disk: NewDisk) async throws(FileOperationError) {
+    let used = service.chunks.disks
+    let known = used.first { $0.id == disk.name || $0.configuration.path == FilePath(disk.path) }
+    if let known, known.id != disk.name || known.configuration.path != FilePath(disk.path) {
+      throw FileOperationError(.exists, "disk \(known.id) is at \(known.configuration.path)")
+    }
+    let configuration = try await disks.configuration(of: try await disks.add(disk))
+    do throws(ChunkError) {
+      if known == nil { try await service.chunks.add(configuration) }
+      try await service.chunks.initialize(configuration.number)
+    } catch {
+      throw FileOperationError(error)
+    }
+  }
+
+  public func retireDisk(
+    named name: String, isForced: Bool, progress: (FileCheckReport) async -> Void
+  ) async throws(FileOperationError) -> FileCheckReport {
+    let chunks = service.chunks
+    guard let disk = chunks.disks.first(where: { $0.id == name }),
+      let id = try await disks.disks().first(where: { $0.name == name })?.id
+    else { throw FileOperationError(.notFound, "there is no disk \(name)") }
+    if disk.isDraining { throw FileOperationError(.wouldBlock, "disk \(name) is being drained") }
+    if chunks.disks.count == 1 { throw FileOperationError(.invalid, "\(name) is the last disk") }
+    chunks.setDraining(disk.number, true)
+    defer { chunks.setDraining(disk.number, false) }
+    let report: FileCheckReport
+    do throws(FileOperationError) {
+      report = try await service.drain(disk.number, isForced: isForced, progress: progress)
+    } catch {
+      guard error.number == .noSpace else { throw error }
+      throw FileOperationError(.noSpace, "no other disk can take the chunks of \(name): add one first")
+    }
+    try await disks.cluster.change(
+      .retireDisk(node, id, reason: isForced ? "given up" : DiskRegistry.drainedReason))
+    do throws(ChunkError) { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
+    return report
+  }
+
+  // MARK: Stripes
+
+  public func stripe(_ index: UInt64, of fileID: UUID) async throws(FileOperationError) -> FileStripeContent {
+    try await withFile(fileID, writes: false) { file throws(FileOperationError) in
+      let (bytes, attributes) = file.state.withLock { ($0.coding.stripeBytes, $0.attributes) }
+      let (offset, overflow) = index.multipliedReportingOverflow(by: UInt64(bytes))
+      if overflow || offset >= attributes.size {
+        throw FileOperationError(.invalid, "the file has no stripe \(index)")
+      }
+      let content = try await service.read(file, at: offset, count: bytes)
+      return FileStripeContent(generation: attributes.generation, content: content, stripeBytes: bytes)
+    }
+  }
+
+  public func writeStripe(
+    _ index: UInt64, of fileID: UUID, _ content: ByteBuffer, expecting generation: UInt64?
+  ) async throws(FileOperationError) -> FileStripeContent {
+    try await withFile(fileID, writes: true) { file throws(FileOperationError) in
+      await file.mutex.lock()
+      defer { file.mutex.unlock() }
+      let (bytes, attributes) = file.state.withLock { ($0.coding.stripeBytes, $0.attributes) }
+      if let generation, generation != attributes.generation {
+        throw FileOperationError(.wouldBlock, "the file has the generation \(attributes.generation)")
+      }
+      let (offset, overflow) = index.multipliedReportingOverflow(by: UInt64(bytes))
+      if content.count > bytes || overflow || offset > attributes.size {
+        throw FileOperationError(.invalid, "the content does not fit into stripe \(index) of \(bytes) bytes")
+      }
+      if offset + UInt64(content.count) < min(attributes.size, offset + UInt64(bytes)) {
+        throw FileOperationError(.invalid, "stripe \(index) has more bytes than the new content")
+      }
+      try await service.write(content, to: file, at: offset)
+      try await service.commitLocked(file)
+      service.changes.publish([.inode(file.inode)], from: Self.client)
+      return FileStripeContent(
+        generation: file.attributes.generation, content: ByteBuffer(), stripeBytes: bytes)
+    }
+  }
+
+  private func withFile<Output>(
+    _ fileID: UUID, writes: Bool, _ body: (OpenFile) async throws(FileOperationError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    let file = try await service.open(try await stored(fileID), writes: writes)
+    let result: Result<Output, FileOperationError>
+    do throws(FileOperationError) { result = .success(try await body(file)) } catch {
+      result = .failure(error)
+    }
+    try await service.close(file)
+    return try result.get()
+  }
+
+  // MARK: Cluster
+
+  public func policy(of path: ScopePath) async throws(FileOperationError) -> EffectivePolicy {
+    let policy = try await cluster.query { queries throws(DatabaseError) in
+      try await queries.effectivePolicy(for: path)
+    }
+    guard let policy else { throw FileOperationError(.notFound, "there is no cluster") }
+    return policy
+  }
+
+  public func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {
+    try await service.setPolicy(coding, of: path)
+  }
+
+  public func clusterStatus() async throws(FileOperationError) -> FileClusterStatus {
+    await service.chunks.checkDisks()
+    try await disks.report(service.chunks.disks)
+    let found = try await cluster.query { queries throws(DatabaseError) in
+      (try await queries.nodes(), try await queries.disks())
+    }
+    let now = service.time.wall
+    let applied = UInt64(clamping: service.namespace.positions.first?.next.value ?? 0)
+    return FileClusterStatus(
+      term: 1, leader: node,
+      nodes: found.0.map { node in
+        FileClusterStatus.Node(
+          node, disks: found.1.filter { $0.node == node.id }, lastSeen: now, applied: applied)
+      }, degradedStripes: UInt64(service.counters.degradedStripes.load(ordering: .relaxed)),
+      lostStripes: UInt64(service.counters.lostStripes.load(ordering: .relaxed)),
+      repairBacklog: UInt64(service.repairs.count))
+  }
+
+  public func nodes() async throws(FileOperationError) -> [FileServiceNode] {
+    [FileServiceNode(id: node, addresses: addresses)]
+  }
+}

@@ -1,0 +1,257 @@
+import Chunks
+import Core
+import Database
+public import FileInterface
+import Files
+public import Namespace
+import Observability
+import Runtime
+import Synchronization
+
+extension FileService {
+  /// The stripes that the last scrub or check of all files could not read.
+  public var lostStripes: Int { counters.lostStripes.load(ordering: .relaxed) }
+
+  /// Examines the disks and the chunks of files.
+  ///
+  /// - Parameters:
+  ///   - found: called for each finding, in the order of the files.
+  ///   - progress: called after every few stripes.
+  public func check(
+    _ options: FileCheckOptions, found: (FileIssue) async -> Void,
+    progress: (FileCheckReport) async -> Void = { _ in }
+  ) async throws(FileOperationError) -> FileCheckReport {
+    var report = FileCheckReport()
+    func add(_ issue: FileIssue) async {
+      report.issues[issue.severity, default: 0] += 1
+      if issue.kind == .unrecoverableStripe { report.lostStripes += 1 }
+      if issue.kind == .orphanedChunk { report.orphans += 1 }
+      if issue.severity == .critical && !options.continuesAfterCritical {
+        report.stopped = "a stripe cannot be recovered"
+      }
+      if let maximum = options.issuesMaximum, report.issueCount >= maximum {
+        report.stopped = "there are \(maximum) issues or more"
+      }
+      await found(issue)
+    }
+    let deadline = options.timeout.map { time.monotonic.advanced(by: $0) }
+    var (last, only) = (StripeID.start, InodeNumber?.none)
+    if let id = options.file {
+      let file = try await read { queries throws(DatabaseError) in try await queries.inode(withID: id) }
+      guard let inode = file?.attributes.inode else {
+        throw FileOperationError(.notFound, "there is no file \(id)")
+      }
+      (last, only) = (StripeID(inode: InodeNumber(inode.rawValue - 1), index: .max), inode)
+    }
+    for issue in try await diskIssues(repairs: options.repairs) { await add(issue) }
+    while report.stopped == nil {
+      let batch = try await batch(after: last).filter { only == nil || $0.id.inode == only }
+      if batch.isEmpty { break }
+      let issues = try await map(batch) { listed throws(FileOperationError) in
+        try await self.issues(of: listed, options.depth, repairs: options.repairs, replacesOffline: true)
+      }
+      for (listed, issues) in zip(batch, issues) where report.stopped == nil {
+        if listed.id.inode != last.inode { report.files += 1 }
+        report.stripes += 1
+        report.chunks += listed.stripe.disks.count
+        report.bytes += UInt64(listed.stripe.contentBytes)
+        for issue in issues { await add(issue) }
+        last = listed.id
+      }
+      if let deadline, time.monotonic >= deadline { report.stopped = "the time is over" }
+      if Task.isCancelled { report.stopped = "it was cancelled" }
+      await progress(report)
+    }
+    if report.stopped == nil && only == nil {
+      counters.lostStripes.store(report.lostStripes, ordering: .relaxed)
+    }
+    if report.stopped == nil && (options.removesOrphans || options.depth == .deep && only == nil) {
+      // Lost stripes suggest that the log is behind the disks, so that it cannot tell what is an orphan.
+      let removes = options.removesOrphans && report.lostStripes == 0
+      try await findOrphans(removing: removes ? .all : .none, found: add)
+    }
+    return report
+  }
+
+  private func diskIssues(repairs: Bool) async throws(FileOperationError) -> [FileIssue] {
+    var issues: [FileIssue] = []
+    if repairs {
+      do throws(ChunkError) {
+        for disk in try await chunks.initializeDeletedDisks() {
+          let text = "disk \(disk.id): \(disk.configuration.path) was deleted, and is a new disk now"
+          issues.append(FileIssue(kind: .offlineDisk, severity: .major, description: text))
+          issues[issues.count - 1].isRepaired = true
+        }
+      } catch {
+        throw FileOperationError(error)
+      }
+    }
+    await chunks.checkDisks()
+    return issues
+      + chunks.disks.filter { $0.state != .online }.map { disk in
+        FileIssue(
+          kind: .offlineDisk, severity: .major,
+          description: "disk \(disk.id): \(disk.lastError ?? disk.state.rawValue)")
+      }
+  }
+
+  func damage(of stripe: StoredStripe, _ depth: CheckDepth) async throws(FileOperationError) -> [ChunkDamage]
+  {
+    do throws(ChunkError) { return try await chunks.check(stripe, depth) } catch {
+      throw FileOperationError(error)
+    }
+  }
+
+  /// Examines a stripe, and repairs it if that is wanted.
+  func issues(
+    of listed: ListedStripe, _ depth: FileCheckOptions.Depth, repairs: Bool, replacesOffline: Bool
+  ) async throws(FileOperationError) -> [FileIssue] {
+    let stripe = listed.stripe
+    var (damage, unreadable) = ([ChunkDamage](), String?.none)
+    do throws(ChunkError) {
+      damage = try await chunks.check(location(of: stripe, in: listed.file), depth.chunkDepth)
+    } catch {
+      switch error {
+      case .tooFewChunks(_, _, let missing): damage = missing
+      case .contentMismatch, .invalid: unreadable = "\(error)"
+      default: throw FileOperationError(error)
+      }
+    }
+    let used = stripe.disks.filter { $0 != 0 }
+    let writable = chunks.disks.filter(\.takesWrites)
+    let isCrowded = Set(used).count < used.count && writable.count >= stripe.disks.count
+    if damage.isEmpty && unreadable == nil && !isCrowded { return [] }
+    // Nothing is wrong if it was replaced or removed meanwhile.
+    if try await self.stripe(listed.id)?.stripe != stripe { return [] }
+    if damage.count > stripe.parityChunks {
+      unreadable = "\(damage.count) of \(stripe.disks.count) chunks are damaged"
+    }
+    // Without a disk for a new chunk, reading the others would be in vain.
+    let hasDisk = writable.contains { disk in
+      !used.contains(disk.number.rawValue) || damage.contains { $0.disk == disk.number }
+    }
+    let remaining =
+      repairs && hasDisk && unreadable == nil && !damage.isEmpty
+      ? await repair(listed.id, replacesOffline: replacesOffline) : nil
+    var issues = damage.map { damage in
+      var issue = FileIssue(
+        kind: damage.isMissing ? .missingChunk : .corruptedChunk, severity: .major, chunk: damage.chunk,
+        description: "\(damage)")
+      issue.isRepaired = remaining?.contains { $0.chunk == damage.chunk } == false
+      return issue
+    }
+    if let unreadable {
+      issues.append(FileIssue(kind: .unrecoverableStripe, severity: .critical, description: unreadable))
+    } else if isCrowded {
+      var issue = FileIssue(
+        kind: .invalidChunkPlacement, severity: .minor, description: "chunks share a disk")
+      do throws(FileOperationError) {
+        if repairs { try await spread(listed.id) }
+        issue.isRepaired = repairs
+      } catch {
+        issue.description += ", and cannot be moved: \(error)"
+      }
+      issues.append(issue)
+    }
+    let inode = listed.id.inode
+    let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
+    return issues.map { issue in
+      var issue = issue
+      (issue.inode, issue.file, issue.path, issue.stripe) = (
+        inode, listed.file.attributes.fileID, path, stripe.index
+      )
+      return issue
+    }
+  }
+
+  // MARK: Orphans
+
+  enum OrphanRemoval {
+    case none
+    /// Older versions and copies of readable stripes. Others may be all that is left of writes that the log has lost.
+    case superseded
+    /// Also chunks that the log does not know, unless their stripe needs them.
+    case all
+  }
+
+  /// Finds chunk files that no stripe refers to, on all disks.
+  ///
+  /// - Parameter pace: called with the number of files that were examined.
+  func findOrphans(
+    removing removal: OrphanRemoval, found: (FileIssue) async -> Void, pace: (Int) async -> Void = { _ in }
+  ) async throws(FileOperationError) {
+    let latest = time.wall.nanoseconds - Int64(configuration.scrub.orphanAge.wholeNanoseconds)
+    await removeUnused()
+    for disk in chunks.disks where disk.state == .online {
+      var scan = chunks.scan(disk.number).makeAsyncIterator()
+      while true {
+        let batch: [FoundChunk]?
+        do throws(ChunkError) { batch = try await scan.next() } catch { throw FileOperationError(error) }
+        guard let batch else { break }
+        for chunk in batch where chunk.modified.nanoseconds < latest {
+          guard let isRemoved = try await examine(chunk, removing: removal) else { continue }
+          var issue = FileIssue(
+            kind: .orphanedChunk, severity: .warning, description: "\(chunk.path) on disk \(disk.id)")
+          issue.isRepaired = isRemoved
+          await found(issue)
+        }
+        await pace(batch.count)
+      }
+    }
+  }
+
+  /// Returns nil for a chunk that is in use, and otherwise whether it was removed.
+  private func examine(_ chunk: FoundChunk, removing removal: OrphanRemoval) async throws(FileOperationError)
+    -> Bool?
+  {
+    // A chunk with a damaged header is reported with its stripe, if it has one.
+    guard case .success(let header) = chunk.header else { return nil }
+    let file = try await read { queries throws(DatabaseError) in
+      try await queries.inode(withID: header.fileID)
+    }
+    let id = StripeID(inode: file?.attributes.inode ?? InodeNumber(0), index: chunk.name.stripe)
+    if openFile(id.inode)?.state.withLock({ $0.isModified }) == true { return nil }
+    // A repair may write a chunk of this name.
+    await relocating.lock(id)
+    defer { relocating.unlock(id) }
+    var isRemoved = removal == .all
+    if let listed = try await stripe(id) {
+      let (disks, isCurrent) = (listed.stripe.disks, listed.stripe.version == chunk.name.version)
+      if isCurrent && disks.indices.contains(chunk.name.chunk)
+        && disks[chunk.name.chunk] == chunk.disk.rawValue
+      {
+        return nil
+      }
+      if removal == .none || listed.stripe.isPlaceholder { return false }
+      if removal == .superseded && listed.stripe.version < chunk.name.version { return false }
+      let damage = try await damage(of: location(of: listed.stripe, in: listed.file), .shallow)
+      // The log may name the wrong disk for a chunk, and then this is its only copy.
+      let isLacked = isCurrent && damage.contains { $0.chunk == chunk.name.chunk }
+      isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
+    }
+    guard isRemoved else { return false }
+    // A power failure must not bring back an event that refers to it.
+    try await sync()
+    do throws(ChunkError) { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
+    return true
+  }
+}
+
+extension FileCheckOptions.Depth {
+  fileprivate var chunkDepth: CheckDepth {
+    switch self {
+    case .quick: .quick
+    case .shallow: .shallow
+    case .deep: .deep
+    }
+  }
+}
+
+extension ChunkDamage {
+  fileprivate var isMissing: Bool {
+    switch kind {
+    case .lost, .diskOffline, .missing: true
+    case .unreadable, .wrongLength, .corrupt, .foreign, .inconsistent: false
+    }
+  }
+}

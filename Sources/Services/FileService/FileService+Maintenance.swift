@@ -1,0 +1,185 @@
+import Chunks
+import Core
+import Database
+import FileInterface
+import Files
+import Log
+import Namespace
+import Observability
+import Projections
+import Runtime
+import Synchronization
+
+/// Work in the background: the service stores content of open files, makes it durable, and removes deleted files and chunks
+/// that nothing refers to.
+extension FileService {
+  /// Works until the task is cancelled. Deleted files outlast the grace period, since returning clients may have them open.
+  public func maintain() async {
+    await withDiscardingTaskGroup { group in
+      group.addTask {
+        await self.endGracePeriod()
+        await self.periodically { await self.removeUnused() }
+      }
+      group.addTask { await self.periodically { await self.checkpoint() } }
+      group.addTask { await self.periodically { await self.repairQueued() } }
+    }
+  }
+
+  private func periodically(_ work: () async -> Void) async {
+    while await pause(configuration.checkpointInterval) { await work() }
+  }
+
+  /// Sleeps; false if the task is cancelled.
+  func pause(_ duration: Duration) async -> Bool {
+    do throws(CancellationError) { try await time.sleep(for: duration) } catch { return false }
+    return !Task.isCancelled
+  }
+
+  /// Removes deleted files whose time has passed, all of them if a disk is full, and chunks that nothing refers to.
+  public func removeUnused() async {
+    await reclaiming.lock()
+    defer { reclaiming.unlock() }
+    let isFull = chunks.disks.contains(where: \.isFull)
+    await removeDeletedFiles(all: isFull)
+    await syncCommitted()
+    if isFull { await chunks.checkDisks() }
+  }
+
+  /// Commits everything that was written, and makes it durable. Call it before the node ends.
+  public func checkpoint() async {
+    await writeBackAll()
+    await syncCommitted()
+  }
+
+  // MARK: Durability
+
+  /// Makes everything that was committed survive a power failure.
+  func sync() async throws(FileOperationError) {
+    do throws(ChunkError) { try await chunks.sync() } catch { throw FileOperationError(error) }
+    try await syncLog()
+  }
+
+  func syncLog() async throws(FileOperationError) {
+    do throws(LogError) { try await namespace.sync() } catch {
+      throw FileOperationError(EngineError.log(error).isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
+    }
+  }
+
+  /// Syncs the disks and the log, records that, and removes the chunks that a power failure can no longer bring back.
+  private func syncCommitted() async {
+    await checkpointing.lock()
+    defer { checkpointing.unlock() }
+    let entries = garbage.takeAll()
+    guard hasUnsyncedContent.exchange(false, ordering: .acquiringAndReleasing) || !entries.isEmpty,
+      let end = namespace.positions.first?.next
+    else { return }
+    let failures: Int
+    do throws(FileOperationError) {
+      try await sync()
+      failures = chunks.syncFailures
+      // After a failed sync, the next start examines all that was written since.
+      if failures == 0 && !hasUnverifiedWrites.load(ordering: .relaxed) {
+        _ = try await submit(.recordSync(offset: end.value))
+      }
+    } catch {
+      if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
+      hasUnsyncedContent.store(true, ordering: .releasing)
+      return garbage.putBack(entries)
+    }
+    // A failed sync may have lost the chunks that replace a stripe. Then it is left to the scrubber.
+    await chunks.remove(entries.filter { $0.syncFailures ?? failures == failures }.map(\.stripe))
+  }
+
+  // MARK: Folders
+
+  func location(of stripe: FileStripe, in inode: StoredInode) -> StoredStripe {
+    StoredStripe(stripe, of: inode.attributes.fileID, in: folder(of: inode), stripeBytes: inode.stripeBytes)
+  }
+
+  /// Returns a folder that no file has. The caller holds `choosingFolder`.
+  func unusedFolder(for path: String) async throws(FileOperationError) -> String {
+    let used = Set(state.withLock { Array($0.files.values) }.map { $0.state.withLock { $0.folder } })
+    do throws(ChunkError) { return try await chunks.unusedFolder(for: path, except: used) } catch {
+      throw FileOperationError(error)
+    }
+  }
+
+  /// Lists the chunks of a new file in its folder, if it has one of its own.
+  func writeIndex(of file: OpenFile) async {
+    let (path, size, stripes) = file.state.withLock { state in
+      let hasIndex = state.hasFreshNames && !FolderHash.isPrefix(state.folder)
+      return (state.path, state.attributes.size, hasIndex ? state.committed.values.compactMap(\.self) : [])
+    }
+    guard let path, !stripes.isEmpty else { return }
+    do throws(ChunkError) {
+      try await chunks.writeIndex(
+        of: file.fileID, path: path, fileBytes: size, stripes: stripes.map { file.location(of: $0) })
+    } catch {
+      // The content can be read and recovered without it.
+      logger.warning("writing a chunk index failed", ["path": .string(path), "cause": .error(error)])
+    }
+  }
+
+  func folder(of inode: StoredInode) -> String {
+    inode.folder.isEmpty ? FolderHash.prefix(for: inode.attributes.fileID) : inode.folder
+  }
+
+  // MARK: Deleted files
+
+  /// Removes files for good whose time has passed.
+  private func removeDeletedFiles(all: Bool) async {
+    let kept = all ? 0 : Int64(configuration.deletedFilesKept.wholeNanoseconds / 1_000_000)
+    let until = time.wall.milliseconds - kept
+    let page = 500
+    do throws(FileOperationError) {
+      while !Task.isCancelled {
+        let files = try await read { queries throws(DatabaseError) in
+          try await queries.deletedFiles(until: until, maximum: page)
+        }
+        let closed = files.filter { openFile($0.inode) == nil }
+        if closed.isEmpty { return }
+        try await removeDeleted(closed.map(\.inode))
+      }
+    } catch {
+      if Task.isCancelled { return }
+      logger.error("removing deleted files failed", ["cause": .describing(error)])
+    }
+  }
+
+  func removeDeleted(_ inodes: [InodeNumber]) async throws(FileOperationError) {
+    var stripes: [InodeNumber: [StoredStripe]] = [:]
+    for inode in inodes { stripes[inode] = try await content(of: inode) }
+    // Files that were restored meanwhile keep their chunks.
+    for removed in try await submit(.removeDeleted(inodes)).removed {
+      garbage.add(stripes[InodeNumber(removed)] ?? [])
+    }
+  }
+
+  private func content(of number: InodeNumber) async throws(FileOperationError) -> [StoredStripe] {
+    let inode = try await inode(number)
+    return try await stripes(of: number, from: 0).map { location(of: $0, in: inode) }
+  }
+
+  // MARK: Capacity
+
+  /// Capacity and usage in bytes of content, with the coding of new files.
+  func statistics() async throws(FileOperationError) -> FileSystemStatistics {
+    let files = try await read { queries throws(DatabaseError) in try await queries.inodeCount() }
+    let disks = chunks.diskStatistics
+    let coding = policies.standard
+    func content(_ bytes: UInt64) -> UInt64 {
+      bytes / UInt64(coding.chunks) * UInt64(coding.dataChunks)
+    }
+    return FileSystemStatistics(
+      totalBytes: content(disks.totalBytes), freeBytes: content(disks.availableBytes), files: UInt64(files))
+  }
+}
+
+extension FileOperationError {
+  init(_ error: ChunkError) {
+    switch error {
+    case .placement: self.init(.noSpace, "\(error)")
+    default: self.init(.inputOutput, "\(error)")
+    }
+  }
+}

@@ -1,0 +1,117 @@
+import Chunks
+import Cluster
+import Core
+import Database
+import FileInterface
+import Files
+public import Namespace
+import Observability
+import Projections
+import Runtime
+
+/// The storage policies of directories, which the cluster has by their paths.
+extension FileService {
+  /// The chunks of a stripe are computed in memory, all at once.
+  private static let encodedStripeBytesMaximum = 128 << 20
+
+  /// Refuses a policy with which a user could fill the node's memory.
+  func checkPolicy(_ coding: StripeCoding, of caller: Caller) throws(FileOperationError) {
+    if coding.shardBytes * coding.chunks > Self.encodedStripeBytesMaximum {
+      throw FileOperationError(.invalid, "a stripe may have up to 128 MiB with its parity")
+    }
+    try checkDisks(for: coding, orThrow: .invalid)
+    // If chunks may share a disk, a user could otherwise create hundreds of chunk files with each stripe.
+    let disks = chunks.disks.count
+    if caller.user != 0 && coding.chunks > max(disks, policies.standard.chunks) {
+      throw FileOperationError(.invalid, "\(coding.chunks) chunks need more than \(disks) disks")
+    }
+  }
+
+  /// Refuses a policy whose stripes would lack chunks even while all disks work.
+  func checkDisks(for coding: StripeCoding, orThrow number: ErrorNumber) throws(FileOperationError) {
+    if chunks.hasDisks(for: coding) { return }
+    throw FileOperationError(
+      number,
+      "the policy \(coding) needs \(coding.chunks) disks, and the node has \(chunks.disks.count): add disks, or choose fewer chunks"
+    )
+  }
+
+  /// Sets a policy; nil removes it.
+  func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {
+    guard let cluster else { throw FileOperationError(.notSupported, "there is no cluster") }
+    if let coding { try checkDisks(for: try StripeCoding(coding), orThrow: .invalid) }
+    try await cluster.change(coding.map { .setPolicy(path, $0) } ?? .removePolicy(path))
+    try await updatePolicies()
+  }
+
+  func setPolicy(_ coding: StripeCoding?, ofDirectory inode: InodeNumber) async throws(FileOperationError) {
+    guard let path = try await read({ queries throws(DatabaseError) in try await queries.path(of: inode) })
+    else {
+      throw FileOperationError(.stale)
+    }
+    let scope: ScopePath
+    do throws(InvalidValue) { scope = try ScopePath(path) } catch {
+      throw FileOperationError(.invalid, "\(error)")
+    }
+    try await setPolicy(
+      coding.map {
+        ErasureCoding(dataShards: $0.dataChunks, parityShards: $0.parityChunks, stripeBytes: $0.stripeBytes)
+      },
+      of: scope)
+  }
+
+  /// Applies the policies of the cluster to new stripes.
+  public func updatePolicies() async throws(FileOperationError) {
+    guard
+      let all = try await cluster?.query({ queries throws(DatabaseError) in try await queries.policies() })
+    else { return }
+    var policies = self.policies
+    policies.scopes = [:]
+    for policy in all {
+      let coding: StripeCoding
+      do throws(FileOperationError) { coding = try StripeCoding(policy.coding) } catch {
+        if state.withLock({ $0.ignoredPolicies.insert(policy.path).inserted }) {
+          logger.warning("policy ignored", ["path": .describing(policy.path), "cause": .error(error)])
+        }
+        continue
+      }
+      if policy.path == .root {
+        policies.standard = coding
+      } else {
+        policies.scopes[policy.path.text] = coding
+      }
+    }
+    self.policies = policies
+  }
+}
+
+extension StripeCoding {
+  fileprivate init(_ coding: ErasureCoding) throws(FileOperationError) {
+    do throws(InvalidStripeCoding) {
+      try self.init(
+        dataChunks: coding.dataShards, parityChunks: coding.parityShards, stripeBytes: coding.stripeBytes)
+    } catch {
+      throw FileOperationError(.invalid, "files cannot have this policy: \(error)")
+    }
+  }
+}
+
+extension DomainService<ClusterDomain> {
+  func change(_ command: ClusterCommand) async throws(FileOperationError) {
+    do throws(CommandError<ClusterError>) { try await submit(command) } catch .refused(let error) {
+      throw FileOperationError(.invalid, "\(error)")
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+  }
+
+  func query<Output: Sendable>(
+    _ body: @escaping @Sendable (ClusterQueries) async throws(DatabaseError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    do throws(QueryError) {
+      return try await read { tables throws(DatabaseError) in try await body(ClusterQueries(tables)) }
+    } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+  }
+}

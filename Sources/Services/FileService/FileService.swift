@@ -1,0 +1,295 @@
+public import Chunks
+public import Cluster
+public import Core
+import Database
+import FileInterface
+import Files
+import Log
+public import Namespace
+public import Observability
+public import Projections
+public import Runtime
+import Synchronization
+
+/// The file system of a node: names and attributes from the namespace, contents from the chunk store.
+///
+/// Clients use it through a `FileClient` each. Content that was written is in memory until a stripe is full, or until the file
+/// is flushed or closed; then its chunks are written, and one event makes them the file's content.
+public final class FileService: Sendable {
+  public struct Configuration: Sendable {
+    /// The policy of new files, unless the cluster has others.
+    public var coding: StripeCoding
+    /// The size up to which files may grow.
+    public var fileBytesMaximum: UInt64 = 100 << 30
+    /// Written content in memory, of all files.
+    public var bufferedBytesMaximum = 64 << 20
+    /// Stripes whose chunks are written at the same time. Large ones count as several.
+    public var encodedStripesMaximum = 16
+    /// Content that was read, kept for the next reads.
+    public var cachedBytesMaximum = 64 << 20
+    /// The time for which deleted files can be restored, unless the disks get full.
+    public var deletedFilesKept = Duration.seconds(3600)
+    /// The time after which written content is durable even if its file stays open.
+    public var checkpointInterval = Duration.seconds(5)
+    /// The time in which clients may reclaim their locks after a restart.
+    public var gracePeriod = Duration.seconds(10)
+    public var recordsAccessTimes = true
+    public var scrub = ScrubPolicy()
+
+    public init(coding: StripeCoding) { self.coding = coding }
+  }
+
+  struct State: ~Copyable {
+    var policies: StoragePolicies
+    /// Those of the cluster that files cannot have, so that each is logged once.
+    var ignoredPolicies: Set<ScopePath> = []
+    var files: [InodeNumber: OpenFile] = [:]
+    /// The last attributes of files that were written and closed, for queries that began before.
+    var closed: (new: [InodeNumber: FileAttributes], old: [InodeNumber: FileAttributes]) = ([:], [:])
+    var lastVersion: UInt64 = 0
+  }
+
+  private static let closedMaximum = 1024
+
+  let configuration: Configuration
+  let namespace: DomainService<NamespaceDomain>
+  let chunks: ChunkStore
+  let group: EventLoopGroup
+  let time: any TimeSource
+  let logger: Logger
+  let locks = LockTable()
+  let lockHolders = LockedValue(LockHolders())
+  /// Held while a lock holder is recorded, so that the log has the changes in their order.
+  let recordingLockHolder = AsyncMutex()
+  let changes = ChangeBroadcaster()
+  let content: ContentCache
+  let garbage: GarbageQueue
+  let repairs = RepairQueue()
+  let counters = FileCounters()
+  /// True if content was committed since the last checkpoint.
+  let hasUnsyncedContent = Atomic(false)
+  /// True if chunks may be torn that could not be examined. Checkpoints are not recorded then.
+  let hasUnverifiedWrites = Atomic(false)
+  /// The bytes in the buffers of all files.
+  let buffered = Atomic(0)
+  let encoding: AsyncSemaphore
+  /// Stripes that are read from their chunks. Its holders wait for nothing but the disks.
+  let loading = StripeMemory()
+  /// Stripes that changes may add to the buffers. It is taken before the mutex of a file.
+  let changing = StripeMemory()
+  /// Commands at once, fewer than the namespace would refuse.
+  private let commands = AsyncSemaphore(permits: 512)
+  let writeBack = AsyncMutex()
+  let reclaiming = AsyncMutex()
+  let checkpointing = AsyncMutex()
+  /// Held from the choice of a new file's folder until the file is open.
+  let choosingFolder = AsyncMutex()
+  /// Held while chunks of a stripe are repaired or moved.
+  let relocating = KeyedMutex<StripeID>()
+  let state: LockedValue<State>
+  /// Has the policies of directories; nil in a file system without a cluster.
+  let cluster: DomainService<ClusterDomain>?
+
+  /// - Parameter namespace: its root directory exists.
+  public init(
+    _ configuration: Configuration, namespace: DomainService<NamespaceDomain>,
+    cluster: DomainService<ClusterDomain>? = nil, chunks: ChunkStore,
+    on group: EventLoopGroup, time: any TimeSource, logger: Logger
+  ) {
+    self.configuration = configuration
+    self.namespace = namespace
+    self.cluster = cluster
+    self.chunks = chunks
+    self.group = group
+    self.time = time
+    self.logger = logger
+    state = LockedValue(State(policies: StoragePolicies(standard: configuration.coding)))
+    content = ContentCache(bytesMaximum: configuration.cachedBytesMaximum)
+    garbage = GarbageQueue()
+    encoding = AsyncSemaphore(permits: configuration.encodedStripesMaximum)
+  }
+
+  /// Returns a client with handles and locks of its own.
+  ///
+  /// - Parameter id: identifies the client in locks and in `watch`.
+  public func connect(as id: UUID) -> FileClient { FileClient(id, of: self) }
+
+  // MARK: The namespace
+
+  /// Submits a command.
+  func submit(_ command: NamespaceCommand) async throws(FileOperationError) -> NamespaceDomain.Reply {
+    do throws(CancellationError) { try await commands.acquire() } catch {
+      throw FileOperationError(.interrupted)
+    }
+    defer { commands.release() }
+    do throws(CommandError<FileOperationError>) {
+      let accepted = try await namespace.submit(command)
+      // The event is in the log, but the tables could not take it: the caller's next step would not find what it has made.
+      if let reached = namespace.positions.first, reached.next < accepted.position.next,
+        let cause = namespace.refusal
+      {
+        throw CommandError<FileOperationError>.unavailable(cause, isCertain: false)
+      }
+      return accepted.reply
+    } catch .refused(let error) {
+      throw error
+    } catch {
+      logger.error("file system command failed", ["cause": .describing(error)])
+      if case .unavailable(let cause, _) = error, cause.isOutOfSpace {
+        throw FileOperationError(.noSpace, "\(error)")
+      }
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+  }
+
+  /// Submits a command that changes an inode, and returns its attributes.
+  func change(_ command: NamespaceCommand) async throws(FileOperationError) -> FileAttributes {
+    guard let attributes = FileAttributes(try await submit(command).attributes) else {
+      throw FileOperationError(.inputOutput, "the namespace returned no attributes")
+    }
+    return attributes
+  }
+
+  /// Runs a query.
+  ///
+  /// - Parameter isBrief: false if it may read many rows.
+  func read<Output: Sendable>(
+    isBrief: Bool = true,
+    _ query: @escaping @Sendable (NamespaceQueries) async throws(DatabaseError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    do throws(QueryError) {
+      return try await namespace.read(isBrief: isBrief) { tables throws(DatabaseError) in
+        try await query(NamespaceQueries(tables))
+      }
+    } catch {
+      logger.error("file system query failed", ["cause": .describing(error)])
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+  }
+
+  func inode(_ number: InodeNumber) async throws(FileOperationError) -> StoredInode {
+    guard let inode = try await read({ queries throws(DatabaseError) in try await queries.inode(number) })
+    else {
+      throw FileOperationError(.stale)
+    }
+    return inode
+  }
+
+  /// Returns stored attributes with those of uncommitted writes, and of writes that were committed since the query.
+  func current(_ attributes: FileAttributes) -> FileAttributes {
+    guard attributes.kind == .file else { return attributes }
+    let inode = attributes.inode
+    let (file, closed) = state.withLock { ($0.files[inode], $0.closed.new[inode] ?? $0.closed.old[inode]) }
+    let newest = closed.flatMap { $0.generation > attributes.generation ? $0 : nil } ?? attributes
+    return file?.update(newest) ?? newest
+  }
+
+  /// Sets the time of the last access as the mount option `relatime` does: after a change, and once a day.
+  func recordAccess(_ attributes: FileAttributes) async {
+    let (now, last) = (time.wall, attributes.accessed)
+    let isDue =
+      last <= attributes.modified || last <= attributes.changed
+      || last.nanoseconds < now.nanoseconds - 86_400_000_000_000
+    // Otherwise each read of a file from the future would be an event.
+    guard configuration.recordsAccessTimes, isDue, attributes.modified <= now else { return }
+    openFile(attributes.inode)?.state.withLock { $0.attributes.accessed = now }
+    do throws(FileOperationError) {
+      _ = try await submit(.access(attributes.inode, at: now.nanoseconds))
+    } catch {
+      // Reading goes on without the log.
+      logger.debug("recording an access failed", ["cause": .error(error)])
+    }
+  }
+
+  // MARK: Open files
+
+  /// Returns the open file of an inode, and counts a handle of it.
+  ///
+  /// - Parameter writes: true if its content may change, so that its policy matters.
+  func open(
+    _ inode: StoredInode, isNew: Bool = false, writes: Bool
+  ) async throws(FileOperationError) -> OpenFile {
+    let coding = writes ? try await coding(of: inode, isNew: isNew) : nil
+    let number = inode.attributes.inode
+    let folder = folder(of: inode)
+    let file = state.withLock { state in
+      let coding = coding ?? state.policies.standard.with(stripeBytes: inode.stripeBytes)
+      // Another client may have opened a new file first, and even closed it.
+      let isNew = isNew && state.closed.new[number] == nil && state.closed.old[number] == nil
+      let file =
+        state.files[number] ?? OpenFile(inode.attributes, coding: coding, folder: folder, isNew: isNew)
+      state.files[number] = file
+      file.state.withLock { file in
+        file.handles += 1
+        if writes && (file.isEmpty || file.coding.stripeBytes == coding.stripeBytes) { file.coding = coding }
+      }
+      return file
+    }
+    if file.state.withLock({ $0.hasFreshNames }) { return file }
+    // Another client may have written and closed the file since `inode` was read.
+    do throws(FileOperationError) { file.update(try await self.inode(number)) } catch {
+      try await close(file)
+      throw error
+    }
+    return file
+  }
+
+  /// Returns how new stripes of a file are stored: by its own policy, or by that of its directory.
+  func coding(of inode: StoredInode, isNew: Bool) async throws(FileOperationError) -> StripeCoding {
+    let (number, policies) = (inode.attributes.inode, state.withLock { $0.policies })
+    var coding = policies.standard
+    if !policies.scopes.isEmpty || !isNew {
+      let found = try await read { queries throws(DatabaseError) in
+        (
+          isNew ? nil : try await queries.extendedAttribute(StripeCoding.attribute, of: number),
+          policies.scopes.isEmpty ? nil : try await queries.path(of: number)
+        )
+      }
+      coding =
+        found.0.flatMap { StripeCoding(parsing: $0) } ?? found.1.map { policies.coding(of: $0) } ?? coding
+    }
+    return coding.with(stripeBytes: inode.attributes.storedBytes == 0 ? 0 : inode.stripeBytes)
+  }
+
+  /// The policies for new stripes.
+  public var policies: StoragePolicies {
+    get { state.withLock { $0.policies } }
+    set { state.withLock { $0.policies = newValue } }
+  }
+
+  /// Commits what was written, and forgets the file after its last handle.
+  func close(_ file: OpenFile) async throws(FileOperationError) {
+    // No write may come between the commit and the end of the file's buffers.
+    await file.mutex.lock()
+    defer { file.mutex.unlock() }
+    var failure: FileOperationError?
+    do throws(FileOperationError) { try await commitLocked(file) } catch { failure = error }
+    let uncommitted = state.withLock { state -> [FileStripe] in
+      file.state.withLock { file in
+        file.handles -= 1
+        if file.handles > 0 { return [] }
+        state.files[file.attributes.inode] = nil
+        if file.commits > 0 && !file.isModified {
+          if state.closed.new.count == Self.closedMaximum { state.closed = ([:], state.closed.new) }
+          state.closed.new[file.attributes.inode] = file.attributes
+        }
+        buffered.subtract(file.buffers.values.reduce(0) { $0 + $1.count }, ordering: .relaxed)
+        defer { (file.buffers, file.stored, file.isModified) = ([:], [:], false) }
+        return file.isCommitUncertain ? [] : Array(file.stored.values)
+      }
+    }
+    garbage.add(uncommitted.map { file.location(of: $0) })
+    if let failure { throw failure }
+  }
+
+  func openFile(_ inode: InodeNumber) -> OpenFile? { state.withLock { $0.files[inode] } }
+
+  /// A version of a stripe that no earlier one had, even if the clock was set back.
+  func newVersion(after former: UInt64) -> UInt64 {
+    let now = UInt64(clamping: time.wall.nanoseconds / 1000)
+    return state.withLock { state in
+      state.lastVersion = max(state.lastVersion + 1, former + 1, now)
+      return state.lastVersion
+    }
+  }
+}

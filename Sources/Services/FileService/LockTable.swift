@@ -1,0 +1,141 @@
+import Core
+import FileInterface
+import Files
+import Glibc
+import Namespace
+import Runtime
+
+/// The locks of all files, with the callers that wait for them.
+final class LockTable: Sendable {
+  /// Callers that may wait for locks of one file.
+  static let waitingMaximum = 4096
+
+  private struct Waiting {
+    let serial: UInt64
+    let lock: RangeLock
+    let waiter: Waiter<Bool>
+  }
+
+  private struct File {
+    var locks = RangeLocks()
+    var waiting: [Waiting] = []
+
+    /// Grants what no longer conflicts, in the order of the requests.
+    mutating func grantWaiting() -> [Waiter<Bool>] {
+      var granted: [Waiter<Bool>] = []
+      waiting.removeAll { request in
+        if locks.conflict(with: request.lock) != nil { return false }
+        locks.set(request.lock)
+        granted.append(request.waiter)
+        return true
+      }
+      return granted
+    }
+  }
+
+  private struct State: ~Copyable {
+    var files: [InodeNumber: File] = [:]
+    var nextSerial: UInt64 = 1
+
+    /// True if the owners of conflicting locks wait, through any others, for the owner of `lock`. As in Linux, this is for
+    /// locks of fcntl(2) only.
+    func wouldDeadlock(_ lock: RangeLock, of inode: InodeNumber) -> Bool {
+      if lock.owner.isWholeFile { return false }
+      var (seen, owners) = (Set<LockOwner>(), files[inode]?.locks.conflicts(with: lock).map(\.owner) ?? [])
+      while let owner = owners.popLast() {
+        if owner == lock.owner { return true }
+        guard seen.insert(owner).inserted else { continue }
+        for file in files.values {
+          for request in file.waiting where request.lock.owner == owner {
+            owners += file.locks.conflicts(with: request.lock).map(\.owner)
+          }
+        }
+      }
+      return false
+    }
+  }
+
+  private let state = LockedValue(State())
+
+  func conflict(with lock: RangeLock, of inode: InodeNumber) -> RangeLock? {
+    state.withLock { $0.files[inode]?.locks.conflict(with: lock) }
+  }
+
+  /// True if a file can have no further lock.
+  func isFull(_ inode: InodeNumber) -> Bool {
+    state.withLock { $0.files[inode]?.locks.held.count ?? 0 >= RangeLocks.heldMaximum }
+  }
+
+  /// Sets a lock; false if it conflicts with another.
+  func tryLock(_ lock: RangeLock, of inode: InodeNumber) -> Bool {
+    // A smaller or weaker lock of the same owner may let others proceed.
+    let result: (Bool, [Waiter<Bool>]) = state.withLock { state in
+      var file = state.files[inode] ?? File()
+      if file.locks.conflict(with: lock) != nil { return (false, []) }
+      file.locks.set(lock)
+      let granted = file.grantWaiting()
+      state.files[inode] = file
+      return (true, granted)
+    }
+    for waiter in result.1 { waiter.resume(returning: true) }
+    return result.0
+  }
+
+  /// Waits for a lock until the task is cancelled, which throws EINTR.
+  func lock(_ lock: RangeLock, of inode: InodeNumber) async throws(FileOperationError) {
+    let serial = state.withLock { state in
+      defer { state.nextSerial += 1 }
+      return state.nextSerial
+    }
+    var isDeadlock = false
+    let isGranted = await withTaskCancellationHandler {
+      await suspend { (waiter: Waiter<Bool>) in
+        let outcome: Bool? = state.withLock { state in
+          if Task.isCancelled { return false }
+          isDeadlock = state.wouldDeadlock(lock, of: inode)
+          if isDeadlock { return false }
+          var file = state.files[inode] ?? File()
+          defer { state.files[inode] = file }
+          if file.locks.conflict(with: lock) == nil {
+            file.locks.set(lock)
+            return true
+          }
+          if file.waiting.count >= Self.waitingMaximum { return false }
+          file.waiting.append(Waiting(serial: serial, lock: lock, waiter: waiter))
+          return nil
+        }
+        if let outcome { waiter.resume(returning: outcome) }
+      }
+    } onCancel: {
+      let waiter = state.withLock { state -> Waiter<Bool>? in
+        guard let index = state.files[inode]?.waiting.firstIndex(where: { $0.serial == serial }) else {
+          return nil
+        }
+        return state.files[inode]?.waiting.remove(at: index).waiter
+      }
+      waiter?.resume(returning: false)
+    }
+    if isDeadlock { throw FileOperationError(ErrorNumber(rawValue: EDEADLK)) }
+    if !isGranted { throw FileOperationError(Task.isCancelled ? .interrupted : .noLocks) }
+  }
+
+  func unlock(_ range: Range<UInt64>, of owner: LockOwner, of inode: InodeNumber) {
+    change(inode) { $0.unset(range, of: owner) }
+  }
+
+  /// Removes the locks of one file that belong to an owner, or to all owners of a client.
+  func unlockAll(of inode: InodeNumber, where isRemoved: (LockOwner) -> Bool) {
+    change(inode) { $0.removeAll(where: isRemoved) }
+  }
+
+  private func change(_ inode: InodeNumber, _ body: (inout RangeLocks) -> Void) {
+    let granted = state.withLock { state -> [Waiter<Bool>] in
+      guard var file = state.files[inode] else { return [] }
+      body(&file.locks)
+      let granted = file.grantWaiting()
+      state.files[inode] = file.locks.isEmpty && file.waiting.isEmpty ? nil : file
+      return granted
+    }
+    for waiter in granted { waiter.resume(returning: true) }
+  }
+}

@@ -1,0 +1,49 @@
+import FileInterface
+
+/// The locks of one file: the rules of fcntl(2) and flock(2), without waiting.
+struct RangeLocks {
+  /// Locks of one file, whose operations take time in proportion to their number.
+  static let heldMaximum = 1000
+
+  private(set) var held: [RangeLock] = []
+
+  var isEmpty: Bool { held.isEmpty }
+
+  /// Returns the locks of other owners that exclude `lock`.
+  func conflicts(with lock: RangeLock) -> [RangeLock] {
+    held.filter { other in
+      other.owner != lock.owner && other.owner.isWholeFile == lock.owner.isWholeFile
+        && (other.isExclusive || lock.isExclusive) && other.range.overlaps(lock.range)
+    }
+  }
+
+  /// Returns the first of them in the file.
+  func conflict(with lock: RangeLock) -> RangeLock? {
+    conflicts(with: lock).min { $0.range.lowerBound < $1.range.lowerBound }
+  }
+
+  /// Sets a lock that has no conflict, in place of what the owner has in its range.
+  mutating func set(_ lock: RangeLock) {
+    unset(lock.range, of: lock.owner)
+    // Adjacent locks of one kind become one, as a program that locks byte by byte expects.
+    var merged = lock
+    held.removeAll { other in
+      guard other.owner == lock.owner, other.isExclusive == lock.isExclusive,
+        other.range.upperBound == merged.range.lowerBound || other.range.lowerBound == merged.range.upperBound
+      else { return false }
+      merged.range =
+        min(
+          other.range.lowerBound, merged.range.lowerBound)..<max(
+          other.range.upperBound, merged.range.upperBound)
+      return true
+    }
+    held.append(merged)
+  }
+
+  /// Removes the owner's locks in a range; locks that it cuts remain outside of it.
+  mutating func unset(_ range: Range<UInt64>, of owner: LockOwner) {
+    held = held.flatMap { $0.remainder(unlocking: range, of: owner) }
+  }
+
+  mutating func removeAll(where isRemoved: (LockOwner) -> Bool) { held.removeAll { isRemoved($0.owner) } }
+}
