@@ -62,11 +62,17 @@ public struct StorageSpace: Hashable, Sendable {
   public var availableBytes: UInt64
   /// The allocation unit.
   public var blockBytes: Int
+  /// The number of files that can still be created; nil if the file system has no limit for them.
+  public var availableInodes: UInt64?
 
-  public init(totalBytes: UInt64, freeBytes: UInt64, availableBytes: UInt64, blockBytes: Int) {
+  public init(
+    totalBytes: UInt64, freeBytes: UInt64, availableBytes: UInt64, blockBytes: Int,
+    availableInodes: UInt64? = nil
+  ) {
     self.totalBytes = totalBytes
     self.freeBytes = freeBytes
     self.availableBytes = availableBytes
     self.blockBytes = blockBytes
+    self.availableInodes = availableInodes
   }
 }

@@ -298,7 +298,8 @@ extension LocalFileSystemBackend {
     let block = UInt64(info.f_frsize)
     return StorageSpace(
       totalBytes: UInt64(info.f_blocks) * block, freeBytes: UInt64(info.f_bfree) * block,
-      availableBytes: UInt64(info.f_bavail) * block, blockBytes: Int(block))
+      availableBytes: UInt64(info.f_bavail) * block, blockBytes: Int(block),
+      availableInodes: info.f_files == 0 ? nil : UInt64(info.f_favail))
   }
 
   var isKernelBacked: Bool { true }
