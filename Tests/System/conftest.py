@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from .harness import run
+from .harness.disks import release_disks
 from .harness.process import kill_processes
 
 # Otherwise pytest shows the values of a failed `assert` only in files that are named test_*.
@@ -25,6 +26,7 @@ LONG_TIMEOUT_SECONDS = 3600
 ABILITIES = {
     "root": lambda: os.geteuid() == 0,
     "fuse": lambda: os.access("/dev/fuse", os.R_OK | os.W_OK),
+    "loop": lambda: os.geteuid() == 0 and os.access("/dev/loop-control", os.R_OK | os.W_OK),
     # For temporary files. stat(1) has one name for ext2, ext3 and ext4.
     "ext4": lambda: run(["stat", "-f", "-c", "%T", tempfile.gettempdir()]).stdout == "ext2/ext3\n",
 }
@@ -96,6 +98,8 @@ def temporary_folder(name, parent=None):
     yield path
     released.add(path)
     try:
+        # A process that waits for a frozen disk cannot be killed.
+        release_disks(path)
         kill_processes(path)
     finally:
         unmount_below(path)

@@ -37,6 +37,12 @@ class FilesNode(Node):
         disks = {f"d{number}": {"path": f"d{number}", "min_free": 0} for number in range(count)}
         return cls(folder, {"files.disks": disks} | (settings or {}))
 
+    @classmethod
+    def on_disks(cls, folder, disks, settings=None):
+        """Each `LoopDisk` is named as its mount point, and has its chunks in the directory `chunks`."""
+        paths = {disk.path.name: {"path": str(disk.path / "chunks"), "min_free": 0} for disk in disks}
+        return cls(folder, {"files.disks": paths} | (settings or {}))
+
     def start(self, prefix=(), env=None):
         super().start(prefix, env)
         self.wait_until("the file system to open", lambda: self.lines("file system open"))
