@@ -105,7 +105,7 @@ public struct ContentChange: Hashable, Sendable {
   public var inode: InodeNumber
   public var size: UInt64
   public var stripeBytes: Int
-  /// Each must have a higher version than the stripe that it replaces.
+  /// Each must have a higher version than the stripe that it replaces, unless it repeats that stripe.
   public var stripes: [FileStripe]
   /// Stripes from this index on are removed.
   public var removedFrom: UInt64?

@@ -33,8 +33,13 @@ extension NamespaceDecider {
       let current = try await read { queries throws(DatabaseError) in
         try await queries.stripe(stripe.index, of: inode)
       }
-      if let current, current.version >= stripe.version {
+      if let current, current.version == stripe.version, current.checksum == stripe.checksum {
+        // This repeats a command that failed although its event was recorded. A repair may have moved chunks since.
+        event.stripes.append(current.message)
+      } else if let current, current.version >= stripe.version {
         throw refuse(.stale, "stripe \(stripe.index) was written by another client")
+      } else {
+        event.stripes.append(stripe.message)
       }
       let isRemoved =
         change.removedFrom.map { stripe.index >= $0 } ?? false || change.removed.contains(stripe.index)
@@ -48,7 +53,6 @@ extension NamespaceDecider {
     (event.size, event.formerSize) = (change.size, attributes.size)
     event.storedBytes = storedBytes
     event.stripeBytes = UInt64(change.stripeBytes)
-    event.stripes = change.stripes.map(\.message)
     if let first = change.removedFrom { event.removedFrom = first }
     event.removed = change.removed
     event.modifiedNs = change.modified ?? now.nanoseconds

@@ -189,7 +189,7 @@ public struct FileAdministrator: FileAdministration {
 
   public func stripe(_ index: UInt64, of fileID: UUID) async throws(FileOperationError) -> FileStripeContent {
     try await withFile(fileID, writes: false) { file throws(FileOperationError) in
-      let (bytes, attributes) = file.state.withLock { ($0.coding.stripeBytes, $0.attributes) }
+      let (bytes, attributes) = file.withBuffer { ($0.coding.stripeBytes, $0.attributes) }
       let (offset, overflow) = index.multipliedReportingOverflow(by: UInt64(bytes))
       if overflow || offset >= attributes.size {
         throw FileOperationError(.invalid, "the file has no stripe \(index)")
@@ -205,7 +205,7 @@ public struct FileAdministrator: FileAdministration {
     try await withFile(fileID, writes: true) { file throws(FileOperationError) in
       await file.mutex.lock()
       defer { file.mutex.unlock() }
-      let (bytes, attributes) = file.state.withLock { ($0.coding.stripeBytes, $0.attributes) }
+      let (bytes, attributes) = file.withBuffer { ($0.coding.stripeBytes, $0.attributes) }
       if let generation, generation != attributes.generation {
         throw FileOperationError(.wouldBlock, "the file has the generation \(attributes.generation)")
       }

@@ -366,7 +366,7 @@ public final class FileClient: FileOperations {
     async throws(FileOperationError) -> ByteBuffer
   {
     // The kernel asks for this before writes. A new file has none.
-    if name == Self.capability, service.openFile(inode)?.state.withLock({ $0.hasFreshNames }) == true {
+    if name == Self.capability, service.openFile(inode)?.withBuffer({ $0.hasFreshNames }) == true {
       throw FileOperationError(.noData)
     }
     _ = try await existing(inode)
@@ -402,12 +402,12 @@ public final class FileClient: FileOperations {
         throw FileOperationError(.notEmpty, "the file has content")
       }
     }
-    if name == Self.capability { service.openFile(inode)?.state.withLock { $0.hasFreshNames = false } }
+    if name == Self.capability { service.openFile(inode)?.withBuffer { $0.forgetFreshNames() } }
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
     _ = try await existing(inode)
     _ = try await service.submit(command)
     if name == StripeCoding.attribute, let coding = StripeCoding(parsing: value) {
-      service.openFile(inode)?.state.withLock { if $0.isEmpty { $0.coding = coding } }
+      service.openFile(inode)?.withBuffer { $0.adopt(coding) }
     }
     publish(.inode(inode))
   }

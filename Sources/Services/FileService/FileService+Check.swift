@@ -210,7 +210,7 @@ extension FileService {
       try await queries.inode(withID: header.fileID)
     }
     let id = StripeID(inode: file?.attributes.inode ?? InodeNumber(0), index: chunk.name.stripe)
-    if openFile(id.inode)?.state.withLock({ $0.isModified }) == true { return nil }
+    if openFile(id.inode)?.isModified == true { return nil }
     // A repair may write a chunk of this name.
     await relocating.lock(id)
     defer { relocating.unlock(id) }

@@ -98,7 +98,7 @@ extension FileService {
 
   /// Returns a folder that no file has. The caller holds `choosingFolder`.
   func unusedFolder(for path: String) async throws(FileOperationError) -> String {
-    let used = Set(state.withLock { Array($0.files.values) }.map { $0.state.withLock { $0.folder } })
+    let used = Set(state.withLock { Array($0.files.values) }.map(\.folder))
     do throws(ChunkError) { return try await chunks.unusedFolder(for: path, except: used) } catch {
       throw FileOperationError(error)
     }
@@ -107,8 +107,8 @@ extension FileService {
   /// Lists the chunks of a new file in its folder, if it has one of its own.
   func writeIndex(of file: OpenFile) async {
     let (path, size, stripes) = file.state.withLock { state in
-      let hasIndex = state.hasFreshNames && !FolderHash.isPrefix(state.folder)
-      return (state.path, state.attributes.size, hasIndex ? state.committed.values.compactMap(\.self) : [])
+      let hasIndex = state.buffer.hasFreshNames && !FolderHash.isPrefix(file.folder)
+      return (state.path, state.buffer.attributes.size, hasIndex ? state.buffer.committedStripes : [])
     }
     guard let path, !stripes.isEmpty else { return }
     do throws(ChunkError) {

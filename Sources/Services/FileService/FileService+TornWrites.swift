@@ -104,16 +104,17 @@ extension FileService {
     let isLast = size <= start + UInt64(listed.file.stripeBytes)
     let file = try await open(listed.file, writes: true)
     let end = min(size, max(formerSize, start + UInt64(content.count)))
+    let now = time.wall
     await file.mutex.lock()
     if content.isEmpty {
-      removeContent(of: index, in: file)
+      apply(to: file) { $0.punch(index, time: now) }
     } else {
       // It replaces the torn stripe, so that the older versions are found again if this one is torn too.
-      file.state.withLock { [content] in ($0.buffers[index], $0.isModified) = (StripeBuffer(content), true) }
-      buffered.add(content.count, ordering: .relaxed)
+      apply(to: file) { $0.load(content, as: index) }
     }
+    if isLast { apply(to: file) { $0.truncate(to: end, time: $0.attributes.modified) } }
     let result = await Result { () async throws(FileOperationError) in
-      try await commitLocked(file, truncatingTo: isLast ? end : nil)
+      try await commitLocked(file)
     }
     file.mutex.unlock()
     try await close(file)

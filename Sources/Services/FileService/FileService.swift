@@ -192,7 +192,7 @@ public final class FileService: Sendable {
       || last.nanoseconds < now.nanoseconds - 86_400_000_000_000
     // Otherwise each read of a file from the future would be an event.
     guard configuration.recordsAccessTimes, isDue, attributes.modified <= now else { return }
-    openFile(attributes.inode)?.state.withLock { $0.attributes.accessed = now }
+    openFile(attributes.inode)?.withBuffer { $0.recordAccess(at: now) }
     do throws(FileOperationError) {
       _ = try await submit(.access(attributes.inode, at: now.nanoseconds))
     } catch {
@@ -221,13 +221,16 @@ public final class FileService: Sendable {
       state.files[number] = file
       file.state.withLock { file in
         file.handles += 1
-        if writes && (file.isEmpty || file.coding.stripeBytes == coding.stripeBytes) { file.coding = coding }
+        if writes { file.buffer.adopt(coding) }
       }
       return file
     }
-    if file.state.withLock({ $0.hasFreshNames }) { return file }
+    if file.withBuffer({ $0.hasFreshNames }) { return file }
     // Another client may have written and closed the file since `inode` was read.
-    do throws(FileOperationError) { file.update(try await self.inode(number)) } catch {
+    do throws(FileOperationError) {
+      let stored = try await self.inode(number)
+      file.withBuffer { $0.update(stored) }
+    } catch {
       try await close(file)
       throw error
     }
@@ -264,21 +267,20 @@ public final class FileService: Sendable {
     defer { file.mutex.unlock() }
     var failure: FileOperationError?
     do throws(FileOperationError) { try await commitLocked(file) } catch { failure = error }
-    let uncommitted = state.withLock { state -> [FileStripe] in
+    let effects = state.withLock { state -> WriteBuffer.Effects in
       file.state.withLock { file in
         file.handles -= 1
-        if file.handles > 0 { return [] }
-        state.files[file.attributes.inode] = nil
-        if file.commits > 0 && !file.isModified {
+        if file.handles > 0 { return WriteBuffer.Effects() }
+        let attributes = file.buffer.attributes
+        state.files[attributes.inode] = nil
+        if file.buffer.commits > 0 && !file.buffer.isModified {
           if state.closed.new.count == Self.closedMaximum { state.closed = ([:], state.closed.new) }
-          state.closed.new[file.attributes.inode] = file.attributes
+          state.closed.new[attributes.inode] = attributes
         }
-        buffered.subtract(file.buffers.values.reduce(0) { $0 + $1.count }, ordering: .relaxed)
-        defer { (file.buffers, file.stored, file.isModified) = ([:], [:], false) }
-        return file.isCommitUncertain ? [] : Array(file.stored.values)
+        return file.buffer.close()
       }
     }
-    garbage.add(uncommitted.map { file.location(of: $0) })
+    perform(effects, of: file)
     if let failure { throw failure }
   }
 

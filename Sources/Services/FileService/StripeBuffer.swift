@@ -40,18 +40,12 @@ struct StripeBuffer: Sendable {
     }
   }
 
-  mutating func truncate(to length: Int) {
-    if length >= count { return }
+  /// Returns the part of a range that has content.
+  mutating func slice(clamped range: Range<Int>) -> ByteBuffer {
+    let range = range.clamped(to: 0..<count)
+    if range.isEmpty { return ByteBuffer() }
     flatten()
-    if length == 0 { pieces = [] } else { pieces[0].truncate(to: length) }
-    count = length
-  }
-
-  /// Returns a range of the content.
-  mutating func slice(from offset: Int, count length: Int) -> ByteBuffer {
-    if length == 0 { return ByteBuffer() }
-    flatten()
-    return pieces[0].slice(from: offset, count: length)
+    return pieces[0].slice(from: range.lowerBound, count: range.count)
   }
 
   private mutating func flatten() {
