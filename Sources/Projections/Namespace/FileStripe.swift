@@ -16,10 +16,12 @@ public struct FileStripe: Hashable, Sendable {
   public var disks: [UInt32]
   /// The version of the chunk files' format: 1 or 2.
   public var format: Int
+  /// The data chunks of its policy, if the disks allowed only fewer. Otherwise 0.
+  public var policyDataChunks: Int
 
   public init(
     index: UInt64, version: UInt64, contentBytes: Int, chunkBytes: Int, dataChunks: Int, parityChunks: Int,
-    checksum: UInt32, disks: [UInt32], format: Int = 2
+    checksum: UInt32, disks: [UInt32], format: Int = 2, policyDataChunks: Int = 0
   ) {
     self.index = index
     self.version = version
@@ -30,6 +32,7 @@ public struct FileStripe: Hashable, Sendable {
     self.checksum = checksum
     self.disks = disks
     self.format = format
+    self.policyDataChunks = policyDataChunks
   }
 
   public init(stored stripe: Varve_Files_V1_Stripe) {
@@ -37,7 +40,7 @@ public struct FileStripe: Hashable, Sendable {
       index: stripe.index, version: stripe.version, contentBytes: Int(clamping: stripe.contentBytes),
       chunkBytes: Int(clamping: stripe.chunkBytes), dataChunks: Int(stripe.dataChunks),
       parityChunks: Int(stripe.parityChunks), checksum: stripe.checksum, disks: stripe.disks,
-      format: stripe.format == 0 ? 2 : Int(stripe.format))
+      format: stripe.format == 0 ? 2 : Int(stripe.format), policyDataChunks: Int(stripe.policyDataChunks))
   }
 
   /// Reads the columns of `stripes` after `inode`.
@@ -49,15 +52,21 @@ public struct FileStripe: Hashable, Sendable {
     dataChunks = try row.take()
     parityChunks = try row.take()
     checksum = try row.take()
-    let list = try row.take(String.self)
-    disks = []
+    disks = try Self.disks(inList: try row.take())
+    format = try row.take()
+    policyDataChunks = try row.take()
+  }
+
+  /// Parses the column `disks`.
+  static func disks(inList list: String) throws(DatabaseError) -> [UInt32] {
+    var disks: [UInt32] = []
     for number in list.utf8.split(separator: UInt8(ascii: ",")) {
       guard let disk = UInt32(Substring(number)) else {
         throw .inconsistent(reason: "a stripe is on the disks \(list)")
       }
       disks.append(disk)
     }
-    format = try row.take()
+    return disks
   }
 
   /// The column `disks`.
@@ -81,6 +90,7 @@ public struct FileStripe: Hashable, Sendable {
     message.checksum = checksum
     message.disks = disks
     message.format = format == 2 ? 0 : UInt32(format)
+    message.policyDataChunks = UInt32(policyDataChunks)
     return message
   }
 }

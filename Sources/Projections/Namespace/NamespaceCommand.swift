@@ -18,6 +18,8 @@ public enum NamespaceCommand: Hashable, Sendable {
   case write(ContentChange)
   /// Stores new locations of chunks, where the stripes still have the given versions.
   case moveStripes([FileStripe], InodeNumber)
+  /// Stores another encoding of a stripe's content as a new version, if the stripe still has the version that was read.
+  case recodeStripe(FileStripe, replacing: UInt64, InodeNumber)
   case setExtendedAttribute(name: ByteBuffer, value: ByteBuffer, ExistenceRule, InodeNumber, Caller)
   case removeExtendedAttribute(name: ByteBuffer, InodeNumber, Caller)
   /// Removes deleted files for good. Inodes that have a name, or do not exist, are ignored.
@@ -41,6 +43,7 @@ public enum NamespaceCommand: Hashable, Sendable {
     case .setAttributes(_, let inode, _), .moveStripes(_, let inode), .access(let inode, _),
       .setExtendedAttribute(_, _, _, let inode, _), .removeExtendedAttribute(_, let inode, _):
       inode
+    case .recodeStripe(_, _, let inode): inode
     case .write(let change): change.inode
     }
   }

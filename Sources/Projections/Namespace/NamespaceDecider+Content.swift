@@ -82,6 +82,23 @@ extension NamespaceDecider {
     return accepted(.stripesMoved(event), about: inode)
   }
 
+  func recode(
+    _ stripe: FileStripe, replacing version: UInt64, of inode: InodeNumber
+  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
+    let current = try await read { queries throws(DatabaseError) in
+      try await queries.stripe(stripe.index, of: inode)
+    }
+    guard let current, current.version == version else {
+      throw refuse(.stale, "stripe \(stripe.index) was written again")
+    }
+    guard stripe.version > version, stripe.contentBytes == current.contentBytes,
+      stripe.checksum == current.checksum
+    else { throw refuse(.invalid, "this is not a newer encoding of stripe \(stripe.index)") }
+    var event = Varve_Files_V1_StripesMoved()
+    (event.inode, event.stripes, event.replaced) = (inode.rawValue, [stripe.message], [current.message])
+    return accepted(.stripesMoved(event), about: inode)
+  }
+
   // MARK: Deleted files
 
   func removeDeleted(_ inodes: [InodeNumber]) async throws(DecisionFailure) -> Decision<

@@ -27,6 +27,8 @@ struct NamespaceDecider {
     case .access(let inode, let time): access(inode, at: time)
     case .write(let change): try await write(change)
     case .moveStripes(let stripes, let inode): try await move(stripes, of: inode)
+    case .recodeStripe(let stripe, let version, let inode):
+      try await recode(stripe, replacing: version, of: inode)
     case .setExtendedAttribute(let name, let value, let rule, let inode, let caller):
       try await setExtendedAttribute(name, to: value, rule, of: inode, caller)
     case .removeExtendedAttribute(let name, let inode, let caller):

@@ -151,16 +151,17 @@ private struct NamespaceProjector {
     try tables.write(
       """
       INSERT INTO stripes (
-        inode, stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format)
-      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)
+        inode, stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format,
+        policy_data_chunks)
+      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)
       ON CONFLICT (inode, stripe) DO UPDATE
       SET version = excluded.version, content_bytes = excluded.content_bytes,
         chunk_bytes = excluded.chunk_bytes, data_chunks = excluded.data_chunks,
         parity_chunks = excluded.parity_chunks, checksum = excluded.checksum, disks = excluded.disks,
-        format = excluded.format
+        format = excluded.format, policy_data_chunks = excluded.policy_data_chunks
       """, InodeNumber(inode), Int64(clamping: stripe.index), Int64(clamping: stripe.version),
       stripe.contentBytes, stripe.chunkBytes, stripe.dataChunks, stripe.parityChunks, stripe.checksum,
-      stripe.diskList, stripe.format)
+      stripe.diskList, stripe.format, stripe.policyDataChunks)
   }
 
   // MARK: Names

@@ -4,7 +4,7 @@ import Runtime
 
 /// Queries to the tables of the file system within one snapshot.
 public struct NamespaceQueries {
-  private let tables: TableReader
+  let tables: TableReader
 
   public init(_ tables: TableReader) { self.tables = tables }
 
@@ -166,7 +166,8 @@ public struct NamespaceQueries {
   ) async throws(DatabaseError) -> [FileStripe] {
     try await tables.rows(
       """
-      SELECT stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format
+      SELECT stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format,
+        policy_data_chunks
       FROM stripes WHERE inode = ?1 AND stripe >= ?2 ORDER BY stripe LIMIT ?3
       """, inode, Int64(clamping: first), maximum
     ) { row throws(DatabaseError) in try FileStripe(&row) }
@@ -175,7 +176,8 @@ public struct NamespaceQueries {
   func stripe(_ index: UInt64, of inode: InodeNumber) async throws(DatabaseError) -> FileStripe? {
     try await tables.first(
       """
-      SELECT stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format
+      SELECT stripe, version, content_bytes, chunk_bytes, data_chunks, parity_chunks, checksum, disks, format,
+        policy_data_chunks
       FROM stripes WHERE inode = ?1 AND stripe = ?2
       """, inode, Int64(clamping: index)
     ) { row throws(DatabaseError) in try FileStripe(&row) }
@@ -196,7 +198,7 @@ public struct NamespaceQueries {
       SELECT i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
         i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder, i.stripe_bytes,
         s.stripe, s.version, s.content_bytes, s.chunk_bytes, s.data_chunks, s.parity_chunks, s.checksum, s.disks,
-        s.format
+        s.format, s.policy_data_chunks
       FROM stripes s JOIN inodes i ON i.inode = s.inode
       WHERE (s.inode, s.stripe) > (?1, ?2) ORDER BY s.inode, s.stripe LIMIT ?3
       """, last.inode, Int64(clamping: last.index), maximum

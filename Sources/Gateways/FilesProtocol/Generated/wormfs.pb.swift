@@ -2311,7 +2311,40 @@ public struct Wormfs_ClusterStatusResponse: Protobuf.Message {
 
   public var repairBacklog: UInt64 = 0
 
+  /// In ascending order, without the lost stripes.
+  public var redundancy: [Wormfs_ClusterStatusResponse.Redundancy] = []
+
+  /// Stripes with all their parity, but fewer data chunks than their policy has.
+  public var narrowStripes: UInt64 = 0
+
+  /// The work in the background: "rebuilding", "widening" or "balancing"; empty if there is none.
+  public var activity: String = ""
+
+  /// The stripes that this work has examined, of `total_stripes`.
+  public var examinedStripes: UInt64 = 0
+
+  public var totalStripes: UInt64 = 0
+
   public init() {}
+
+  /// The stripes that survive the loss of any `spare_disks` disks, and not of one more.
+  public struct Redundancy: Protobuf.Message {
+    public var unknownFields = Protobuf.UnknownStorage()
+
+    public var spareDisks: UInt32 = 0
+
+    public var stripes: UInt64 = 0
+
+    public var bytes: UInt64 = 0
+
+    public init() {}
+
+    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.ClusterStatusResponse.Redundancy", [
+      .plain(1, .uint32, MemoryLayout<Self>.offset(of: \.spareDisks)),
+      .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.stripes)),
+      .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.bytes)),
+    ])
+  }
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.ClusterStatusResponse", [
     .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.term)),
@@ -2320,6 +2353,11 @@ public struct Wormfs_ClusterStatusResponse: Protobuf.Message {
     .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.degradedStripes)),
     .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.lostStripes)),
     .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.repairBacklog)),
+    .repeated(7, Wormfs_ClusterStatusResponse.Redundancy.self, MemoryLayout<Self>.offset(of: \.redundancy)),
+    .plain(8, .uint64, MemoryLayout<Self>.offset(of: \.narrowStripes)),
+    .plain(9, .string, MemoryLayout<Self>.offset(of: \.activity)),
+    .plain(10, .uint64, MemoryLayout<Self>.offset(of: \.examinedStripes)),
+    .plain(11, .uint64, MemoryLayout<Self>.offset(of: \.totalStripes)),
   ])
 }
 
@@ -2359,6 +2397,9 @@ public struct Wormfs_HealthCheckResponse: Protobuf.Message {
 
   public var status: Wormfs_HealthCheckResponse.Status = .unknown
 
+  /// The reasons why files are less safe than their policies demand, or cannot be stored.
+  public var problems: [String] = []
+
   public init() {}
 
   /// The enum `wormfs.HealthCheckResponse.Status`.
@@ -2394,6 +2435,7 @@ public struct Wormfs_HealthCheckResponse: Protobuf.Message {
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.HealthCheckResponse", [
     .plain(1, Wormfs_HealthCheckResponse.Status.self, MemoryLayout<Self>.offset(of: \.status)),
+    .repeated(2, .string, MemoryLayout<Self>.offset(of: \.problems)),
   ])
 }
 
@@ -2476,7 +2518,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CqxlChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CoRoChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIo8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2598,57 +2640,62 @@ public enum Wormfs_WormFSService {
       EhIKBG5hbWUYByABKAlSBG5hbWUi+wEKCk5vZGVTdGF0dXMSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3BlZXJfaWQYAiAB\
       KAlSBnBlZXJJZBIUCgVzdGF0ZRgDIAEoCVIFc3RhdGUSKQoJbGFzdF9zZWVuGAQgASgLMgwud29ybWZzLlRpbWVSCGxhc3RTZWVu\
       EhUKBnJ0dF9tcxgFIAEoDVIFcnR0TXMSHwoLYXBwbGllZF9zZXEYBiABKARSCmFwcGxpZWRTZXESKAoFZGlza3MYByADKAsyEi53\
-      b3JtZnMuRGlza1N0YXR1c1IFZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiLiAQoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNl\
+      b3JtZnMuRGlza1N0YXR1c1IFZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiKeBAoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNl\
       EhIKBHRlcm0YASABKARSBHRlcm0SFgoGbWFzdGVyGAIgASgJUgZtYXN0ZXISKAoFbm9kZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0\
       YXR1c1IFbm9kZXMSKQoQZGVncmFkZWRfc3RyaXBlcxgEIAEoBFIPZGVncmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEo\
-      BFILbG9zdFN0cmlwZXMSJQoOcmVwYWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2tsb2ciiAEKEUxpc3ROb2Rlc1Jlc3BvbnNl\
-      EjQKBW5vZGVzGAEgAygLMh4ud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlLk5vZGVSBW5vZGVzGj0KBE5vZGUSFwoHbm9kZV9pZBgB\
-      IAEoCVIGbm9kZUlkEhwKCWFkZHJlc3NlcxgCIAMoCVIJYWRkcmVzc2VzIoYBChNIZWFsdGhDaGVja1Jlc3BvbnNlEjoKBnN0YXR1\
-      cxgBIAEoDjIiLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlLlN0YXR1c1IGc3RhdHVzIjMKBlN0YXR1cxILCgdVTktOT1dOEAAS\
-      CwoHU0VSVklORxABEg8KC05PVF9TRVJWSU5HEAIi3gEKCU1ldGFFdmVudBIQCgNzZXEYASABKARSA3NlcRIqCgRraW5kGAIgASgO\
-      MhYud29ybWZzLk1ldGFFdmVudC5LaW5kUgRraW5kEhAKA2lubxgDIAEoBFIDaW5vEhYKBnBhcmVudBgEIAEoBFIGcGFyZW50Eh4K\
-      CmdlbmVyYXRpb24YBSABKARSCmdlbmVyYXRpb24SEgoEbmFtZRgGIAEoDFIEbmFtZSI1CgRLaW5kEg8KC1VOU1BFQ0lGSUVEEAAS\
-      CQoFSU5PREUQARIICgROQU1FEAISBwoDQUxMEAMy2xcKDVdvcm1GU1NlcnZpY2USNQoGTG9va3VwEhUud29ybWZzLkxvb2t1cFJl\
-      cXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcKB0dldEF0dHISFi53b3JtZnMuR2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0\
-      clJlc3BvbnNlEjcKB1NldEF0dHISFi53b3JtZnMuU2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjkKCFRydW5j\
-      YXRlEhcud29ybWZzLlRydW5jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtkaXISFC53b3JtZnMuTWtkaXJS\
-      ZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRItCgVSbWRpchIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5\
-      Ei4KBlVubGluaxIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlJlbmFtZRIVLndvcm1mcy5SZW5hbWVS\
-      ZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjcKB1N5bWxpbmsSFi53b3JtZnMuU3ltbGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3Bv\
-      bnNlEj0KCFJlYWRMaW5rEhcud29ybWZzLlJlYWRMaW5rUmVxdWVzdBoYLndvcm1mcy5SZWFkTGlua1Jlc3BvbnNlEjEKBExpbmsS\
-      Ey53b3JtZnMuTGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rbm9kEhQud29ybWZzLk1rbm9kUmVxdWVzdBoU\
-      Lndvcm1mcy5BdHRyUmVzcG9uc2USPAoHUmVhZERpchIWLndvcm1mcy5SZWFkRGlyUmVxdWVzdBoXLndvcm1mcy5SZWFkRGlyUmVz\
-      cG9uc2UwARI6CghHZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGC53b3JtZnMuR2V0WGF0dHJSZXNwb25zZRIvCghTZXRY\
-      YXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSPAoJTGlzdFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVz\
-      dBoZLndvcm1mcy5MaXN0WGF0dHJSZXNwb25zZRIyCgtSZW1vdmVYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMu\
-      RW1wdHkSLwoGU3RhdEZzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlN0YXRGc1Jlc3BvbnNlEjcKBkNyZWF0ZRIVLndvcm1mcy5D\
-      cmVhdGVSZXF1ZXN0GhYud29ybWZzLkNyZWF0ZVJlc3BvbnNlEjEKBE9wZW4SEy53b3JtZnMuT3BlblJlcXVlc3QaFC53b3JtZnMu\
-      T3BlblJlc3BvbnNlEjMKBFJlYWQSEy53b3JtZnMuUmVhZFJlcXVlc3QaFC53b3JtZnMuUmVhZFJlc3BvbnNlMAESNgoFV3JpdGUS\
-      FC53b3JtZnMuV3JpdGVSZXF1ZXN0GhUud29ybWZzLldyaXRlUmVzcG9uc2UoARI7CglGYWxsb2NhdGUSGC53b3JtZnMuRmFsbG9j\
-      YXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNAoFRmx1c2gSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5B\
-      dHRyUmVzcG9uc2USNAoFRnN5bmMSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNgoHUmVsZWFz\
-      ZRIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CgpSZWFkU3RyaXBlEhUud29ybWZzLlN0cmlw\
-      ZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UwARI+CgtXcml0ZVN0cmlwZRIVLndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYu\
-      d29ybWZzLlN0cmlwZVJlc3BvbnNlKAESOAoLQWNxdWlyZUxvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jl\
-      c3BvbnNlEjYKCVJlbmV3TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USOAoLUmVsZWFzZUxv\
-      Y2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjUKCFRlc3RMb2NrEhMud29ybWZzLkxvY2tSZXF1\
-      ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRJGCgtPcGVuU2Vzc2lvbhIaLndvcm1mcy5PcGVuU2Vzc2lvblJlcXVlc3QaGy53b3Jt\
-      ZnMuT3BlblNlc3Npb25SZXNwb25zZRIsCgxDbG9zZVNlc3Npb24SDS53b3JtZnMuRW1wdHkaDS53b3JtZnMuRW1wdHkSQgoJTGlz\
-      dEZpbGVzEhgud29ybWZzLkxpc3RGaWxlc1JlcXVlc3QaGS53b3JtZnMuTGlzdEZpbGVzUmVzcG9uc2UwARIyCglHZXRUb3RhbHMS\
-      DS53b3JtZnMuRW1wdHkaFi53b3JtZnMuVG90YWxzUmVzcG9uc2USQgoJU3RvcmVGaWxlEhgud29ybWZzLlN0b3JlRmlsZVJlcXVl\
-      c3QaGS53b3JtZnMuU3RvcmVGaWxlUmVzcG9uc2UoARJLCgxSZXRyaWV2ZUZpbGUSGy53b3JtZnMuUmV0cmlldmVGaWxlUmVxdWVz\
-      dBocLndvcm1mcy5SZXRyaWV2ZUZpbGVSZXNwb25zZTABEjYKCkRlbGV0ZUZpbGUSGS53b3JtZnMuRGVsZXRlRmlsZVJlcXVlc3Qa\
-      DS53b3JtZnMuRW1wdHkSRQoQTGlzdERlbGV0ZWRGaWxlcxINLndvcm1mcy5FbXB0eRogLndvcm1mcy5MaXN0RGVsZXRlZEZpbGVz\
-      UmVzcG9uc2UwARJGCgtSZXN0b3JlRmlsZRIaLndvcm1mcy5SZXN0b3JlRmlsZVJlcXVlc3QaGy53b3JtZnMuUmVzdG9yZUZpbGVS\
-      ZXNwb25zZRJFCgpDaGVja0ZpbGVzEhkud29ybWZzLkNoZWNrRmlsZXNSZXF1ZXN0Ghoud29ybWZzLkNoZWNrRmlsZXNSZXNwb25z\
-      ZTABEjAKB0FkZERpc2sSFi53b3JtZnMuQWRkRGlza1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSRQoKUmV0aXJlRGlzaxIZLndvcm1m\
-      cy5SZXRpcmVEaXNrUmVxdWVzdBoaLndvcm1mcy5DaGVja0ZpbGVzUmVzcG9uc2UwARJPChBTZXRTdG9yYWdlUG9saWN5Ehwud29y\
-      bWZzLlN0b3JhZ2VQb2xpY3lSZXF1ZXN0Gh0ud29ybWZzLlN0b3JhZ2VQb2xpY3lSZXNwb25zZRJPChBHZXRTdG9yYWdlUG9saWN5\
-      Ehwud29ybWZzLlN0b3JhZ2VQb2xpY3lSZXF1ZXN0Gh0ud29ybWZzLlN0b3JhZ2VQb2xpY3lSZXNwb25zZRJAChBHZXRDbHVzdGVy\
-      U3RhdHVzEg0ud29ybWZzLkVtcHR5Gh0ud29ybWZzLkNsdXN0ZXJTdGF0dXNSZXNwb25zZRJJCg1HZXROb2RlSGVhbHRoEhkud29y\
-      bWZzLk5vZGVIZWFsdGhSZXF1ZXN0Gh0ud29ybWZzLkNsdXN0ZXJTdGF0dXNSZXNwb25zZRI1CglMaXN0Tm9kZXMSDS53b3JtZnMu\
-      RW1wdHkaGS53b3JtZnMuTGlzdE5vZGVzUmVzcG9uc2USOQoLSGVhbHRoQ2hlY2sSDS53b3JtZnMuRW1wdHkaGy53b3JtZnMuSGVh\
-      bHRoQ2hlY2tSZXNwb25zZRIxCgtXYXRjaEV2ZW50cxINLndvcm1mcy5FbXB0eRoRLndvcm1mcy5NZXRhRXZlbnQwAWIGcHJvdG8z
+      BFILbG9zdFN0cmlwZXMSJQoOcmVwYWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2tsb2cSSAoKcmVkdW5kYW5jeRgHIAMoCzIo\
+      Lndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2UuUmVkdW5kYW5jeVIKcmVkdW5kYW5jeRIlCg5uYXJyb3dfc3RyaXBlcxgIIAEo\
+      BFINbmFycm93U3RyaXBlcxIaCghhY3Rpdml0eRgJIAEoCVIIYWN0aXZpdHkSKQoQZXhhbWluZWRfc3RyaXBlcxgKIAEoBFIPZXhh\
+      bWluZWRTdHJpcGVzEiMKDXRvdGFsX3N0cmlwZXMYCyABKARSDHRvdGFsU3RyaXBlcxpdCgpSZWR1bmRhbmN5Eh8KC3NwYXJlX2Rp\
+      c2tzGAEgASgNUgpzcGFyZURpc2tzEhgKB3N0cmlwZXMYAiABKARSB3N0cmlwZXMSFAoFYnl0ZXMYAyABKARSBWJ5dGVzIogBChFM\
+      aXN0Tm9kZXNSZXNwb25zZRI0CgVub2RlcxgBIAMoCzIeLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZS5Ob2RlUgVub2Rlcxo9CgRO\
+      b2RlEhcKB25vZGVfaWQYASABKAlSBm5vZGVJZBIcCglhZGRyZXNzZXMYAiADKAlSCWFkZHJlc3NlcyKiAQoTSGVhbHRoQ2hlY2tS\
+      ZXNwb25zZRI6CgZzdGF0dXMYASABKA4yIi53b3JtZnMuSGVhbHRoQ2hlY2tSZXNwb25zZS5TdGF0dXNSBnN0YXR1cxIaCghwcm9i\
+      bGVtcxgCIAMoCVIIcHJvYmxlbXMiMwoGU3RhdHVzEgsKB1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NFUlZJTkcQAiLe\
+      AQoJTWV0YUV2ZW50EhAKA3NlcRgBIAEoBFIDc2VxEioKBGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50LktpbmRSBGtpbmQS\
+      EAoDaW5vGAMgASgEUgNpbm8SFgoGcGFyZW50GAQgASgEUgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2VuZXJhdGlvbhIS\
+      CgRuYW1lGAYgASgMUgRuYW1lIjUKBEtpbmQSDwoLVU5TUEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIHCgNBTEwQAzLb\
+      FwoNV29ybUZTU2VydmljZRI1CgZMb29rdXASFS53b3JtZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoH\
+      R2V0QXR0chIWLndvcm1mcy5HZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIWLndvcm1mcy5T\
+      ZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVSZXF1ZXN0GhQu\
+      d29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa2RpchIULndvcm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEi0K\
+      BVJtZGlyEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVubGlua1JlcXVl\
+      c3QaDS53b3JtZnMuRW1wdHkSLgoGUmVuYW1lEhUud29ybWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSNwoHU3ltbGlu\
+      axIWLndvcm1mcy5TeW1saW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3JtZnMuUmVhZExp\
+      bmtSZXF1ZXN0Ghgud29ybWZzLlJlYWRMaW5rUmVzcG9uc2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoULndvcm1mcy5B\
+      dHRyUmVzcG9uc2USMwoFTWtub2QSFC53b3JtZnMuTWtub2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8CgdSZWFkRGly\
+      EhYud29ybWZzLlJlYWREaXJSZXF1ZXN0Ghcud29ybWZzLlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQud29ybWZzLlhh\
+      dHRyUmVxdWVzdBoYLndvcm1mcy5HZXRYYXR0clJlc3BvbnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndv\
+      cm1mcy5FbXB0eRI8CglMaXN0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJlc3BvbnNlEjIK\
+      C1JlbW92ZVhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3JtZnMuRW1wdHka\
+      Fi53b3JtZnMuU3RhdEZzUmVzcG9uc2USNwoGQ3JlYXRlEhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMuQ3JlYXRlUmVz\
+      cG9uc2USMQoET3BlbhITLndvcm1mcy5PcGVuUmVxdWVzdBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBITLndvcm1mcy5S\
+      ZWFkUmVxdWVzdBoULndvcm1mcy5SZWFkUmVzcG9uc2UwARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53b3JtZnMu\
+      V3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25z\
+      ZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIVLndvcm1mcy5I\
+      YW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3Jt\
+      ZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25z\
+      ZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UoARI4CgtBY3F1\
+      aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2NrEhMud29ybWZzLkxv\
+      Y2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1m\
+      cy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEkYKC09w\
+      ZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNlEiwKDENsb3Nl\
+      U2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVzUmVxdWVz\
+      dBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEjIKCUdldFRvdGFscxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5Ub3RhbHNS\
+      ZXNwb25zZRJCCglTdG9yZUZpbGUSGC53b3JtZnMuU3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25zZSgB\
+      EksKDFJldHJpZXZlRmlsZRIbLndvcm1mcy5SZXRyaWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3BvbnNl\
+      MAESNgoKRGVsZXRlRmlsZRIZLndvcm1mcy5EZWxldGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRlZEZp\
+      bGVzEg0ud29ybWZzLkVtcHR5GiAud29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhoud29y\
+      bWZzLlJlc3RvcmVGaWxlUmVxdWVzdBobLndvcm1mcy5SZXN0b3JlRmlsZVJlc3BvbnNlEkUKCkNoZWNrRmlsZXMSGS53b3JtZnMu\
+      Q2hlY2tGaWxlc1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESMAoHQWRkRGlzaxIWLndvcm1mcy5BZGREaXNr\
+      UmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFCgpSZXRpcmVEaXNrEhkud29ybWZzLlJldGlyZURpc2tSZXF1ZXN0Ghoud29ybWZzLkNo\
+      ZWNrRmlsZXNSZXNwb25zZTABEk8KEFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3Jt\
+      ZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3Qa\
+      HS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMu\
+      Q2x1c3RlclN0YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMu\
+      Q2x1c3RlclN0YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25z\
+      ZRI5CgtIZWFsdGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRz\
+      Eg0ud29ybWZzLkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90bzM=
       """
 
   /// The service's methods.

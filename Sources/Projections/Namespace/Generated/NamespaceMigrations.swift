@@ -105,6 +105,12 @@ enum NamespaceMigrations {
           PRIMARY KEY (client)
         ) STRICT, WITHOUT ROWID;
         """#),
+    Migration(
+      2, "narrow_stripes",
+      #"""
+        -- The data chunks that the policy of a stripe has, if the disks allowed only fewer when it was written. Otherwise 0.
+        ALTER TABLE stripes ADD COLUMN policy_data_chunks INTEGER NOT NULL DEFAULT 0;
+        """#),
   ]
 
   static let indexes = #"""

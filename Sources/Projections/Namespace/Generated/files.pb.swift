@@ -218,6 +218,9 @@ public struct Varve_Files_V1_Stripe: Protobuf.Message {
   /// The version of the chunk files' format, if it is not 2.
   public var format: UInt32 = 0
 
+  /// The data chunks of its policy, if the disks allowed only fewer. Such a stripe is encoded again when they allow more.
+  public var policyDataChunks: UInt32 = 0
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.Stripe", [
@@ -230,6 +233,7 @@ public struct Varve_Files_V1_Stripe: Protobuf.Message {
     .plain(7, .fixed32, MemoryLayout<Self>.offset(of: \.checksum)),
     .packed(8, .uint32, MemoryLayout<Self>.offset(of: \.disks)),
     .plain(9, .uint32, MemoryLayout<Self>.offset(of: \.format)),
+    .plain(10, .uint32, MemoryLayout<Self>.offset(of: \.policyDataChunks)),
   ])
 }
 
@@ -330,7 +334,7 @@ public struct Varve_Files_V1_Scrubbed: Protobuf.Message {
   ])
 }
 
-/// Chunks were repaired, moved or lost. The content is the same.
+/// Chunks were repaired, moved or lost, or stripes were encoded again as new versions. The content is the same.
 public struct Varve_Files_V1_StripesMoved: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -338,11 +342,15 @@ public struct Varve_Files_V1_StripesMoved: Protobuf.Message {
 
   public var stripes: [Varve_Files_V1_Stripe] = []
 
+  /// The former versions of the stripes that were encoded again.
+  public var replaced: [Varve_Files_V1_Stripe] = []
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.StripesMoved", [
     .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.inode)),
     .repeated(2, Varve_Files_V1_Stripe.self, MemoryLayout<Self>.offset(of: \.stripes)),
+    .repeated(3, Varve_Files_V1_Stripe.self, MemoryLayout<Self>.offset(of: \.replaced)),
   ])
 }
 
