@@ -8,6 +8,9 @@ public struct PlacementPolicy: Hashable, Sendable {
   public var attemptsMaximum = 10
   /// Allows several chunks of a stripe on one disk when there are too few disks.
   public var allowsDegraded = false
+  /// The parity with which stripes are still written when so many disks have failed that not even one data chunk fits with all
+  /// of it. Nil refuses such writes.
+  public var parityChunksMinimum: Int?
 
   public init() {}
 }

@@ -52,6 +52,10 @@ public struct DiskInfo: Hashable, Sendable {
   public internal(set) var isDraining = false
   public internal(set) var totalBytes: UInt64 = 0
   public internal(set) var availableBytes: UInt64 = 0
+  /// Nil if the file system has no limit for them.
+  public internal(set) var availableInodes: UInt64?
+  /// The device of its file system, which other disks may share; nil while it is not known.
+  public internal(set) var device: UInt64?
   public internal(set) var consecutiveFailures = 0
   public internal(set) var lastChecked: Timestamp?
   public internal(set) var lastError: String?
@@ -75,6 +79,24 @@ public struct DiskInfo: Hashable, Sendable {
   /// Returns whether a chunk file of this length may be written without using the reserved space.
   func hasSpace(for bytes: Int) -> Bool {
     availableBytes >= UInt64(bytes) && availableBytes - UInt64(bytes) >= configuration.minFreeBytes
+      && usableInodes != 0
+  }
+
+  /// Inodes that chunks leave free, for their folders and for the other files of a disk.
+  private static let reservedInodes: UInt64 = 16
+
+  var usableInodes: UInt64? { availableInodes.map { $0 - min($0, Self.reservedInodes) } }
+
+  func usableBytes(of bytes: UInt64) -> UInt64 { bytes - min(bytes, configuration.minFreeBytes) }
+
+  func sharesFileSystem(with other: DiskInfo) -> Bool {
+    number == other.number || device != nil && device == other.device
+  }
+
+  /// Counts a new file.
+  mutating func use(_ bytes: Int) {
+    availableBytes -= min(availableBytes, UInt64(bytes))
+    availableInodes = availableInodes.map { $0 - min($0, 1) }
   }
 }
 
@@ -145,11 +167,13 @@ public struct DiskMonitor: Sendable {
 
   /// Records a successful check. A disk that was offline before needs a validation, unless it is new.
   public mutating func checkSucceeded(
-    _ number: DiskNumber, totalBytes: UInt64, availableBytes: UInt64, at time: Timestamp
+    _ number: DiskNumber, totalBytes: UInt64, availableBytes: UInt64, availableInodes: UInt64? = nil,
+    device: UInt64? = nil, at time: Timestamp
   ) -> DiskChange? {
     guard let index = index(of: number) else { return nil }
     disks[index].totalBytes = totalBytes
     disks[index].availableBytes = availableBytes
+    (disks[index].availableInodes, disks[index].device) = (availableInodes, device)
     disks[index].lastChecked = time
     disks[index].consecutiveFailures = 0
     switch disks[index].state {
@@ -186,8 +210,8 @@ public struct DiskMonitor: Sendable {
 
   /// Counts a new file, so that a disk does not overfill between two checks.
   public mutating func used(_ bytes: Int, on number: DiskNumber) {
-    guard let index = index(of: number) else { return }
-    disks[index].availableBytes -= min(disks[index].availableBytes, UInt64(bytes))
+    guard let disk = self[number] else { return }
+    for index in disks.indices where disks[index].sharesFileSystem(with: disk) { disks[index].use(bytes) }
   }
 
   /// Records the result of a validation.

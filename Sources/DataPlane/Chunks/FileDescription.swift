@@ -26,6 +26,8 @@ public struct FileDescription: Hashable, Sendable {
   public var stripeBytes: UInt64?
   /// The version of the stripe; nil for the first.
   public var stripeVersion: UInt64?
+  /// The data chunks of the stripe's policy, if the disks allowed only fewer.
+  public var policyDataChunks: UInt64?
 
   /// The longest path that fits into a header.
   public static let pathBytesMaximum = 3800
@@ -52,13 +54,14 @@ public struct FileDescription: Hashable, Sendable {
     case modified = 4
     case stripeVersion = 5
     case stripeBytes = 6
+    case policyDataChunks = 7
 
     /// Nil for any length.
     var bytes: Int? {
       switch self {
       case .path: nil
       case .owner: 12
-      case .fileBytes, .modified, .stripeVersion, .stripeBytes: 8
+      case .fileBytes, .modified, .stripeVersion, .stripeBytes, .policyDataChunks: 8
       }
     }
   }
@@ -88,6 +91,7 @@ public struct FileDescription: Hashable, Sendable {
     append(.modified, modified.map { UInt64(bitPattern: $0.nanoseconds) })
     append(.stripeVersion, stripeVersion)
     append(.stripeBytes, stripeBytes)
+    append(.policyDataChunks, policyDataChunks)
     return fields
   }
 
@@ -118,6 +122,7 @@ public struct FileDescription: Hashable, Sendable {
       case .modified: modified = Timestamp(nanoseconds: Int64(bitPattern: load()))
       case .stripeVersion: stripeVersion = load()
       case .stripeBytes: stripeBytes = load()
+      case .policyDataChunks: policyDataChunks = load()
       }
     }
   }

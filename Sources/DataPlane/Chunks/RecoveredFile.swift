@@ -92,7 +92,9 @@ extension StoredStripe {
         contentBytes: Int(truncatingIfNeeded: key.endOffset - key.startOffset), shardBytes: key.shardBytes,
         dataChunks: key.dataChunks, parityChunks: key.parityChunks,
         checksum: chunks.first { $0.header.format > .version1 }?.header.stripeChecksum ?? 0, disks: disks,
-        format: chunks.map(\.header.format).min() ?? .newest)
+        format: chunks.map(\.header.format).min() ?? .newest,
+        policyDataChunks: Int(
+          min(first.header.description.policyDataChunks ?? 0, UInt64(255 - key.parityChunks))))
       if isValid { return }
     }
     return nil

@@ -62,11 +62,13 @@ public struct StoredStripe: Hashable, Sendable {
   public var disks: [DiskNumber?]
   /// The oldest format among the chunks.
   public var format: ChunkFormat
+  /// The data chunks of its policy, if the disks allowed only fewer. Otherwise 0.
+  public var policyDataChunks: Int
 
   public init(
     fileID: UUID, folder: String, index: UInt64, version: UInt64, offset: UInt64, contentBytes: Int,
     shardBytes: Int, dataChunks: Int, parityChunks: Int, checksum: UInt32, disks: [DiskNumber?],
-    format: ChunkFormat = .newest
+    format: ChunkFormat = .newest, policyDataChunks: Int = 0
   ) {
     self.fileID = fileID
     self.folder = folder
@@ -80,6 +82,7 @@ public struct StoredStripe: Hashable, Sendable {
     self.checksum = checksum
     self.disks = disks
     self.format = format
+    self.policyDataChunks = policyDataChunks
   }
 
   public var chunks: Int { dataChunks + parityChunks }

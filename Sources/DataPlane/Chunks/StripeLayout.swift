@@ -1,0 +1,101 @@
+/// The coding and the disks of a stripe, which decide what it survives.
+public struct StripeLayout: Hashable, Sendable {
+  public var dataChunks: Int
+  public var parityChunks: Int
+  /// See `StoredStripe.policyDataChunks`.
+  public var policyDataChunks: Int
+  /// The disk of each chunk; nil for a lost one.
+  public var disks: [DiskNumber?]
+  public var contentBytes: Int
+
+  public init(
+    dataChunks: Int, parityChunks: Int, policyDataChunks: Int = 0, disks: [DiskNumber?], contentBytes: Int
+  ) {
+    self.dataChunks = max(1, dataChunks)
+    self.parityChunks = parityChunks
+    self.policyDataChunks = policyDataChunks
+    self.disks = disks
+    self.contentBytes = contentBytes
+  }
+
+  /// True if the stripe has fewer data chunks than its policy.
+  public var isNarrow: Bool { policyDataChunks > dataChunks }
+
+  var chunkFileBytes: Int { PlacementPolicy.fileBytes(ofChunkWith: contentBytes, dataChunks) }
+}
+
+/// The rules for how safe a stripe is on the disks as they are now, and for what would improve it. They do no I/O.
+public struct RedundancyRules: Sendable {
+  /// A change that makes a stripe safer or smaller.
+  public enum Remedy: Hashable, Sendable {
+    /// Computes the chunks that it lacks.
+    case repair
+    /// Encodes it again with fewer data chunks, since there are no disks for the chunks that it lacks.
+    case narrow
+    /// Encodes it again with more data chunks.
+    case widen
+    /// Moves chunks that share a disk apart.
+    case spread
+  }
+
+  private let policy: PlacementPolicy
+  private let disks: [DiskInfo]
+  private let states: [DiskNumber: DiskState]
+  private let emptied: Set<DiskNumber>
+
+  /// - Parameter emptied: disks that work, but lack chunks which they should have.
+  public init(_ policy: PlacementPolicy, disks: [DiskInfo], emptied: Set<DiskNumber> = []) {
+    self.policy = policy
+    self.disks = disks
+    self.emptied = emptied
+    states = Dictionary(disks.map { ($0.number, $0.state) }) { first, _ in first }
+  }
+
+  /// Returns the number of disks that the stripe can lose, whichever they are; nil if it cannot be read.
+  ///
+  /// Chunks on suspect and emptied disks do not count as spare, but they may be intact, so that they keep a stripe readable.
+  public func spareDisks(of stripe: StripeLayout) -> Int? {
+    let reachable = stripe.disks.compactMap(\.self).filter { states[$0] ?? .offline != .offline }
+    guard reachable.count >= stripe.dataChunks else { return nil }
+    return Self.spareDisks(reachable.filter(isSound), dataChunks: stripe.dataChunks)
+  }
+
+  /// Returns the number of disks that can be lost before fewer than `dataChunks` chunks are left.
+  static func spareDisks(_ chunks: [DiskNumber], dataChunks: Int) -> Int {
+    var (left, spare) = (chunks.count, 0)
+    for count in Dictionary(chunks.map { ($0, 1) }, uniquingKeysWith: +).values.sorted(by: >) {
+      left -= count
+      if left < dataChunks { break }
+      spare += 1
+    }
+    return spare
+  }
+
+  /// Returns true if one of the stripe's chunks is lost or in doubt.
+  public func isDegraded(_ stripe: StripeLayout) -> Bool {
+    !stripe.disks.allSatisfy { $0.map(isSound) ?? false }
+  }
+
+  private func isSound(_ disk: DiskNumber) -> Bool {
+    (states[disk] == .online || states[disk] == .validating) && !emptied.contains(disk)
+  }
+
+  /// Returns what can be done for a stripe now. Chunks on a disk that is offline are left alone, since it may return.
+  public func remedy(for stripe: StripeLayout) -> Remedy? {
+    guard spareDisks(of: stripe) != nil else { return nil }
+    let used = stripe.disks.compactMap(\.self).filter { states[$0] != nil }
+    if used.contains(where: { emptied.contains($0) && states[$0] == .online }) { return .repair }
+    let (lost, shared) = (stripe.disks.count - used.count, used.count - Set(used).count)
+    if lost == 0 && shared == 0 && !stripe.isNarrow { return nil }
+    let unused = disks.count {
+      $0.takesWrites && !used.contains($0.number) && $0.hasSpace(for: stripe.chunkFileBytes)
+    }
+    let width = policy.dataChunks(
+      upTo: max(stripe.dataChunks, stripe.policyDataChunks), parityChunks: stripe.parityChunks,
+      contentBytes: stripe.contentBytes, on: disks)
+    if lost > unused && width != nil { return .narrow }
+    if lost > 0 { return unused > 0 ? .repair : nil }
+    if let width, width > stripe.dataChunks { return .widen }
+    return shared > 0 && unused >= shared ? .spread : nil
+  }
+}

@@ -1,0 +1,83 @@
+/// The space that can be used with a coding, in bytes of content.
+public struct StorageCapacity: Hashable, Sendable {
+  public var totalBytes: UInt64
+  public var freeBytes: UInt64
+  /// The number of small files for which the disks have inodes.
+  public var freeFiles: UInt64
+}
+
+/// The width of stripes. If too few disks take chunks, a stripe gets fewer data chunks and keeps all of its parity: it then
+/// takes more space, but survives the loss of as many disks.
+extension PlacementPolicy {
+  /// Returns the most data chunks with which a stripe and all of its parity fit on the disks; nil if not even one does.
+  ///
+  /// - Parameter limit: excludes the widths that have just failed.
+  public func dataChunks(
+    upTo wanted: Int, parityChunks: Int, contentBytes: Int, on disks: [DiskInfo], below limit: Int = .max
+  ) -> Int? {
+    let perDisk = chunksPerDisk(wanted + parityChunks, disks)
+    return stride(from: min(wanted, limit - 1), through: 1, by: -1).first { dataChunks in
+      let bytes = perDisk * Self.fileBytes(ofChunkWith: contentBytes, dataChunks)
+      return perDisk * disks.count { $0.takesWrites && $0.hasSpace(for: bytes) } >= dataChunks + parityChunks
+    }
+  }
+
+  /// Returns the parity chunks without which a stripe is refused when not even one data chunk fits with all of them.
+  ///
+  /// Full disks never cost parity. Unlike a failure they do not pass, so that all later stripes would lack it too.
+  func parityChunksRequired(of parityChunks: Int, on disks: [DiskInfo]) -> Int {
+    let isFailure = disks.count > parityChunks && disks.count(where: \.takesWrites) <= parityChunks
+    return isFailure ? min(parityChunks, parityChunksMinimum ?? parityChunks) : parityChunks
+  }
+
+  /// The longest that the file of a chunk can be.
+  static func fileBytes(ofChunkWith contentBytes: Int, _ dataChunks: Int) -> Int {
+    (contentBytes + dataChunks - 1) / dataChunks + ChunkHeader.bytesMaximum
+  }
+
+  /// The chunks of a stripe that may share a disk. It does not rise when disks fail or fill up.
+  private func chunksPerDisk(_ chunks: Int, _ disks: [DiskInfo]) -> Int {
+    allowsDegraded && !disks.isEmpty ? (chunks + disks.count - 1) / disks.count : 1
+  }
+
+  // MARK: Capacity
+
+  /// Returns how much can be stored with all parity, in stripes that get narrower as the smaller disks fill up.
+  public func capacity(for coding: StripeCoding, on disks: [DiskInfo]) -> StorageCapacity {
+    let perDisk = chunksPerDisk(coding.chunks, disks)
+    /// Divides the space of each file system among the chunks of a stripe that it may get.
+    func shares(of disks: [DiskInfo], _ space: (DiskInfo) -> UInt64) -> [Double] {
+      disks.flatMap { disk in
+        let sharers = perDisk * disks.count(where: disk.sharesFileSystem)
+        return [Double](repeating: Double(space(disk)) / Double(sharers), count: perDisk)
+      }
+    }
+    func content(_ shares: [Double], dataChunks: Int) -> UInt64 {
+      UInt64(min(Self.content(of: shares, dataChunks, coding.parityChunks).rounded(), 0x1p62))
+    }
+    let writable = disks.filter(\.takesWrites)
+    let sizes = shares(of: disks.filter { $0.state != .offline }) { $0.usableBytes(of: $0.totalBytes) }
+    let free = shares(of: writable) { $0.usableInodes == 0 ? 0 : $0.usableBytes(of: $0.availableBytes) }
+    // Without a limit of inodes, each chunk needs a block.
+    let inodes = shares(of: writable) { $0.usableInodes ?? $0.usableBytes(of: $0.availableBytes) / 4096 }
+    let freeBytes = content(free, dataChunks: coding.dataChunks)
+    return StorageCapacity(
+      totalBytes: max(freeBytes, content(sizes, dataChunks: coding.dataChunks)), freeBytes: freeBytes,
+      freeFiles: content(inodes, dataChunks: 1))
+  }
+
+  /// Fills disks with the widest stripes first, and returns their content.
+  private static func content(of sizes: [Double], _ dataChunks: Int, _ parityChunks: Int) -> Double {
+    var (sizes, content) = (sizes.sorted(by: >), 0.0)
+    for width in (1...dataChunks).reversed() where sizes.count >= width + parityChunks {
+      // A disk that is larger than its share has a chunk of every stripe, and the others must hold the remaining chunks.
+      var large = 0
+      var depth: Double { sizes[large...].reduce(0, +) / Double(width + parityChunks - large) }
+      while large < width + parityChunks - 1, sizes[large] > depth { large += 1 }
+      let filled = depth
+      content += filled * Double(width)
+      sizes = sizes[..<large].map { $0 - filled }
+    }
+    return content
+  }
+}
