@@ -224,6 +224,37 @@ def test_unread_responses_hold_few_needles(folder):
     wait("the memory to be free", lambda: server.ask("GET", MINE, None, {"Accept-Encoding": "gzip"}) == (200, stored))
 
 
+def begin_upload(server, length, content, is_form=False):
+    method, fields = ("POST", "Content-Type: multipart/form-data; boundary=b\r\n") if is_form else ("PUT", "")
+    connection = socket.create_connection(("127.0.0.1", server.port), PATIENCE)
+    connection.sendall(f"{method} /{MINE} HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n{fields}\r\n".encode())
+    connection.sendall(content)
+    return connection
+
+
+def test_announced_length_of_an_upload_is_not_allocated(folder):
+    server = Server(folder)
+    for length in (1 << 40, 1 << 56, (1 << 63) - 1):
+        with begin_upload(server, length, b"x") as connection, connection.makefile("rb") as response:
+            connection.shutdown(socket.SHUT_WR)
+            response.read()
+        server.put(THEIRS, str(length).encode())
+
+
+@pytest.mark.parametrize("is_form", [False, True])
+def test_unfinished_uploads_hold_limited_memory(folder, is_form):
+    server = Server(folder, "-idleTimeout=600")
+    content = b'--b\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\n' + bytes(100 * MIB)
+    connections = [begin_upload(server, len(content) + 1, content, is_form) for _ in range(12)]
+    server.put(THEIRS, b"small")
+    with connections.pop() as last:
+        last.sendall(b"x")
+        assert last.recv(12)[9:] == b"429"
+    for connection in connections:
+        connection.close()
+    wait("the memory to be free", lambda: server.ask("PUT", THIRD, bytes(MIB))[0] == 201)
+
+
 def test_unread_ranges_of_http2_do_not_hold_their_needles(folder):
     def frame(kind, flags, stream, payload):
         return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload

@@ -26,12 +26,20 @@ extension VolumeHTTPHandler {
       return try await exchange.respond(HTTPResponse(401))
     }
     let (uploaded, volume): (UploadedNeedle, VolumeID)
+    let reader = UploadReader(
+      bytesMaximum: server.configuration.uploadBytesMaximum,
+      memory: MemoryBudget.Reservation(context.uploadMemory, user: nil))
+    defer { reader.memory.resize(to: 0) }
     do throws(UploadError) {
-      (uploaded, volume) = try await receive(&exchange, &query, access.writeKey, isReplica: isReplica)
+      (uploaded, volume) = try await receive(&exchange, &query, reader, access.writeKey, isReplica: isReplica)
     } catch {
       switch error {
       case .refused(let error): return try await respondWithError(&exchange, 400, error.explanation)
       case .unauthorized: return try await respondWithError(&exchange, 401, "wrong jwt")
+      case .outOfMemory:
+        context.metrics.count(.uploadLimit)
+        return try await respondWithError(
+          &exchange, 429, "other uploads hold too much memory: try again later")
       case .request(let error): throw error
       }
     }
@@ -50,7 +58,8 @@ extension VolumeHTTPHandler {
   /// Reads and validates an upload. The order of the checks is SeaweedFS's, and decides which error a client
   /// gets.
   private func receive(
-    _ exchange: inout Exchange, _ query: inout RequestQuery, _ key: JWTSigningKey?, isReplica: Bool
+    _ exchange: inout Exchange, _ query: inout RequestQuery, _ reader: UploadReader, _ key: JWTSigningKey?,
+    isReplica: Bool
   ) async throws(UploadError) -> (UploadedNeedle, VolumeID) {
     let type = try Self.type(of: exchange.request)
     if type.isQuery { try await Self.readParameters(&exchange, into: &query) }
@@ -68,8 +77,6 @@ extension VolumeHTTPHandler {
 
   /// The maximum length of a body of URL-encoded parameters.
   private static let parameterBytesMaximum = 10 << 20
-
-  private var reader: UploadReader { UploadReader(bytesMaximum: server.configuration.uploadBytesMaximum) }
 
   private static func type(of request: HTTPRequestHead) throws(UploadError) -> MediaTypeField {
     do throws(RequestError) {

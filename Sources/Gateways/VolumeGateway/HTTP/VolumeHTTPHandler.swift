@@ -16,6 +16,8 @@ public final class VolumeHTTPContext: Sendable {
   let metrics: VolumeHTTPMetrics
   let uploads: ByteBudget
   let downloads: ByteBudget
+  /// The bodies of uploads. Unlike `uploads`, it always has a limit.
+  let uploadMemory: MemoryBudget
   /// The needles that responses hold in memory. Unlike `downloads`, it always has a limit.
   let needleMemory: ByteBudget
   /// The decompressed data, changed images and lists of chunks that responses hold. They never wait for this
@@ -38,6 +40,7 @@ public final class VolumeHTTPContext: Sendable {
     self.metrics = metrics
     uploads = ByteBudget(server.configuration.uploads, level: metrics.uploadBytes)
     downloads = ByteBudget(server.configuration.downloads, level: metrics.downloadBytes)
+    uploadMemory = MemoryBudget(bytesMaximum: max(server.configuration.uploads.bytesMaximum ?? 0, 1 << 30))
     var limit = server.configuration.downloads
     limit.bytesMaximum = max(limit.bytesMaximum ?? 0, 512 << 20)
     needleMemory = ByteBudget(limit)

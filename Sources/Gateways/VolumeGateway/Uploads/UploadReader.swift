@@ -1,6 +1,7 @@
 import Core
 import HTTP
 import HTTPServer
+import Runtime
 
 /// The reason why an upload failed before anything was stored.
 enum UploadError: Error {
@@ -8,6 +9,8 @@ enum UploadError: Error {
   case refused(RequestError)
   /// The client has no valid token.
   case unauthorized
+  /// Other uploads hold all the memory for uploads.
+  case outOfMemory
   /// The connection failed, or the request violated HTTP.
   case request(HTTPError)
 }
@@ -16,6 +19,8 @@ enum UploadError: Error {
 struct UploadReader {
   /// The maximum length of a file as it is sent.
   let bytesMaximum: Int
+  /// Counts what has arrived, not what was announced, so that silent clients take nothing from others.
+  let memory: MemoryBudget.Reservation
 
   private var tooLong: UploadError { .refused(RequestError("file over the limited \(bytesMaximum) bytes")) }
 
@@ -50,13 +55,28 @@ struct UploadReader {
     var body = ByteBuffer()
     let length = exchange.bodyLength
     while let piece = try await Self.nextPiece(of: &exchange) {
-      guard body.count + piece.count <= bytesMaximum else {
-        try await skipBody(&exchange)
-        throw tooLong
+      let count = body.count + piece.count
+      guard count <= bytesMaximum, hold(count) else {
+        body = ByteBuffer()
+        try await refuse(&exchange, count > bytesMaximum ? tooLong : .outOfMemory)
       }
       Self.append(piece, to: &body, expecting: length)
     }
     return body
+  }
+
+  private func hold(_ bytes: Int) -> Bool {
+    if bytes <= MemoryBudget.smallMessageBytes { return true }
+    if !memory.hasCapacity { return false }
+    memory.resize(to: bytes)
+    return true
+  }
+
+  /// Fails after the rest of the body. The caller has dropped what it had read.
+  private func refuse(_ exchange: inout Exchange, _ error: UploadError) async throws(UploadError) -> Never {
+    memory.resize(to: 0)
+    try await skipBody(&exchange)
+    throw error
   }
 
   private static func nextPiece(of exchange: inout Exchange) async throws(UploadError) -> ByteBuffer? {
@@ -67,7 +87,10 @@ struct UploadReader {
     }
   }
 
-  /// Most bodies come in one piece, which is not copied. For longer ones the buffer is allocated once.
+  /// The most that is allocated on the word of a client. The chunks of a filer fit.
+  private static let announcedBytesMaximum = 8 << 20
+
+  /// Most bodies come in one piece, which is not copied. For most others the buffer is allocated once.
   private static func append(_ piece: ByteBuffer, to body: inout ByteBuffer, expecting length: HTTPBodyLength)
   {
     if body.isEmpty {
@@ -75,7 +98,7 @@ struct UploadReader {
         body = piece
         return
       }
-      body = ByteBuffer(capacity: count)
+      body = ByteBuffer(capacity: min(count, announcedBytesMaximum))
     }
     body.append(piece)
   }
@@ -97,18 +120,22 @@ struct UploadReader {
   private func readForm(_ exchange: inout Exchange, _ type: MediaTypeField) async throws(UploadError)
     -> UploadedFile
   {
-    var form = try UploadForm(type, bytesMaximum: bytesMaximum)
+    let file: UploadedFile
     do throws(UploadError) {
-      while try form.needsMore() {
-        guard let piece = try await Self.nextPiece(of: &exchange) else { break }
+      var (form, count) = (try UploadForm(type, bytesMaximum: bytesMaximum), 0)
+      while try form.needsMore(), let piece = try await Self.nextPiece(of: &exchange) {
+        count += piece.count
+        guard hold(count) else { throw .outOfMemory }
         form.append(piece)
       }
-    } catch .refused(let error) {
-      try await skipBody(&exchange)
-      throw .refused(error)
+      file = try form.file()
+    } catch .request(let error) {
+      throw .request(error)
+    } catch {
+      try await refuse(&exchange, error)
     }
     try await skipBody(&exchange)
-    return try form.file()
+    return file
   }
 }
 
