@@ -137,11 +137,11 @@ public struct FileAdministrator: FileAdministration {
   // MARK: Locks
 
   public func addLockHolder(_ client: UUID) async throws(FileOperationError) {
-    try await service.addLockHolder(client)
+    try await service.gracePeriod.add(client, in: service)
   }
 
   public func update(_ change: LockHolderChange, ofLockHolder client: UUID) async {
-    await service.update(change, ofLockHolder: client)
+    await service.gracePeriod.update(change, of: client, in: service)
   }
 
   // MARK: Disks

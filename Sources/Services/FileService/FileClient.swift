@@ -443,7 +443,7 @@ public final class FileClient: FileOperations {
 
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
     let inode = try self.handle(handle).file.inode
-    try await service.admit(lock)
+    try await service.gracePeriod.admit(reclaimer: lock.reclaimer)
     if service.locks.isFull(inode) { throw FileOperationError(.noLocks) }
     if !service.locks.tryLock(lock, of: inode) {
       if !waits { throw FileOperationError(.wouldBlock) }

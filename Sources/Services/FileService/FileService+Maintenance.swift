@@ -17,7 +17,7 @@ extension FileService {
   public func maintain() async {
     await withDiscardingTaskGroup { group in
       group.addTask {
-        await self.endGracePeriod()
+        await self.gracePeriod.expire(in: self)
         await self.periodically { await self.removeUnused() }
       }
       group.addTask { await self.periodically { await self.checkpoint() } }

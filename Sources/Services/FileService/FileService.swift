@@ -58,9 +58,7 @@ public final class FileService: Sendable {
   let time: any TimeSource
   let logger: Logger
   let locks = LockTable()
-  let lockHolders = LockedValue(LockHolders())
-  /// Held while a lock holder is recorded, so that the log has the changes in their order.
-  let recordingLockHolder = AsyncMutex()
+  let gracePeriod = GracePeriod()
   let changes = ChangeBroadcaster()
   let content: ContentCache
   let garbage: GarbageQueue
@@ -107,6 +105,13 @@ public final class FileService: Sendable {
     content = ContentCache(bytesMaximum: configuration.cachedBytesMaximum)
     garbage = GarbageQueue()
     encoding = AsyncSemaphore(permits: configuration.encodedStripesMaximum)
+  }
+
+  /// Takes over from the node's last run. Call it before clients connect.
+  public func start() async throws(FileOperationError) {
+    try await rollBackTornWrites()
+    gracePeriod.begin(
+      awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
   }
 
   /// Returns a client with handles and locks of its own.
