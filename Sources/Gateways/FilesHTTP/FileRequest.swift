@@ -32,7 +32,7 @@ struct FileRequest: Sendable {
     ifHeader = try IfHeader(parsing: values.isEmpty ? nil : values.joined(separator: " "))
   }
 
-  var files: any FileOperations { server.files }
+  var files: any WebDAVOperations { server.files }
   /// A new, empty reservation for the content that this request reads.
   func contentMemory() -> MemoryBudget.Reservation { .init(server.contentMemory, user: user.name) }
   var caller: Caller { Caller(user: user.user, group: user.group) }
@@ -90,6 +90,12 @@ struct FileRequest: Sendable {
       return try Permissions.check(.write, of: entry.directory, for: caller)
     }
     try Permissions.checkRemoval(of: existing, from: entry.directory, by: caller)
+    try checkRangeLocks(of: existing)
+  }
+
+  /// A program that has locked a file would not notice that it was replaced or removed, and would go on writing to the old one.
+  func checkRangeLocks(of file: FileAttributes) throws(FileOperationError) {
+    if files.hasRangeLocks(file.inode) { throw FileOperationError(.busy, "a program has locked the file") }
   }
 
   /// Evaluates If and the conditions of RFC 9110. Returns false for 304.
@@ -124,22 +130,17 @@ struct FileRequest: Sendable {
     }
   }
 
-  func locks(on path: ResourcePath) -> [WriteLock] {
-    let now = server.time.monotonic
-    return server.locks.withLock { $0.covering(path, at: now) }
+  func locks(on path: ResourcePath) -> [PathLock] {
+    files.pathLocks.covering(path.names, at: server.time.monotonic)
   }
 
   /// Throws 423 unless the request has the tokens that a change of `path` needs.
   ///
   /// - Parameter changesName: true if the name is created or removed, which changes its parent and all below it.
   func checkLocks(_ path: ResourcePath, changesName: Bool) throws(HTTPError) {
-    let (now, tokens) = (server.time.monotonic, ifHeader.tokens)
-    let missing = server.locks.withLock { locks in
-      let affected = changesName ? [path, path.parent] + locks.roots(in: path) : [path]
-      return affected.map { locks.covering($0, at: now) }.first { covering in
-        !covering.isEmpty && !covering.contains { $0.user == user.name && tokens.contains($0.token) }
-      }
-    }
+    let tokens = ifHeader.tokens
+    let missing = files.pathLocks.protecting(path.names, changesName: changesName, at: server.time.monotonic)
+      .first { group in !group.contains { $0.user == user.name && tokens.contains($0.token) } }
     if let lock = missing?.first { throw HTTPError(423, condition: "lock-token-submitted", href: lock.href) }
   }
 }

@@ -29,10 +29,9 @@ public final class FilesHTTPHandler: HTTPHandler {
   ]
 
   let configuration: Configuration
-  let files: any FileOperations
+  let files: any WebDAVOperations
   let time: any TimeSource
   let staging: StagingDirectory
-  let locks: LockedValue<WriteLocks>
   /// Held from the evaluation of a request's conditions to its change.
   let paths = KeyedMutex<ResourcePath>()
   /// The content that downloads and copies hold. Beyond it they go on in small parts.
@@ -41,14 +40,13 @@ public final class FilesHTTPHandler: HTTPHandler {
 
   /// - Parameter users: returns the user of a name. It is called for each request.
   public init(
-    _ configuration: Configuration, files: any FileOperations, time: any TimeSource, logger: Logger,
+    _ configuration: Configuration, files: any WebDAVOperations, time: any TimeSource, logger: Logger,
     users: @escaping @Sendable (_ name: String) -> FileUser?
   ) {
     self.configuration = configuration
     self.files = files
     self.time = time
     self.users = users
-    locks = LockedValue(WriteLocks())
     staging = StagingDirectory(
       files: files, paths: paths, time: time, logger: logger, started: time.wall,
       kept: configuration.uploadsKept)
@@ -169,6 +167,7 @@ extension HTTPError {
       case .exists, .notEmpty, .isDirectory, .notDirectory, .invalid, .tooManyLinks: 409
       case .fileTooBig: 413
       case .nameTooLong: 414
+      case .busy: 423
       case .tooManyOpenFiles, .interrupted, .wouldBlock: 503
       case .noSpace, .quotaExceeded: 507
       default: 500

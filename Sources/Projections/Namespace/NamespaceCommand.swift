@@ -10,6 +10,8 @@ public enum NamespaceCommand: Hashable, Sendable {
   case link(InodeNumber, name: ByteBuffer, in: InodeNumber, Caller)
   case unlink(name: ByteBuffer, in: InodeNumber, Caller)
   case removeDirectory(name: ByteBuffer, in: InodeNumber, Caller)
+  /// Removes a file or an empty directory, unless that could harm the source of the replacement.
+  case removeReplaced(name: ByteBuffer, in: InodeNumber, Replacement, Caller)
   case rename(Rename, Caller)
   /// Sets attributes other than the size.
   case setAttributes(AttributeChange, InodeNumber, Caller)
@@ -39,6 +41,7 @@ public enum NamespaceCommand: Hashable, Sendable {
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory):
       directory
+    case .removeReplaced(_, let directory, _, _): directory
     case .rename(let rename, _): rename.directory
     case .setAttributes(_, let inode, _), .moveStripes(_, let inode), .access(let inode, _),
       .setExtendedAttribute(_, _, _, let inode, _), .removeExtendedAttribute(_, let inode, _):

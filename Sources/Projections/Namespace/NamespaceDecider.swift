@@ -22,6 +22,8 @@ struct NamespaceDecider {
     case .unlink(let name, let directory, let caller): try await unlink(name, in: directory, caller)
     case .removeDirectory(let name, let directory, let caller):
       try await removeDirectory(name, in: directory, caller)
+    case .removeReplaced(let name, let directory, let replacement, let caller):
+      try await remove(name, in: directory, for: replacement, caller)
     case .rename(let rename, let caller): try await self.rename(rename, caller)
     case .setAttributes(let change, let inode, let caller): try await setAttributes(change, of: inode, caller)
     case .access(let inode, let time): access(inode, at: time)
@@ -310,7 +312,7 @@ struct NamespaceDecider {
   }
 
   /// True if a directory is `ancestor` or below it.
-  private func isInside(
+  func isInside(
     _ directory: InodeNumber, _ ancestor: InodeNumber
   ) async throws(DecisionFailure) -> Bool {
     var current = directory

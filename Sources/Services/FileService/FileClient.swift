@@ -93,7 +93,7 @@ public final class FileClient: FileOperations {
     if rest != AttributeChange() {
       // Times of uncommitted writes must not replace what is set now.
       if let file = service.openFile(inode) { try await service.commit(file) }
-      let changed = try await service.change(.setAttributes(rest, inode, caller))
+      let changed = try await service.change(.setAttributes(rest, inode, caller), by: id)
       service.openFile(inode)?.update(changed)
       attributes = service.current(changed)
     }
@@ -111,6 +111,9 @@ public final class FileClient: FileOperations {
     if attributes.kind != .file { throw FileOperationError(.invalid) }
     if !isOpen { try Permissions.check(.write, of: attributes, for: caller) }
     guard let size = change.size else { return }
+    service.locks.beginUse(of: inode, by: id)
+    defer { service.locks.endUse(of: inode, by: id) }
+    if !isOpen { try await service.checkPathLocks(against: .inode(inode), by: id) }
     let file = try await service.open(stored, writes: true)
     do throws(FileOperationError) {
       if caller.user != 0 { file.dropPrivileges() }
@@ -143,7 +146,7 @@ public final class FileClient: FileOperations {
     let inode = NewInode(
       node.kind, mode: node.mode, device: node.device, target: node.target, folder: folder,
       fileID: node.fileID)
-    let attributes = try await service.change(.create(inode, name: name, in: directory, caller))
+    let attributes = try await service.change(.create(inode, name: name, in: directory, caller), by: id)
     publish(.name(name, in: directory), .inode(directory))
     return attributes
   }
@@ -152,7 +155,7 @@ public final class FileClient: FileOperations {
     async throws(FileOperationError) -> FileAttributes
   {
     _ = try await existing(inode)
-    let attributes = try await service.change(.link(inode, name: name, in: directory, caller))
+    let attributes = try await service.change(.link(inode, name: name, in: directory, caller), by: id)
     publish(.name(name, in: directory), .inode(directory), .inode(inode))
     return service.current(attributes)
   }
@@ -160,14 +163,14 @@ public final class FileClient: FileOperations {
   public func unlink(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
-    publish(try await service.submit(.unlink(name: name, in: directory, caller)))
+    publish(try await service.submit(.unlink(name: name, in: directory, caller), by: id))
     publish(.name(name, in: directory), .inode(directory))
   }
 
   public func removeDirectory(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
-    _ = try await service.submit(.removeDirectory(name: name, in: directory, caller))
+    _ = try await service.submit(.removeDirectory(name: name, in: directory, caller), by: id)
     publish(.name(name, in: directory), .inode(directory))
   }
 
@@ -176,7 +179,7 @@ public final class FileClient: FileOperations {
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
     let rename = Rename(name, in: directory, to: newName, in: newDirectory, mode.rule)
-    publish(try await service.submit(.rename(rename, caller)))
+    publish(try await service.submit(.rename(rename, caller), by: id))
     publish(
       .name(name, in: directory), .name(newName, in: newDirectory), .inode(directory), .inode(newDirectory))
   }
@@ -234,12 +237,12 @@ public final class FileClient: FileOperations {
     switch stored.attributes.kind {
     case .file: break
     case .directory:
-      if !mode.isDisjoint(with: [.write, .truncate]) { throw FileOperationError(.isDirectory) }
+      if mode.changesContent { throw FileOperationError(.isDirectory) }
     case .symbolicLink: throw FileOperationError(.tooManySymbolicLinks)
     case .pipe, .socket, .characterDevice, .blockDevice: throw FileOperationError(.notSupported)
     }
     var permissions: Permissions = mode.contains(.read) ? .read : []
-    if !mode.isDisjoint(with: [.write, .truncate]) { permissions.insert(.write) }
+    if mode.changesContent { permissions.insert(.write) }
     try Permissions.check(permissions, of: stored.attributes, for: caller)
     var opened = try await opened(stored, mode, isNew: false, as: caller)
     if mode.contains(.truncate) {
@@ -264,8 +267,8 @@ public final class FileClient: FileOperations {
     if state.withLock({ $0.handles.count >= Self.handlesMaximum }) {
       throw FileOperationError(.tooManyOpenFiles, "a client may have \(Self.handlesMaximum) open files")
     }
-    let file = try await service.open(
-      inode, isNew: isNew, writes: mode.contains(.write) || mode.contains(.truncate))
+    let file = try await service.open(inode, isNew: isNew, writes: mode.changesContent)
+    if mode.changesContent { service.locks.beginUse(of: file.inode, by: id) }
     let handle = state.withLock { state in
       let handle = FileHandle(rawValue: state.next)
       state.next += 1
@@ -273,6 +276,13 @@ public final class FileClient: FileOperations {
         file: file, mode: mode, isRoot: caller.user == 0, syncFailures: service.chunks.syncFailures)
       state.counts[file.inode, default: 0] += 1
       return handle
+    }
+    // A client that returns after a restart has writes to repeat, which it has acknowledged.
+    if mode.changesContent && !mode.contains(.reopen) {
+      do throws(FileOperationError) { try await service.checkPathLocks(against: .inode(file.inode), by: id) } catch {
+        try await close(handle)
+        throw error
+      }
     }
     return OpenedFile(handle: handle, attributes: service.current(inode.attributes))
   }
@@ -345,13 +355,15 @@ public final class FileClient: FileOperations {
   }
 
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
-    let closed = state.withLock { state -> (file: OpenFile, isLast: Bool)? in
-      guard let file = state.handles.removeValue(forKey: handle)?.file else { return nil }
+    let closed = state.withLock { state -> (file: OpenFile, mode: OpenMode, isLast: Bool)? in
+      guard let removed = state.handles.removeValue(forKey: handle) else { return nil }
+      let file = removed.file
       let count = state.counts[file.inode, default: 1] - 1
       state.counts[file.inode] = count == 0 ? nil : count
-      return (file, count == 0)
+      return (file, removed.mode, count == 0)
     }
     guard let closed else { throw FileOperationError(.stale) }
+    defer { if closed.mode.changesContent { service.locks.endUse(of: closed.file.inode, by: id) } }
     if closed.isLast { service.locks.unlockAll(of: closed.file.inode) { $0.client == id } }
     try await service.close(closed.file)
   }
@@ -405,7 +417,7 @@ public final class FileClient: FileOperations {
     if name == Self.capability { service.openFile(inode)?.withBuffer { $0.forgetFreshNames() } }
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
     _ = try await existing(inode)
-    _ = try await service.submit(command)
+    _ = try await service.submit(command, by: id)
     if name == StripeCoding.attribute, let coding = StripeCoding(parsing: value) {
       service.openFile(inode)?.withBuffer { $0.adopt(coding) }
     }
@@ -429,7 +441,7 @@ public final class FileClient: FileOperations {
   {
     if name == StripeCoding.attribute, try await setPolicy(nil, ofDirectory: inode, as: caller) { return }
     _ = try await existing(inode)
-    _ = try await service.submit(.removeExtendedAttribute(name: name, inode, caller))
+    _ = try await service.submit(.removeExtendedAttribute(name: name, inode, caller), by: id)
     publish(.inode(inode))
   }
 
@@ -438,12 +450,21 @@ public final class FileClient: FileOperations {
   public func conflict(with lock: RangeLock, of handle: FileHandle) async throws(FileOperationError)
     -> RangeLock?
   {
-    service.locks.conflict(with: lock, of: try self.handle(handle).file.inode)
+    let inode = try self.handle(handle).file.inode
+    if try await service.pathLock(against: .inode(inode), by: id) == nil {
+      return service.locks.conflict(with: lock, of: inode)
+    }
+    // A path lock appears as a write lock of the whole file, by no process.
+    let owner = LockOwner(client: UUID(high: 0, low: 0), number: 0, isWholeFile: lock.owner.isWholeFile)
+    return RangeLock(owner: owner, isExclusive: true, range: 0..<UInt64.max, process: 0)
   }
 
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
     let inode = try self.handle(handle).file.inode
     try await service.gracePeriod.admit(reclaimer: lock.reclaimer)
+    service.locks.beginUse(of: inode, by: id)
+    defer { service.locks.endUse(of: inode, by: id) }
+    try await awaitPathLocks(of: inode, waits: waits)
     if service.locks.isFull(inode) { throw FileOperationError(.noLocks) }
     if !service.locks.tryLock(lock, of: inode) {
       if !waits { throw FileOperationError(.wouldBlock) }
@@ -473,13 +494,17 @@ public final class FileClient: FileOperations {
     await service.changes.watch(as: id, deliver)
   }
 
-  private func publish(_ reply: NamespaceDomain.Reply) {
+  func publish(_ reply: NamespaceDomain.Reply) {
     for inode in reply.renamed { publish(.inode(InodeNumber(inode))) }
   }
 
-  private func publish(_ changes: FileSystemChange...) {
+  func publish(_ changes: FileSystemChange...) {
     if service.changes.isWatched(except: id) { service.changes.publish(changes, from: id) }
   }
+}
+
+extension OpenMode {
+  fileprivate var changesContent: Bool { !isDisjoint(with: [.write, .truncate]) }
 }
 
 extension RenameMode {

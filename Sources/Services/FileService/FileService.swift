@@ -50,6 +50,7 @@ public final class FileService: Sendable {
   }
 
   private static let closedMaximum = 1024
+  private static let commandsMaximum = 512
 
   let configuration: Configuration
   let namespace: DomainService<NamespaceDomain>
@@ -76,7 +77,7 @@ public final class FileService: Sendable {
   /// Stripes that changes may add to the buffers. It is taken before the mutex of a file.
   let changing = StripeMemory()
   /// Commands at once, fewer than the namespace would refuse.
-  private let commands = AsyncSemaphore(permits: 512)
+  private let commands = AsyncSemaphore(permits: FileService.commandsMaximum)
   let writeBack = AsyncMutex()
   let reclaiming = AsyncMutex()
   let checkpointing = AsyncMutex()
@@ -122,11 +123,16 @@ public final class FileService: Sendable {
   // MARK: The namespace
 
   /// Submits a command.
-  func submit(_ command: NamespaceCommand) async throws(FileOperationError) -> NamespaceDomain.Reply {
+  ///
+  /// - Parameter client: is bound by the path locks of others; nil for the service's own commands.
+  func submit(_ command: NamespaceCommand, by client: UUID? = nil) async throws(FileOperationError)
+    -> NamespaceDomain.Reply
+  {
     do throws(CancellationError) { try await commands.acquire() } catch {
       throw FileOperationError(.interrupted)
     }
     defer { commands.release() }
+    if let client { try await checkPathLocks(for: command, by: client) }
     do throws(CommandError<FileOperationError>) {
       let accepted = try await namespace.submit(command)
       // The event is in the log, but the tables could not take it: the caller's next step would not find what it has made.
@@ -147,9 +153,19 @@ public final class FileService: Sendable {
     }
   }
 
+  /// Waits for the commands that have been submitted.
+  func awaitCommands() async throws(FileOperationError) {
+    do throws(CancellationError) { try await commands.acquire(Self.commandsMaximum) } catch {
+      throw FileOperationError(.interrupted)
+    }
+    commands.release(Self.commandsMaximum)
+  }
+
   /// Submits a command that changes an inode, and returns its attributes.
-  func change(_ command: NamespaceCommand) async throws(FileOperationError) -> FileAttributes {
-    guard let attributes = FileAttributes(try await submit(command).attributes) else {
+  func change(_ command: NamespaceCommand, by client: UUID? = nil) async throws(FileOperationError)
+    -> FileAttributes
+  {
+    guard let attributes = FileAttributes(try await submit(command, by: client).attributes) else {
       throw FileOperationError(.inputOutput, "the namespace returned no attributes")
     }
     return attributes

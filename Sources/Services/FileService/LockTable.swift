@@ -5,7 +5,7 @@ import Glibc
 import Namespace
 import Runtime
 
-/// The locks of all files, with the callers that wait for them.
+/// The range locks of all files, with the callers that wait for them, and the path locks of WebDAV.
 final class LockTable: Sendable {
   /// Callers that may wait for locks of one file.
   static let waitingMaximum = 4096
@@ -33,7 +33,17 @@ final class LockTable: Sendable {
     }
   }
 
+  private struct Use: Hashable {
+    let inode: InodeNumber
+    let client: UUID
+  }
+
   private struct State: ~Copyable {
+    var paths = PathLocks()
+    /// The WebDAV gateway, which the path locks do not bind: it checks the tokens of its requests itself.
+    var pathsClient: UUID?
+    /// The handles that are open for writing, and the requests for range locks.
+    var uses: [Use: Int] = [:]
     var files: [InodeNumber: File] = [:]
     var nextSerial: UInt64 = 1
 
@@ -56,6 +66,47 @@ final class LockTable: Sendable {
   }
 
   private let state = LockedValue(State())
+
+  // MARK: Path locks
+
+  var paths: PathLocks { state.withLock { $0.paths } }
+
+  /// The path locks, unless they belong to the client.
+  func paths(binding client: UUID) -> PathLocks? {
+    state.withLock { $0.pathsClient == nil || $0.pathsClient == client ? nil : $0.paths }
+  }
+
+  func updatePaths<Output: Sendable>(as client: UUID, _ update: (inout PathLocks) -> Output) -> Output {
+    state.withLock { state in
+      state.pathsClient = client
+      return update(&state.paths)
+    }
+  }
+
+  /// Keeps path locks away from a file, until `endUse`.
+  func beginUse(of inode: InodeNumber, by client: UUID) {
+    state.withLock { $0.uses[Use(inode: inode, client: client), default: 0] += 1 }
+  }
+
+  func endUse(of inode: InodeNumber, by client: UUID) {
+    let use = Use(inode: inode, client: client)
+    state.withLock { state in
+      let count = state.uses[use, default: 1] - 1
+      state.uses[use] = count == 0 ? nil : count
+    }
+  }
+
+  /// The files that other clients use or have range locks on.
+  func usedFiles(except client: UUID) -> Set<InodeNumber> {
+    state.withLock { state in
+      let locked = state.files.filter { $0.value.locks.held.contains { $0.owner.client != client } }
+      return Set(state.uses.keys.filter { $0.client != client }.map(\.inode)).union(locked.keys)
+    }
+  }
+
+  // MARK: Range locks
+
+  func isLocked(_ inode: InodeNumber) -> Bool { state.withLock { $0.files[inode]?.locks.isEmpty == false } }
 
   func conflict(with lock: RangeLock, of inode: InodeNumber) -> RangeLock? {
     state.withLock { $0.files[inode]?.locks.conflict(with: lock) }

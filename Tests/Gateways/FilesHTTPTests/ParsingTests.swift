@@ -91,18 +91,4 @@ private func times(_ count: Int, _ text: String) -> String { String(repeating: t
     let key = times(UploadMetadata.bytesMaximum + excess, "a")
     #expect(((try? UploadMetadata(parsing: key)) != nil) == (excess == 0))
   }
-
-  @Test func limitsTheUnexpiredLocksOfEachUser() throws {
-    let (now, expiry) = (MonotonicInstant(nanoseconds: 1), MonotonicInstant(nanoseconds: 2))
-    func lock(_ number: Int, _ user: String) -> WriteLock {
-      WriteLock(
-        token: "\(number)", root: ResourcePath(), isDirectory: true, isExclusive: false, isDeep: false,
-        user: user, owner: nil, expiry: expiry)
-    }
-    var locks = WriteLocks()
-    for number in 0..<WriteLocks.perUserMaximum { try locks.add(lock(number, "ann"), at: now) }
-    #expect(throws: HTTPError.self) { try locks.add(lock(-1, "ann"), at: now) }
-    try locks.add(lock(-2, "bob"), at: now)
-    try locks.add(lock(-3, "ann"), at: expiry)
-  }
 }

@@ -9,8 +9,8 @@ package struct ResourcePath: Hashable, Sendable {
 
   package private(set) var names: [ByteBuffer] = []
 
-  /// The root.
-  init() {}
+  /// Without names it is the root.
+  init(names: [ByteBuffer] = []) { self.names = names }
 
   /// Parses the escaped path of a URL. Empty segments are dropped.
   package init(parsing escaped: some StringProtocol) throws(HTTPError) {

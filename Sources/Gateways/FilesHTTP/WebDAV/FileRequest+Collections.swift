@@ -17,8 +17,8 @@ private struct Failures {
 
   mutating func add(_ error: any Error, at path: ResourcePath, isDirectory: Bool) throws {
     let status = HTTPError(mapping: error).status
-    // A failure of the server ends the request, and is logged.
-    if status.category == 5 { throw error }
+    // These failures concern all members, and end the request.
+    if status.category == 5 || error as? FileOperationError == Replacement.renamed { throw error }
     count += 1
     if count > Self.reportedMaximum { return }
     responses.append(.response(path.href(isDirectory: isDirectory), [.status(status)]))
@@ -69,26 +69,32 @@ extension FileRequest {
 
   /// Removes a tree with its locks. Directories above a member that stays are not failures of their own.
   private func remove(
-    _ resource: FileAttributes, at path: ResourcePath, from directory: InodeNumber, _ failures: inout Failures
+    _ resource: FileAttributes, at path: ResourcePath, from directory: InodeNumber,
+    for replacement: Replacement? = nil, _ failures: inout Failures
   ) async throws {
-    if !resource.isDirectory {
-      try await files.unlink(path.name, in: directory, as: caller)
-    } else {
-      // An empty directory need not be readable.
-      do throws(FileOperationError) {
+    func removeName() async throws(FileOperationError) {
+      if let replacement {
+        try await files.remove(path.name, in: directory, for: replacement, as: caller)
+      } else if resource.isDirectory {
         try await files.removeDirectory(path.name, in: directory, as: caller)
-      } catch {
-        if error.number != .notEmpty { throw error }
-        let before = failures.count
-        try await forEachMember(of: resource, at: path, &failures) { member, failures in
-          try await remove(
-            member.attributes, at: path.appending(member.name), from: resource.inode, &failures)
-        }
-        if failures.count > before { return }
-        try await files.removeDirectory(path.name, in: directory, as: caller)
+      } else {
+        try await files.unlink(path.name, in: directory, as: caller)
       }
     }
-    server.locks.withLock { $0.removeAll(at: path) }
+    try checkRangeLocks(of: resource)
+    // An empty directory need not be readable.
+    do throws(FileOperationError) { try await removeName() } catch {
+      guard error.number == .notEmpty && resource.isDirectory else { throw error }
+      let before = failures.count
+      try await forEachMember(of: resource, at: path, &failures) { member, failures in
+        try await remove(
+          member.attributes, at: path.appending(member.name), from: resource.inode, for: replacement,
+          &failures)
+      }
+      if failures.count > before { return }
+      try await removeName()
+    }
+    files.updatePathLocks { $0.removeAll(at: path.names) }
   }
 
   private func forEachMember(
@@ -132,16 +138,15 @@ extension FileRequest {
     return entry
   }
 
-  /// A directory above the source was renamed during the request, so that replacing the destination would remove the source.
-  private static var moved: HTTPError {
-    HTTPError(409, code: "source_moved", "the source is at the destination now")
-  }
-
   /// Removes the destination, unless a rename can replace it in one step.
-  private func clear(_ target: Entry, for source: FileAttributes, _ failures: inout Failures) async throws {
+  ///
+  /// - Parameter directory: has the source.
+  private func clear(
+    _ target: Entry, for source: FileAttributes, in directory: InodeNumber, _ failures: inout Failures
+  ) async throws {
     guard let old = target.existing, old.isDirectory || source.isDirectory else { return }
-    if old.inode == source.inode { throw Self.moved }
-    try await remove(old, at: target.path, from: target.directory.inode, &failures)
+    let replacement = Replacement(of: old.inode, by: source.inode, named: path.name, in: directory)
+    try await remove(old, at: target.path, from: target.directory.inode, for: replacement, &failures)
   }
 
   // MARK: Moving
@@ -152,26 +157,26 @@ extension FileRequest {
       let (source, resource) = try await removableEntry()
       let target = try await replaceableEntry(at: destination)
       if source.directory.inode == target.directory.inode && path.name == destination.name {
-        throw Self.moved
+        throw Replacement.renamed
       }
       // The rename would fail after the destination is gone.
       if resource.isDirectory && source.directory.inode != target.directory.inode {
         try Permissions.check(.write, of: resource, for: caller)
       }
       var failures = Failures()
-      try await clear(target, for: resource, &failures)
+      try await clear(target, for: resource, in: source.directory.inode, &failures)
       if let response = failures.response { return response }
       if target.existing?.inode == resource.inode {
-        // A rename leaves both names of one file.
-        try await files.unlink(path.name, in: source.directory.inode, as: caller)
+        // A rename leaves both names of one file. The old name may go only while the file has the new one.
+        let replacement = Replacement(
+          of: resource.inode, by: resource.inode, named: destination.name, in: target.directory.inode)
+        try await files.remove(path.name, in: source.directory.inode, for: replacement, as: caller)
       } else {
         try await files.rename(
           path.name, in: source.directory.inode, to: destination.name, in: target.directory.inode,
           target.existing == nil ? .keep : .replace, as: caller)
       }
-      server.locks.withLock { locks in
-        for root in locks.roots(in: path) { locks.removeAll(at: root) }
-      }
+      files.updatePathLocks { $0.removeAll(in: path.names) }
       return HTTPResponse(target.existing == nil ? 201 : 204)
     }
   }
@@ -181,12 +186,14 @@ extension FileRequest {
   func copy() async throws -> HTTPResponse {
     let (destination, isShallow) = (try destination(), try depth(allowing: [0]) == 0)
     return try await server.paths.withLock(destination) {
-      let source = try await resource()
+      let origin = try await entry(at: path, mustExist: true)
+      guard let source = origin.existing else { throw HTTPError.notFound() }
+      guard source.isServed else { throw HTTPError.forbidden("neither a file nor a directory") }
       try Permissions.check(source.isDirectory ? [.read, .execute] : .read, of: source, for: caller)
       try await checkConditions(source)
       let target = try await replaceableEntry(at: destination)
       var failures = Failures()
-      try await clear(target, for: source, &failures)
+      try await clear(target, for: source, in: origin.directory.inode, &failures)
       if let response = failures.response { return response }
       if source.isDirectory {
         try await copy(

@@ -10,12 +10,15 @@ import XML
 
 /// LOCK and UNLOCK.
 extension FileRequest {
+  private static let ownerBytesMaximum = 2048
+  private static let lockSecondsMaximum = 3600
+
   func lock(_ body: XMLNode?) async throws -> HTTPResponse {
     guard let body else { return try await refreshLock() }
     let isExclusive = body["lockscope"]?["exclusive"] != nil
     guard body.name == .dav("lockinfo"), body["locktype"]?["write"] != nil,
       isExclusive || body["lockscope"]?["shared"] != nil,
-      body["owner"]?.document.count ?? 0 <= WriteLocks.ownerBytesMaximum
+      body["owner"]?.document.count ?? 0 <= Self.ownerBytesMaximum
     else {
       throw HTTPError.badRequest(
         code: "invalid_lockinfo", "not a request for a write lock with a short owner")
@@ -33,17 +36,18 @@ extension FileRequest {
       }
       var random = SystemRandomNumberGenerator()
       let now = server.time.monotonic
-      let lock = WriteLock(
-        token: "urn:uuid:\(UUID(version4: &random))", root: path, isDirectory: existing?.isDirectory == true,
+      let lock = PathLock(
+        token: "urn:uuid:\(UUID(version4: &random))", root: path.names,
+        isDirectory: existing?.isDirectory == true,
         isExclusive: isExclusive, isDeep: isDeep, user: user.name, owner: body["owner"],
         expiry: now.advanced(by: timeout))
-      try server.locks.withLock { locks throws(HTTPError) in try locks.add(lock, at: now) }
+      if let refusal = try await files.lock(lock) { throw HTTPError(refusal, of: lock) }
       if let unmapped {
         do throws(FileOperationError) {
           _ = try await files.create(
             NewNode(.file, mode: Self.fileMode), as: path.name, in: unmapped.directory.inode, as: caller)
         } catch {
-          server.locks.withLock { $0.remove(lock) }
+          files.updatePathLocks { $0.remove(lock) }
           throw error
         }
       }
@@ -66,7 +70,7 @@ extension FileRequest {
     }
     let now = server.time.monotonic
     lock.expiry = now.advanced(by: timeout)
-    server.locks.withLock { $0.refresh(lock) }
+    files.updatePathLocks { $0.refresh(lock) }
     return HTTPResponse(200, xml: .dav("prop", [discovery([lock], at: now)]))
   }
 
@@ -80,7 +84,7 @@ extension FileRequest {
     guard lock.user == user.name || user.role == .admin else {
       throw HTTPError.forbidden("the lock belongs to another user")
     }
-    server.locks.withLock { $0.remove(lock) }
+    files.updatePathLocks { $0.remove(lock) }
     return HTTPResponse(204)
   }
 
@@ -88,15 +92,15 @@ extension FileRequest {
   private var timeout: Duration {
     let first = head.fields["timeout"]?.lowercasedASCII.prefix { $0 != "," && $0 != " " } ?? ""
     let seconds = first.hasPrefix("second-") ? Int(first.dropFirst(7)) : nil
-    return .seconds(max(1, min(seconds ?? .max, WriteLocks.secondsMaximum)))
+    return .seconds(max(1, min(seconds ?? .max, Self.lockSecondsMaximum)))
   }
 
   /// The property `lockdiscovery`.
-  func discovery(_ locks: [WriteLock], at now: MonotonicInstant) -> XMLNode {
+  func discovery(_ locks: [PathLock], at now: MonotonicInstant) -> XMLNode {
     let active = locks.map { lock in
       var parts = Self.lockKind(isExclusive: lock.isExclusive)
       parts.append(.dav("depth", text: lock.isDeep ? "infinity" : "0"))
-      if let owner = lock.owner { parts.append(owner) }
+      if let owner = lock.owner as? XMLNode { parts.append(owner) }
       parts.append(.dav("timeout", text: "Second-\(max(lock.expiry, now).since(now).components.seconds)"))
       parts.append(.dav("locktoken", [.dav("href", text: lock.token)]))
       parts.append(.dav("lockroot", [.dav("href", text: lock.href)]))
@@ -107,5 +111,19 @@ extension FileRequest {
 
   static func lockKind(isExclusive: Bool) -> [XMLNode] {
     [.dav("lockscope", [.dav(isExclusive ? "exclusive" : "shared")]), .dav("locktype", [.dav("write")])]
+  }
+}
+
+extension PathLock {
+  var href: String { ResourcePath(names: root).href(isDirectory: isDirectory) }
+}
+
+extension HTTPError {
+  fileprivate init(_ refusal: PathLocks.Refusal, of lock: PathLock) {
+    switch refusal {
+    case .conflict(let other): self.init(423, condition: "no-conflicting-lock", href: other.href)
+    case .inUse: self.init(423, condition: "no-conflicting-lock", href: lock.href)
+    case .tooMany: self.init(507, code: "too_many_locks", "a user may have \(PathLocks.perUserMaximum) locks")
+    }
   }
 }

@@ -1,0 +1,118 @@
+public import Core
+public import Namespace
+public import Runtime
+
+/// The operations that WebDAV needs beyond those of POSIX. Only clients in the node's own process have them.
+public protocol WebDAVOperations: FileOperations {
+  var pathLocks: PathLocks { get }
+  /// Sets a lock that binds all other clients: their changes in its scope fail with EBUSY.
+  ///
+  /// - Returns: nil if the lock was granted.
+  func lock(_ lock: PathLock) async throws(FileOperationError) -> PathLocks.Refusal?
+  /// Refreshes or removes locks.
+  func updatePathLocks(_ update: (inout PathLocks) -> Void)
+  /// True if a program has a lock of fcntl(2) or flock(2) on a file.
+  func hasRangeLocks(_ inode: InodeNumber) -> Bool
+  /// Removes a file or an empty directory, or throws `Replacement.renamed` if that could harm the source.
+  func remove(_ name: ByteBuffer, in directory: InodeNumber, for replacement: Replacement, as caller: Caller)
+    async throws(FileOperationError)
+}
+
+/// A write lock of WebDAV (RFC 4918 section 7). It belongs to a path, and so outlasts the replacement of a file.
+public struct PathLock: Sendable {
+  /// The names from the root directory on.
+  public typealias Path = [ByteBuffer]
+
+  public let token: String
+  public let root: Path
+  public let isDirectory: Bool
+  public let isExclusive: Bool
+  /// True if it covers everything below its root.
+  public let isDeep: Bool
+  /// The user who may submit the token.
+  public let user: String
+  /// The holder's description of itself, which only the gateway interprets.
+  public let owner: (any Sendable)?
+  public var expiry: MonotonicInstant
+
+  public init(
+    token: String, root: Path, isDirectory: Bool, isExclusive: Bool, isDeep: Bool, user: String,
+    owner: (any Sendable)? = nil, expiry: MonotonicInstant
+  ) {
+    (self.token, self.root, self.user, self.owner, self.expiry) = (token, root, user, owner, expiry)
+    (self.isDirectory, self.isExclusive, self.isDeep) = (isDirectory, isExclusive, isDeep)
+  }
+}
+
+/// The path locks of a file system, by their roots.
+public struct PathLocks: Sendable {
+  public enum Refusal: Sendable {
+    case conflict(PathLock)
+    /// The user has `perUserMaximum` locks.
+    case tooMany
+    /// Another client has a file in the scope open for writing, or has a range lock on it.
+    case inUse
+  }
+
+  public static let perUserMaximum = 1000
+
+  private var locks: [PathLock.Path: [PathLock]] = [:]
+  /// No lock lasts longer than this.
+  private var lastExpiry = MonotonicInstant(nanoseconds: 0)
+
+  public init() {}
+
+  /// False only if no lock is in force, so that a change need not find its path.
+  public func mayBind(at now: @autoclosure () -> MonotonicInstant) -> Bool {
+    !locks.isEmpty && lastExpiry > now()
+  }
+
+  /// The locks whose scope includes `path`.
+  public func covering(_ path: PathLock.Path, at now: MonotonicInstant) -> [PathLock] {
+    if locks.isEmpty { return [] }
+    var (found, ancestor) = (locks[path] ?? [], path)
+    while ancestor.popLast() != nil { found += locks[ancestor]?.filter(\.isDeep) ?? [] }
+    return found.filter { $0.expiry > now }
+  }
+
+  /// The locks that protect `path` from a change, for each resource that it affects. One token of each group permits it.
+  ///
+  /// - Parameter changesName: true if the name is created or removed, which changes its parent and all below it.
+  public func protecting(_ path: PathLock.Path, changesName: Bool, at now: MonotonicInstant) -> [[PathLock]] {
+    var affected = [path]
+    if changesName { affected += [Array(path.dropLast())] + locks.keys.filter { $0.starts(with: path) } }
+    return affected.map { covering($0, at: now) }.filter { !$0.isEmpty }
+  }
+
+  /// Returns nil if the lock was added.
+  public mutating func add(_ lock: PathLock, at now: MonotonicInstant) -> Refusal? {
+    let all = locks.values.joined().filter { $0.expiry > now }
+    locks = Dictionary(grouping: all, by: \.root)
+    let overlapping =
+      covering(lock.root, at: now) + (lock.isDeep ? all.filter { $0.root.starts(with: lock.root) } : [])
+    if let other = overlapping.first(where: { $0.isExclusive || lock.isExclusive }) {
+      return .conflict(other)
+    }
+    if all.count(where: { $0.user == lock.user }) >= Self.perUserMaximum { return .tooMany }
+    locks[lock.root, default: []].append(lock)
+    lastExpiry = max(lastExpiry, lock.expiry)
+    return nil
+  }
+
+  /// Stores the new expiry of a lock, unless it was removed.
+  public mutating func refresh(_ lock: PathLock) {
+    locks[lock.root] = locks[lock.root]?.map { $0.token == lock.token ? lock : $0 }
+    lastExpiry = max(lastExpiry, lock.expiry)
+  }
+
+  public mutating func remove(_ lock: PathLock) {
+    locks[lock.root]?.removeAll { $0.token == lock.token }
+    if locks[lock.root]?.isEmpty == true { locks[lock.root] = nil }
+  }
+
+  public mutating func removeAll(at root: PathLock.Path) { locks[root] = nil }
+
+  public mutating func removeAll(in tree: PathLock.Path) {
+    locks = locks.filter { !$0.key.starts(with: tree) }
+  }
+}
