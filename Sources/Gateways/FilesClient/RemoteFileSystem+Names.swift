@@ -245,7 +245,9 @@ extension RemoteFileSystem {
 
   // MARK: Directories
 
-  public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
+  public func entries(
+    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
+  )
     async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   {
     try await perform { attempt throws(CallError) in
@@ -254,6 +256,7 @@ extension RemoteFileSystem {
       request.cursor = DirectoryCursor.bytes(cookie)
       request.max = UInt32(clamping: max(maximum, 1))
       request.withAttrs = true
+      request.keepsAtime = keepsAccessTime
       request.set(caller, attempt)
       let response = try await attempt.session.call(Methods.readDir, request)
       return try response.entries.map { entry throws(CallError) in

@@ -32,8 +32,16 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     _ request: Wormfs_GetAttrRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_AttrResponse {
     try await respond(to: call) { client throws(FileOperationError) in
-      let inode = try await inode(of: request.ref, client, followsLast: false)
-      return Wormfs_AttrResponse(try await client.files.attributes(of: inode))
+      do throws(FileOperationError) {
+        let inode = try await inode(of: request.ref, client, followsLast: false)
+        return Wormfs_AttrResponse(try await client.files.attributes(of: inode))
+      } catch {
+        // No path leads to a deleted inode, but its owner may still have a descriptor of it.
+        guard error.number == .stale, case .ino(let number) = request.ref.target else { throw error }
+        let attributes = try await client.files.attributes(of: InodeNumber(number))
+        guard attributes.links == 0 && attributes.user == client.user.user else { throw error }
+        return Wormfs_AttrResponse(attributes)
+      }
     }
   }
 
@@ -198,7 +206,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     while !isDone {
       let entries = try await attempt(call) { () throws(FileOperationError) in
         try await client.files.entries(
-          of: try await self.inode(request.ino, client), after: cookie, maximum: maximum, as: caller)
+          of: try await self.inode(request.ino, client), after: cookie, maximum: maximum,
+          keepsAccessTime: request.keepsAtime, as: caller)
       }
       var response = Wormfs_ReadDirResponse()
       response.entries = entries.map { Wormfs_ReadDirResponse.Entry($0, withAttributes: request.withAttrs) }

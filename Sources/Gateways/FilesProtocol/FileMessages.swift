@@ -179,6 +179,7 @@ extension OpenMode {
     if contains(.append) { flags |= O_APPEND }
     if contains(.truncate) { flags |= O_TRUNC }
     if contains(.exclusive) { flags |= O_EXCL }
+    if contains(.keepsAccessTime) { flags |= Self.keepsAccessTimeFlag }
     return UInt32(flags)
   }
 
@@ -194,6 +195,7 @@ extension OpenMode {
     if flags & O_APPEND != 0 { insert(.append) }
     if flags & O_TRUNC != 0 { insert(.truncate) }
     if flags & O_EXCL != 0 { insert(.exclusive) }
+    if flags & Self.keepsAccessTimeFlag != 0 { insert(.keepsAccessTime) }
   }
 }
 

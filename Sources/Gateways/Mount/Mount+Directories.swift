@@ -12,14 +12,18 @@ extension Mount {
       // The kernel compares the directory's modification time before it uses the entries that it has.
       information.cache_readdir = MountRequest(request).mount.cache.isWatched ? 1 : 0
       information.keep_cache = information.cache_readdir
+      // Libfuse does not pass the flags with the requests that list the directory.
+      if MountRequest(request).mount.keepsAccessTime(information.flags) {
+        information.fh = OpenFile.directoryKeepingAccessTime
+      }
       fuse_reply_open(request, &information)
     }
     callbacks.releasedir = { request, _, _ in MountRequest(request).succeed() }
-    callbacks.readdir = { request, directory, size, offset, _ in
-      MountRequest(request).list(directory, size, after: offset, withAttributes: false)
+    callbacks.readdir = { request, directory, size, offset, information in
+      MountRequest(request).list(directory, information, size, after: offset, withAttributes: false)
     }
-    callbacks.readdirplus = { request, directory, size, offset, _ in
-      MountRequest(request).list(directory, size, after: offset, withAttributes: true)
+    callbacks.readdirplus = { request, directory, size, offset, information in
+      MountRequest(request).list(directory, information, size, after: offset, withAttributes: true)
     }
     callbacks.fsyncdir = { request, directory, _, _ in
       MountRequest(request).execute { request, mount throws(FileOperationError) in
@@ -95,7 +99,11 @@ extension MountRequest {
   }
 
   /// Lists a directory. `.` and `..` have the offsets 1 and 2, and entries their cookies plus 1.
-  fileprivate func list(_ directory: fuse_ino_t, _ size: Int, after offset: off_t, withAttributes: Bool) {
+  fileprivate func list(
+    _ directory: fuse_ino_t, _ information: UnsafePointer<fuse_file_info>?, _ size: Int, after offset: off_t,
+    withAttributes: Bool
+  ) {
+    let keepsAccessTime = information?.pointee.fh == OpenFile.directoryKeepingAccessTime
     execute { request, mount throws(FileOperationError) in
       let cache = mount.cache.begin()
       var page = DirectoryPage(request, size, withAttributes: withAttributes)
@@ -103,7 +111,7 @@ extension MountRequest {
       if offset < 2 { page.append(dots: "..", inode: directory, offset: 2) }
       let entries = try await mount.operations.entries(
         of: InodeNumber(directory), after: offset <= 2 ? 0 : UInt64(offset - 1), maximum: page.entriesMaximum,
-        as: request.caller)
+        keepsAccessTime: keepsAccessTime, as: request.caller)
       let timeouts = mount.cache.timeouts(since: cache)
       for entry in entries where !page.append(entry, timeouts) { break }
       request.reply(page.bytes)

@@ -16,7 +16,7 @@ extension Mount {
       guard let information = information?.pointee else { return MountRequest(request).fail(.invalid) }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         let cache = mount.cache.begin()
-        let mode = OpenMode(information.flags, delaysWrites: mount.delaysWrites)
+        let mode = OpenMode(information.flags, on: mount)
         let opened: OpenedFile
         do throws(FileOperationError) {
           opened = try await mount.operations.createAndOpen(
@@ -36,7 +36,7 @@ extension Mount {
     callbacks.open = { request, inode, information in
       guard let information = information?.pointee else { return MountRequest(request).fail(.invalid) }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
-        let mode = OpenMode(information.flags, delaysWrites: mount.delaysWrites)
+        let mode = OpenMode(information.flags, on: mount)
         let opened = try await mount.operations.open(InodeNumber(inode), mode, as: request.caller)
         try await mount.add(opened, mode, by: request.caller, information) {
           fuse_reply_open(request.pointer, &$0)
@@ -173,6 +173,11 @@ extension Mount {
   }
 
   var delaysWrites: Bool { options.delaysWrites && options.usesCache }
+
+  /// - Parameter flags: those with which a file or directory was opened.
+  func keepsAccessTime(_ flags: Int32) -> Bool {
+    !options.recordsAccessTimes || options.isReadOnly || flags & OpenMode.keepsAccessTimeFlag != 0
+  }
 }
 
 extension ErrorNumber {

@@ -15,6 +15,7 @@ extension Mount {
       }
       let wanted = RangeLock(lock, of: request.mount.client, information.pointee.lock_owner)
       request.execute { request, mount throws(FileOperationError) in
+        if mount.locks.mayBeLocked(throughOtherThan: file) { await mount.awaitReleases() }
         var reply = flock(try await mount.operations.conflict(with: wanted, of: file.handle))
         fuse_reply_lock(request.pointer, &reply)
       }
@@ -71,7 +72,7 @@ extension Mount {
   /// Waits until the locks of all files that were closed before the current request are released.
   ///
   /// close(2) does not wait for that, and another loop may have taken its request.
-  private func awaitReleases() async {
+  fileprivate func awaitReleases() async {
     for loop in group.loops { await loop.run {} }
     await locks.releasing.lock()
     locks.releasing.unlock()
@@ -174,6 +175,11 @@ final class MountLocks: Sendable {
 
   func hasLocked(_ owner: LockOwner, throughOtherThan file: OpenFile) -> Bool {
     state.withLock { $0.owners[file.inode]?[owner] ?? file.handle } != file.handle
+  }
+
+  /// True if another open file of the inode has set locks, which its program may have closed already.
+  func mayBeLocked(throughOtherThan file: OpenFile) -> Bool {
+    state.withLock { $0.owners[file.inode]?.values.contains { $0 != file.handle } ?? false }
   }
 
   /// Returns true if the owner may have locks of the inode.

@@ -26,7 +26,7 @@ extension Mount {
     connection.max_write = UInt32(MountChannel.transferBytesMaximum)
     connection.max_read = UInt32(MountChannel.transferBytesMaximum)
     connection.max_background = options.backgroundRequestsMaximum
-    var wanted = UInt32(FUSE_CAP_CACHE_SYMLINKS)
+    var wanted = UInt32(FUSE_CAP_CACHE_SYMLINKS | FUSE_CAP_EXPORT_SUPPORT)
     if options.delaysWrites && options.usesCache { wanted |= UInt32(FUSE_CAP_WRITEBACK_CACHE) }
     connection.want |= connection.capable & wanted
   }
@@ -34,6 +34,9 @@ extension Mount {
   private static func addNames(to callbacks: inout fuse_lowlevel_ops) {
     callbacks.lookup = { request, directory, name in
       let name = ByteBuffer(name)
+      if name.count == 1 && name[0] == UInt8(ascii: ".") {
+        return MountRequest(request).find(InodeNumber(directory))
+      }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         let cache = mount.cache.begin()
         do throws(FileOperationError) {
@@ -129,6 +132,16 @@ extension Mount {
 }
 
 extension MountRequest {
+  /// Replies to a lookup of `.`, with which the kernel resolves the file handle of an inode of any kind that it does not know.
+  fileprivate func find(_ inode: InodeNumber) {
+    execute { request, mount throws(FileOperationError) in
+      let cache = mount.cache.begin()
+      let attributes = try await mount.operations.attributes(of: inode)
+      if attributes.links == 0 { throw FileOperationError(.stale) }
+      request.reply(entry: attributes, mount.cache.timeouts(since: cache))
+    }
+  }
+
   fileprivate func create(_ node: NewNode, _ name: UnsafePointer<CChar>?, in directory: fuse_ino_t) {
     let name = ByteBuffer(name)
     execute { request, mount throws(FileOperationError) in

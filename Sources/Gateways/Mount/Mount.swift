@@ -202,7 +202,7 @@ public final class Mount: @unchecked Sendable {
 
   /// Mounts, and opens a descriptor for each loop.
   private func attach() throws(MountError) {
-    try point.removeStaleMount()
+    try point.removeStaleMounts()
     var arguments = fuse_args()
     defer { fuse_opt_free_args(&arguments) }
     for argument in ["varve", "-o", mountOptions] { fuse_opt_add_arg(&arguments, argument) }
@@ -262,6 +262,7 @@ public final class Mount: @unchecked Sendable {
       "fsname="
         + options.source.split(separator: ",", omittingEmptySubsequences: false).joined(separator: "\\,"))
     if options.isReadOnly { list.append("ro") }
+    if !options.recordsAccessTimes { list.append("noatime") }
     if options.allowsOthers { list.append("allow_other") }
     return (list + options.kernelOptions).joined(separator: ",")
   }

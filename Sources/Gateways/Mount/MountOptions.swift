@@ -8,7 +8,9 @@ public struct MountOptions: Hashable, Sendable {
   /// Lets all users access the files, as their permissions say; otherwise only the user who mounted. Other users than root
   /// need `user_allow_other` in /etc/fuse.conf.
   public var allowsOthers = geteuid() == 0
-  /// The kernel's own options: `nosuid`, `noexec`, `noatime` and others.
+  /// False for `noatime`. Otherwise the service sets access times as for `relatime`, unless the mount is read-only.
+  public var recordsAccessTimes = true
+  /// The kernel's own options: `nosuid`, `noexec` and others.
   public var kernelOptions: [String] = []
 
   /// The time for which the kernel uses attributes without another request.
@@ -48,13 +50,15 @@ extension MountOptions {
     case ("ro", nil): isReadOnly = true
     case ("rw", nil): isReadOnly = false
     case ("allow_other", nil): allowsOthers = true
+    case ("atime", nil), ("relatime", nil): recordsAccessTimes = true
+    case ("noatime", nil): recordsAccessTimes = false
     case ("cache", "on"): usesCache = true
     case ("cache", "off"): usesCache = false
     case ("writeback_cache", nil): delaysWrites = true
     case ("attr_timeout", let value?): attributeTimeout = try Self.seconds(value, option)
     case ("entry_timeout", let value?): entryTimeout = try Self.seconds(value, option)
     case ("suid", nil), ("nosuid", nil), ("dev", nil), ("nodev", nil), ("exec", nil), ("noexec", nil),
-      ("atime", nil), ("noatime", nil), ("sync", nil), ("async", nil), ("dirsync", nil):
+      ("sync", nil), ("async", nil), ("dirsync", nil):
       kernelOptions.append(String(option))
     // For mount(8) and systemd, which leave them in the list.
     case ("defaults", nil), ("auto", nil), ("noauto", nil), ("nofail", nil), ("_netdev", nil), ("user", nil),

@@ -8,15 +8,18 @@ struct MountPoint: Sendable {
   let directory: String
   let logger: Logger
 
-  /// Unmounts what a process that no longer exists had mounted. Checks the directory.
-  func removeStaleMount() throws(MountError) {
-    var status = stat()
-    while stat(directory, &status) != 0 {
-      let error = SystemError.last("stat")
-      guard error.code == ENOTCONN else { throw .unusableDirectory(directory, error) }
-      try unmount(isForced: true)
+  /// Unmounts what processes that no longer exist had mounted. Checks the directory.
+  func removeStaleMounts() throws(MountError) {
+    // The kernel responds to stat(2) from its cache, also for a dead mount. It never does for statvfs(3).
+    var space = statvfs()
+    // ECONNABORTED: the process ended during the call.
+    while statvfs(directory, &space) != 0 && (errno == ENOTCONN || errno == ECONNABORTED) {
+      let error = SystemError.last("statvfs")
+      guard try unmount(isForced: true) else { throw .unusableDirectory(directory, error) }
       logger.warning("removed the mount of a process that has ended", ["directory": .string(directory)])
     }
+    var status = stat()
+    guard stat(directory, &status) == 0 else { throw .unusableDirectory(directory, .last("stat")) }
     guard status.st_mode & S_IFMT == S_IFDIR else {
       throw .unusableDirectory(directory, SystemError(code: ENOTDIR, operation: "stat"))
     }

@@ -25,9 +25,14 @@ final class OpenFile: Sendable {
     self.opener = opener
   }
 
-  /// The file of a request.
+  /// The handle of an open directory whose listing leaves its access time as it is. Other directories have 0.
+  static let directoryKeepingAccessTime: UInt64 = 1
+
+  /// The file of a request; nil for a directory.
   static func of(_ information: UnsafePointer<fuse_file_info>?) -> OpenFile? {
-    guard let information, let file = UnsafeRawPointer(bitPattern: UInt(information.pointee.fh)) else {
+    guard let information, information.pointee.fh != directoryKeepingAccessTime,
+      let file = UnsafeRawPointer(bitPattern: UInt(information.pointee.fh))
+    else {
       return nil
     }
     // Safe: `OpenFileTable` keeps the object until the kernel releases the file, which it does once and last.
@@ -66,7 +71,7 @@ final class OpenFile: Sendable {
 
 extension OpenMode {
   /// The flags of open(2).
-  init(_ flags: Int32, delaysWrites: Bool) {
+  init(_ flags: Int32, on mount: Mount) {
     switch flags & O_ACCMODE {
     case O_RDONLY: self = .read
     case O_WRONLY: self = .write
@@ -74,7 +79,8 @@ extension OpenMode {
     }
     if flags & O_TRUNC != 0 { insert(.truncate) }
     if flags & O_APPEND != 0 { insert(.append) }
-    if delaysWrites {
+    if mount.keepsAccessTime(flags) { insert(.keepsAccessTime) }
+    if mount.delaysWrites {
       // The kernel finds the end of the file itself, and reads pages that it changes in part.
       remove(.append)
       insert(.read)

@@ -150,6 +150,8 @@ public enum NamespaceLimits {
   public static let targetBytesMaximum = 4095
   public static let linksMaximum = 65_000
   public static let extendedAttributeNameBytesMaximum = 255
+  /// The largest value that Linux can read.
+  public static let extendedAttributeValueBytesMaximum = 64 << 10
   /// All extended attributes of an inode, with their names.
-  public static let extendedAttributeBytesMaximum = 64 << 10
+  public static let extendedAttributeBytesMaximum = 128 << 10
 }

@@ -400,8 +400,11 @@ struct NamespaceDecider {
     let others = try await read { queries throws(DatabaseError) in
       try await queries.extendedAttributeBytes(of: inode, except: name)
     }
+    if value.count > NamespaceLimits.extendedAttributeValueBytesMaximum {
+      throw refuse(.noSpace, "the value exceeds 64 KiB")
+    }
     if others + name.count + value.count > NamespaceLimits.extendedAttributeBytesMaximum {
-      throw refuse(.noSpace, "the extended attributes exceed 64 KiB")
+      throw refuse(.noSpace, "the extended attributes exceed 128 KiB")
     }
     var event = Varve_Files_V1_ExtendedAttributeSet()
     (event.inode, event.name, event.value) = (inode.rawValue, name, value)

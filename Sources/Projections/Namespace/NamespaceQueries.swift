@@ -139,6 +139,13 @@ public struct NamespaceQueries {
     ) { row throws(DatabaseError) in (try row.take(), try row.take()) }
   }
 
+  /// Returns the parent of a directory, which for the root is the root; nil for a deleted one.
+  public func parent(of directory: InodeNumber) async throws(DatabaseError) -> StoredInode? {
+    if directory == .root { return try await inode(.root) }
+    guard let entry = try await name(of: directory) else { return nil }
+    return try await inode(entry.directory)
+  }
+
   /// Returns a path of an inode; nil if it has none. Names that are not UTF-8 have replacement characters.
   public func path(of inode: InodeNumber) async throws(DatabaseError) -> String? {
     var (inode, components) = (inode, [String]())
@@ -276,6 +283,13 @@ public struct NamespaceQueries {
         inode: try row.take(), directory: try row.take(), name: try row.take(), deleted: try row.take(),
         kind: try row.take(), size: try row.take())
     }
+  }
+
+  /// The bytes of content that deleted files have.
+  public func deletedBytes() async throws(DatabaseError) -> UInt64 {
+    try await tables.first(
+      "SELECT CAST(coalesce(SUM(i.stored_bytes), 0) AS INTEGER) FROM deleted_files d JOIN inodes i ON i.inode = d.inode"
+    ) { row throws(DatabaseError) in UInt64(clamping: try row.take(Int.self)) } ?? 0
   }
 
   // MARK: Extended attributes

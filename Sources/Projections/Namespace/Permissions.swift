@@ -66,6 +66,9 @@ extension FileAttributes {
 
 /// The rules for names in directories.
 public enum FileName {
+  /// The name of the parent directory, which can only be looked up.
+  public static let parent = ByteBuffer("..")
+
   /// Throws ENAMETOOLONG or EINVAL.
   public static func check(_ name: ByteBuffer) throws(FileOperationError) {
     if name.count > NamespaceLimits.nameBytesMaximum { throw FileOperationError(.nameTooLong) }

@@ -8,8 +8,10 @@ public import Namespace
 public protocol FileOperations: Sendable {
   // MARK: Names and attributes
 
+  /// The name `..` gives the parent of the directory, and the root for the root.
   func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
+  /// A deleted inode has no links. It fails with ESTALE once it is removed for good, which it is not while it is open.
   func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes
   /// - Parameter handle: an open file through which the size is changed, which needs no permission for the inode.
   func setAttributes(
@@ -33,7 +35,9 @@ public protocol FileOperations: Sendable {
   /// Returns entries in the order of their cookies, `.` and `..` not included; none at the end.
   ///
   /// - Parameter cookie: that of the last entry that the caller has; 0 for the beginning.
-  func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
+  func entries(
+    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
+  )
     async throws(FileOperationError) -> [DirectoryEntry]
 
   // MARK: Open files
@@ -49,7 +53,7 @@ public protocol FileOperations: Sendable {
     -> ByteBuffer
   /// Writes all bytes. A file opened for appending gets them at its end.
   func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64) async throws(FileOperationError)
-  /// Reserves, zeroes or removes a range, as fallocate(2) does with the same mode.
+  /// Allocates, zeroes or removes a range, as fallocate(2) does with the same mode. Space is checked, but not reserved.
   func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle) async throws(FileOperationError)
   /// Stores what was written, and reports the errors of earlier writes. Called for each close of a descriptor.
   func flush(_ handle: FileHandle) async throws(FileOperationError)
@@ -87,6 +91,15 @@ public protocol FileOperations: Sendable {
   func statistics() async throws(FileOperationError) -> FileSystemStatistics
   /// Delivers the changes that others make, for caches, until the task is cancelled or the node cannot be reached.
   func watch(_ deliver: @escaping @Sendable (FileSystemChange) async -> Void) async throws(FileOperationError)
+}
+
+extension FileOperations {
+  /// Returns entries, and records the access to the directory.
+  public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
+    async throws(FileOperationError) -> [DirectoryEntry]
+  {
+    try await entries(of: directory, after: cookie, maximum: maximum, keepsAccessTime: false, as: caller)
+  }
 }
 
 /// An open file of a client.
@@ -150,6 +163,11 @@ public struct OpenMode: OptionSet, Hashable, Sendable {
   public static let exclusive = OpenMode(rawValue: 16)
   /// The client had the file open before the node restarted, so it may be deleted.
   public static let reopen = OpenMode(rawValue: 32)
+  /// Reads leave the time of the last access as it is (O_NOATIME).
+  public static let keepsAccessTime = OpenMode(rawValue: 64)
+
+  /// O_NOATIME, which Glibc declares only for programs that define _GNU_SOURCE.
+  public static let keepsAccessTimeFlag: Int32 = 0o1_000_000
 }
 
 /// The effect of a rename if the new name exists.

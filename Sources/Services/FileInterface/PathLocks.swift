@@ -59,6 +59,8 @@ public struct PathLocks: Sendable {
   private var locks: [PathLock.Path: [PathLock]] = [:]
   /// No lock lasts longer than this.
   private var lastExpiry = MonotonicInstant(nanoseconds: 0)
+  /// No root has more names than this. It spares the paths of a deep tree from being hashed at each level.
+  private var greatestDepth = 0
 
   public init() {}
 
@@ -70,7 +72,7 @@ public struct PathLocks: Sendable {
   /// The locks whose scope includes `path`.
   public func covering(_ path: PathLock.Path, at now: MonotonicInstant) -> [PathLock] {
     if locks.isEmpty { return [] }
-    var (found, ancestor) = (locks[path] ?? [], path)
+    var (found, ancestor) = (locks[path] ?? [], Array(path.prefix(greatestDepth + 1)))
     while ancestor.popLast() != nil { found += locks[ancestor]?.filter(\.isDeep) ?? [] }
     return found.filter { $0.expiry > now }
   }
@@ -95,6 +97,7 @@ public struct PathLocks: Sendable {
     }
     if all.count(where: { $0.user == lock.user }) >= Self.perUserMaximum { return .tooMany }
     locks[lock.root, default: []].append(lock)
+    greatestDepth = max(greatestDepth, lock.root.count)
     lastExpiry = max(lastExpiry, lock.expiry)
     return nil
   }

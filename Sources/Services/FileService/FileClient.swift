@@ -55,9 +55,13 @@ public final class FileClient: FileOperations {
   public func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try FileName.check(name)
+    let isParent = name == FileName.parent
+    if !isParent { try FileName.check(name) }
     let found = try await service.read { queries throws(DatabaseError) in
-      (try await queries.lookUp(name, in: directory), try await queries.inode(directory)?.attributes)
+      let inode =
+        isParent ? try await queries.parent(of: directory) : try await queries.lookUp(name, in: directory)
+      let attributes = try await queries.inode(directory)?.attributes
+      return (inode, attributes)
     }
     guard let attributes = found.1 else { throw FileOperationError(.stale) }
     if attributes.kind != .directory { throw FileOperationError(.notDirectory) }
@@ -67,7 +71,7 @@ public final class FileClient: FileOperations {
   }
 
   public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
-    service.current(try await existing(inode))
+    service.current(try await service.inode(inode).attributes)
   }
 
   /// Returns the stored attributes of an inode that has a name or is open.
@@ -89,7 +93,7 @@ public final class FileClient: FileOperations {
     }
     var rest = change
     rest.size = nil
-    var attributes = try await self.attributes(of: inode)
+    var attributes = service.current(try await existing(inode))
     if rest != AttributeChange() {
       // Times of uncommitted writes must not replace what is set now.
       if let file = service.openFile(inode) { try await service.commit(file) }
@@ -106,7 +110,7 @@ public final class FileClient: FileOperations {
     _ inode: InodeNumber, to change: AttributeChange, isOpen: Bool, as caller: Caller
   ) async throws(FileOperationError) {
     let stored = try await service.inode(inode)
-    let attributes = try await self.attributes(of: inode)
+    let attributes = service.current(try await existing(inode))
     if attributes.kind == .directory { throw FileOperationError(.isDirectory) }
     if attributes.kind != .file { throw FileOperationError(.invalid) }
     if !isOpen { try Permissions.check(.write, of: attributes, for: caller) }
@@ -184,13 +188,15 @@ public final class FileClient: FileOperations {
       .name(name, in: directory), .name(newName, in: newDirectory), .inode(directory), .inode(newDirectory))
   }
 
-  public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
+  public func entries(
+    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
+  )
     async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   {
     let attributes = try await existing(directory)
     if attributes.kind != .directory { throw FileOperationError(.notDirectory) }
     try Permissions.check(.read, of: attributes, for: caller)
-    if cookie == 0 { await service.recordAccess(attributes) }
+    if cookie == 0 && !keepsAccessTime { await service.recordAccess(attributes) }
     let entries = try await service.read { queries throws(DatabaseError) in
       try await queries.entries(of: directory, after: cookie, maximum: maximum)
     }
@@ -279,7 +285,9 @@ public final class FileClient: FileOperations {
     }
     // A client that returns after a restart has writes to repeat, which it has acknowledged.
     if mode.changesContent && !mode.contains(.reopen) {
-      do throws(FileOperationError) { try await service.checkPathLocks(against: .inode(file.inode), by: id) } catch {
+      do throws(FileOperationError) {
+        try await service.checkPathLocks(against: .inode(file.inode), by: id)
+      } catch {
         try await close(handle)
         throw error
       }
@@ -305,7 +313,7 @@ public final class FileClient: FileOperations {
     if !found.mode.contains(.read) { throw FileOperationError(.badDescriptor) }
     let attributes = found.file.attributes
     if attributes.kind == .directory { throw FileOperationError(.isDirectory) }
-    await service.recordAccess(attributes)
+    if !found.mode.contains(.keepsAccessTime) { await service.recordAccess(attributes) }
     return try await service.read(found.file, at: offset, count: count)
   }
 
@@ -410,7 +418,7 @@ public final class FileClient: FileOperations {
       try service.checkPolicy(coding, of: caller)
       if try await setPolicy(coding, ofDirectory: inode, as: caller) { return }
       // The policy of a file is fixed by its first stripe, since it says where the others begin.
-      if try await attributes(of: inode).size > 0 {
+      if service.current(try await existing(inode)).size > 0 {
         throw FileOperationError(.notEmpty, "the file has content")
       }
     }

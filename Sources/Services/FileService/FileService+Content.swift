@@ -96,12 +96,13 @@ extension FileService {
     try await commitLocked(file)
   }
 
-  /// Reserves, zeroes or removes a range as fallocate(2) does.
+  /// Allocates, zeroes or removes a range as fallocate(2) does.
   func allocate(_ range: Range<UInt64>, _ mode: Int32, of file: OpenFile) async throws(FileOperationError) {
     let (keepsSize, removes, zeroes) = (mode & 0x01 != 0, mode & 0x02 != 0, mode & 0x10 != 0)
     if mode & ~0x13 != 0 || (removes && !keepsSize) { throw FileOperationError(.notSupported) }
     if range.isEmpty { throw FileOperationError(.invalid) }
     if range.upperBound > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
+    if !removes { try await checkSpace(for: range, of: file.attributes) }
     let admitted = try await admitChange(of: file)
     defer { changing.release(admitted) }
     if zeroes || removes { try await limitBuffers(beforeWriting: file) }
@@ -113,6 +114,23 @@ extension FileService {
     if extends { apply(to: file) { $0.truncate(to: range.upperBound, time: now) } }
     // Clients do not repeat this after a crash.
     if removes || zeroes || extends { try await commitLocked(file) }
+  }
+
+  /// Throws ENOSPC if a range could not be filled now. Nothing is set aside, since each write makes new chunks anyway.
+  private func checkSpace(for range: Range<UInt64>, of file: FileAttributes) async throws(FileOperationError)
+  {
+    let existing = range.clamped(to: 0..<file.size)
+    let needed =
+      range.upperBound - range.lowerBound - min(file.storedBytes, existing.upperBound - existing.lowerBound)
+    let free = try await statistics().freeBytes
+    if needed <= free { return }
+    // Deleted files give way when the disks are full.
+    let deleted = try await read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.deletedBytes()
+    }
+    if needed - free > deleted {
+      throw FileOperationError(.noSpace, "\(needed) bytes are needed, and \(free) free")
+    }
   }
 
   /// Makes a range read as zeros. Stripes within it are removed.

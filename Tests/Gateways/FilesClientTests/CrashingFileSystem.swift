@@ -171,9 +171,14 @@ final class CrashingFileSystem: FileOperations {
     try await model.rename(name, in: directory, to: newName, in: newDirectory, mode, as: caller)
   }
 
-  func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
+  func entries(
+    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
+  )
     async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
-  { try await model.entries(of: directory, after: cookie, maximum: maximum, as: caller) }
+  {
+    try await model.entries(
+      of: directory, after: cookie, maximum: maximum, keepsAccessTime: keepsAccessTime, as: caller)
+  }
 
   func read(_ handle: FileHandle, at offset: UInt64, count: Int) async throws(FileOperationError)
     -> ByteBuffer

@@ -8,7 +8,7 @@ import Testing
 @Suite(.enabled(if: MountedDirectory.isPossible, MountedDirectory.reason)) struct ConformanceTests {
   /// Lines that may differ.
   private static func exceptions(_ option: String) -> [String] {
-    // A removed directory has no attributes, as on NFS. On ext4 it has them until no process works in it.
+    // The model forgets a removed directory at once, attributes and all. On ext4 it has them until no process works in it.
     var exceptions = ["rmdir effects_of_rmdir, listing it"]
     switch option {
     case "cache=off":

@@ -63,7 +63,7 @@ private func pathLock(
   private static let mount = UUID(high: 0, low: 2)
 
   @Test func aWaitForARangeLockEndsWithThePathLock() async throws {
-    try await FileServiceFixture().withService { service in
+    try await FileServiceFixture().withService(creatingDisks: false) { service in
       let (gateway, mount) = (service.connect(as: Self.gateway), service.connect(as: Self.mount))
       let handle = try await mount.open(mount.make(.file, "/file"), .read, as: .root).handle
       #expect(try await gateway.lock(pathLock("/file")) == nil)
@@ -80,7 +80,7 @@ private func pathLock(
   }
 
   @Test func aClientThatReturnsAfterARestartReopensALockedFile() async throws {
-    try await FileServiceFixture().withService { service in
+    try await FileServiceFixture().withService(creatingDisks: false) { service in
       let (gateway, mount) = (service.connect(as: Self.gateway), service.connect(as: Self.mount))
       let file = try await mount.make(.file, "/file")
       #expect(try await gateway.lock(pathLock("/file")) == nil)
@@ -95,7 +95,7 @@ private func pathLock(
     ("/a/source", "/a/other", false), ("/tree/inner", "/a/inner", false), ("/tree", "/a/source/tree", false),
   ])
   func aReplacementRemovesNothingAfterAHarmfulRename(old: String, new: String, isRemoved: Bool) async throws {
-    try await FileServiceFixture().withService { service in
+    try await FileServiceFixture().withService(creatingDisks: false) { service in
       let files = service.connect(as: Self.gateway)
       var made: [InodeNumber] = []
       for name in ["/a", "/a/source", "/tree", "/tree/inner", "/tree/inner/member"] {

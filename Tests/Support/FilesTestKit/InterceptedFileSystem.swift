@@ -83,11 +83,14 @@ public struct InterceptedFileSystem: FileOperations {
     try await base.rename(name, in: directory, to: newName, in: newDirectory, mode, as: caller)
   }
 
-  public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
+  public func entries(
+    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
+  )
     async throws(FileOperationError) -> [DirectoryEntry]
   {
     try await before(.entries)
-    return try await base.entries(of: directory, after: cookie, maximum: maximum, as: caller)
+    return try await base.entries(
+      of: directory, after: cookie, maximum: maximum, keepsAccessTime: keepsAccessTime, as: caller)
   }
 
   public func createAndOpen(

@@ -9,7 +9,8 @@ public import Runtime
 ///
 /// Choices where POSIX leaves one:
 /// - An inode or a handle that does not exist is ESTALE; a handle that is not open for the operation EBADF.
-/// - The names ``, `.`, `..` and those with `/` or NUL are EINVAL; one of more than 255 bytes is ENAMETOOLONG.
+/// - The names ``, `.`, `..` and those with `/` or NUL are EINVAL, but `..` can be looked up; one of more than 255 bytes is
+///   ENAMETOOLONG.
 /// - Checks are made in Linux's order: the name, the directory, the right to search it, the entry, other rights.
 /// - A renamed entry keeps its cookie in its directory, unless it replaces another, whose cookie it gets then. So a program
 ///   that renames what it lists comes to an end.
@@ -74,6 +75,10 @@ extension ModelFileSystem {
     async throws(FileOperationError) -> FileAttributes
   {
     try perform { state throws(FileOperationError) in
+      if name == FileName.parent {
+        let directory = try state.searchable(directory, as: caller)
+        return (directory.parent ?? directory).attributes
+      }
       let directory = try state.directory(directory, search: name, as: caller)
       guard let entry = directory.names[name] else { throw FileOperationError(.notFound) }
       return entry.inode.attributes
@@ -242,14 +247,16 @@ extension ModelFileSystem {
     }
   }
 
-  public func entries(of directory: InodeNumber, after cookie: UInt64, maximum: Int, as caller: Caller)
+  public func entries(
+    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
+  )
     async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
   {
     try perform { state throws(FileOperationError) in
       let directory = try state.inode(directory)
       guard directory.kind == .directory else { throw FileOperationError(.notDirectory) }
       try directory.check(.read, as: caller)
-      state.recordAccess(to: directory)
+      if !keepsAccessTime { state.recordAccess(to: directory) }
       var entries: [FileInterface.DirectoryEntry] = []
       var next = max(cookie + 1, directory.firstCookie)
       while entries.count < maximum && next < directory.nextCookie {
@@ -299,7 +306,7 @@ extension ModelFileSystem {
       let opened = try state.opened(handle)
       guard opened.mode.contains(.read) else { throw FileOperationError(.badDescriptor) }
       if opened.inode.kind == .directory { throw FileOperationError(.isDirectory) }
-      state.recordAccess(to: opened.inode)
+      if !opened.mode.contains(.keepsAccessTime) { state.recordAccess(to: opened.inode) }
       let size = opened.inode.attributes.size
       if offset >= size { return ByteBuffer() }
       return opened.inode.content.read(at: offset, count: Int(min(UInt64(count), size - offset)))
@@ -414,7 +421,7 @@ extension ModelFileSystem {
       var changed = inode.extended
       if let index { changed[index].value = value } else { changed.append((name, value)) }
       let bytes = changed.reduce(0) { $0 + $1.name.count + $1.value.count }
-      if bytes > ModelState.extendedBytesMaximum { throw FileOperationError(.noSpace) }
+      if bytes > ModelState.extendedBytesMaximum || value.count > 65536 { throw FileOperationError(.noSpace) }
       inode.extended = changed
       state.recordChange(of: inode)
     }
@@ -548,7 +555,7 @@ extension ModelFileSystem {
 private struct ModelState {
   static let fileBytesMaximum = UInt64(Int64.max)
   /// The names and values of an inode's extended attributes.
-  static let extendedBytesMaximum = 65536
+  static let extendedBytesMaximum = 131_072
 
   var now: Timestamp
   let capacity: UInt64
@@ -594,6 +601,10 @@ private struct ModelState {
       throw FileOperationError(.invalid)
     }
     if bytes.count > 255 { throw FileOperationError(.nameTooLong) }
+    return try searchable(number, as: caller)
+  }
+
+  func searchable(_ number: InodeNumber, as caller: Caller) throws(FileOperationError) -> ModelInode {
     let directory = try inode(number)
     guard directory.kind == .directory else { throw FileOperationError(.notDirectory) }
     try directory.check(.execute, as: caller)

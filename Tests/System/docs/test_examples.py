@@ -77,8 +77,6 @@ STEPS = {
         "python3 Tests/System/mount/posix.py /tmp/local": """wait $!
             varve mount files.example:4002 srv/files --user alice --key-file alice.psk & await mountpoint srv/files
             python3 Tests/System/mount/posix.py $PWD/local""",
-        # The page lists this difference.
-        "diff expected": "diff --ignore-matching-lines=effects_of_rmdir expected",
     },
     "docs/projections.md": {
         # No projection has stopped, so the command is refused, but not for its arguments.

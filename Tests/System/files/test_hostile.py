@@ -110,7 +110,8 @@ def test_invalid_paths_and_names_are_refused(alice, home):
         alice.refused(errno.EINVAL, "GetAttr", cause, ref={"path": path})
         alice.refused(errno.EINVAL, "StoreFile", cause, path=path)
     for name in (b"..", b".", b"", b"a/b", b"a\0b"):
-        alice.refused(errno.EINVAL, "Lookup", "a name is", parent=home, name=name)
+        if name != b"..":
+            alice.refused(errno.EINVAL, "Lookup", "a name is", parent=home, name=name)
         alice.refused(errno.EINVAL, "Mkdir", "a name is", parent=home, name=name)
     alice.refused(errno.ENAMETOOLONG, "StoreFile", path="/home/" + "a" * 256)
     alice.refused(errno.ENAMETOOLONG, "GetAttr", ref={"path": "/a" * 2049})
@@ -172,8 +173,12 @@ def test_inode_numbers_and_ids_do_not_lead_past_a_closed_directory(alice, bob, h
         bob.refused(errno.EACCES, "Link", "cannot be searched", ref=ref, parent=home, name=b"link")
     bob.refused(errno.EACCES, "ReadDir", "cannot be searched", ino=inner)
     bob.refused(errno.EACCES, "Unlink", "cannot be searched", parent=inner, name=b"hidden")
+    assert alice.Lookup(parent=inner, name=b"..").attr.ino == closed
+    for directory in (inner, closed):
+        bob.refused(errno.EACCES, "Lookup", parent=directory, name=b"..")
     alice.Unlink(parent=inner, name=b"hidden")
     assert alice.GetAttr(ref={"ino": file.ino}).attr.nlink == 0, "a deleted file that is open"
+    bob.refused(errno.ESTALE, "GetAttr", ref={"ino": file.ino})
 
 
 def test_handles_and_sessions_belong_to_their_client(alice, bob, home):

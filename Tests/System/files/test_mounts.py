@@ -20,8 +20,6 @@ from .files_node import FilesNode, read, write
 pytestmark = pytest.mark.needs("root", "fuse")
 
 STRIPE = 64 << 10
-# A removed directory has no attributes, as on NFS.
-POSIX_EXCEPTIONS = ("rmdir effects_of_rmdir, listing it",)
 
 
 class Mounts:
@@ -99,7 +97,7 @@ def test_calls_have_the_results_that_they_have_on_ext4(mounts):
     expected = results(f"{mounts.folder}/ext4")
     for directory in (f"{mounts.own}/own", f"{mounts.remote[0]}/remote"):
         pairs = zip(expected, results(directory), strict=True)
-        assert [pair for pair in pairs if pair[0] != pair[1] and not pair[0].startswith(POSIX_EXCEPTIONS)] == [], directory
+        assert [pair for pair in pairs if pair[0] != pair[1]] == [], directory
 
 
 def test_mount_sees_what_another_has_closed(mounts):

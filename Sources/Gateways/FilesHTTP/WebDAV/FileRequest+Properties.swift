@@ -198,7 +198,7 @@ extension FileRequest {
     let new = (old.map(\.name) + changes.map(\.name)).compactMap { values.removeValue(forKey: $0) }
     if new == old { return true }
     let (name, document) = (Self.propertiesAttribute, XMLNode.dav("prop", new).document)
-    guard document.count <= NamespaceLimits.extendedAttributeBytesMaximum,
+    guard document.count <= NamespaceLimits.extendedAttributeValueBytesMaximum,
       (try? XMLNode(parsing: document)) != nil
     else { return false }
     do throws(FileOperationError) {
