@@ -200,7 +200,7 @@ package final class FilesNodeService: Service {
       await running.server?.stop(deadline: deadline)
       for task in running.tasks { task.cancel() }
       for task in running.tasks { await task.value }
-      await running.service.checkpoint()
+      await running.service.stop()
     }
     await pool?.shutdown()
   }

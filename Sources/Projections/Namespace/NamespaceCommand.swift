@@ -29,8 +29,7 @@ public enum NamespaceCommand: Hashable, Sendable {
   case restore(InodeNumber, name: ByteBuffer, in: InodeNumber)
   /// Returns the number of a disk, and gives it one if it has none.
   case numberDisk(UUID)
-  /// Records that the chunks of all events before an offset are durable.
-  case recordSync(offset: Int64)
+  case recordSync(SyncRecord)
   case recordScrub(ScrubCursor)
   case recordLockHolder(UUID, isPresent: Bool)
 
@@ -121,6 +120,8 @@ public struct ContentChange: Hashable, Sendable {
   public var modified: Int64?
   /// True if another user than root has written.
   public var dropsPrivileges: Bool
+  /// True if the change undoes torn writes. It may then bring back older versions, and another size of stripes.
+  public var isRollback = false
 
   public init(
     _ inode: InodeNumber, size: UInt64, stripeBytes: Int, stripes: [FileStripe] = [],
@@ -137,6 +138,28 @@ public struct ContentChange: Hashable, Sendable {
   }
 }
 
+/// A sync of the disks, as the event `ChunksSynced` describes it.
+public struct SyncRecord: Hashable, Sendable {
+  /// The chunks of all events before this offset are durable.
+  public var offset: Int64
+  /// Later events that were synced while `offset` had to stay behind.
+  public var kept: Range<Int64>
+  /// The offset from which a crash may leak chunks; nil after a clean stop.
+  public var leaksFrom: Int64?
+
+  public init(offset: Int64, kept: Range<Int64> = 0..<0, leaksFrom: Int64? = nil) {
+    self.offset = offset
+    self.kept = kept
+    self.leaksFrom = leaksFrom
+  }
+
+  public init(_ event: Varve_Files_V1_ChunksSynced) {
+    self.init(
+      offset: event.offset, kept: event.keptFrom..<max(event.keptFrom, event.keptUntil),
+      leaksFrom: event.hasLeaksFrom ? event.leaksFrom : nil)
+  }
+}
+
 /// The condition under which an extended attribute is set.
 public enum ExistenceRule: Int, Hashable, Sendable {
   case any = 0
@@ -148,6 +171,8 @@ public enum ExistenceRule: Int, Hashable, Sendable {
 public enum NamespaceLimits {
   public static let nameBytesMaximum = 255
   public static let targetBytesMaximum = 4095
+  /// The removed stripes that an event lists, so that it can be undone. More would not fit into a batch of the log.
+  public static let undoableStripesMaximum = 1000
   public static let linksMaximum = 65_000
   public static let extendedAttributeNameBytesMaximum = 255
   /// The largest value that Linux can read.

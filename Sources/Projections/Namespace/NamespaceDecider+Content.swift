@@ -13,11 +13,15 @@ extension NamespaceDecider {
       stored.attributes.kind == .file
     else { throw refuse(.stale, "the file was removed") }
     var attributes = stored.attributes
-    if stored.stripeBytes != 0 && stored.stripeBytes != change.stripeBytes && attributes.storedBytes > 0 {
+    let hasOtherStripes = stored.stripeBytes != 0 && stored.stripeBytes != change.stripeBytes
+    if hasOtherStripes && attributes.storedBytes > 0 && !change.isRollback {
       throw refuse(.stale, "the file has stripes of \(stored.stripeBytes) bytes")
     }
-    var storedBytes = attributes.storedBytes
-    if let first = change.removedFrom {
+    var (storedBytes, removed) = (attributes.storedBytes, [FileStripe]())
+    if let first = change.removedFrom, storedBytes > 0 {
+      removed = try await read { queries throws(DatabaseError) in
+        try await queries.stripes(of: inode, from: first, maximum: NamespaceLimits.undoableStripesMaximum + 1)
+      }
       storedBytes -= try await read { queries throws(DatabaseError) in
         try await queries.storedBytes(of: inode, from: first)
       }
@@ -27,8 +31,16 @@ extension NamespaceDecider {
         try await queries.stripe(index, of: inode)
       }
       storedBytes -= UInt64(stripe?.contentBytes ?? 0)
+      if let stripe { removed.append(stripe) }
     }
     var event = Varve_Files_V1_ContentWritten()
+    if removed.count <= NamespaceLimits.undoableStripesMaximum {
+      var former = Varve_Files_V1_FormerContent()
+      former.removed = removed.map(\.message)
+      (former.stripeBytes, former.modifiedNs) = (UInt64(stored.stripeBytes), attributes.modified.nanoseconds)
+      event.former = former
+    }
+    event.isRollback = change.isRollback
     for stripe in change.stripes {
       let current = try await read { queries throws(DatabaseError) in
         try await queries.stripe(stripe.index, of: inode)
@@ -36,7 +48,7 @@ extension NamespaceDecider {
       if let current, current.version == stripe.version, current.checksum == stripe.checksum {
         // This repeats a command that failed although its event was recorded. A repair may have moved chunks since.
         event.stripes.append(current.message)
-      } else if let current, current.version >= stripe.version {
+      } else if let current, current.version >= stripe.version, !change.isRollback {
         throw refuse(.stale, "stripe \(stripe.index) was written by another client")
       } else {
         event.stripes.append(stripe.message)
@@ -107,7 +119,9 @@ extension NamespaceDecider {
     var event = Varve_Files_V1_InodesRemoved()
     for inode in inodes {
       let stored = try await read { queries throws(DatabaseError) in try await queries.inode(inode) }
-      if stored?.attributes.links == 0 { event.inodes.append(inode.rawValue) }
+      guard let attributes = stored?.attributes, attributes.links == 0 else { continue }
+      event.inodes.append(inode.rawValue)
+      if attributes.kind == .file { event.fileIds.append(bytes(of: attributes.fileID)) }
     }
     guard let first = event.inodes.first else { return .accepted([], reply: Reply()) }
     var reply = Reply()
@@ -148,9 +162,11 @@ extension NamespaceDecider {
     return .accepted([NewEvent(.diskNumbered(event), about: EventKey.disks)], reply: reply)
   }
 
-  func recordSync(_ offset: Int64) -> Decision<NamespaceDomain> {
+  func recordSync(_ record: SyncRecord) -> Decision<NamespaceDomain> {
     var event = Varve_Files_V1_ChunksSynced()
-    event.offset = offset
+    event.offset = record.offset
+    (event.keptFrom, event.keptUntil) = (record.kept.lowerBound, record.kept.upperBound)
+    if let offset = record.leaksFrom { event.leaksFrom = offset }
     return .accepted([NewEvent(.chunksSynced(event), about: EventKey.disks)], reply: Reply())
   }
 

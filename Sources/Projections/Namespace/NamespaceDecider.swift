@@ -38,7 +38,7 @@ struct NamespaceDecider {
     case .removeDeleted(let inodes): try await removeDeleted(inodes)
     case .restore(let inode, let name, let directory): try await restore(inode, name, in: directory)
     case .numberDisk(let disk): try await number(disk)
-    case .recordSync(let offset): recordSync(offset)
+    case .recordSync(let record): recordSync(record)
     case .recordScrub(let cursor): recordScrub(cursor)
     case .recordLockHolder(let client, let isPresent): recordLockHolder(client, isPresent)
     }

@@ -354,7 +354,7 @@ public final class FileClient: FileOperations {
     let found = try self.handle(handle)
     try await service.commit(found.file)
     await service.writeIndex(of: found.file)
-    try await service.sync()
+    try await service.checkpointer.sync()
     // The disks report a failure once, perhaps to another caller.
     let failures = service.chunks.syncFailures
     if failures == found.syncFailures { return }
@@ -377,7 +377,7 @@ public final class FileClient: FileOperations {
   }
 
   public func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError) {
-    try await service.sync()
+    try await service.checkpointer.sync()
   }
 
   // MARK: Extended attributes

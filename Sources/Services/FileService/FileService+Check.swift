@@ -201,7 +201,7 @@ extension FileService {
   }
 
   /// Returns nil for a chunk that is in use, and otherwise whether it was removed.
-  private func examine(_ chunk: FoundChunk, removing removal: OrphanRemoval) async throws(FileOperationError)
+  func examine(_ chunk: FoundChunk, removing removal: OrphanRemoval) async throws(FileOperationError)
     -> Bool?
   {
     // A chunk with a damaged header is reported with its stripe, if it has one.
@@ -231,7 +231,7 @@ extension FileService {
     }
     guard isRemoved else { return false }
     // A power failure must not bring back an event that refers to it.
-    try await sync()
+    try await checkpointer.sync()
     do throws(ChunkError) { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
     return true
   }

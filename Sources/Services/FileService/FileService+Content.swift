@@ -307,12 +307,13 @@ extension FileService {
       if let old = try await committedStripe(index, of: file) { replaced.append(old) }
     }
     if let first = change.removedFrom { replaced += try await stripes(of: file.inode, from: first) }
+    // The event will not list so many stripes, so it cannot be undone and its chunks must be durable first.
+    if replaced.count > NamespaceLimits.undoableStripesMaximum { try await checkpointer.sync() }
     let result: FileAttributes
     do throws(FileOperationError) { result = try await self.change(.write(change)) } catch {
       file.withBuffer { $0.commitFailed(change, replaced: replaced, error) }
       throw error
     }
-    hasUnsyncedContent.store(true, ordering: .releasing)
     apply(to: file) { $0.commitSucceeded(change, replaced: replaced, result: result) }
   }
 

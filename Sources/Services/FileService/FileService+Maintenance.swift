@@ -3,12 +3,10 @@ import Core
 import Database
 import FileInterface
 import Files
-import Log
 import Namespace
 import Observability
 import Projections
 import Runtime
-import Synchronization
 
 /// Work in the background: the service stores content of open files, makes it durable, and removes deleted files and chunks
 /// that nothing refers to.
@@ -41,53 +39,20 @@ extension FileService {
     defer { reclaiming.unlock() }
     let isFull = chunks.disks.contains(where: \.isFull)
     await removeDeletedFiles(all: isFull)
-    await syncCommitted()
+    await checkpointer.run()
     if isFull { await chunks.checkDisks() }
   }
 
-  /// Commits everything that was written, and makes it durable. Call it before the node ends.
+  /// Commits everything that was written, and makes it durable.
   public func checkpoint() async {
     await writeBackAll()
-    await syncCommitted()
+    await checkpointer.run()
   }
 
-  // MARK: Durability
-
-  /// Makes everything that was committed survive a power failure.
-  func sync() async throws(FileOperationError) {
-    do throws(ChunkError) { try await chunks.sync() } catch { throw FileOperationError(error) }
-    try await syncLog()
-  }
-
-  func syncLog() async throws(FileOperationError) {
-    do throws(LogError) { try await namespace.sync() } catch {
-      throw FileOperationError(EngineError.log(error).isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
-    }
-  }
-
-  /// Syncs the disks and the log, records that, and removes the chunks that a power failure can no longer bring back.
-  private func syncCommitted() async {
-    await checkpointing.lock()
-    defer { checkpointing.unlock() }
-    let entries = garbage.takeAll()
-    guard hasUnsyncedContent.exchange(false, ordering: .acquiringAndReleasing) || !entries.isEmpty,
-      let end = namespace.positions.first?.next
-    else { return }
-    let failures: Int
-    do throws(FileOperationError) {
-      try await sync()
-      failures = chunks.syncFailures
-      // After a failed sync, the next start examines all that was written since.
-      if failures == 0 && !hasUnverifiedWrites.load(ordering: .relaxed) {
-        _ = try await submit(.recordSync(offset: end.value))
-      }
-    } catch {
-      if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
-      hasUnsyncedContent.store(true, ordering: .releasing)
-      return garbage.putBack(entries)
-    }
-    // A failed sync may have lost the chunks that replace a stripe. Then it is left to the scrubber.
-    await chunks.remove(entries.filter { $0.syncFailures ?? failures == failures }.map(\.stripe))
+  /// Ends the run. Call it after the last client has gone.
+  public func stop() async {
+    await checkpoint()
+    await checkpointer.recordStop()
   }
 
   // MARK: Folders
@@ -128,6 +93,8 @@ extension FileService {
 
   /// Removes files for good whose time has passed.
   private func removeDeletedFiles(all: Bool) async {
+    // The next start may have to give one of them its name back.
+    if checkpointer.hasUnverifiedWrites && !all { return }
     let kept = all ? 0 : Int64(configuration.deletedFilesKept.wholeNanoseconds / 1_000_000)
     let until = time.wall.milliseconds - kept
     let page = 500
@@ -138,6 +105,8 @@ extension FileService {
         }
         let closed = files.filter { openFile($0.inode) == nil }
         if closed.isEmpty { return }
+        // Until the files that have replaced them are durable, a power failure may bring them back.
+        try await checkpointer.sync()
         try await removeDeleted(closed.map(\.inode))
       }
     } catch {

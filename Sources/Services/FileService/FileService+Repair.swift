@@ -119,7 +119,7 @@ extension FileService {
       return nil
     }
     openFile(id.inode)?.remember(FileStripe(after))
-    try await syncLog()
+    try await checkpointer.syncLog()
     await chunks.remove(before, replacedBy: after)
     return after
   }

@@ -62,13 +62,10 @@ public final class FileService: Sendable {
   let gracePeriod = GracePeriod()
   let changes = ChangeBroadcaster()
   let content: ContentCache
-  let garbage: GarbageQueue
+  let garbage = GarbageQueue()
+  let checkpointer: Checkpointer
   let repairs = RepairQueue()
   let counters = FileCounters()
-  /// True if content was committed since the last checkpoint.
-  let hasUnsyncedContent = Atomic(false)
-  /// True if chunks may be torn that could not be examined. Checkpoints are not recorded then.
-  let hasUnverifiedWrites = Atomic(false)
   /// The bytes in the buffers of all files.
   let buffered = Atomic(0)
   let encoding: AsyncSemaphore
@@ -80,7 +77,6 @@ public final class FileService: Sendable {
   private let commands = AsyncSemaphore(permits: FileService.commandsMaximum)
   let writeBack = AsyncMutex()
   let reclaiming = AsyncMutex()
-  let checkpointing = AsyncMutex()
   /// Held from the choice of a new file's folder until the file is open.
   let choosingFolder = AsyncMutex()
   /// Held while chunks of a stripe are repaired or moved.
@@ -104,13 +100,13 @@ public final class FileService: Sendable {
     self.logger = logger
     state = LockedValue(State(policies: StoragePolicies(standard: configuration.coding)))
     content = ContentCache(bytesMaximum: configuration.cachedBytesMaximum)
-    garbage = GarbageQueue()
+    checkpointer = Checkpointer(namespace: namespace, chunks: chunks, garbage: garbage, logger: logger)
     encoding = AsyncSemaphore(permits: configuration.encodedStripesMaximum)
   }
 
   /// Takes over from the node's last run. Call it before clients connect.
   public func start() async throws(FileOperationError) {
-    try await rollBackTornWrites()
+    try await CrashRecovery(self).run()
     gracePeriod.begin(
       awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
   }
@@ -146,10 +142,7 @@ public final class FileService: Sendable {
       throw error
     } catch {
       logger.error("file system command failed", ["cause": .describing(error)])
-      if case .unavailable(let cause, _) = error, cause.isOutOfSpace {
-        throw FileOperationError(.noSpace, "\(error)")
-      }
-      throw FileOperationError(.inputOutput, "\(error)")
+      throw FileOperationError(error)
     }
   }
 

@@ -107,6 +107,6 @@ final class GracePeriod: Sendable {
     async throws(FileOperationError)
   {
     _ = try await service.submit(.recordLockHolder(client, isPresent: isPresent))
-    try await service.syncLog()
+    try await service.checkpointer.syncLog()
   }
 }

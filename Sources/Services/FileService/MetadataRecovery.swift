@@ -41,9 +41,8 @@ public struct MetadataRecovery {
       for file in found { try await recover(file, &report) }
       progress(number)
     }
-    service.hasUnsyncedContent.store(true, ordering: .releasing)
     await service.checkpoint()
-    try await service.sync()
+    try await service.checkpointer.sync()
     return report
   }
 

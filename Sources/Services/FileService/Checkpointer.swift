@@ -1,0 +1,155 @@
+import Chunks
+import Core
+import FileInterface
+import Files
+import Log
+import Namespace
+import Observability
+import Projections
+import Runtime
+
+/// Makes committed changes survive a power failure, and removes the chunks that they have replaced.
+///
+/// The log and the disks reach stable storage apart, so the log may have events whose chunks were lost. A sync closes that gap
+/// in three steps: it syncs the disks, records that in a `ChunksSynced`, and syncs the log. The next start may undo only what
+/// follows the last such record (see `RollbackPlan`), so replaced chunks are kept until the record is durable.
+final class Checkpointer: Sendable {
+  private struct State {
+    /// The offset in the last record.
+    var verified: Int64 = 0
+    /// The first offset of this run.
+    var start: Int64 = 0
+    /// The disks were synced after all events before this offset.
+    var synced: Int64 = 0
+    /// A sync needs no new record unless there are events from this offset on.
+    var recorded: Int64 = 0
+    var hasUnverifiedWrites = false
+    /// The offset from which an earlier run may have leaked chunks, until they are collected.
+    var earlierLeaks: Int64?
+    /// The ends of the log at the last checkpoints, the oldest first.
+    var recentEnds: [Int64] = [0]
+  }
+
+  /// Garbage is queued after its event and removed after the next record, and only a later sync makes the removal durable.
+  private static let checkpointsUntilRemoved = 4
+
+  private let namespace: DomainService<NamespaceDomain>
+  private let chunks: ChunkStore
+  private let garbage: GarbageQueue
+  private let logger: Logger
+  private let state = LockedValue(State())
+  /// Keeps the records in the order of their offsets, and lets concurrent syncs share one.
+  private let recording = AsyncMutex()
+  private let running = AsyncMutex()
+
+  init(namespace: DomainService<NamespaceDomain>, chunks: ChunkStore, garbage: GarbageQueue, logger: Logger) {
+    self.namespace = namespace
+    self.chunks = chunks
+    self.garbage = garbage
+    self.logger = logger
+  }
+
+  private var end: Int64 { namespace.positions.first?.next.value ?? 0 }
+
+  // MARK: Start and stop
+
+  /// Records that a run begins, and returns the position after that record.
+  ///
+  /// - Parameter verified: the offset in the last record.
+  func recordStart(after verified: Int64) async throws(FileOperationError) -> ConsistencyToken {
+    let start = end
+    state.withLock { $0 = State(verified: verified, start: start, recentEnds: [start]) }
+    let position = try await submit(SyncRecord(offset: verified, leaksFrom: start))
+    try await syncLog()
+    return position
+  }
+
+  /// True if writes of an earlier run may be torn, but could not be examined. The next start then examines them again.
+  var hasUnverifiedWrites: Bool {
+    get { state.withLock { $0.hasUnverifiedWrites } }
+    set { state.withLock { $0.hasUnverifiedWrites = newValue } }
+  }
+
+  /// The offset from which an earlier run may have leaked chunks; nil when they are collected.
+  var earlierLeaks: Int64? {
+    get { state.withLock { $0.earlierLeaks } }
+    set { state.withLock { $0.earlierLeaks = newValue } }
+  }
+
+  /// Records that this run has leaked no chunks, unless the last checkpoint has left some.
+  func recordStop() async {
+    guard garbage.count == 0, earlierLeaks == nil else { return }
+    do throws(FileOperationError) {
+      _ = try await submit(SyncRecord(offset: state.withLock { $0.verified }))
+    } catch {
+      logger.warning("recording the stop failed", ["cause": .error(error)])
+    }
+  }
+
+  // MARK: Syncs
+
+  /// Makes everything that was committed survive a power failure.
+  func sync() async throws(FileOperationError) {
+    let end = end
+    do throws(ChunkError) { try await chunks.sync() } catch { throw FileOperationError(error) }
+    try await record(syncedUpTo: end)
+    try await syncLog()
+  }
+
+  func syncLog() async throws(FileOperationError) {
+    do throws(LogError) { try await namespace.sync() } catch {
+      throw FileOperationError(EngineError.log(error).isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
+    }
+  }
+
+  /// Syncs if anything has changed, and removes the chunks that a power failure can no longer bring back.
+  func run() async {
+    await running.lock()
+    defer { running.unlock() }
+    let (entries, end) = (garbage.takeAll(), end)
+    if entries.isEmpty && state.withLock({ $0.recorded >= end }) { return }
+    do throws(FileOperationError) { try await sync() } catch {
+      if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
+      return garbage.putBack(entries)
+    }
+    // A failed sync may have lost the chunks that replace a stripe. Then it is left to the scrubber.
+    let failures = chunks.syncFailures
+    await chunks.remove(entries.filter { $0.syncFailures ?? failures == failures }.map(\.stripe))
+    state.withLock { $0.recentEnds = ($0.recentEnds + [end]).suffix(Self.checkpointsUntilRemoved) }
+  }
+
+  private func record(syncedUpTo end: Int64) async throws(FileOperationError) {
+    state.withLock { $0.synced = max($0.synced, end) }
+    await recording.lock()
+    defer { recording.unlock() }
+    let known = state.withLock { $0 }
+    if known.recorded >= end { return }
+    var record = SyncRecord(offset: known.synced, leaksFrom: known.earlierLeaks ?? known.recentEnds[0])
+    // After a failed sync too, the next start examines all that was written since.
+    if known.hasUnverifiedWrites || chunks.syncFailures > 0 {
+      (record.offset, record.kept) = (known.verified, known.start..<max(known.start, known.synced))
+    }
+    let (verified, next) = (record.offset, try await submit(record).next.value)
+    // The record itself needs no other, or an idle node would never stop writing them.
+    let recorded = next == known.synced + 1 ? next : known.synced
+    state.withLock { ($0.verified, $0.recorded) = (verified, recorded) }
+  }
+
+  private func submit(_ record: SyncRecord) async throws(FileOperationError) -> ConsistencyToken {
+    do throws(CommandError<FileOperationError>) {
+      return try await namespace.submit(.recordSync(record)).position
+    } catch {
+      throw FileOperationError(error)
+    }
+  }
+}
+
+extension FileOperationError {
+  init(_ error: CommandError<FileOperationError>) {
+    switch error {
+    case .refused(let refusal): self = refusal
+    case .unavailable(let cause, _) where cause.isOutOfSpace: self.init(.noSpace, "\(error)")
+    default: self.init(.inputOutput, "\(error)")
+    }
+  }
+}

@@ -1,0 +1,164 @@
+import Chunks
+import Core
+import Database
+import FileInterface
+import Files
+import Log
+import Namespace
+import Observability
+import Projections
+import Runtime
+
+/// Reads the stripes that were written since the last sync, and applies the `RollbackPlan` for those that are torn. It runs at
+/// each start, before clients connect.
+struct CrashRecovery {
+  private typealias Conditions = [InodeNumber: [FileStripe: StripeCondition]]
+
+  private let service: FileService
+  private var checkpointer: Checkpointer { service.checkpointer }
+
+  init(_ service: FileService) { self.service = service }
+
+  func run() async throws(FileOperationError) {
+    let verified = try await service.read { queries throws(DatabaseError) in try await queries.syncedOffset()
+    }
+    // A feed waits for further events, so this record marks the end.
+    let end = try await checkpointer.recordStart(after: verified)
+    var events = UnsyncedEvents()
+    try await service.readEvents(verified..<max(verified, end.next.value - 1)) {
+      events.add($0, at: $1.offset)
+    }
+    checkpointer.earlierLeaks = events.leaksFrom
+
+    let conditions = try await examine(events)
+    let plan = RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
+    checkpointer.hasUnverifiedWrites = !plan.undecided.isEmpty
+    try await changeNames(plan.names)
+    for (inode, rollback) in plan.files.sorted(by: { $0.key < $1.key }) {
+      try await apply(rollback, to: inode)
+    }
+    await checkpointer.run()
+
+    for inode in Set(plan.files.keys).union(plan.names.compactMap(\.to)).sorted() {
+      // Without a path it was deleted, or has given its name back.
+      guard let path = try await path(of: inode) else { continue }
+      service.logger.warning("torn write rolled back", ["path": .string(path)])
+    }
+    for inode in plan.undecided.sorted() {
+      let path = try await path(of: inode)
+      service.logger.error(
+        "a write may be torn",
+        [
+          "inode": .describing(inode), "path": .string(path ?? ""),
+          "hint": "restart the node when all disks can be read, so that it examines the file again",
+        ])
+    }
+  }
+
+  private func path(of inode: InodeNumber) async throws(FileOperationError) -> String? {
+    try await service.read { queries throws(DatabaseError) in try await queries.path(of: inode) }
+  }
+
+  // MARK: Examining
+
+  private func examine(_ events: UnsyncedEvents) async throws(FileOperationError) -> Conditions {
+    var conditions = Conditions()
+    for (inode, history) in events.files {
+      let file = try await service.inode(inode)
+      var found: [FileStripe: StripeCondition] = [:]
+      for stripe in history.stripes { found[stripe] = await condition(of: stripe, in: file) }
+      if history.needsRollback(isKept: events.isKept, condition: { found[$0] ?? .unknown }) {
+        for stripe in history.formerStripes where found[stripe] == nil {
+          found[stripe] = await condition(of: stripe, in: file)
+        }
+      }
+      conditions[inode] = found
+    }
+    return conditions
+  }
+
+  private func condition(of stripe: FileStripe, in file: StoredInode) async -> StripeCondition {
+    // A stripe that the recovery of metadata has found lost stays as it is.
+    if stripe.isPlaceholder { return .readable }
+    let (inode, location) = (file.attributes.inode, service.location(of: stripe, in: file))
+    // After a crash of the process the chunks may be in the page cache only.
+    service.chunks.includeInNextSync(location)
+    let damage: [ChunkDamage]
+    do throws(ChunkError) { damage = try await service.chunks.check(location, .shallow) } catch {
+      service.logger.error(
+        "examining a stripe failed", ["inode": .describing(inode), "cause": .error(error)])
+      return .unknown
+    }
+    if damage.count(where: { !$0.mayBeIntact }) > stripe.parityChunks { return .torn }
+    if damage.count > stripe.parityChunks { return .unknown }
+    if !damage.isEmpty { service.repairs.add(StripeID(inode: inode, index: stripe.index)) }
+    return .readable
+  }
+
+  // MARK: Rolling back
+
+  private func changeNames(_ changes: [NameHistory.Change]) async throws(FileOperationError) {
+    for change in changes where change.from != nil {
+      try await submit(.unlink(name: change.name.name, in: change.name.directory, .root))
+    }
+    for change in changes {
+      guard let inode = change.to else { continue }
+      let (name, directory) = (change.name.name, change.name.directory)
+      let isDeleted = try await service.inode(inode).attributes.links == 0
+      try await submit(
+        isDeleted
+          ? .restore(inode, name: name, in: directory) : .link(inode, name: name, in: directory, .root))
+    }
+  }
+
+  /// A name that cannot be changed is no reason to keep all other files from their users.
+  private func submit(_ command: NamespaceCommand) async throws(FileOperationError) {
+    do throws(FileOperationError) { _ = try await service.submit(command) } catch {
+      if error.number == .inputOutput || error.number == .noSpace { throw error }
+      service.logger.error(
+        "giving a name back failed",
+        ["cause": .error(error), "hint": "varve files restore lists the files without a name"])
+    }
+  }
+
+  private func apply(_ rollback: ContentHistory.Rollback, to inode: InodeNumber)
+    async throws(FileOperationError)
+  {
+    let (file, content) = (try await service.inode(inode), rollback.content)
+    var stripes = content.stripes.values.sorted { $0.index < $1.index }[...]
+    var removed = rollback.discarded.map(\.index).filter { content.stripes[$0] == nil }[...]
+    let part = NamespaceLimits.undoableStripesMaximum
+    repeat {
+      var change = ContentChange(
+        inode, size: content.size, stripeBytes: Int(content.stripeBytes),
+        stripes: Array(stripes.prefix(part)),
+        removed: Array(removed.prefix(part)), modified: content.modified)
+      change.isRollback = true
+      _ = try await service.submit(.write(change))
+      (stripes, removed) = (stripes.dropFirst(part), removed.dropFirst(part))
+    } while !stripes.isEmpty || !removed.isEmpty
+    service.garbage.add(rollback.discarded.map { service.location(of: $0, in: file) })
+  }
+}
+
+extension FileService {
+  /// Reads events of the log.
+  ///
+  /// - Parameter offsets: the log has an event at their end, or behind it.
+  func readEvents(
+    _ offsets: Range<Int64>, _ body: (NamespaceEvent, EventPosition) -> Void
+  ) async throws(FileOperationError) {
+    guard let partition = namespace.positions.first?.partition else { return }
+    do {
+      var feed = try namespace.events(from: ConsistencyToken(partition, next: LogOffset(offsets.lowerBound)))
+      while true {
+        for entry in try await feed.next() {
+          if entry.eventPosition.offset >= offsets.upperBound { return }
+          if offsets.contains(entry.eventPosition.offset) { body(entry.event, entry.eventPosition) }
+        }
+      }
+    } catch {
+      throw FileOperationError(.inputOutput, "reading the last events failed: \(error)")
+    }
+  }
+}

@@ -1,0 +1,111 @@
+import Core
+import Namespace
+
+/// The unsynced changes of names.
+///
+/// Programs replace a file in many ways: `mv new f`, `mv f f~; mv new f`, `rm f` and a new `f`, an exchange. In all of them a
+/// name passes from one file to another. If the new file is torn, that name and all names that renames connect with it get the
+/// files back that they had at the last sync.
+struct NameHistory {
+  struct Name: Hashable {
+    var directory: InodeNumber
+    var name: ByteBuffer
+  }
+
+  /// A name passes from one inode to another; nil if it is free.
+  struct Change: Hashable {
+    var name: Name
+    var from: InodeNumber?
+    var to: InodeNumber?
+  }
+
+  private var events: [(offset: Int64, changes: [Change])] = []
+  /// Inodes whose names are never changed back: directories, and those that were removed for good.
+  private var fixed: Set<InodeNumber> = []
+  private var removedDirectories: Set<InodeNumber> = []
+
+  mutating func add(_ event: NamespaceEvent, at offset: Int64) {
+    var changes: [Change] = []
+    func change(_ name: ByteBuffer, in directory: UInt64, from: UInt64 = 0, to: UInt64 = 0) {
+      changes.append(
+        Change(
+          name: Name(directory: InodeNumber(directory), name: name),
+          from: from == 0 ? nil : InodeNumber(from),
+          to: to == 0 ? nil : InodeNumber(to)))
+    }
+    switch event {
+    case .created(let event):
+      change(event.name, in: event.directory, to: event.inode)
+      if event.kind == .directory { fixed.insert(InodeNumber(event.inode)) }
+    case .linked(let event): change(event.name, in: event.directory, to: event.inode)
+    case .restored(let event):
+      change(event.name, in: event.directory, to: event.inode)
+      if !event.directoryID.isEmpty { fixed.insert(InodeNumber(event.inode)) }
+    case .unlinked(let event):
+      change(event.name, in: event.directory, from: event.inode)
+      if event.isDirectory { removedDirectories.insert(InodeNumber(event.inode)) }
+    case .renamed(let event):
+      change(event.name, in: event.directory, from: event.inode)
+      change(event.newName, in: event.newDirectory, from: event.replaced, to: event.inode)
+      if event.isDirectory { fixed.insert(InodeNumber(event.inode)) }
+      if event.replacedIsDirectory { removedDirectories.insert(InodeNumber(event.replaced)) }
+    case .exchanged(let event):
+      change(event.name, in: event.directory, from: event.inode, to: event.otherInode)
+      change(event.otherName, in: event.otherDirectory, from: event.otherInode, to: event.inode)
+      if event.isDirectory { fixed.insert(InodeNumber(event.inode)) }
+      if event.otherIsDirectory { fixed.insert(InodeNumber(event.otherInode)) }
+    case .removed(let event): fixed.formUnion(event.inodes.map { InodeNumber($0) })
+    default: break
+    }
+    if !changes.isEmpty { events.append((offset, changes)) }
+  }
+
+  /// Returns the changes that take back the names which files with torn content have taken from others.
+  func changes(undoing torn: Set<InodeNumber>, isKept: (Int64) -> Bool) -> [Change] {
+    // For each name the change from its present file to that of the last sync.
+    var reversals: [Name: Change] = [:]
+    var neighbours: [Name: [Name]] = [:]
+    var taken: [Name] = []
+    for changes in undoable(isKept: isKept) {
+      for change in changes {
+        let original = reversals[change.name].map(\.to) ?? change.from
+        reversals[change.name] = Change(name: change.name, from: change.to, to: original)
+        neighbours[change.name, default: []] += changes.map(\.name).filter { $0 != change.name }
+        guard let file = change.to, torn.contains(file), let former = original ?? change.from else {
+          continue
+        }
+        if former != file { taken.append(change.name) }
+      }
+    }
+    var (result, visited) = ([Change](), Set<Name>())
+    for name in taken where visited.insert(name).inserted {
+      var (connected, next) = ([name], 0)
+      while next < connected.count {
+        connected += neighbours[connected[next], default: []].filter { visited.insert($0).inserted }
+        next += 1
+      }
+      let changes = connected.compactMap { reversals[$0] }.filter { $0.from != $0.to }
+      if changes.allSatisfy(isPossible) { result += changes }
+    }
+    return result
+  }
+
+  /// Returns the events that were not synced, and on whose names no synced event builds.
+  private func undoable(isKept: (Int64) -> Bool) -> [[Change]] {
+    var (undoable, settled) = ([[Change]](), Set<Name>())
+    for (offset, changes) in events.reversed() {
+      if isKept(offset) || changes.contains(where: { settled.contains($0.name) }) {
+        settled.formUnion(changes.map(\.name))
+      } else {
+        undoable.append(changes)
+      }
+    }
+    return undoable.reversed()
+  }
+
+  private func isPossible(_ change: Change) -> Bool {
+    let inodes = [change.from, change.to].compactMap(\.self)
+    return !removedDirectories.contains(change.name.directory)
+      && !inodes.contains { fixed.contains($0) || removedDirectories.contains($0) }
+  }
+}

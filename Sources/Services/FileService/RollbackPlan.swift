@@ -1,0 +1,181 @@
+import Core
+import Namespace
+
+/// The events since the last sync that the log has recorded, sorted by what they change.
+struct UnsyncedEvents {
+  private(set) var files: [InodeNumber: ContentHistory] = [:]
+  private(set) var names = NameHistory()
+  /// The offset from which chunks may be leaked; nil if the node was stopped cleanly.
+  private(set) var leaksFrom: Int64?
+  /// The ends of the ranges that were synced nevertheless, by their starts.
+  private var kept: [Int64: Int64] = [:]
+
+  mutating func add(_ event: NamespaceEvent, at offset: Int64) {
+    switch event {
+    case .written(let event):
+      files[InodeNumber(event.inode), default: ContentHistory()].add(event, at: offset)
+    case .stripesMoved(let event): files[InodeNumber(event.inode)]?.move(event.stripes)
+    case .removed(let event): for inode in event.inodes { files[InodeNumber(inode)] = nil }
+    case .chunksSynced(let event):
+      let record = SyncRecord(event)
+      if !record.kept.isEmpty { kept[record.kept.lowerBound] = record.kept.upperBound }
+      leaksFrom = record.leaksFrom.map { min($0, leaksFrom ?? $0) }
+    default: break
+    }
+    names.add(event, at: offset)
+  }
+
+  /// True for an event that a sync has covered, so that it must not be undone.
+  func isKept(_ offset: Int64) -> Bool { kept.contains { $0.key <= offset && offset < $0.value } }
+}
+
+/// The result of reading the chunks of a stripe.
+enum StripeCondition: Hashable {
+  case readable
+  case torn
+  /// Disks that may have the missing chunks are offline, or fail to read.
+  case unknown
+}
+
+/// The changes that undo what a power failure has torn.
+///
+/// A file with a torn stripe goes back to its state at the last sync as a whole. Later states may be readable too, but they may
+/// also be the middle of a save, such as the empty file after a truncation. If the file has taken the name of another one,
+/// that one gets it back. Nothing changes unless a stripe is torn.
+///
+/// A plan is applied with ordinary events, the names first. If the power fails again, the next plan finds these events among
+/// the unsynced ones, and leads to the same state.
+struct RollbackPlan: Equatable {
+  var names: [NameHistory.Change] = []
+  var files: [InodeNumber: ContentHistory.Rollback] = [:]
+  /// Files that may be torn.
+  var undecided: Set<InodeNumber> = []
+
+  /// - Parameter condition: is called for the `stripes` of each file, and for the `formerStripes` of those that `needsRollback`.
+  init(_ events: UnsyncedEvents, condition: (InodeNumber, FileStripe) -> StripeCondition) {
+    var undone: Set<InodeNumber> = []
+    for (inode, history) in events.files {
+      let decision = history.decide(isKept: events.isKept) { condition(inode, $0) }
+      files[inode] = decision.rollback
+      if decision.isUndone { undone.insert(inode) }
+      if decision.isUndecided { undecided.insert(inode) }
+    }
+    if !undone.isEmpty { names = events.names.changes(undoing: undone, isKept: events.isKept) }
+  }
+}
+
+/// The unsynced writes of a file.
+struct ContentHistory {
+  typealias Write = (offset: Int64, event: Varve_Files_V1_ContentWritten)
+
+  /// A state of the file, as far as the writes have changed it.
+  struct Content: Equatable {
+    /// A missing index is a hole.
+    var stripes: [UInt64: FileStripe] = [:]
+    var size: UInt64 = 0
+    var stripeBytes: UInt64 = 0
+    /// In nanoseconds since 1970.
+    var modified: Int64 = 0
+  }
+
+  struct Rollback: Equatable {
+    /// It has only the stripes that come back.
+    var content: Content
+    /// The stripes that are replaced or removed.
+    var discarded: [FileStripe]
+  }
+
+  private var writes: [Write] = []
+  private var current = Content()
+
+  /// The stripes that were written and are still part of the file.
+  var stripes: [FileStripe] { Array(current.stripes.values) }
+
+  /// The stripes that were replaced or removed.
+  var formerStripes: [FileStripe] { writes.flatMap(\.event.formerStripes) }
+
+  mutating func add(_ event: Varve_Files_V1_ContentWritten, at offset: Int64) {
+    writes.append((offset, event))
+    if event.hasRemovedFrom { current.stripes = current.stripes.filter { $0.key < event.removedFrom } }
+    for index in event.removed { current.stripes[index] = nil }
+    for stripe in event.stripes { current.stripes[stripe.index] = FileStripe(stored: stripe) }
+    (current.size, current.stripeBytes, current.modified) = (event.size, event.stripeBytes, event.modifiedNs)
+  }
+
+  mutating func move(_ stripes: [Varve_Files_V1_Stripe]) {
+    for stripe in stripes where current.stripes[stripe.index] != nil {
+      current.stripes[stripe.index] = FileStripe(stored: stripe)
+    }
+  }
+
+  /// True if a stripe is torn, or if the power has failed again during a rollback.
+  func needsRollback(isKept: (Int64) -> Bool, condition: (FileStripe) -> StripeCondition) -> Bool {
+    stripes.contains { condition($0) == .torn }
+      || writes.contains { $0.event.isRollback && !isKept($0.offset) }
+  }
+
+  func decide(
+    isKept: (Int64) -> Bool, condition: (FileStripe) -> StripeCondition
+  ) -> (rollback: Rollback?, isUndone: Bool, isUndecided: Bool) {
+    guard needsRollback(isKept: isKept, condition: condition) else {
+      return (nil, false, stripes.contains { condition($0) == .unknown })
+    }
+    var (content, remaining) = (current, writes[...])
+    while let (offset, event) = remaining.last, event.hasFormer, !isKept(offset) {
+      content.undo(event)
+      remaining.removeLast()
+    }
+    // If the old content is damaged too, the readable stripes of the new one are worth keeping.
+    if content.stripes.values.contains(where: { current.stripes[$0.index] != $0 && condition($0) == .torn }) {
+      (content, remaining) = (current, writes[...])
+    }
+    var isUndecided = false
+    let written = Set(remaining.flatMap { $0.event.stripes.map(\.index) })
+    // In descending order, since a torn stripe at the end shortens the file.
+    for index in written.sorted(by: >) {
+      if !content.replaceIfTorn(index, after: remaining, condition: condition) { isUndecided = true }
+    }
+    let isUndone = remaining.count < writes.count
+    if content == current { return (nil, isUndone, isUndecided) }
+    let discarded = stripes.filter { content.stripes[$0.index] != $0 }.sorted { $0.index < $1.index }
+    content.stripes = content.stripes.filter { current.stripes[$0.key] != $0.value }
+    return (Rollback(content: content, discarded: discarded), isUndone, isUndecided)
+  }
+}
+
+extension ContentHistory.Content {
+  fileprivate mutating func undo(_ event: Varve_Files_V1_ContentWritten) {
+    for stripe in event.stripes { stripes[stripe.index] = nil }
+    for stripe in event.formerStripes { stripes[stripe.index] = stripe }
+    (size, modified) = (event.formerSize, event.former.modifiedNs)
+    if event.former.stripeBytes > 0 { stripeBytes = event.former.stripeBytes }
+  }
+
+  /// Replaces a torn stripe by its newest readable version, or else by a hole. This is for writes that cannot be undone as a
+  /// whole, say because the file was synced again while its disks were away. Returns false if disks are needed to decide.
+  fileprivate mutating func replaceIfTorn(
+    _ index: UInt64, after writes: ArraySlice<ContentHistory.Write>,
+    condition: (FileStripe) -> StripeCondition
+  ) -> Bool {
+    guard let listed = stripes[index] else { return true }
+    guard condition(listed) == .torn else { return condition(listed) == .readable }
+    var (version, formerSize) = (FileStripe?.some(listed), size)
+    for (_, event) in writes.reversed() where event.stripes.contains(where: { $0.index == index }) {
+      guard let torn = version, condition(torn) == .torn else { break }
+      version = event.replaced.first { $0.index == index }.map { FileStripe(stored: $0) }
+      formerSize = event.formerSize
+    }
+    if version.map(condition) == .unknown { return false }
+    stripes[index] = version.map(condition) == .readable ? version : nil
+    let start = index * stripeBytes
+    if size <= start + stripeBytes {
+      let end = stripes[index].map { start + UInt64($0.contentBytes) } ?? 0
+      size = max(end, min(size, max(formerSize, start)))
+    }
+    return true
+  }
+}
+
+extension Varve_Files_V1_ContentWritten {
+  fileprivate var formerStripes: [FileStripe] { (replaced + former.removed).map { FileStripe(stored: $0) } }
+}
