@@ -24,6 +24,17 @@ public enum ChunkError: Error, Equatable, Sendable {
   case notDurable(disks: [DiskNumber], reason: String)
   /// The thread pool did not run the operation.
   case notRun(PoolError)
+  /// A disk could not start a thread.
+  case noThread(ThreadError)
+
+  /// True if the process lacks descriptors or threads, which says nothing about a disk.
+  var isOutOfResources: Bool {
+    switch self {
+    case .file(let error): error.isOutOfDescriptors
+    case .noThread: true
+    default: false
+    }
+  }
 }
 
 extension ChunkError: CustomStringConvertible {
@@ -47,16 +58,17 @@ extension ChunkError: CustomStringConvertible {
     case .notRun(.saturated(let queued)): "not run: \(queued) operations are queued"
     case .notRun(.cancelled): "cancelled before it began"
     case .notRun(.shutDown): "not run, shutting down"
+    case .noThread(.cannotStart(let name, let number)): "cannot start the thread \(name): errno \(number)"
     }
   }
 }
 
 /// A chunk that is missing or wrong.
 public struct ChunkDamage: Hashable, Sendable {
-  public enum Kind: Hashable, Sendable {
+  public enum Kind: Error, Hashable, Sendable {
     /// The metadata has no disk for it.
     case lost
-    /// Its disk is offline or not configured.
+    /// Its disk is offline, stalled or not configured.
     case diskOffline
     /// Its file is missing.
     case missing

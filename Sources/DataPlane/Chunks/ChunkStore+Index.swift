@@ -5,19 +5,24 @@ import Runtime
 extension ChunkStore {
   /// Returns the folder for a new file: that of its path's hash, with a number if a disk or the caller has it already.
   public func unusedFolder(for path: String, except used: Set<String>) async throws(ChunkError) -> String {
-    let (hash, roots) = (FolderHash(ofPath: path), disks.filter(\.takesWrites).map(\.configuration.path))
-    return try await perform { [files] () throws(ChunkError) in
-      func exists(_ folder: String) throws(ChunkError) -> Bool {
-        for root in roots {
-          do throws(FileError) { if try files.exists(root / folder) { return true } } catch {
-            throw .file(error)
-          }
-        }
-        return used.contains(folder)
+    let (hash, writable) = (FolderHash(ofPath: path), disks.filter(\.takesWrites).map(\.number))
+    var collision = 0
+    while true {
+      let folder = hash.folder(collision: collision)
+      var isUsed = used.contains(folder)
+      let results = await concurrently(writable) { [self] disk throws(ChunkError) in
+        try await onDisk(disk) { disk throws(ChunkError) in try await disk.hasFolder(folder) }
       }
-      var collision = 0
-      while try exists(hash.folder(collision: collision)) { collision += 1 }
-      return hash.folder(collision: collision)
+      for result in results {
+        switch result {
+        case .success(let exists): isUsed = isUsed || exists
+        // It has stalled or gone offline meanwhile.
+        case .failure(.disk): continue
+        case .failure(let error): throw error
+        }
+      }
+      if !isUsed { return folder }
+      collision += 1
     }
   }
 
@@ -31,49 +36,12 @@ extension ChunkStore {
     guard stripes.allSatisfy({ $0.folder == folder && $0.hasOwnFolder && $0.fileID == fileID }) else {
       throw .invalid("an index needs stripes of one file, with a folder of its own")
     }
-    for disk in Set(stripes.flatMap { $0.disks.compactMap(\.self) }).sorted() {
-      try await onDisk(disk) { [files, time] root throws(FileError) in
-        let indexPath = root / folder / ChunkIndex.fileName
-        let previous = try files.readIndex(indexPath)
-        let now = time.wall
-        var index =
-          previous.flatMap { $0.fileID == fileID ? $0 : nil }
-          ?? ChunkIndex(fileID: fileID, path: path, fileBytes: fileBytes, now: now)
-        (index.path, index.fileBytes) = (path, fileBytes)
-        var outdated = Set(index.entries.keys)
-        for stripe in stripes {
-          for (chunk, number) in stripe.disks.enumerated() where number == disk {
-            let filePath = stripe.filePath(ofChunk: chunk)
-            guard let found = try files.readChunkHeader(root / filePath),
-              case .success(let header) = found.header
-            else { continue }
-            let id = ChunkIndex.ChunkID(stripe: stripe.index, chunk: chunk)
-            var entry = ChunkIndex.Entry(
-              fileBytes: UInt64(found.status.bytes), checksum: header.dataChecksum,
-              fileName: FilePath(filePath).name, created: found.status.modified)
-            if let known = index.entries[id], known.fileName == entry.fileName,
-              known.checksum == entry.checksum
-            {
-              (entry.created, entry.lastVerified) = (known.created, known.lastVerified)
-            }
-            index.add(entry, as: id, now: now)
-            outdated.remove(id)
-          }
-        }
-        for id in outdated { index.remove(id, now: now) }
-        try files.replace(atomically: indexPath, with: index.encoded())
+    let index = ChunkIndex(fileID: fileID, path: path, fileBytes: fileBytes, now: time.wall)
+    let results = await concurrently(Array(Self.namesByDisk(stripes))) { [self] part throws(ChunkError) in
+      try await onDisk(part.key) { disk throws(ChunkError) in
+        try await disk.write(index, of: part.value, in: folder)
       }
     }
-  }
-}
-
-extension FileSystem {
-  /// Reads an index; nil if it is missing or malformed, since it can be written again.
-  func readIndex(_ path: FilePath) throws(FileError) -> ChunkIndex? {
-    let bytes = try FileError.nilIfNotFound { () throws(FileError) in
-      try contents(of: path, bytesMaximum: ChunkIndex.fileBytesMaximum)
-    }
-    guard let bytes else { return nil }
-    do { return try ChunkIndex(parsing: bytes) } catch { return nil }
+    for result in results { try result.get() }
   }
 }

@@ -1,5 +1,4 @@
 public import Core
-import ErasureCoding
 import Files
 import Runtime
 
@@ -10,7 +9,7 @@ extension ChunkStore {
   public func read(
     _ stripe: StoredStripe
   ) async throws(ChunkError) -> (content: ByteBuffer, damage: [ChunkDamage]) {
-    try await perform { [self] () throws(ChunkError) in try readNow(stripe) }
+    try await read(stripe, chunks: nil)
   }
 
   /// Reads a part of a stripe's content. All bytes are verified, so the chunks that hold them are read whole.
@@ -22,180 +21,145 @@ extension ChunkStore {
       throw .invalid("bytes \(range) of a stripe that has \(stripe.contentBytes)")
     }
     if range.isEmpty { return (ByteBuffer(), []) }
-    return try await perform { [self] () throws(ChunkError) in
-      let first = range.lowerBound / stripe.shardBytes
-      let last = (range.upperBound - 1) / stripe.shardBytes
-      let result = try readNow(stripe, chunks: first..<(last + 1))
-      let content = result.content.slice(
-        from: range.lowerBound - first * stripe.shardBytes, count: range.count)
-      return (content, result.damage)
-    }
+    let (first, last) = (range.lowerBound / stripe.shardBytes, (range.upperBound - 1) / stripe.shardBytes)
+    let result = try await read(stripe, chunks: first..<(last + 1))
+    let content = result.content.slice(from: range.lowerBound - first * stripe.shardBytes, count: range.count)
+    return (content, result.damage)
   }
 
-  /// Reads the content in some of the data chunks.
+  /// Reads the content in some of the data chunks, or in all.
   ///
   /// - Parameter hasChecksum: false if the checksum of the content is to be found out.
-  func readNow(
-    _ stripe: StoredStripe, chunks wanted: Range<Int>? = nil, hasChecksum: Bool = true
-  ) throws(ChunkError) -> (content: ByteBuffer, damage: [ChunkDamage]) {
+  func read(
+    _ stripe: StoredStripe, chunks wanted: Range<Int>?, hasChecksum: Bool = true
+  ) async throws(ChunkError) -> (content: ByteBuffer, damage: [ChunkDamage]) {
     guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
-    let (shardBytes, all) = (stripe.shardBytes, 0..<stripe.dataChunks)
-    let chunks = wanted ?? all
-    var content = ByteBuffer(capacity: chunks.count * shardBytes)
-    var damage: [ChunkDamage] = []
-    var failure: ChunkError?
-    content.withWritableBytes(minimum: chunks.count * shardBytes) { memory in
-      // Safe: the loops end before this closure does, and each iteration writes to its own shard.
-      let shards = ThreadConfined(
-        chunks.map { chunk in
-          let start = (chunk - chunks.lowerBound) * shardBytes
-          return UnsafeMutableRawBufferPointer(rebasing: memory[start..<(start + shardBytes)])
-        })
-      damage = readFiles(Array(chunks), of: stripe, into: shards)
-      if !damage.isEmpty, chunks == all {
-        do throws(ChunkError) {
-          try reconstruct(stripe, shards.value, &damage)
-        } catch {
-          failure = error
-        }
-      }
-      return chunks.count * shardBytes
+    if Task.isCancelled { throw .notRun(.cancelled) }
+    let (shardBytes, chunks) = (stripe.shardBytes, wanted ?? 0..<stripe.dataChunks)
+    let start = chunks.lowerBound * shardBytes
+    let count = min(chunks.count * shardBytes, stripe.contentBytes - start)
+    let memory = ShardBuffer.allocate(chunks.count * shardBytes)
+    var found = FoundShards(stripe)
+    await examine(Array(chunks), adding: &found) { [self] chunk throws(ChunkError) in
+      let shard = ShardBuffer(bytes: memory.slice(from: chunk * shardBytes - start, count: shardBytes))
+      return try await read(chunk, of: stripe, into: shard, .untilLate)
     }
-    if let failure { throw failure }
-    if !damage.isEmpty, chunks != all {
-      // Other chunks are needed anyway, and the whole content can be compared with its checksum.
-      let whole = try readNow(stripe)
-      let start = chunks.lowerBound * shardBytes
-      let count = min(chunks.count * shardBytes, whole.content.count - start)
-      return (whole.content.slice(from: start, count: count), whole.damage)
-    }
-    let lastByte = min(chunks.upperBound * shardBytes, stripe.contentBytes)
-    content.truncate(to: lastByte - chunks.lowerBound * shardBytes)
+    let isComplete = found.count == chunks.count
     // The checksums of intact chunks in version 2 include that of the content.
-    if hasChecksum, chunks == all, stripe.format == .version1 || !damage.isEmpty {
+    if isComplete, stripe.format != .version1 || !hasChecksum || chunks.count < stripe.dataChunks {
+      return (memory.slice(from: 0, count: count), [])
+    }
+    try await complete(&found, .untilLate) { [self] chunk, patience throws(ChunkError) in
+      try await read(chunk, of: stripe, patience)
+    }
+    let (shards, codec) = (
+      found.shards, codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
+    )
+    guard found.count >= stripe.dataChunks else {
+      throw .tooFewChunks(needed: stripe.dataChunks, available: found.count, damage: found.damage)
+    }
+    let content = try await compute(bytes: stripe.contentBytes) { () throws(ChunkError) in
+      let content: ByteBuffer
+      do { content = try codec.decode(shards, contentBytes: stripe.contentBytes) } catch {
+        throw .invalid("\(error)")
+      }
       let calculated = CRC32.checksum(of: content.readable)
-      guard calculated == stripe.checksum else {
+      guard !hasChecksum || calculated == stripe.checksum else {
         throw .contentMismatch(expected: stripe.checksum, calculated: calculated)
       }
+      return content
     }
-    return (content, damage)
+    // A chunk that was merely late is not damaged.
+    let online = disks.filter { $0.state == .online }.map(\.number)
+    let damage = found.damage.filter { $0.kind != .diskOffline || !($0.disk.map(online.contains) ?? false) }
+    return (content.slice(from: start, count: count), damage)
   }
 
-  /// Reconstructs the damaged ones of all data shards in place.
-  private func reconstruct(
-    _ stripe: StoredStripe, _ shards: [UnsafeMutableRawBufferPointer], _ damage: inout [ChunkDamage]
-  ) throws(ChunkError) {
-    let missing = damage.map(\.chunk).sorted()
-    guard let code = codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks).code else {
-      throw .tooFewChunks(needed: stripe.dataChunks, available: 0, damage: damage)
+  /// The data of an intact chunk, or its damage.
+  typealias ChunkReading = Result<ByteBuffer, ChunkDamage.Kind>
+
+  /// The results of reading chunks of a stripe so far.
+  struct FoundShards {
+    let stripe: StoredStripe
+    /// Nil for chunks that are not known to be intact.
+    var shards: [ByteBuffer?]
+    var failures: [Int: ChunkDamage.Kind] = [:]
+    /// Chunks whose disks did not respond in time. They are among the failures.
+    var late: Set<Int> = []
+
+    init(_ stripe: StoredStripe) {
+      self.stripe = stripe
+      shards = stripe.disks.map { _ in nil }
     }
-    var parity: [Int: ByteBuffer] = [:]
-    for chunk in stripe.dataChunks..<stripe.chunks where parity.count < missing.count {
-      var shard = ByteBuffer(capacity: stripe.shardBytes)
-      let found = shard.withWritableBytes(minimum: stripe.shardBytes) { memory in
-        let memory = UnsafeMutableRawBufferPointer(rebasing: memory[..<stripe.shardBytes])
-        if let found = readFile(chunk, of: stripe, into: memory) {
-          damage.append(found)
-          return 0
-        }
-        return stripe.shardBytes
+
+    var count: Int { shards.count { $0 != nil } }
+
+    var damage: [ChunkDamage] {
+      shards.indices.compactMap { chunk in
+        failures[chunk].map { ChunkDamage(chunk: chunk, disk: stripe.disks[chunk], kind: $0) }
       }
-      if found > 0 { parity[chunk] = shard }
-    }
-    let present = shards.indices.filter { !missing.contains($0) } + parity.keys.sorted()
-    guard present.count >= stripe.dataChunks else {
-      throw .tooFewChunks(needed: stripe.dataChunks, available: present.count, damage: damage)
-    }
-    let recovery: ReedSolomon.Recovery
-    do { recovery = try code.recovery(of: missing, from: present) } catch {
-      preconditionFailure("enough shards: \(error)")
-    }
-    let sources = recovery.sources.map { chunk in
-      // Safe: `parity` keeps the buffers alive and unchanged until the end.
-      parity[chunk]?.withReadableBytes { $0 } ?? UnsafeRawBufferPointer(shards[chunk])
-    }
-    withExtendedLifetime(parity) {
-      recovery.codingPlan.apply(sources, into: recovery.targets.map { shards[$0] })
     }
   }
 
-  /// Reads chunks, on several threads if they are long.
-  private func readFiles(
-    _ chunks: [Int], of stripe: StoredStripe, into shards: ThreadConfined<[UnsafeMutableRawBufferPointer]>
-  ) -> [ChunkDamage] {
-    guard stripe.shardBytes >= Self.parallelShardBytes, chunks.count > 1 else {
-      return chunks.indices.compactMap { readFile(chunks[$0], of: stripe, into: shards.value[$0]) }
-    }
-    let damage = LockedValue<[ChunkDamage]>([])
-    ParallelLoop.run(chunks.count, on: pool) { [self] index in
-      if let found = readFile(chunks[index], of: stripe, into: shards.value[index]) {
-        damage.withLock { $0.append(found) }
+  /// Calls `read` for chunks at the same time, and adds the results.
+  func examine(
+    _ chunks: [Int], adding found: inout FoundShards,
+    _ read: @escaping @Sendable (Int) async throws(ChunkError) -> ChunkReading
+  ) async {
+    for (chunk, result) in zip(chunks, await concurrently(chunks, read)) {
+      found.late.remove(chunk)
+      switch result {
+      case .success(.success(let shard)): (found.shards[chunk], found.failures[chunk]) = (shard, nil)
+      case .success(.failure(let kind)): found.failures[chunk] = kind
+      case .failure(let error):
+        found.failures[chunk] = ChunkDamage.Kind(error)
+        if error.isStall { found.late.insert(chunk) }
       }
     }
-    return damage.withLock { $0 }
+  }
+
+  /// Reads further chunks until they suffice for the content, or cannot. Only if it depends on late chunks does this wait for
+  /// their disks.
+  func complete(
+    _ found: inout FoundShards, _ firstPatience: Patience,
+    _ read: @escaping @Sendable (Int, Patience) async throws(ChunkError) -> ChunkReading
+  ) async throws(ChunkError) {
+    var untried = found.shards.indices.filter { found.shards[$0] == nil && found.failures[$0] == nil }
+    var patience = firstPatience
+    while case let needed = found.stripe.dataChunks - found.count, needed > 0 {
+      if untried.isEmpty {
+        guard found.late.count >= needed else { return }
+        if Task.isCancelled { throw .notRun(.cancelled) }
+        (untried, patience) = (found.late.sorted(), patience.extended)
+      }
+      let chunks = Array(untried.prefix(needed))
+      untried.removeFirst(chunks.count)
+      await examine(chunks, adding: &found) { [patience] chunk throws(ChunkError) in
+        try await read(chunk, patience)
+      }
+    }
   }
 
   /// Reads and verifies the data of a chunk.
-  ///
-  /// - Parameter shard: as long as the data.
-  /// - Returns: nil if the chunk is intact.
-  func readFile(
-    _ chunk: Int, of stripe: StoredStripe, into shard: UnsafeMutableRawBufferPointer
-  ) -> ChunkDamage? {
-    guard let number = stripe.disks[chunk] else { return ChunkDamage(chunk: chunk, disk: nil, kind: .lost) }
-    guard let disk = state.withLock({ $0.monitor[number] }), disk.state != .offline else {
-      return ChunkDamage(chunk: chunk, disk: number, kind: .diskOffline)
+  func read(
+    _ chunk: Int, of stripe: StoredStripe, into shard: ShardBuffer? = nil, _ patience: Patience
+  ) async throws(ChunkError) -> ChunkReading {
+    guard let number = stripe.disks[chunk] else { return .failure(.lost) }
+    let shard = shard ?? ShardBuffer(bytes: ShardBuffer.allocate(stripe.shardBytes))
+    let header = try await onDisk(number) { disk throws(ChunkError) in
+      try await disk.read(stripe.fileName(ofChunk: chunk), into: shard, patience)
     }
-    let path = path(chunk, of: stripe, on: disk)
-    var kind: ChunkDamage.Kind?
-    do throws(FileError) {
-      let file = try files.open(path, .read)
-      kind = try read(file, chunk, of: stripe, into: shard)
-      try file.close()
-    } catch {
-      if error.isNotFound {
-        // The whole disk may be missing.
-        if disk.state == .online { beginCheck(of: number) }
-      } else {
-        recordFailure(of: number, error)
-      }
-      kind = error.isNotFound ? .missing : .unreadable("\(error)")
-    }
-    return kind.map { ChunkDamage(chunk: chunk, disk: number, kind: $0) }
+    return header.flatMap { stripe.has($0, asChunk: chunk) ? .success(shard.bytes) : .failure(.foreign) }
   }
+}
 
-  private func read(
-    _ file: File, _ chunk: Int, of stripe: StoredStripe, into shard: UnsafeMutableRawBufferPointer
-  ) throws(FileError) -> ChunkDamage.Kind? {
-    let fileBytes = try file.status().bytes
-    let headerBytes = fileBytes - shard.count
-    guard headerBytes >= stripe.format.headerBytesMinimum, headerBytes <= ChunkHeader.bytesMaximum else {
-      return .wrongLength(fileBytes)
-    }
-    var header = ByteBuffer(capacity: headerBytes)
-    var bytesRead = 0
-    try header.withWritableBytes(minimum: headerBytes) { memory throws(FileError) in
-      let memory = UnsafeMutableRawBufferPointer(rebasing: memory[..<headerBytes])
-      bytesRead = try file.read(scattering: [memory, shard], at: 0)
-      return headerBytes
-    }
-    guard bytesRead == fileBytes else { return .wrongLength(bytesRead) }
-    do throws(ChunkFormatError) {
-      let header = try header.withReadableBytes { bytes throws(ChunkFormatError) in
-        guard try ChunkHeader.format(of: bytes).headerBytes == headerBytes else {
-          throw .invalidHeaderLength(headerBytes)
-        }
-        return try ChunkHeader(parsing: bytes, includingDescription: false)
-      }
-      guard stripe.has(header, asChunk: chunk) else { return .foreign }
-      if header.compression != .none { throw .invalidCompression(header.compression.rawValue) }
-      let calculated = CRC32.checksum(of: UnsafeRawBufferPointer(shard))
-      guard calculated == header.dataChecksum else {
-        throw .dataChecksumMismatch(expected: header.dataChecksum, calculated: calculated)
-      }
-      return nil
-    } catch {
-      return .corrupt(error)
+extension ChunkDamage.Kind {
+  /// The damage of a chunk whose disk has thrown an error.
+  init(_ error: ChunkError) {
+    switch error {
+    case .disk: self = .diskOffline
+    case .file(let cause) where cause.isNotFound: self = .missing
+    default: self = .unreadable("\(error)")
     }
   }
 }

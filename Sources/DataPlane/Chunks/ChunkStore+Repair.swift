@@ -16,45 +16,39 @@ public enum CheckDepth: Hashable, Sendable {
 extension ChunkStore {
   /// Checks all chunks of a stripe, and returns those that are damaged.
   public func check(_ stripe: StoredStripe, _ depth: CheckDepth) async throws(ChunkError) -> [ChunkDamage] {
-    try await perform { [self] () throws(ChunkError) in
-      guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
-      switch depth {
-      case .quick: return stripe.disks.indices.compactMap { checkFile($0, of: stripe) }
-      case .shallow:
-        var shard = ByteBuffer(capacity: stripe.shardBytes)
-        return stripe.disks.indices.compactMap { read($0, of: stripe, into: &shard) }
-      case .deep: return try inspect(stripe).damage
-      }
+    switch depth {
+    case .quick: try await examineAll(of: stripe, readsData: false).damage
+    case .shallow: try await examineAll(of: stripe, readsData: true).damage
+    case .deep: try await inspect(stripe).damage
     }
   }
 
-  /// Compares the length of a chunk's file with the expected one.
-  private func checkFile(_ chunk: Int, of stripe: StoredStripe) -> ChunkDamage? {
-    guard let number = stripe.disks[chunk] else { return ChunkDamage(chunk: chunk, disk: nil, kind: .lost) }
-    guard let disk = state.withLock({ $0.monitor[number] }), disk.state != .offline else {
-      return ChunkDamage(chunk: chunk, disk: number, kind: .diskOffline)
+  /// Examines all chunks of a stripe. Those on stalled disks count as offline, unless the content depends on them.
+  private func examineAll(of stripe: StoredStripe, readsData: Bool) async throws(ChunkError) -> FoundShards {
+    guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
+    if Task.isCancelled { throw .notRun(.cancelled) }
+    @Sendable func check(_ chunk: Int, _ patience: Patience) async throws(ChunkError) -> ChunkReading {
+      if readsData { return try await read(chunk, of: stripe, patience) }
+      return try await checkLength(chunk, of: stripe, patience)
     }
-    do throws(FileError) {
-      let fileBytes = try files.status(of: path(chunk, of: stripe, on: disk)).bytes
-      let headerBytes = fileBytes - stripe.shardBytes
-      let isRight = stripe.format.headerBytesMinimum...ChunkHeader.bytesMaximum ~= headerBytes
-      return isRight ? nil : ChunkDamage(chunk: chunk, disk: number, kind: .wrongLength(fileBytes))
-    } catch {
-      return ChunkDamage(
-        chunk: chunk, disk: number, kind: error.isNotFound ? .missing : .unreadable("\(error)"))
+    var found = FoundShards(stripe)
+    await examine(Array(stripe.disks.indices), adding: &found) { chunk throws(ChunkError) in
+      try await check(chunk, .untilStalled)
     }
+    try await complete(&found, .untilStalled, check)
+    return found
   }
 
-  /// Reads a chunk into a buffer, which then has its data.
-  private func read(_ chunk: Int, of stripe: StoredStripe, into shard: inout ByteBuffer) -> ChunkDamage? {
-    shard.clear()
-    var damage: ChunkDamage?
-    shard.withWritableBytes(minimum: stripe.shardBytes) { memory in
-      damage = readFile(
-        chunk, of: stripe, into: UnsafeMutableRawBufferPointer(rebasing: memory[..<stripe.shardBytes]))
-      return stripe.shardBytes
+  /// Compares the length of a chunk's file with the expected one, and returns no data.
+  private func checkLength(
+    _ chunk: Int, of stripe: StoredStripe, _ patience: Patience
+  ) async throws(ChunkError) -> ChunkReading {
+    guard let number = stripe.disks[chunk] else { return .failure(.lost) }
+    let fileBytes = try await onDisk(number) { disk throws(ChunkError) in
+      try await disk.length(of: stripe.fileName(ofChunk: chunk), patience)
     }
-    return damage
+    let isRight = stripe.format.headerBytesMinimum...ChunkHeader.bytesMaximum ~= fileBytes - stripe.shardBytes
+    return isRight ? .success(ByteBuffer()) : .failure(.wrongLength(fileBytes))
   }
 
   /// The result of reading all chunks of a stripe.
@@ -65,16 +59,15 @@ extension ChunkStore {
   }
 
   /// Reads all chunks and compares them with each other.
-  func inspect(_ stripe: StoredStripe) throws(ChunkError) -> Inspection {
-    guard stripe.isValid else { throw .invalid("impossible metadata of a stripe: \(stripe)") }
-    var damage: [ChunkDamage] = []
-    var shards: [ByteBuffer?] = []
-    for chunk in stripe.disks.indices {
-      var shard = ByteBuffer(capacity: stripe.shardBytes)
-      let found = read(chunk, of: stripe, into: &shard)
-      if let found { damage.append(found) }
-      shards.append(found == nil ? shard : nil)
+  func inspect(_ stripe: StoredStripe) async throws(ChunkError) -> Inspection {
+    let found = try await examineAll(of: stripe, readsData: true)
+    return try await compute(bytes: stripe.contentBytes) { [self] () throws(ChunkError) in try compare(found)
     }
+  }
+
+  private func compare(_ found: FoundShards) throws(ChunkError) -> Inspection {
+    let stripe = found.stripe
+    var (shards, damage) = (found.shards, found.damage)
     let codec = codec(dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks)
     let available = shards.count { $0 != nil }
     guard available >= stripe.dataChunks else {
@@ -118,20 +111,18 @@ extension ChunkStore {
   public func repair(
     _ stripe: StoredStripe, replacesOffline: Bool = true
   ) async throws(ChunkError) -> StoredStripe {
-    let (repaired, written) = try await perform { [self] () throws(ChunkError) in
-      let inspection = try inspect(stripe)
-      let damage = inspection.damage.filter { replacesOffline || $0.kind != .diskOffline }
-      if damage.isEmpty { return (stripe, Set<Int>()) }
-      var repaired = stripe
-      for found in damage { repaired.disks[found.chunk] = nil }
-      let chunks = damage.map(\.chunk).sorted()
-      try write(inspection.encoded, chunks, of: &repaired, description(of: repaired))
-      let written = Set(chunks.filter { repaired.disks[$0] != nil })
-      // Without a replacement, the chunk is needed when its disk comes back.
-      for found in damage where found.mayBeIntact && !written.contains(found.chunk) {
-        if !repaired.disks.contains(found.disk) { repaired.disks[found.chunk] = found.disk }
-      }
-      return (repaired, written)
+    let inspection = try await inspect(stripe)
+    let found = inspection.damage.filter { replacesOffline || $0.kind != .diskOffline }
+    if found.isEmpty { return stripe }
+    var repaired = stripe
+    for damage in found { repaired.disks[damage.chunk] = nil }
+    let chunks = found.map(\.chunk).sorted()
+    let description = await description(of: repaired)
+    try await write(inspection.encoded, chunks, of: &repaired, description)
+    let written = Set(chunks.filter { repaired.disks[$0] != nil })
+    // Without a replacement, the chunk is needed when its disk comes back.
+    for damage in found where damage.mayBeIntact && !written.contains(damage.chunk) {
+      if !repaired.disks.contains(damage.disk) { repaired.disks[damage.chunk] = damage.disk }
     }
     if written.isEmpty { return repaired }
     try await sync()
@@ -141,15 +132,16 @@ extension ChunkStore {
   }
 
   /// The description in an intact chunk of a stripe.
-  private func description(of stripe: StoredStripe) -> FileDescription {
+  func description(of stripe: StoredStripe) async -> FileDescription {
     for (chunk, number) in stripe.disks.enumerated() {
-      guard let number, let disk = state.withLock({ $0.monitor[number] }) else { continue }
-      do throws(FileError) {
-        if case .success(let header)? = try files.readChunkHeader(path(chunk, of: stripe, on: disk))?.header {
-          return header.description
+      guard let number else { continue }
+      let found = await Result { () async throws(ChunkError) in
+        try await onDisk(number) { disk throws(ChunkError) in
+          try await disk.headers(of: [stripe.fileName(ofChunk: chunk)])
         }
-      } catch {
-        recordFailure(of: number, error)
+      }
+      if case .success(let chunks) = found, case .success(let header)? = chunks.first?.header {
+        return header.description
       }
     }
     return FileDescription()

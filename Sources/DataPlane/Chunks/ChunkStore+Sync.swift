@@ -3,150 +3,169 @@ import Runtime
 
 /// Concurrent calls of `ChunkStore.sync` in rounds, each of which syncs every disk with new chunks once.
 final class SyncRounds: Sendable {
-  typealias Caller = Waiter<ChunkError?>
-
-  /// A round in progress.
+  /// The chunks that one round makes durable.
   struct Round {
     var disks: Set<DiskNumber> = []
     /// The number of disks that may fail without a loss of content.
     var tolerance = Int.max
-    var callers: [Caller] = []
-    var failed: [DiskNumber: String] = [:]
-    /// File systems that are still to be synced.
-    var unfinished = 0
+    /// Disks for which a caller waits although no stripe depends on them.
+    var requested: Set<DiskNumber> = []
+    var stripes: [StoredStripe] = []
+    /// Set when the round has ended. Its callers share it.
+    let outcome = LockedValue<Outcome?>(nil)
+  }
+
+  struct Outcome {
+    /// The disks that failed or stalled, with the reason.
+    var unsynced: [DiskNumber: String]
+    var isDurable: Bool
   }
 
   struct State {
-    /// Chunks that were written since the last round began, and callers that wait for the next.
+    /// Chunks that were written since the last round began.
     var next = Round()
-    var running: Round?
+    var running: LockedValue<Outcome?>?
     /// Disks that failed in the last round. The error may have been that of a chunk which belongs to the next.
     var failedBefore: [DiskNumber: String] = [:]
     var failures = 0
-    /// A descriptor of each disk's root and its device. It stays open, since it reports the errors since it was opened.
-    var roots: [DiskNumber: (file: File, device: UInt64)] = [:]
+    /// Stalled disks that a round went around. Each round tries them again.
+    var skipped: Set<DiskNumber> = []
+    var unsyncedStripes: [StoredStripe] = []
   }
 
+  /// The most stripes that are remembered for a repair. The scrubber finds the damage of further ones.
+  static let stripesMaximum = 100_000
+
   let state = LockedValue(State())
+  /// Held by the caller that runs a round.
+  let mutex = AsyncMutex()
 
   /// Records a written stripe.
-  func add(_ disks: [DiskNumber?], dataChunks: Int) {
+  func add(_ stripe: StoredStripe) {
     var chunks: [DiskNumber: Int] = [:]
-    for disk in disks { if let disk { chunks[disk, default: 0] += 1 } }
+    for case let disk? in stripe.disks { chunks[disk, default: 0] += 1 }
     // The number of disks that can be lost whichever they are.
     var (present, tolerance) = (chunks.values.reduce(0, +), 0)
     for count in chunks.values.sorted(by: >) {
       present -= count
-      if present < dataChunks { break }
+      if present < stripe.dataChunks { break }
       tolerance += 1
     }
     state.withLock { state in
       state.next.disks.formUnion(chunks.keys)
       state.next.tolerance = min(state.next.tolerance, tolerance)
+      if state.next.stripes.count < Self.stripesMaximum { state.next.stripes.append(stripe) }
     }
   }
-
-  /// Opens the root of a disk, unless it is open, and returns it.
-  func open(_ disk: DiskNumber, _ path: FilePath, in files: any FileSystem) throws(FileError) -> File {
-    if let root = state.withLock({ $0.roots[disk]?.file }) { return root }
-    let root = try files.open(path, [.read, .directory])
-    let device = try root.status().device
-    return state.withLock { state in
-      // Checks may run at the same time.
-      if let first = state.roots[disk]?.file { return first }
-      state.roots[disk] = (root, device)
-      return root
-    }
-  }
-
-  /// Closes the root of a disk that is offline, so that it can be unmounted.
-  func close(_ disk: DiskNumber) { _ = state.withLock { $0.roots.removeValue(forKey: disk) } }
 }
 
 extension ChunkStore {
   /// The number of syncs after which content may be lost. Only their callers got an error.
   public var syncFailures: Int { syncs.state.withLock { $0.failures } }
 
+  /// True while a stalled disk has chunks that a `sync` has left out. Their content is durable on the other disks.
+  public var hasUnsyncedChunks: Bool { syncs.state.withLock { !$0.skipped.isEmpty } }
+
+  /// Returns the stripes of which a `sync` has left out a chunk, each once. They lack redundancy until they are repaired.
+  public func takeUnsyncedStripes() -> [StoredStripe] {
+    syncs.state.withLock { state in
+      defer { state.unsyncedStripes = [] }
+      return state.unsyncedStripes
+    }
+  }
+
   /// Has the next `sync` include the disks of a stripe that an earlier process wrote.
   public func includeInNextSync(_ stripe: StoredStripe) {
     let online = disks.filter { $0.state != .offline }.map(\.number)
-    syncs.add(stripe.disks.filter { $0.map(online.contains) ?? false }, dataChunks: stripe.dataChunks)
+    var present = stripe
+    present.disks = stripe.disks.map { $0.flatMap { online.contains($0) ? $0 : nil } }
+    syncs.add(present)
   }
 
   /// Returns when everything that was written before is on stable storage. Concurrent calls share the work.
   ///
-  /// A disk that fails is suspect, and its new chunks may be lost. That is an error only if content would be lost.
+  /// A disk that fails is suspect, and its new chunks may be lost. That is an error only if content would be lost. A disk that
+  /// stalls is left out likewise, but if the content depends on it, this waits.
   public func sync() async throws(ChunkError) {
-    let failure: ChunkError? = await suspend { (caller: SyncRounds.Caller) in
-      let (isDurable, begins) = syncs.state.withLock { state in
-        if state.next.disks.isEmpty {
-          // A running round includes all that was written before.
-          state.running?.callers.append(caller)
-          return (state.running == nil, false)
-        }
-        state.next.callers.append(caller)
-        return (false, state.running == nil)
-      }
-      if isDurable { caller.resume(returning: nil) }
-      if begins { beginSync() }
+    let round = syncs.state.withLock { state in
+      // A running round includes all that was written before.
+      state.next.disks.isEmpty
+        ? state.running ?? (state.skipped.isEmpty ? nil : state.next.outcome) : state.next.outcome
     }
-    if let failure { throw failure }
+    guard let round, case let outcome = await finish(round), !outcome.isDurable else { return }
+    throw .notDurable(disks: outcome.unsynced.keys.sorted(), reason: outcome.unsynced.values.min() ?? "")
   }
 
-  /// Begins a round, unless another call did.
-  private func beginSync() {
-    // Disks in one file system need one call.
-    let targets: [UInt64: (file: File, disks: [DiskNumber])]? = syncs.state.withLock { state in
-      guard state.running == nil, !state.next.callers.isEmpty else { return nil }
-      var targets: [UInt64: (file: File, disks: [DiskNumber])] = [:]
-      var round = state.next
-      state.next = SyncRounds.Round()
-      for disk in round.disks {
-        if let root = state.roots[disk] {
-          targets[root.device, default: (root.file, [])].disks.append(disk)
-        } else {
-          round.failed[disk] = "offline"
-        }
-      }
-      round.unfinished = targets.count + 1
-      state.running = round
-      return targets
+  /// Makes what was written to one disk durable, and throws if that disk fails or stalls.
+  func sync(_ disk: DiskNumber) async throws(ChunkError) {
+    let round = syncs.state.withLock { state in
+      state.next.requested.insert(disk)
+      return state.next.outcome
     }
-    guard let targets else { return }
-    for target in targets.values {
-      do {
-        try pool.start { [self] in
-          var failure: FileError?
-          do throws(FileError) { try target.file.syncFileSystem() } catch { failure = error }
-          if let failure { for disk in target.disks { recordFailure(of: disk, failure) } }
-          finishSync(target.disks, failure.map { "\($0)" })
-        }
-      } catch {
-        finishSync(target.disks, "shutting down")
-      }
-    }
-    // The round's own part, so that it also ends without any file system.
-    finishSync([], nil)
+    if let reason = await finish(round).unsynced[disk] { throw .notDurable(disks: [disk], reason: reason) }
   }
 
-  /// Ends a part of the round. The last one resumes the callers and begins the next round.
-  private func finishSync(_ disks: [DiskNumber], _ failure: String?) {
-    let finished: (round: SyncRounds.Round, failed: [DiskNumber: String])? = syncs.state.withLock { state in
-      if let failure { for disk in disks { state.running?.failed[disk] = failure } }
-      state.running?.unfinished -= 1
-      guard let round = state.running, round.unfinished == 0 else { return nil }
-      let failed = round.failed.merging(
-        state.failedBefore.filter { round.disks.contains($0.key) }, uniquingKeysWith: { first, _ in first })
-      state.failedBefore = round.failed
-      state.running = nil
-      if failed.count > round.tolerance { state.failures += 1 }
-      return (round, failed)
+  /// Returns the outcome of a round, and runs it unless another caller has.
+  private func finish(_ pending: LockedValue<SyncRounds.Outcome?>) async -> SyncRounds.Outcome {
+    await syncs.mutex.lock()
+    defer { syncs.mutex.unlock() }
+    if let outcome = pending.withLock({ $0 }) { return outcome }
+    let (round, skipped, failedBefore) = syncs.state.withLock { state in
+      defer { (state.running, state.next) = (pending, SyncRounds.Round()) }
+      return (state.next, state.skipped, state.failedBefore)
     }
-    guard let (round, failed) = finished else { return }
-    let error: ChunkError? =
-      failed.count > round.tolerance
-      ? .notDurable(disks: failed.keys.sorted(), reason: failed.values.sorted().first ?? "") : nil
-    for caller in round.callers { caller.resume(returning: error) }
-    beginSync()
+    let doubted = failedBefore.filter { round.disks.contains($0.key) || round.requested.contains($0.key) }
+    var (failed, stalled) = ([DiskNumber: String](), round.disks.union(round.requested).union(skipped))
+    func isDurable(without disks: Set<DiskNumber>) -> Bool {
+      disks.union(failed.keys).union(doubted.keys).intersection(round.disks).count <= round.tolerance
+    }
+    var patience = Patience.untilStalled
+    repeat {
+      let groups = syncGroups(of: stalled).map { disks in
+        // Waiting is the only choice for disks that cannot be spared.
+        (disks: disks, patience: isDurable(without: Set(disks)) ? patience : patience.extended)
+      }
+      let results = await concurrently(groups) { [self] group throws(ChunkError) in
+        try await disk(group.disks[0]).sync(group.patience)
+      }
+      for (group, result) in zip(groups, results) {
+        if case .failure(let error) = result, error.isStall { continue }
+        stalled.subtract(group.disks)
+        guard case .failure(let error) = result else { continue }
+        for disk in group.disks {
+          failed[disk] = "\(error)"
+          if case .file(let cause) = error { recordFailure(of: disk, cause) }
+        }
+      }
+      patience = patience.extended
+    } while isDurable(without: []) && !isDurable(without: stalled)
+    var outcome = SyncRounds.Outcome(
+      unsynced: failed.merging(doubted) { first, _ in first }, isDurable: isDurable(without: stalled))
+    for disk in stalled { outcome.unsynced[disk] = "\(DiskError.stalled(disk))" }
+    let unsynced =
+      stalled.isEmpty ? [] : round.stripes.filter { !stalled.isDisjoint(with: $0.disks.compactMap(\.self)) }
+    syncs.state.withLock { state in
+      (state.running, state.failedBefore, state.skipped) = (nil, failed, stalled)
+      if !outcome.isDurable { state.failures += 1 }
+      state.unsyncedStripes += unsynced.prefix(SyncRounds.stripesMaximum - state.unsyncedStripes.count)
+    }
+    pending.withLock { $0 = outcome }
+    return outcome
+  }
+
+  /// Groups the disks that need only one call, which goes to the first of them.
+  private func syncGroups(of numbers: Set<DiskNumber>) -> [[DiskNumber]] {
+    let (disks, monitor) = state.withLock { ($0.disks, $0.monitor) }
+    var (groups, closed) = ([UInt64: [DiskNumber]](), [[DiskNumber]]())
+    for number in numbers.sorted() {
+      guard let group = disks[number]?.syncGroup else {
+        closed.append([number])
+        continue
+      }
+      let members = groups[group] ?? []
+      let isBetter = members.first.map { monitor[$0]?.isStalled == true } ?? false
+      groups[group] = isBetter ? [number] + members : members + [number]
+    }
+    return closed + groups.values
   }
 }

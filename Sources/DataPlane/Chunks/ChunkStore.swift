@@ -10,6 +10,8 @@ public struct ChunkStoreConfiguration: Sendable {
   public var disks: [DiskConfiguration]
   public var monitoring = DiskMonitoringPolicy()
   public var placement = PlacementPolicy()
+  /// The most threads with which a disk reads, and the most with which it writes.
+  public var threadsPerDisk = 4
   /// Writes a stripe also when there are disks for its data and not for all of its parity, unless a disk is left out because
   /// it is full. `repair` adds the missing chunks when there are disks again.
   public var allowsMissingParity = true
@@ -24,18 +26,19 @@ public struct ChunkStoreConfiguration: Sendable {
 /// Erasure-coded chunk files on several disks.
 ///
 /// It knows nothing of files but what it is told with each stripe: the caller stores a `StoredStripe` and passes it to
-/// every other call. All file system calls run on a thread pool.
+/// every other call. It reaches each disk through a `ChunkDisk`, and goes around one that fails or stalls.
 ///
 /// A written stripe is durable after `sync`. Nothing refers to its chunks before the caller has stored the
 /// `StoredStripe`, so they are written under their final names.
 public final class ChunkStore: Sendable {
   struct State {
     var monitor: DiskMonitor
+    var disks: [DiskNumber: any ChunkDisk] = [:]
     var strategy: PlacementStrategy
     var placements = PlacementStatistics()
     /// By the numbers of data and parity chunks.
     var codecs: [SIMD2<Int>: StripeCodec] = [:]
-    /// Disks for which a check runs or is queued.
+    /// Disks that are being checked because a chunk is missing.
     var checking: Set<DiskNumber> = []
     var arrivals = 0
   }
@@ -48,10 +51,12 @@ public final class ChunkStore: Sendable {
   let configuration: ChunkStoreConfiguration
   let state: LockedValue<State>
   let syncs = SyncRounds()
+  /// Disks that `monitorDisks` is to check at once.
+  let checkRequests = AsyncStream.makeStream(of: DiskNumber.self)
   private let onChange: @Sendable (DiskChange) -> Void
 
   /// - Parameters:
-  ///   - pool: threads for all calls of the file system, at least two for each disk.
+  ///   - pool: threads for encoding and decoding. They never wait for a disk.
   ///   - onChange: called on any thread when the state of a disk has changed.
   public init(
     _ configuration: ChunkStoreConfiguration, files: any FileSystem = LocalFileSystem(), pool: BlockingPool,
@@ -72,6 +77,7 @@ public final class ChunkStore: Sendable {
     }
     do { strategy = try PlacementStrategy(configuration.placement) } catch { throw .placement(error) }
     state = LockedValue(State(monitor: monitor, strategy: strategy))
+    for disk in configuration.disks { try attach(disk) }
   }
 
   /// The disks with their states, in the order of their numbers.
@@ -88,14 +94,11 @@ public final class ChunkStore: Sendable {
   public var diskArrivals: Int { state.withLock { $0.arrivals } }
 
   /// True while operations wait for a thread.
-  public var isBusy: Bool { pool.statistics.queued > 0 }
+  public var isBusy: Bool {
+    pool.statistics.queued > 0 || state.withLock { Array($0.disks.values) }.contains { $0.isBusy }
+  }
 
   public var placementStatistics: PlacementStatistics { state.withLock { $0.placements } }
-
-  /// The path of a chunk's file on one of its disks.
-  func path(_ chunk: Int, of stripe: StoredStripe, on disk: DiskInfo) -> FilePath {
-    disk.configuration.path / stripe.filePath(ofChunk: chunk)
-  }
 
   func codec(dataChunks: Int, parityChunks: Int) -> StripeCodec {
     let key = SIMD2(dataChunks, parityChunks)
@@ -105,11 +108,47 @@ public final class ChunkStore: Sendable {
     return codec
   }
 
-  /// Runs work that blocks on the thread pool.
-  func perform<Output: Sendable>(
-    _ work: @escaping @Sendable () throws(ChunkError) -> Output
+  /// Below this number of bytes, waking a thread costs more than the computation.
+  private static let inlineBytesMaximum = 64 << 10
+
+  /// Runs a computation on so many bytes, on the thread pool if they are many.
+  func compute<Output: Sendable>(
+    bytes: Int, _ work: @escaping @Sendable () throws(ChunkError) -> Output
   ) async throws(ChunkError) -> Output {
-    try await pool.perform(whenFull: .wait, refusal: { .notRun($0) }, work)
+    if bytes <= Self.inlineBytesMaximum { return try work() }
+    return try await pool.perform(whenFull: .wait, refusal: { .notRun($0) }, work)
+  }
+
+  /// Calls a disk that is not offline, and records its failure.
+  func onDisk<Output>(
+    _ number: DiskNumber, _ call: (any ChunkDisk) async throws(ChunkError) -> Output
+  ) async throws(ChunkError) -> Output {
+    let (info, disk) = state.withLock { ($0.monitor[number], $0.disks[number]) }
+    guard let info, let disk else { throw .disk(.notFound(number)) }
+    guard info.state != .offline else { throw .disk(.offline(number, reason: info.lastError)) }
+    do throws(ChunkError) { return try await call(disk) } catch {
+      if case .file(let cause) = error { recordFailure(of: number, cause) }
+      throw error
+    }
+  }
+
+  /// Runs `work` for all inputs at the same time, so that no disk waits for another, and returns the results in their order.
+  func concurrently<Input: Sendable, Output: Sendable>(
+    _ inputs: [Input], _ work: @escaping @Sendable (Input) async throws(ChunkError) -> Output
+  ) async -> [Result<Output, ChunkError>] {
+    let results = LockedValue([Result<Output, ChunkError>?](repeating: nil, count: inputs.count))
+    @Sendable func run(_ index: Int) async {
+      let result = await Result { () async throws(ChunkError) in try await work(inputs[index]) }
+      results.withLock { $0[index] = result }
+    }
+    if inputs.count == 1 {
+      await run(0)
+    } else {
+      await withDiscardingTaskGroup { group in
+        for index in inputs.indices { group.addTask { await run(index) } }
+      }
+    }
+    return results.withLock { $0.compactMap(\.self) }
   }
 
   func report(_ change: DiskChange?) {

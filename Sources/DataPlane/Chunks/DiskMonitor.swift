@@ -29,6 +29,16 @@ public struct DiskMonitoringPolicy: Hashable, Sendable {
   public var failureThreshold = 3
   /// The usage above which a disk is reported as nearly full.
   public var spaceAlertPercent = 90.0
+  /// The time without progress after which a call stalls its disk.
+  public var deadline = Duration.seconds(6)
+  /// The time after which a read is late, and parity is read instead. That alone does not stall the disk.
+  public var readDeadline = Duration.seconds(1)
+  /// The deadline of a sync, which may have gigabytes to write.
+  public var syncDeadline = Duration.seconds(120)
+  /// The time after which a small write beside a sync tests whether the disk makes progress.
+  public var probeDelay = Duration.seconds(2)
+  /// The number of removals, each of many chunks, that a stalled disk keeps for later. Further chunks stay as orphans.
+  public var deferredCallsMaximum = 4096
 
   public init() {}
 }
@@ -38,6 +48,7 @@ public enum DiskState: String, Hashable, Sendable {
   /// Chunks are neither written nor read, except as a last resort.
   case offline
   /// A chunk could not be read or written, or a check failed. Chunks are read, and not written before a check succeeds.
+  /// Also the state of a disk while it is stalled.
   case suspect
   /// The disk is back after it was offline. Chunks are read, and not written before they are known to be intact.
   case validating
@@ -47,7 +58,10 @@ public enum DiskState: String, Hashable, Sendable {
 /// A disk with its state and space.
 public struct DiskInfo: Hashable, Sendable {
   public let configuration: DiskConfiguration
-  public internal(set) var state = DiskState.offline
+  /// The state by the results of calls and checks.
+  var checkedState = DiskState.offline
+  /// True while a call makes no progress past its deadline. Chunks are read only if the others do not suffice.
+  public internal(set) var isStalled = false
   /// True while the disk's chunks are moved to others, and it gets no new ones.
   public internal(set) var isDraining = false
   public internal(set) var totalBytes: UInt64 = 0
@@ -58,7 +72,7 @@ public struct DiskInfo: Hashable, Sendable {
   public internal(set) var device: UInt64?
   public internal(set) var consecutiveFailures = 0
   public internal(set) var lastChecked: Timestamp?
-  public internal(set) var lastError: String?
+  var failure: String?
   /// True once the disk was online: it may then hold chunks that changed while it was away.
   var wasOnline = false
   /// True from the time when a disk goes offline until it passes a validation.
@@ -66,6 +80,8 @@ public struct DiskInfo: Hashable, Sendable {
 
   public init(_ configuration: DiskConfiguration) { self.configuration = configuration }
 
+  public var state: DiskState { isStalled && checkedState == .online ? .suspect : checkedState }
+  public var lastError: String? { isStalled ? "it does not respond" : failure }
   public var number: DiskNumber { configuration.number }
   public var id: String { configuration.id }
   public var usedBytes: UInt64 { totalBytes - min(totalBytes, availableBytes) }
@@ -176,7 +192,7 @@ public struct DiskMonitor: Sendable {
     (disks[index].availableInodes, disks[index].device) = (availableInodes, device)
     disks[index].lastChecked = time
     disks[index].consecutiveFailures = 0
-    switch disks[index].state {
+    switch disks[index].checkedState {
     case .online, .validating: return nil
     case .suspect, .offline:
       return change(index, to: disks[index].needsValidation ? .validating : .online, nil)
@@ -190,7 +206,7 @@ public struct DiskMonitor: Sendable {
     guard let index = index(of: number) else { return nil }
     disks[index].lastChecked = time
     disks[index].consecutiveFailures += 1
-    disks[index].lastError = reason
+    disks[index].failure = reason
     let isOffline =
       disks[index].state == .offline || disks[index].consecutiveFailures >= policy.failureThreshold
     return change(index, to: isOffline ? .offline : .suspect, reason)
@@ -199,8 +215,16 @@ public struct DiskMonitor: Sendable {
   /// Records that a chunk could not be written or read because of the disk, which is then to be checked.
   public mutating func accessFailed(_ number: DiskNumber, reason: String) -> DiskChange? {
     guard let index = index(of: number) else { return nil }
-    disks[index].lastError = reason
+    disks[index].failure = reason
     return disks[index].state == .offline ? nil : change(index, to: .suspect, reason)
+  }
+
+  /// Records that a disk has stalled, or responds again.
+  public mutating func setStalled(_ number: DiskNumber, _ isStalled: Bool) -> DiskChange? {
+    guard let index = index(of: number) else { return nil }
+    let before = disks[index].state
+    disks[index].isStalled = isStalled
+    return change(index, from: before)
   }
 
   /// Records that a disk had no space. It gets no chunks until the next check.
@@ -224,13 +248,17 @@ public struct DiskMonitor: Sendable {
 
   private mutating func change(_ index: Int, to state: DiskState, _ reason: String?) -> DiskChange? {
     let before = disks[index].state
-    disks[index].state = state
-    disks[index].lastError = reason
+    disks[index].checkedState = state
+    disks[index].failure = reason
     if state == .online { (disks[index].wasOnline, disks[index].needsValidation) = (true, false) }
     if state == .offline { disks[index].needsValidation = disks[index].wasOnline }
-    guard before != state else { return nil }
-    return DiskChange(
-      disk: disks[index].number, id: disks[index].id, from: before, to: state, reason: reason)
+    return change(index, from: before)
+  }
+
+  private func change(_ index: Int, from before: DiskState) -> DiskChange? {
+    let disk = disks[index]
+    guard before != disk.state else { return nil }
+    return DiskChange(disk: disk.number, id: disk.id, from: before, to: disk.state, reason: disk.lastError)
   }
 
   public var statistics: DiskStatistics {
@@ -253,6 +281,8 @@ public enum DiskError: Error, Hashable, Sendable {
   case notFound(DiskNumber)
   /// The disk is offline.
   case offline(DiskNumber, reason: String?)
+  /// The disk has not responded in time, see `Patience`.
+  case stalled(DiskNumber)
 }
 
 extension DiskError: CustomStringConvertible {
@@ -261,6 +291,7 @@ extension DiskError: CustomStringConvertible {
     case .invalidConfiguration(let reason): reason
     case .notFound(let disk): "there is no disk \(disk)"
     case .offline(let disk, let reason): "disk \(disk) is offline" + (reason.map { ": \($0)" } ?? "")
+    case .stalled(let disk): "disk \(disk) does not respond"
     }
   }
 }

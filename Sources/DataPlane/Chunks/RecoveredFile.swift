@@ -118,22 +118,23 @@ extension ChunkStore {
         files.append(file)
         continue
       }
-      files.append(try await perform { [self] in withChecksums(file) })
+      files.append(try await withChecksums(file))
     }
     return files
   }
 
   /// Computes the checksums of stripes in version 1.
-  private func withChecksums(_ file: RecoveredFile) -> RecoveredFile {
+  private func withChecksums(_ file: RecoveredFile) async throws(ChunkError) -> RecoveredFile {
     var (stripes, lost): ([StoredStripe], [UInt64]) = ([], file.lostStripes)
     for var stripe in file.stripes {
       do throws(ChunkError) {
         if stripe.format == .version1 {
-          let content = try readNow(stripe, hasChecksum: false).content
+          let content = try await read(stripe, chunks: nil, hasChecksum: false).content
           stripe.checksum = CRC32.checksum(of: content.readable)
         }
         stripes.append(stripe)
       } catch {
+        if case .notRun = error { throw error }
         lost.append(stripe.index)
       }
     }

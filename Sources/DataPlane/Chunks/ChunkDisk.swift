@@ -1,0 +1,115 @@
+import Core
+import Files
+import Runtime
+
+/// A disk as a `ChunkStore` uses it. It stores, reads and removes the chunks that it is told to, and decides nothing.
+///
+/// No call waits without end. A disk is *stalled* while one of its calls makes no progress past its deadline, and calls then
+/// throw `DiskError.stalled`. A change that was given up may still take effect, but always before any change that is requested
+/// later. Calls ignore the cancellation of their task.
+protocol ChunkDisk: Sendable {
+  /// True while calls wait for their turn at a disk that makes progress.
+  var isBusy: Bool { get }
+  /// Equal for disks that one `sync` makes durable together. Nil before the first check, and after `close`.
+  var syncGroup: UInt64? { get }
+
+  /// Prepares a new disk, see `DiskMarker.initialize`.
+  func initialize() async throws(ChunkError)
+  /// Returns whether the marker was deleted with the content, as opposed to a disk that is not mounted.
+  func isDeleted() async throws(ChunkError) -> Bool
+  /// Checks the marker, opens the disk and returns its space.
+  ///
+  /// - Parameter writes: also checks that the disk stores a file.
+  func check(writes: Bool) async throws(ChunkError) -> StorageSpace
+  /// Reads a sample of the chunks, and counts the corrupt ones.
+  func sample() async throws(ChunkError) -> (chunks: Int, corrupt: Int)
+  /// Releases the disk until the next check, so that it can be unmounted.
+  func close()
+
+  /// Writes a chunk's file, in place of one with this name that belongs to the same file. It is durable after `sync`.
+  func write(
+    _ pieces: [ByteBuffer], as name: ChunkFileName, of fileID: UUID, _ patience: Patience
+  ) async throws(ChunkError)
+  /// Reads the data of a chunk, and verifies it against its header, which is returned without the description.
+  func read(
+    _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience
+  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind>
+  /// Reads a chunk's file as it is.
+  func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer
+  /// Returns the length of a chunk's file.
+  func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int
+  /// Removes chunks, and the folders that this empties. A stalled disk throws, and removes them when it responds again.
+  func remove(_ names: [ChunkFileName]) async throws(ChunkError)
+  /// Makes all that was written before durable.
+  func sync(_ patience: Patience) async throws(ChunkError)
+
+  /// Lists the chunk files of a directory, and its folders. A missing directory has none.
+  func list(_ directory: String) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String])
+  /// Reads the headers of chunks. Missing chunks are left out.
+  func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk]
+  func hasFolder(_ folder: String) async throws(ChunkError) -> Bool
+  /// Writes the index of a folder.
+  ///
+  /// - Parameter index: describes the file, and has no entries yet.
+  func write(_ index: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError)
+}
+
+/// The time for which a caller waits for a disk. It depends on what else the caller could do.
+enum Patience: Hashable, Sendable {
+  /// Until a read of the disk is late: parity can take the place of the chunk.
+  case untilLate
+  /// Until the disk is stalled.
+  case untilStalled
+  /// Also for this long while the disk is stalled: there is no way around it.
+  case beyondStall(Duration)
+
+  /// The patience for the next attempt. It grows, so that a disk which is slower than its deadlines still serves its callers,
+  /// and it has a limit, so that they notice other disks that return, and their own cancellation.
+  var extended: Patience {
+    guard case .beyondStall(let duration) = self else { return .beyondStall(.seconds(1)) }
+    return .beyondStall(min(duration * 2, .seconds(16)))
+  }
+}
+
+/// The name of a chunk's file, with its folder or prefix.
+struct ChunkFileName: Hashable, Sendable {
+  let folder: String
+  let name: ChunkName
+
+  var hasOwnFolder: Bool { !FolderHash.isPrefix(folder) }
+
+  /// Relative to the root of a disk.
+  var path: String { hasOwnFolder ? folder + "/" + name.text : folder + name.text }
+}
+
+extension StoredStripe {
+  func fileName(ofChunk chunk: Int) -> ChunkFileName {
+    ChunkFileName(folder: folder, name: ChunkName(stripe: index, chunk: chunk, version: version))
+  }
+}
+
+/// Memory for the data of one chunk, which a disk fills.
+///
+/// It may be a part of a stripe's content, so that the chunks need not be copied together. A read that was given up may fill
+/// it at any later time: `bytes` may be used only after the read has succeeded.
+struct ShardBuffer: Sendable {
+  let bytes: ByteBuffer
+
+  /// Returns a buffer with undefined content, to be divided into shards.
+  static func allocate(_ count: Int) -> ByteBuffer {
+    var bytes = ByteBuffer(capacity: count)
+    bytes.withWritableBytes(minimum: count) { _ in count }
+    return bytes
+  }
+
+  /// Safe: `bytes` keeps the memory alive, and only the one read that was given this shard uses its range.
+  var memory: UnsafeMutableRawBufferPointer {
+    bytes.withReadableBytes { UnsafeMutableRawBufferPointer(mutating: $0) }
+  }
+}
+
+extension ChunkError {
+  var isStall: Bool {
+    if case .disk(.stalled) = self { true } else { false }
+  }
+}

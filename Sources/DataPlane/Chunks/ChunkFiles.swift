@@ -1,0 +1,117 @@
+import Core
+import Files
+
+/// Blocking operations on chunk files and their folders.
+extension FileSystem {
+  /// Lists the chunk files of a directory, and its folders. A missing directory has none.
+  func chunkNames(
+    in directory: String, _ root: FilePath
+  ) throws(FileError) -> (names: [ChunkFileName], folders: [String]) {
+    var (names, folders): ([ChunkFileName], [String]) = ([], [])
+    let entries = try FileError.nilIfNotFound { () throws(FileError) in try list(root / directory) }
+    for entry in entries ?? [] {
+      if entry.kind == .directory { folders.append("\(directory)/\(entry.name)") }
+      guard entry.kind == .file else { continue }
+      if let name = ChunkName(entry.name) {
+        names.append(ChunkFileName(folder: directory, name: name))
+      } else if let dot = entry.name.firstIndex(of: "."),
+        let name = ChunkName(String(entry.name[entry.name.index(after: dot)...]))
+      {
+        names.append(ChunkFileName(folder: "\(directory)/\(entry.name[...dot])", name: name))
+      }
+    }
+    return (names, folders)
+  }
+
+  /// The file to which the chunks in a folder belong; nil if none has a valid header.
+  func owner(ofFolder path: FilePath) throws(FileError) -> UUID? {
+    for name in try chunkNames(in: path.name, path.parent).names {
+      if case .success(let header)? = try readChunkHeader(path.parent / name.path)?.header {
+        return header.fileID
+      }
+    }
+    return nil
+  }
+
+  /// Reads the header of a chunk file; nil if there is none.
+  func readChunkHeader(_ path: FilePath) throws(FileError) -> FoundChunkFile? {
+    try FileError.nilIfNotFound { () throws(FileError) in
+      let file = try open(path, .read)
+      let status = try file.status()
+      var bytes = ByteBuffer(capacity: ChunkHeader.bytesMaximum)
+      try file.read(into: &bytes, count: ChunkHeader.bytesMaximum, at: 0)
+      try file.close()
+      do throws(ChunkFormatError) {
+        let headerBytes = try bytes.withReadableBytes { bytes throws(ChunkFormatError) in
+          try ChunkHeader.format(of: bytes).headerBytes
+        }
+        let header = try ChunkHeader(parsing: bytes.readable)
+        return FoundChunkFile(
+          status: status, dataBytes: status.bytes - headerBytes, header: .success(header))
+      } catch {
+        return FoundChunkFile(status: status, dataBytes: 0, header: .failure(error))
+      }
+    }
+  }
+
+  /// Verifies the checksums of a chunk file in blocks, whatever its length. A missing file is intact.
+  func verifyChunk(_ path: FilePath) throws(FileError) -> ChunkFormatError? {
+    guard let found = try readChunkHeader(path) else { return nil }
+    guard case .success(let header) = found.header else { return found.header.failure }
+    let file = try open(path, .read)
+    var (checksum, offset) = (CRC32(), found.status.bytes - found.dataBytes)
+    while offset < found.status.bytes {
+      var block = ByteBuffer()
+      try file.read(into: &block, count: min(verifyBlockBytes, found.status.bytes - offset), at: offset)
+      if block.isEmpty { break }
+      checksum.update(block.readable)
+      offset += block.count
+    }
+    try file.close()
+    return checksum.value == header.dataChecksum
+      ? nil : .dataChecksumMismatch(expected: header.dataChecksum, calculated: checksum.value)
+  }
+
+  /// Removes a chunk folder unless it has chunks or is missing. Its index does not keep it.
+  func removeIfEmpty(_ path: FilePath) throws(FileError) {
+    do throws(FileError) {
+      try removeDirectory(path)
+    } catch {
+      if error.isNotFound { return }
+      guard error.number == .notEmpty else { throw error }
+      let entries: [DirectoryEntry]
+      do throws(FileError) { entries = try list(path, entriesMaximum: 1) } catch {
+        if case .directoryTooLarge = error { return }
+        throw error
+      }
+      guard entries.map(\.name) == [ChunkIndex.fileName] else { return }
+      try remove(path / ChunkIndex.fileName)
+      try removeIfEmpty(path)
+    }
+  }
+
+  /// Reads an index; nil if it is missing or malformed, since it can be written again.
+  func readIndex(_ path: FilePath) throws(FileError) -> ChunkIndex? {
+    let bytes = try FileError.nilIfNotFound { () throws(FileError) in
+      try contents(of: path, bytesMaximum: ChunkIndex.fileBytesMaximum)
+    }
+    guard let bytes else { return nil }
+    do { return try ChunkIndex(parsing: bytes) } catch { return nil }
+  }
+}
+
+private let verifyBlockBytes = 1 << 20
+
+/// The header of a chunk file, and what the file system says about it.
+struct FoundChunkFile {
+  let status: FileStatus
+  let dataBytes: Int
+  let header: Result<ChunkHeader, ChunkFormatError>
+}
+
+extension Result {
+  fileprivate var failure: Failure? {
+    if case .failure(let error) = self { return error }
+    return nil
+  }
+}

@@ -1,0 +1,414 @@
+import Core
+import Files
+import Observability
+import Runtime
+
+/// A disk that is a directory of this machine. All calls of its file system run on its own `DiskQueue`.
+final class LocalChunkDisk: ChunkDisk {
+  private struct State {
+    /// A descriptor of the root, and its device. It stays open, since it reports the errors since it was opened.
+    var root: (file: File, device: UInt64)?
+    /// The kernel reports a failed sync once, perhaps to a caller that has given up. The next caller gets the error then.
+    var syncFailure: FileError?
+    var isProbing = false
+  }
+
+  let root: FilePath
+  let files: any FileSystem
+  let queue: DiskQueue
+  private let number: DiskNumber
+  private let marker: DiskMarker
+  private let random: any RandomSource
+  private let log: Logger
+  private let state = LockedValue(State())
+
+  /// - Parameter onStall: called with true when the disk stalls, and with false when it responds again.
+  init(
+    _ disk: DiskConfiguration, of store: ChunkStoreConfiguration, files: any FileSystem, time: any TimeSource,
+    random: any RandomSource, log: Logger, onStall: @escaping @Sendable (Bool) -> Void
+  ) throws(ChunkError) {
+    root = disk.path
+    number = disk.number
+    marker = DiskMarker(diskID: disk.id, nodeID: store.nodeID, clusterID: store.clusterID)
+    self.files = files
+    self.random = random
+    self.log = log
+    queue = try DiskQueue(disk.number, threads: store.threadsPerDisk, policy: store.monitoring, time: time)
+    queue.onEvent { [weak self] event in
+      if event == .longSync { self?.beginProbe() } else { onStall(event == .stalled) }
+    }
+  }
+
+  deinit { queue.stop() }
+
+  var isBusy: Bool { queue.isBusy }
+
+  var syncGroup: UInt64? { state.withLock { $0.root?.device } }
+
+  /// Runs calls of the file system on the queue, see `DiskQueue.run`.
+  func run<Output: Sendable>(
+    _ lane: DiskQueue.Schedule.Lane, _ patience: Patience = .untilStalled, bytes: Int = 0,
+    mustRun: Bool = false,
+    _ body: @escaping @Sendable (DiskQueue.Progress) throws(FileError) -> Output
+  ) async throws(ChunkError) -> Output {
+    try await queue.run(lane, patience, bytes: bytes, mustRun: mustRun) { progress throws(ChunkError) in
+      do throws(FileError) { return try body(progress) } catch { throw .file(error) }
+    }
+  }
+
+  // MARK: Checks
+
+  func initialize() async throws(ChunkError) {
+    // It may be the descriptor of a deleted directory.
+    close()
+    try await queue.run(.sync, .untilStalled.extended) { [self] _ throws(ChunkError) in
+      do throws(DiskMarkerError) { try marker.initialize(root, in: files) } catch { throw .marker(error) }
+    }
+  }
+
+  /// A disk that is not mounted has no marker either. It leaves an empty directory, as its root or above it.
+  func isDeleted() async throws(ChunkError) -> Bool {
+    try await run(.read) { [self] _ throws(FileError) in
+      if try files.exists(root / DiskMarker.fileName) { return false }
+      return try !files.list(try files.exists(root) ? root : root.parent).isEmpty
+    }
+  }
+
+  func check(writes: Bool) async throws(ChunkError) -> StorageSpace {
+    try await queue.run(writes ? .change : .read) { [self] progress throws(ChunkError) in
+      do throws(DiskMarkerError) {
+        let found = try DiskMarker(at: root, in: files)
+        let isExpected =
+          found.diskID == marker.diskID && found.nodeID == marker.nodeID
+          && found.clusterID == marker.clusterID
+        if !isExpected { throw .foreign(found, expected: marker) }
+      } catch {
+        if case .file(let cause) = error { throw .file(cause) }
+        throw .marker(error)
+      }
+      do throws(FileError) {
+        if writes { try probe(progress) }
+        let space = try files.space(at: root)
+        lock(try openRoot())
+        return space
+      } catch {
+        throw .file(error)
+      }
+    }
+  }
+
+  private func openRoot() throws(FileError) -> File {
+    if let file = state.withLock({ $0.root?.file }) { return file }
+    let file = try files.open(root, [.read, .directory])
+    let device = try file.status().device
+    return state.withLock { state in
+      // Checks may run at the same time.
+      if let first = state.root?.file { return first }
+      state.root = (file, device)
+      return file
+    }
+  }
+
+  /// Shows other processes that the disk is in use, for as long as its root is open.
+  private func lock(_ file: File) {
+    do throws(FileError) { try file.lock() } catch {
+      // Some file systems cannot lock a directory. Otherwise the next check tries again.
+      log.debug("disk not locked", ["disk": .string(marker.diskID), "cause": .error(error)])
+    }
+  }
+
+  func close() { _ = state.withLock { $0.root.take() } }
+
+  /// Checks that the disk takes writes. A full disk passes: its chunks can be read.
+  private func probe(_ progress: DiskQueue.Progress) throws(FileError) {
+    do throws(FileError) {
+      try storeProbeFile()
+      progress.record()
+      // They are missing after `rm -r *`, which spares the marker.
+      try files.createTopDirectories(in: root)
+    } catch {
+      if !error.isOutOfSpace { throw error }
+    }
+  }
+
+  /// Stores a small file, reads it and removes it.
+  private func storeProbeFile() throws(FileError) {
+    // Checks may run at the same time.
+    let path = root / ".wormfs_probe.\(random.next(below: .max))"
+    let file = try files.open(path, [.read, .write, .create, .truncate])
+    try files.remove(path)
+    let bytes = marker.encoded()
+    try file.write(bytes, at: 0)
+    try file.syncData()
+    var found = ByteBuffer()
+    try file.read(exactly: bytes.count, into: &found, at: 0)
+    try file.close()
+  }
+
+  /// The number of chunks that are read before a disk that was offline takes writes.
+  private static let sampleMaximum = 200
+  private static let samplePerDirectory = 4
+
+  func sample() async throws(ChunkError) -> (chunks: Int, corrupt: Int) {
+    try await run(.read) { [self] progress throws(FileError) in
+      var (chunks, corrupt) = (0, 0)
+      for _ in 0..<Self.sampleMaximum where chunks < Self.sampleMaximum {
+        let number = Int(random.next(below: UInt64(FolderHash.topDirectories))) + 1
+        let found = try files.chunkNames(in: FolderHash.directoryName(number), root)
+        let inFolder = try found.folders.first.map { folder throws(FileError) in
+          try files.chunkNames(in: folder, root).names
+        }
+        progress.record()
+        for name in (found.names + (inFolder ?? [])).prefix(Self.samplePerDirectory) {
+          if try files.verifyChunk(root / name.path) != nil { corrupt += 1 }
+          chunks += 1
+          progress.record()
+        }
+      }
+      return (chunks, corrupt)
+    }
+  }
+
+  // MARK: Syncing
+
+  func sync(_ patience: Patience) async throws(ChunkError) {
+    guard let file = state.withLock({ $0.root?.file }) else { throw .disk(.offline(number, reason: nil)) }
+    try await queue.run(.sync, patience) { [state] _ in
+      do throws(FileError) { try file.syncFileSystem() } catch { state.withLock { $0.syncFailure = error } }
+    }
+    if let failure = state.withLock({ $0.syncFailure.take() }) { throw .file(failure) }
+  }
+
+  /// Stores a small file beside a long sync. If the disk hangs, this call misses its deadline long before the sync does.
+  private func beginProbe() {
+    let begins = state.withLock { state in
+      defer { state.isProbing = true }
+      return !state.isProbing
+    }
+    guard begins else { return }
+    queue.start { [self] in
+      do throws(FileError) { try storeProbeFile() } catch {
+        // An error is a response too, and the sync reports its own.
+        log.debug("disk not probed", ["disk": .string(marker.diskID), "cause": .error(error)])
+      }
+    } completion: { [state] in
+      state.withLock { $0.isProbing = false }
+    }
+  }
+
+  // MARK: Reading
+
+  func read(
+    _ name: ChunkFileName, into shard: ShardBuffer, _ patience: Patience
+  ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind> {
+    try await run(.read, patience, bytes: shard.bytes.count) { [self] _ throws(FileError) in
+      let file = try files.open(root / name.path, .read)
+      let header = try Self.read(file, into: shard.memory)
+      try file.close()
+      withExtendedLifetime(shard) {}
+      return header
+    }
+  }
+
+  private static func read(
+    _ file: File, into shard: UnsafeMutableRawBufferPointer
+  ) throws(FileError) -> Result<ChunkHeader, ChunkDamage.Kind> {
+    let fileBytes = try file.status().bytes
+    let headerBytes = fileBytes - shard.count
+    guard ChunkFormat.version1.headerBytesMinimum...ChunkHeader.bytesMaximum ~= headerBytes else {
+      return .failure(.wrongLength(fileBytes))
+    }
+    var header = ByteBuffer(capacity: headerBytes)
+    var bytesRead = 0
+    try header.withWritableBytes(minimum: headerBytes) { memory throws(FileError) in
+      let memory = UnsafeMutableRawBufferPointer(rebasing: memory[..<headerBytes])
+      bytesRead = try file.read(scattering: [memory, shard], at: 0)
+      return headerBytes
+    }
+    guard bytesRead == fileBytes else { return .failure(.wrongLength(bytesRead)) }
+    do throws(ChunkFormatError) {
+      let header = try header.withReadableBytes { bytes throws(ChunkFormatError) in
+        guard try ChunkHeader.format(of: bytes).headerBytes == headerBytes else {
+          throw .invalidHeaderLength(headerBytes)
+        }
+        return try ChunkHeader(parsing: bytes, includingDescription: false)
+      }
+      if header.compression != .none { throw .invalidCompression(header.compression.rawValue) }
+      let calculated = CRC32.checksum(of: UnsafeRawBufferPointer(shard))
+      guard calculated == header.dataChecksum else {
+        throw .dataChecksumMismatch(expected: header.dataChecksum, calculated: calculated)
+      }
+      return .success(header)
+    } catch {
+      return .failure(.corrupt(error))
+    }
+  }
+
+  func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer {
+    try await run(.read, bytes: bytesMaximum) { [self] _ throws(FileError) in
+      try files.contents(of: root / name.path, bytesMaximum: bytesMaximum)
+    }
+  }
+
+  func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int {
+    try await run(.read, patience) { [self] _ throws(FileError) in
+      try files.status(of: root / name.path).bytes
+    }
+  }
+
+  func list(_ directory: String) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String]) {
+    try await run(.read) { [self] _ throws(FileError) in try files.chunkNames(in: directory, root) }
+  }
+
+  func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk] {
+    try await run(.read) { [self] progress throws(FileError) in
+      var chunks: [FoundChunk] = []
+      for name in names {
+        progress.record()
+        guard let found = try files.readChunkHeader(root / name.path) else { continue }
+        chunks.append(
+          FoundChunk(
+            disk: number, folder: name.folder, name: name.name, fileBytes: found.status.bytes,
+            dataBytes: found.dataBytes, modified: found.status.modified, header: found.header))
+      }
+      return chunks
+    }
+  }
+
+  func hasFolder(_ folder: String) async throws(ChunkError) -> Bool {
+    try await run(.read) { [self] _ throws(FileError) in try files.exists(root / folder) }
+  }
+
+  // MARK: Writing
+
+  /// From this length on, the kernel writes a chunk at once, and not with the next sync.
+  private static let writeBackBytes = 64 << 10
+  /// Other calls may remove the folder with the last of their chunks.
+  private static let createAttemptsMaximum = 10
+
+  func write(
+    _ pieces: [ByteBuffer], as name: ChunkFileName, of fileID: UUID, _ patience: Patience
+  ) async throws(ChunkError) {
+    let bytes = pieces.reduce(0) { $0 + $1.count }
+    let owner = try await run(.change, patience, bytes: bytes) { [self] progress throws(FileError) -> UUID? in
+      var isCreated = false
+      do throws(FileError) {
+        switch try create(name, of: fileID) {
+        case .taken(let owner): return owner
+        case .created(let file, let replaces):
+          isCreated = true
+          try file.write(gathering: pieces, at: 0)
+          if bytes >= Self.writeBackBytes { try file.startWriteBack(at: 0, length: bytes) }
+          try file.close()
+          // The caller has put the chunk on another disk. A stripe may still name a file that was replaced.
+          if !replaces, !progress.isAwaited { discard(name, isCreated: true) }
+          return nil
+        }
+      } catch {
+        discard(name, isCreated: isCreated)
+        throw error
+      }
+    }
+    if let owner { throw .folderTaken(name.folder, by: owner) }
+  }
+
+  private enum Creation {
+    case created(File, replaces: Bool)
+    /// Another file has this folder.
+    case taken(by: UUID)
+  }
+
+  /// Creates a chunk's file, and its folder if that is missing. The directory above exists on each disk, so that a missing
+  /// mount is an error.
+  private func create(_ name: ChunkFileName, of fileID: UUID) throws(FileError) -> Creation {
+    let (path, isFirst) = (root / name.path, name.name.stripe == 0 && name.name.version == 1)
+    // The folder of a new file is probably missing.
+    var createsFolder = name.hasOwnFolder && isFirst
+    var (attempts, replaces) = (0, false)
+    while true {
+      do throws(FileError) {
+        if createsFolder { try files.createDirectory(path.parent) }
+      } catch {
+        guard error.number == .exists else { throw error }
+        if isFirst, let owner = try files.owner(ofFolder: path.parent), owner != fileID {
+          return .taken(by: owner)
+        }
+      }
+      do throws(FileError) {
+        return .created(try files.open(path, [.write, .create, .exclusive]), replaces: replaces)
+      } catch {
+        attempts += 1
+        guard attempts < Self.createAttemptsMaximum else { throw error }
+        if error.number == .exists {
+          // A damaged chunk, or one that a crash or a failed write has left.
+          if case .success(let header)? = try files.readChunkHeader(path)?.header, header.fileID != fileID {
+            return .taken(by: header.fileID)
+          }
+          _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }
+          replaces = true
+        } else if error.isNotFound, name.hasOwnFolder {
+          createsFolder = true
+        } else {
+          throw error
+        }
+      }
+    }
+  }
+
+  /// Removes what a failed write left, since a full disk needs the space. What stays is an orphan.
+  ///
+  /// - Parameter isCreated: false spares the file, which may be the chunk that a repair could not read.
+  private func discard(_ name: ChunkFileName, isCreated: Bool) {
+    do throws(FileError) {
+      if isCreated { try removeFile(name) } else { try removeFolder(of: name) }
+    } catch {
+      log.debug("torn chunk not removed", ["cause": .error(error)])
+    }
+  }
+
+  func remove(_ names: [ChunkFileName]) async throws(ChunkError) {
+    try await run(.change, mustRun: true) { [self] progress throws(FileError) in
+      var failure: FileError?
+      for name in names {
+        do throws(FileError) { try removeFile(name) } catch { failure = error }
+        progress.record()
+      }
+      if let failure { throw failure }
+    }
+  }
+
+  private func removeFile(_ name: ChunkFileName) throws(FileError) {
+    _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(root / name.path) }
+    try removeFolder(of: name)
+  }
+
+  private func removeFolder(of name: ChunkFileName) throws(FileError) {
+    if name.hasOwnFolder { try files.removeIfEmpty(root / name.folder) }
+  }
+
+  func write(_ new: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError) {
+    try await run(.change) { [self] progress throws(FileError) in
+      let (path, now) = (root / folder / ChunkIndex.fileName, new.modified)
+      var index = try files.readIndex(path).flatMap { $0.fileID == new.fileID ? $0 : nil } ?? new
+      (index.path, index.fileBytes) = (new.path, new.fileBytes)
+      var outdated = Set(index.entries.keys)
+      for name in names {
+        progress.record()
+        guard let found = try files.readChunkHeader(root / name.path),
+          case .success(let header) = found.header
+        else { continue }
+        let id = ChunkIndex.ChunkID(stripe: name.name.stripe, chunk: name.name.chunk)
+        var entry = ChunkIndex.Entry(
+          fileBytes: UInt64(found.status.bytes), checksum: header.dataChecksum, fileName: name.name.text,
+          created: found.status.modified)
+        if let known = index.entries[id], known.fileName == entry.fileName, known.checksum == entry.checksum {
+          (entry.created, entry.lastVerified) = (known.created, known.lastVerified)
+        }
+        index.add(entry, as: id, now: now)
+        outdated.remove(id)
+      }
+      for id in outdated { index.remove(id, now: now) }
+      try files.replace(atomically: path, with: index.encoded())
+    }
+  }
+}
