@@ -24,8 +24,7 @@ final class Checkpointer: Sendable {
     /// A sync needs no new record unless there are events from this offset on.
     var recorded: Int64 = 0
     var hasUnverifiedWrites = false
-    /// The offset from which an earlier run may have leaked chunks, until they are collected.
-    var earlierLeaks: Int64?
+    var earlierLeaks: Range<Int64>?
     /// The ends of the log at the last checkpoints, the oldest first.
     var recentEnds: [Int64] = [0]
   }
@@ -53,15 +52,15 @@ final class Checkpointer: Sendable {
 
   // MARK: Start and stop
 
-  /// Records that a run begins, and returns the position after that record.
+  /// Records that a run begins, and returns the offset of that record.
   ///
   /// - Parameter verified: the offset in the last record.
-  func recordStart(after verified: Int64) async throws(FileOperationError) -> ConsistencyToken {
+  func recordStart(after verified: Int64) async throws(FileOperationError) -> Int64 {
     let start = end
     state.withLock { $0 = State(verified: verified, start: start, recentEnds: [start]) }
     let position = try await submit(SyncRecord(offset: verified, leaksFrom: start))
     try await syncLog()
-    return position
+    return position.next.value - 1
   }
 
   /// True if writes of an earlier run may be torn, but could not be examined. The next start then examines them again.
@@ -70,8 +69,8 @@ final class Checkpointer: Sendable {
     set { state.withLock { $0.hasUnverifiedWrites = newValue } }
   }
 
-  /// The offset from which an earlier run may have leaked chunks; nil when they are collected.
-  var earlierLeaks: Int64? {
+  /// The events of earlier runs during which chunks may have been leaked; nil when those are collected.
+  var earlierLeaks: Range<Int64>? {
     get { state.withLock { $0.earlierLeaks } }
     set { state.withLock { $0.earlierLeaks = newValue } }
   }
@@ -124,7 +123,8 @@ final class Checkpointer: Sendable {
     defer { recording.unlock() }
     let known = state.withLock { $0 }
     if known.recorded >= end { return }
-    var record = SyncRecord(offset: known.synced, leaksFrom: known.earlierLeaks ?? known.recentEnds[0])
+    var record = SyncRecord(
+      offset: known.synced, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
     // After a failed sync too, the next start examines all that was written since.
     if known.hasUnverifiedWrites || chunks.syncFailures > 0 {
       (record.offset, record.kept) = (known.verified, known.start..<max(known.start, known.synced))

@@ -25,10 +25,8 @@ struct CrashRecovery {
     // A feed waits for further events, so this record marks the end.
     let end = try await checkpointer.recordStart(after: verified)
     var events = UnsyncedEvents()
-    try await service.readEvents(verified..<max(verified, end.next.value - 1)) {
-      events.add($0, at: $1.offset)
-    }
-    checkpointer.earlierLeaks = events.leaksFrom
+    try await service.readEvents(min(verified, end)..<end) { events.add($0, at: $1.offset) }
+    checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end }
 
     let conditions = try await examine(events)
     let plan = RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }

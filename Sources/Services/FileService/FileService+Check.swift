@@ -205,9 +205,9 @@ extension FileService {
     -> Bool?
   {
     // A chunk with a damaged header is reported with its stripe, if it has one.
-    guard case .success(let header) = chunk.header else { return nil }
+    guard let fileID = chunk.fileID else { return nil }
     let file = try await read { queries throws(DatabaseError) in
-      try await queries.inode(withID: header.fileID)
+      try await queries.inode(withID: fileID)
     }
     let id = StripeID(inode: file?.attributes.inode ?? InodeNumber(0), index: chunk.name.stripe)
     if openFile(id.inode)?.isModified == true { return nil }

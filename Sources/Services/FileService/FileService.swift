@@ -58,6 +58,8 @@ public final class FileService: Sendable {
   let group: EventLoopGroup
   let time: any TimeSource
   let logger: Logger
+  /// Older chunks are those of earlier runs.
+  let created: Timestamp
   let locks = LockTable()
   let gracePeriod = GracePeriod()
   let changes = ChangeBroadcaster()
@@ -98,6 +100,7 @@ public final class FileService: Sendable {
     self.group = group
     self.time = time
     self.logger = logger
+    created = time.wall
     state = LockedValue(State(policies: StoragePolicies(standard: configuration.coding)))
     content = ContentCache(bytesMaximum: configuration.cachedBytesMaximum)
     checkpointer = Checkpointer(namespace: namespace, chunks: chunks, garbage: garbage, logger: logger)

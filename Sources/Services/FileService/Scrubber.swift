@@ -42,6 +42,7 @@ public struct Scrubber: Sendable {
   public func run() async {
     await withDiscardingTaskGroup { group in
       group.addTask { await runQuickPasses() }
+      group.addTask { await logFailure(LeakCollector(service).run) }
       group.addTask {
         while await service.pause(min(policy.interval, Self.delayMaximum)) { await logFailure(deepPassIfDue) }
       }
