@@ -214,7 +214,7 @@ def test_scrubbing_repairs_damage_and_finds_orphans(folder):
 
 
 def test_torn_writes_are_rolled_back(folder):
-    """After a power failure the log has events whose chunks were lost. Their stripes have the content that they had before."""
+    """After a power failure the log has events whose chunks were lost. Each file is as it was at the last sync."""
     old, new = randbytes(2 * STRIPE), randbytes(3 * STRIPE)
     with start(folder, 3, {"files.checkpoint_interval": "1h"}) as node:
         path = write(f"{folder}/mnt/file", old)
@@ -225,22 +225,24 @@ def test_torn_writes_are_rolled_back(folder):
             with open(path, "r+b") as file:
                 file.write(content)
         write(f"{folder}/mnt/new", new)
-        # The second failure tears what the rollback has written.
-        for rollbacks in (4, 1):
-            node.kill()
-            for chunk in set(node.chunks()) - durable:
-                # The first stripe of each file reached the disks.
-                if "chunk_0_" not in chunk:
-                    os.truncate(chunk, 0)
-            # Nothing is given up while disks are away that may have it.
-            for disk in ("d0", "d1"):
-                os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
-            assert node.start().lines("torn write rolled back") == [], "rollbacks without the disks"
-            node.stop()
-            for disk in ("d0", "d1"):
-                os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
-            assert len(node.start().lines("torn write rolled back")) == rollbacks
-        finish(node, {"file": new[:STRIPE] + old[STRIPE:], "new": new[:STRIPE]})
+        node.kill()
+        for chunk in set(node.chunks()) - durable:
+            # The first stripe of each file reached the disks.
+            if "chunk_0_" not in chunk:
+                os.truncate(chunk, 0)
+        # Nothing is given up while disks are away that may have it.
+        for disk in ("d0", "d1"):
+            os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
+        assert node.start().lines("torn write rolled back") == [], "rollbacks without the disks"
+        node.stop()
+        for disk in ("d0", "d1"):
+            os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
+        assert [line["path"] for line in node.start().lines("torn write rolled back")] == ["/file", "/new"]
+        # The rollback writes no chunks that a second failure could tear.
+        assert set(node.chunks()) == durable
+        node.kill()
+        assert node.start().lines("torn write rolled back") == []
+        finish(node, {"file": old, "new": b""})
 
 
 def test_recovery_without_enough_disks_can_be_completed_later(folder):
