@@ -404,6 +404,12 @@ let suites: [Target] = [
   tests("MySQLCaptureTests", in: "Gateways", ["MySQLCapture"]),
   tests("MySQLTests", in: "Platform", ["CBOR", "Core", "Crypto", "MySQL", "Runtime", "TestKit", "TLS"]),
   tests(
+    "NamespaceTests", in: "Projections",
+    [
+      "Core", "Database", "DomainTestKit", "Files", "Log", "Namespace", "Projections", "Protobuf", "Runtime",
+      "TestKit",
+    ]),
+  tests(
     "NeedlesTests", in: "DataPlane",
     [
       "Core", "ErasureCoding", "Files", "FilesTesting", "GRPC", "needle-crash-probe", "Needles",

@@ -5,7 +5,6 @@ import Files
 import FilesProtocol
 import GRPC
 import JSON
-import RecordStreams
 import Runtime
 
 struct FileStoreCommand: DataCommand {
@@ -165,54 +164,6 @@ struct FileDeleteCommand: DataCommand {
       _ = try await client.deleteFile(request)
     }
     if !options.isJSON { try console.print("File deleted successfully!") }
-  }
-}
-
-struct FileRestoreCommand: DataCommand {
-  static let about = CommandDescription(
-    "restore", "List deleted files, or restore one.",
-    examples: [
-      CommandExample("varve files restore", "List what can be restored."),
-      CommandExample(
-        "varve files restore 01a1ff00-82d9-7a6e-a126-8bc8c3d0604a -p /found.txt",
-        "Restore a file under a new path."),
-    ], exitCodes: ExitCodes.projections)
-
-  var options = FilesOptions()
-  var path = ""
-  var file: String?
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.options)
-    arguments.option("path", short: "p", \.path, .string(bytes: 0...4095), "New path; default: the last one.")
-    arguments.argument(
-      "FILE-ID", \.file, .string(bytes: 1...64), "Id of the file; without it, deleted files are listed.")
-  }
-
-  func execute(_ console: Console) async throws {
-    guard let file else { return try await list(console) }
-    let restored = try await options.connect(console) { client in
-      var request = Wormfs_RestoreFileRequest()
-      guard let id = UUID(file) else { throw CommandFailure(.usage, "\(file) is no id") }
-      (request.fileID, request.path) = (id.bytes, path)
-      return try await client.restoreFile(request).path
-    }
-    try console.print("restored: \(TerminalText.sanitized(restored))")
-  }
-
-  private func list(_ console: Console) async throws {
-    var table = TextTable(.text("ID"), .number("SIZE"), .text("DELETED"), .text("PATH"))
-    let files = try await options.connect(console) { client in
-      var files: [Wormfs_ListDeletedFilesResponse.File] = []
-      for try await response in try await client.listDeletedFiles(Wormfs_Empty()) { files += response.files }
-      return files
-    }
-    for file in files {
-      let id = UUID(bytes: file.fileID.readable)?.description ?? ""
-      table.append(
-        id, FileSize.text(file.size), RecordFormatter.time(Int64(file.deleted.sec) * 1000), file.path)
-    }
-    try console.print(table)
   }
 }
 

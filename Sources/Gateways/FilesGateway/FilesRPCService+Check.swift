@@ -7,44 +7,8 @@ public import GRPC
 import Namespace
 import Runtime
 
-/// Deleted files, checks of the stored chunks, and disks.
+/// Checks of the stored chunks, and disks.
 extension FilesRPCService {
-  public func listDeletedFiles(
-    _ request: Wormfs_Empty, _ responses: GRPCResponseWriter<Wormfs_ListDeletedFilesResponse>,
-    _ call: GRPCCall
-  ) async throws(GRPCStatus) {
-    _ = try client(of: call, .administration)
-    var count = 0
-    while true {
-      let files = try await attempt(call) { () throws(FileOperationError) in
-        try await administration.deletedFiles(after: count, maximum: 1000)
-      }
-      if files.isEmpty { return }
-      count += files.count
-      var response = Wormfs_ListDeletedFilesResponse()
-      response.files = files.map { file in
-        var message = Wormfs_ListDeletedFilesResponse.File()
-        message.fileID = file.fileID.bytes
-        message.path = file.path ?? ""
-        message.size = file.size
-        message.deleted = Wormfs_Time(file.deleted)
-        return message
-      }
-      try await responses.send(response)
-    }
-  }
-
-  public func restoreFile(
-    _ request: Wormfs_RestoreFileRequest, _ call: GRPCCall
-  ) async throws(GRPCStatus) -> Wormfs_RestoreFileResponse {
-    try await respond(to: call, .administration) { _ throws(FileOperationError) in
-      var response = Wormfs_RestoreFileResponse()
-      response.path = try await administration.restore(
-        try Self.fileID(request.fileID), as: request.path.isEmpty ? nil : request.path)
-      return response
-    }
-  }
-
   public func checkFiles(
     _ request: Wormfs_CheckFilesRequest, _ responses: GRPCResponseWriter<Wormfs_CheckFilesResponse>,
     _ call: GRPCCall

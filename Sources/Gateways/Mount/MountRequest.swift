@@ -62,10 +62,12 @@ struct MountRequest: @unchecked Sendable {
 }
 
 extension fuse_entry_param {
-  /// Inode numbers are never used again, so they need no generation.
+  /// Inode numbers are never used again, except that a removed directory can be restored. It has a new ID then, and needs a new
+  /// generation: the kernel regards the old inode as dead for as long as a program has it as its working directory.
   init(_ attributes: FileAttributes, _ timeouts: KernelCache.Timeouts) {
+    let generation = attributes.kind == .directory ? attributes.fileID.low & 0xffff_ffff : 0
     self.init(
-      ino: attributes.inode.rawValue, generation: 0, attr: stat(attributes),
+      ino: attributes.inode.rawValue, generation: generation, attr: stat(attributes),
       attr_timeout: timeouts.attributes,
       entry_timeout: timeouts.entry)
   }

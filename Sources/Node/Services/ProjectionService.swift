@@ -320,7 +320,7 @@ package final class ProjectionService: Service {
         try CatalogueStore.domain(), isShared: hasGateways || parts.contains(.canal))
       state.withLock { $0.catalogue = catalogue }
     case .files:
-      let files = try await open(try NamespaceDomain())
+      let files = try await open(try NamespaceDomain(time: time))
       state.withLock { $0.files = files }
     }
   }

@@ -33,6 +33,10 @@ public struct FileSummary: Hashable, Sendable {
 extension FileName {
   /// The name of a file until all of its content is stored.
   public static func upload(of fileID: UUID) -> ByteBuffer { ByteBuffer(".upload-\(fileID)") }
+
+  static func isUpload(_ name: ByteBuffer, of fileID: UUID) -> Bool {
+    !name.isEmpty && name[0] == UInt8(ascii: ".") && name == upload(of: fileID)
+  }
 }
 
 extension NamespaceQueries {

@@ -1,4 +1,5 @@
 public import Core
+public import Runtime
 
 /// A command that changes names, attributes, or the location of contents.
 ///
@@ -26,7 +27,12 @@ public enum NamespaceCommand: Hashable, Sendable {
   case removeExtendedAttribute(name: ByteBuffer, InodeNumber, Caller)
   /// Removes deleted files for good. Inodes that have a name, or do not exist, are ignored.
   case removeDeleted([InodeNumber])
-  case restore(InodeNumber, name: ByteBuffer, in: InodeNumber)
+  /// Gives a deleted inode a name, or brings back a deleted hard link. It never replaces a name.
+  case restore(
+    InodeNumber, name: ByteBuffer, in: InodeNumber, former: DeletedName? = nil,
+    directoryModified: Timestamp? = nil)
+  /// Forgets the names that were deleted up to a time.
+  case expireNames(until: Timestamp)
   /// Returns the number of a disk, and gives it one if it has none.
   case numberDisk(UUID)
   case recordSync(SyncRecord)
@@ -36,9 +42,10 @@ public enum NamespaceCommand: Hashable, Sendable {
   /// The inode or directory whose commands are decided in order.
   var subject: InodeNumber {
     switch self {
-    case .createRoot, .removeDeleted, .numberDisk, .recordSync, .recordScrub, .recordLockHolder: .root
+    case .createRoot, .removeDeleted, .expireNames, .numberDisk, .recordSync, .recordScrub, .recordLockHolder:
+      .root
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
-      .removeDirectory(_, let directory, _), .restore(_, _, let directory):
+      .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):
       directory
     case .removeReplaced(_, let directory, _, _): directory
     case .rename(let rename, _): rename.directory

@@ -26,7 +26,7 @@ extension NamespaceDecider {
         try await queries.storedBytes(of: inode, from: first)
       }
     }
-    for index in change.removed where change.removedFrom.map({ index < $0 }) ?? true {
+    for index in Set(change.removed) where change.removedFrom.map({ index < $0 }) ?? true {
       let stripe = try await read { queries throws(DatabaseError) in
         try await queries.stripe(index, of: inode)
       }
@@ -117,7 +117,7 @@ extension NamespaceDecider {
     NamespaceDomain
   > {
     var event = Varve_Files_V1_InodesRemoved()
-    for inode in inodes {
+    for inode in Set(inodes).sorted() {
       let stored = try await read { queries throws(DatabaseError) in try await queries.inode(inode) }
       guard let attributes = stored?.attributes, attributes.links == 0 else { continue }
       event.inodes.append(inode.rawValue)
@@ -130,20 +130,38 @@ extension NamespaceDecider {
   }
 
   func restore(
-    _ inode: InodeNumber, _ name: ByteBuffer, in directory: InodeNumber
+    _ inode: InodeNumber, _ name: ByteBuffer, in directory: InodeNumber, _ former: DeletedName?,
+    directoryModified: Timestamp?
   ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    if try await self.directory(directory, with: name, .root).links == 0 { throw refuse(.notFound) }
+    if try await self.directory(directory, with: name, .root).links == 0 {
+      throw refuse(.notFound, "its directory is deleted")
+    }
+    if try await entry(name, in: directory) != nil { throw refuse(.exists, "the path exists") }
     var attributes = try await existing(inode)
-    if attributes.links > 0 { throw refuse(.exists, "the file is not deleted") }
-    if attributes.kind == .directory { throw refuse(.isDirectory, "only files can be restored") }
-    if try await entry(name, in: directory) != nil { throw refuse(.exists) }
+    let isDirectory = attributes.kind == .directory
+    if attributes.links > 0 && (isDirectory || former == nil) {
+      throw refuse(.exists, "the file is not deleted")
+    }
+    if attributes.links >= NamespaceLimits.linksMaximum { throw refuse(.tooManyLinks) }
+    try checkNotUpload(name, of: attributes)
     var event = Varve_Files_V1_Restored()
     (event.inode, event.directory, event.name) = (inode.rawValue, directory.rawValue, name)
     event.cookie = try await nextNumber().rawValue
-    attributes.links = 1
-    attributes.changed = now
-    attributes.generation += 1
-    return accepted(.restored(event), about: directory, attributes)
+    if let former { (event.formerDirectory, event.formerName) = (former.directory.rawValue, former.name) }
+    if let directoryModified { event.directoryModifiedNs = directoryModified.nanoseconds }
+    if isDirectory {
+      // A kernel never uses a removed directory again. The new id tells mounts that this is another one.
+      attributes.fileID = context.newIdentifier()
+      event.directoryID = bytes(of: attributes.fileID)
+    }
+    attributes.links += isDirectory ? 2 : 1
+    return accepted(.restored(event), about: directory, changed(attributes))
+  }
+
+  func expireNames(until time: Timestamp) -> Decision<NamespaceDomain> {
+    var event = Varve_Files_V1_NamesExpired()
+    event.untilNs = time.nanoseconds
+    return accepted(.namesExpired(event), about: .root)
   }
 
   // MARK: Disks

@@ -11,6 +11,7 @@ struct NamespaceDecider {
 
   let queries: NamespaceQueries
   let context: DecisionContext
+  let now: Timestamp
 
   func decide(_ command: NamespaceCommand) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
     switch command {
@@ -36,7 +37,9 @@ struct NamespaceDecider {
     case .removeExtendedAttribute(let name, let inode, let caller):
       try await removeExtendedAttribute(name, of: inode, caller)
     case .removeDeleted(let inodes): try await removeDeleted(inodes)
-    case .restore(let inode, let name, let directory): try await restore(inode, name, in: directory)
+    case .restore(let inode, let name, let directory, let former, let modified):
+      try await restore(inode, name, in: directory, former, directoryModified: modified)
+    case .expireNames(let time): expireNames(until: time)
     case .numberDisk(let disk): try await number(disk)
     case .recordSync(let record): recordSync(record)
     case .recordScrub(let cursor): recordScrub(cursor)
@@ -61,8 +64,6 @@ struct NamespaceDecider {
     .refused(FileOperationError(number, reason))
   }
 
-  var now: Timestamp { Timestamp(nanoseconds: context.now * 1_000_000) }
-
   func accepted(
     _ event: NamespaceEvent, about inode: InodeNumber, _ attributes: FileAttributes? = nil,
     renamed: [UInt64] = []
@@ -70,7 +71,16 @@ struct NamespaceDecider {
     var reply = Reply()
     if let attributes { reply.attributes = attributes.message }
     reply.renamed = renamed
-    return .accepted([NewEvent(event, about: EventKey.inode(inode.rawValue))], reply: reply)
+    return .accepted(
+      [NewEvent(event.at(now.nanoseconds), about: EventKey.inode(inode.rawValue))], reply: reply)
+  }
+
+  /// Returns attributes as they are after an event that changes their inode.
+  func changed(_ attributes: FileAttributes) -> FileAttributes {
+    var attributes = attributes
+    attributes.changed = now
+    attributes.generation += 1
+    return attributes
   }
 
   func existing(_ number: InodeNumber) async throws(DecisionFailure) -> FileAttributes {
@@ -106,6 +116,13 @@ struct NamespaceDecider {
       try Permissions.checkRemoval(of: attributes, from: directory, by: caller)
     }
     return attributes
+  }
+
+  /// Refuses to make a file look like an unfinished upload, which the next start would remove for good.
+  func checkNotUpload(_ name: ByteBuffer, of attributes: FileAttributes) throws(DecisionFailure) {
+    if FileName.isUpload(name, of: attributes.fileID) {
+      throw refuse(.invalid, "the name is reserved for the upload of this file")
+    }
   }
 
   func nextNumber() async throws(DecisionFailure) -> InodeNumber {
@@ -187,13 +204,12 @@ struct NamespaceDecider {
     if attributes.kind == .directory { throw refuse(.notPermitted, "a directory has one name") }
     if attributes.links == 0 || directory.links == 0 { throw refuse(.notFound) }
     if attributes.links >= NamespaceLimits.linksMaximum { throw refuse(.tooManyLinks) }
+    try checkNotUpload(name, of: attributes)
     var event = Varve_Files_V1_Linked()
     (event.inode, event.directory, event.name) = (inode.rawValue, number.rawValue, name)
     event.cookie = try await nextNumber().rawValue
     attributes.links += 1
-    attributes.changed = now
-    attributes.generation += 1
-    return accepted(.linked(event), about: number, attributes)
+    return accepted(.linked(event), about: number, changed(attributes))
   }
 
   private func unlink(
@@ -269,7 +285,11 @@ struct NamespaceDecider {
       }
     }
     if target.links == 0 { throw refuse(.notFound) }
-    if let replaced, rename.mode == .exchange { return exchanged(rename, inode, replaced) }
+    try checkNotUpload(rename.newName, of: inode)
+    if let replaced, rename.mode == .exchange {
+      try checkNotUpload(rename.name, of: replaced)
+      return exchanged(rename, inode, replaced)
+    }
     if let replaced, replaced.kind == .directory { try await checkEmpty(replaced.inode) }
     var event = Varve_Files_V1_Renamed()
     event.inode = inode.inode.rawValue
@@ -408,7 +428,7 @@ struct NamespaceDecider {
     }
     var event = Varve_Files_V1_ExtendedAttributeSet()
     (event.inode, event.name, event.value) = (inode.rawValue, name, value)
-    return accepted(.extendedAttributeSet(event), about: inode, attributes)
+    return accepted(.extendedAttributeSet(event), about: inode, changed(attributes))
   }
 
   private func removeExtendedAttribute(
@@ -424,7 +444,7 @@ struct NamespaceDecider {
     if current == nil { throw refuse(.noData) }
     var event = Varve_Files_V1_ExtendedAttributeRemoved()
     (event.inode, event.name) = (inode.rawValue, name)
-    return accepted(.extendedAttributeRemoved(event), about: inode, attributes)
+    return accepted(.extendedAttributeRemoved(event), about: inode, changed(attributes))
   }
 }
 

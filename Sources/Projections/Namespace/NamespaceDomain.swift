@@ -2,6 +2,7 @@ public import Core
 public import Database
 public import Log
 public import Projections
+public import Runtime
 
 /// The namespace of the file system: inodes, names, extended attributes, and the location of contents.
 public struct NamespaceDomain: Domain {
@@ -17,10 +18,15 @@ public struct NamespaceDomain: Domain {
   /// One partition, because a rename changes two directories at once.
   public let topic: TopicName
   public let schema = Schema("files", NamespaceMigrations.migrations, indexes: NamespaceMigrations.indexes)
+  /// The timestamps of records have only milliseconds, so events contain their time.
+  public let clock: FileClock
 
   public static let topicText = "files"
 
-  public init() throws(LogError) { topic = try TopicName(Self.topicText) }
+  public init(time: any TimeSource = SystemTime()) throws(LogError) {
+    topic = try TopicName(Self.topicText)
+    clock = FileClock(time)
+  }
 
   public func key(of command: NamespaceCommand) -> ByteBuffer {
     var key = ByteBuffer(capacity: 8)
@@ -31,7 +37,8 @@ public struct NamespaceDomain: Domain {
   public func decide(
     _ command: NamespaceCommand, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<NamespaceDomain> {
-    let decider = NamespaceDecider(queries: NamespaceQueries(tables), context: context)
+    let decider = NamespaceDecider(
+      queries: NamespaceQueries(tables), context: context, now: clock.now(notBefore: context.now * 1_000_000))
     do throws(DecisionFailure) {
       return try await decider.decide(command)
     } catch {

@@ -17,6 +17,7 @@ public enum NamespaceEvent: DomainEvent {
   case extendedAttributeRemoved(Varve_Files_V1_ExtendedAttributeRemoved)
   case removed(Varve_Files_V1_InodesRemoved)
   case restored(Varve_Files_V1_Restored)
+  case namesExpired(Varve_Files_V1_NamesExpired)
   case diskNumbered(Varve_Files_V1_DiskNumbered)
   case chunksSynced(Varve_Files_V1_ChunksSynced)
   case scrubbed(Varve_Files_V1_Scrubbed)
@@ -37,6 +38,7 @@ public enum NamespaceEvent: DomainEvent {
     .init(Varve_Files_V1_ExtendedAttributeRemoved.self) { NamespaceEvent.extendedAttributeRemoved($0) },
     .init(Varve_Files_V1_InodesRemoved.self) { NamespaceEvent.removed($0) },
     .init(Varve_Files_V1_Restored.self) { NamespaceEvent.restored($0) },
+    .init(Varve_Files_V1_NamesExpired.self) { NamespaceEvent.namesExpired($0) },
     .init(Varve_Files_V1_DiskNumbered.self) { NamespaceEvent.diskNumbered($0) },
     .init(Varve_Files_V1_ChunksSynced.self) { NamespaceEvent.chunksSynced($0) },
     .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) },
@@ -57,10 +59,52 @@ public enum NamespaceEvent: DomainEvent {
     case .extendedAttributeRemoved(let message): message
     case .removed(let message): message
     case .restored(let message): message
+    case .namesExpired(let message): message
     case .diskNumbered(let message): message
     case .chunksSynced(let message): message
     case .scrubbed(let message): message
     case .lockHolderChanged(let message): message
+    }
+  }
+
+  /// The time in nanoseconds since 1970; nil if the event has only that of its record.
+  var time: Int64? {
+    let time: Int64 =
+      switch self {
+      case .created(let event): event.timeNs
+      case .attributesSet(let event): event.timeNs
+      case .written(let event): event.timeNs
+      case .linked(let event): event.timeNs
+      case .unlinked(let event): event.timeNs
+      case .renamed(let event): event.timeNs
+      case .exchanged(let event): event.timeNs
+      case .extendedAttributeSet(let event): event.timeNs
+      case .extendedAttributeRemoved(let event): event.timeNs
+      case .restored(let event): event.timeNs
+      default: 0
+      }
+    return time == 0 ? nil : time
+  }
+
+  /// Returns the event with its time, if it sets times of inodes.
+  func at(_ time: Int64) -> NamespaceEvent {
+    func set<Event>(_ event: Event, _ change: (inout Event) -> Void) -> Event {
+      var event = event
+      change(&event)
+      return event
+    }
+    return switch self {
+    case .created(let event): .created(set(event) { $0.timeNs = time })
+    case .attributesSet(let event): .attributesSet(set(event) { $0.timeNs = time })
+    case .written(let event): .written(set(event) { $0.timeNs = time })
+    case .linked(let event): .linked(set(event) { $0.timeNs = time })
+    case .unlinked(let event): .unlinked(set(event) { $0.timeNs = time })
+    case .renamed(let event): .renamed(set(event) { $0.timeNs = time })
+    case .exchanged(let event): .exchanged(set(event) { $0.timeNs = time })
+    case .extendedAttributeSet(let event): .extendedAttributeSet(set(event) { $0.timeNs = time })
+    case .extendedAttributeRemoved(let event): .extendedAttributeRemoved(set(event) { $0.timeNs = time })
+    case .restored(let event): .restored(set(event) { $0.timeNs = time })
+    default: self
     }
   }
 }

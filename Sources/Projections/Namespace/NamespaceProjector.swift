@@ -9,7 +9,9 @@ extension NamespaceDomain {
   public func apply(
     _ event: NamespaceEvent, at position: EventPosition, to tables: TableWriter
   ) throws(DatabaseError) {
-    let projector = NamespaceProjector(tables: tables, time: position.time)
+    let time = event.time
+    let projector = NamespaceProjector(
+      tables: tables, nanoseconds: time ?? position.time * 1_000_000, hasOwnTime: time != nil)
     switch event {
     case .created(let event): try projector.create(event)
     case .attributesSet(let event): try projector.setAttributes(event)
@@ -43,11 +45,8 @@ extension NamespaceDomain {
       )
       try projector.countLinks(0, of: event.inode)
     case .removed(let event): try projector.remove(event.inodes)
-    case .restored(let event):
-      try projector.addEntry(event.name, in: event.directory, event.inode, cookie: event.cookie)
-      try projector.countLinks(1, of: event.inode)
-      try tables.write("DELETE FROM deleted_files WHERE inode = ?1", InodeNumber(event.inode))
-      try projector.touch(event.directory)
+    case .restored(let event): try projector.restore(event)
+    case .namesExpired(let event): try projector.expireNames(until: event.untilNs)
     case .diskNumbered(let event):
       try tables.write("INSERT INTO disks (number, disk_id) VALUES (?1, ?2)", event.number, event.diskID)
     case .chunksSynced(let event):
@@ -69,7 +68,7 @@ extension NamespaceDomain {
     case .created(let event): return [inode(event.inode), inode(event.directory)]
     case .attributesSet(let event): return [inode(event.inode)]
     case .written(let event): return [inode(event.inode)]
-    case .accessed, .stripesMoved, .chunksSynced, .scrubbed, .lockHolderChanged: return []
+    case .accessed, .stripesMoved, .namesExpired, .chunksSynced, .scrubbed, .lockHolderChanged: return []
     case .linked(let event): return [inode(event.inode), inode(event.directory)]
     case .unlinked(let event): return [inode(event.inode), inode(event.directory)]
     case .renamed(let event):
@@ -91,10 +90,11 @@ extension NamespaceDomain {
 /// The projector of the file system's events.
 private struct NamespaceProjector {
   let tables: TableWriter
-  /// Milliseconds since 1970.
-  let time: Int64
-
-  var nanoseconds: Int64 { time * 1_000_000 }
+  /// The time of the event.
+  let nanoseconds: Int64
+  /// False for the events that were written before the table `deleted_names` existed. They must leave the rows in it that its
+  /// migration derives from `deleted_files`.
+  let hasOwnTime: Bool
 
   func create(_ event: Varve_Files_V1_InodeCreated) throws(DatabaseError) {
     let isDirectory = event.kind == .directory
@@ -225,10 +225,20 @@ private struct NamespaceProjector {
   ) throws(DatabaseError) {
     try countLinks(isDirectory ? -2 : -1, of: inode)
     if isDirectory { try countSubdirectories(-1, of: directory) }
+    if isLast || hasOwnTime {
+      try tables.write(
+        """
+        INSERT INTO deleted_names (directory, name, inode, deleted_ns, directory_modified_ns, is_restored)
+        VALUES (?1, ?2, ?3, ?4, (SELECT modified_ns FROM inodes WHERE inode = ?5), 0)
+        ON CONFLICT (directory, name, inode) DO UPDATE
+        SET deleted_ns = excluded.deleted_ns, directory_modified_ns = excluded.directory_modified_ns, is_restored = 0
+        """, InodeNumber(directory), name, InodeNumber(inode), nanoseconds,
+        hasOwnTime ? InodeNumber(directory) : nil)
+    }
     if !isLast { return }
     try tables.write(
       "INSERT INTO deleted_files (inode, directory, name, deleted_ms) VALUES (?1, ?2, ?3, ?4)",
-      InodeNumber(inode), InodeNumber(directory), name, time)
+      InodeNumber(inode), InodeNumber(directory), name, nanoseconds / 1_000_000)
   }
 
   /// Changes the number of links, and the time of the last change.
@@ -250,11 +260,59 @@ private struct NamespaceProjector {
       InodeNumber(directory), nanoseconds)
   }
 
+  // MARK: Deleted files
+
+  func restore(_ event: Varve_Files_V1_Restored) throws(DatabaseError) {
+    let (inode, isDirectory) = (InodeNumber(event.inode), !event.directoryID.isEmpty)
+    try addEntry(event.name, in: event.directory, event.inode, cookie: event.cookie)
+    try countLinks(isDirectory ? 2 : 1, of: event.inode)
+    if isDirectory {
+      try countSubdirectories(1, of: event.directory)
+      try tables.write("UPDATE inodes SET file_id = ?2 WHERE inode = ?1", inode, event.directoryID)
+    }
+    if event.formerDirectory == 0 {
+      try forgetLastName(of: inode)
+    } else {
+      try tables.write(
+        "UPDATE deleted_names SET is_restored = 1 WHERE directory = ?1 AND name = ?2 AND inode = ?3",
+        InodeNumber(event.formerDirectory), event.formerName, inode)
+    }
+    try tables.write("DELETE FROM deleted_files WHERE inode = ?1", inode)
+    try touch(event.directory)
+    if !event.hasDirectoryModifiedNs { return }
+    try tables.write(
+      "UPDATE inodes SET modified_ns = ?2 WHERE inode = ?1", InodeNumber(event.directory),
+      event.directoryModifiedNs)
+  }
+
+  private func forgetLastName(of inode: InodeNumber) throws(DatabaseError) {
+    try tables.write(
+      """
+      DELETE FROM deleted_names
+      WHERE (directory, name, inode) = (SELECT directory, name, inode FROM deleted_files WHERE inode = ?1)
+      """, inode)
+  }
+
+  func expireNames(until time: Int64) throws(DatabaseError) {
+    // Without `+ 0`, SQLite reads the whole table in the order of directories.
+    try tables.write(
+      """
+      INSERT INTO expired_names (directory, deleted_ns)
+      SELECT d.directory + 0, MAX(d.deleted_ns) FROM deleted_names d
+      WHERE d.deleted_ns <= ?1 AND d.is_restored = 0 AND EXISTS (SELECT 1 FROM inodes i WHERE i.inode = d.directory)
+      GROUP BY d.directory + 0
+      ON CONFLICT (directory) DO UPDATE SET deleted_ns = excluded.deleted_ns
+      """, time)
+    try tables.write("DELETE FROM deleted_names WHERE deleted_ns <= ?1", time)
+  }
+
   func remove(_ inodes: [UInt64]) throws(DatabaseError) {
     for number in inodes {
       let inode = InodeNumber(number)
       try tables.write("DELETE FROM stripes WHERE inode = ?1", inode)
       try tables.write("DELETE FROM extended_attributes WHERE inode = ?1", inode)
+      try tables.write("DELETE FROM expired_names WHERE directory = ?1", inode)
+      try forgetLastName(of: inode)
       try tables.write("DELETE FROM deleted_files WHERE inode = ?1", inode)
       try tables.write("DELETE FROM inodes WHERE inode = ?1", inode)
     }

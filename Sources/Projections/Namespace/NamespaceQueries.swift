@@ -118,7 +118,7 @@ public struct NamespaceQueries {
     var files: [FileAttributes] = []
     for (name, number) in entries {
       guard let file = try await inode(number)?.attributes else { continue }
-      // Users can give that name to a directory, or to a link to another user's file.
+      // Earlier versions let users give that name to a directory, or to a link to another user's file.
       if name == FileName.upload(of: file.fileID) && file.kind == .file && file.links == 1 {
         files.append(file)
       }
@@ -148,13 +148,13 @@ public struct NamespaceQueries {
 
   /// Returns a path of an inode; nil if it has none. Names that are not UTF-8 have replacement characters.
   public func path(of inode: InodeNumber) async throws(DatabaseError) -> String? {
-    var (inode, components) = (inode, [String]())
+    var (inode, names) = (inode, [ByteBuffer]())
     while inode != .root {
       guard let (name, directory) = try await name(of: inode) else { return nil }
-      components.append(String(decoding: name.withReadableBytes { Array($0) }, as: UTF8.self))
+      names.append(name)
       inode = directory
     }
-    return "/" + components.reversed().joined(separator: "/")
+    return FileName.path(names.reversed(), below: "/")
   }
 
   func nextNumber() async throws(DatabaseError) -> InodeNumber {
@@ -269,19 +269,23 @@ public struct NamespaceQueries {
   // MARK: Deleted files
 
   /// Returns deleted inodes in the order of their deletion, up to a time.
+  ///
+  /// - Parameter last: the last one that the caller has; nil for the beginning.
   public func deletedFiles(
-    until time: Int64, onlyRegular: Bool = false, maximum: Int
+    after last: DeletedFile? = nil, until time: Int64, onlyRegular: Bool = false, maximum: Int
   ) async throws(DatabaseError) -> [DeletedFile] {
     try await tables.rows(
       """
-      SELECT d.inode, d.directory, d.name, d.deleted_ms, i.kind, i.size
+      SELECT d.inode, d.directory, d.name, d.deleted_ms, i.kind, i.size, i.file_id
       FROM deleted_files d JOIN inodes i ON i.inode = d.inode
-      WHERE d.deleted_ms <= ?1 AND (?3 = 0 OR i.kind = ?3) ORDER BY d.deleted_ms, d.inode LIMIT ?2
-      """, time, maximum, onlyRegular ? Int(InodeKind.file.rawValue) : 0
+      WHERE d.deleted_ms BETWEEN ?4 AND ?1 AND (d.deleted_ms > ?4 OR d.inode > ?5) AND (?3 = 0 OR i.kind = ?3)
+      ORDER BY d.deleted_ms, d.inode LIMIT ?2
+      """, time, maximum, onlyRegular ? Int(InodeKind.file.rawValue) : 0, last?.deleted ?? .min,
+      last?.inode ?? InodeNumber(0)
     ) { row throws(DatabaseError) in
       DeletedFile(
         inode: try row.take(), directory: try row.take(), name: try row.take(), deleted: try row.take(),
-        kind: try row.take(), size: try row.take())
+        kind: try row.take(), size: try row.take(), fileID: try row.take())
     }
   }
 
@@ -397,6 +401,7 @@ public struct DeletedFile: Hashable, Sendable {
   public var deleted: Int64
   public var kind: InodeKind
   public var size: Int
+  public var fileID: UUID
 }
 
 /// Totals of the file system.

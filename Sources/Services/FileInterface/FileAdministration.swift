@@ -23,12 +23,18 @@ public protocol FileAdministration: Sendable {
 
   /// Returns deleted files that can be restored, the oldest first.
   ///
-  /// - Parameter count: those that the caller has already.
-  func deletedFiles(after count: Int, maximum: Int) async throws(FileOperationError) -> [DeletedFileSummary]
-  /// Gives a deleted file a name again.
+  /// - Parameter last: the last one that the caller has; nil for the beginning.
+  func deletedFiles(after last: DeletedFile?, maximum: Int) async throws(FileOperationError)
+    -> [DeletedFileSummary]
+  /// Gives a deleted file a name again, and returns its path.
   ///
-  /// - Parameter path: nil for the last one.
+  /// - Parameter path: nil for the last one, whose deleted directories are restored too.
   func restore(_ fileID: UUID, as path: String?) async throws(FileOperationError) -> String
+  /// Restores what was deleted at and below a path.
+  ///
+  /// - Parameter report: called at least once, with the totals so far and the problems since the last call.
+  func restore(_ request: RestoreRequest, report: (RestoreReport) async -> Void)
+    async throws(FileOperationError)
   /// Examines the chunks of files, and repairs them if that is wanted.
   func check(
     _ options: FileCheckOptions, found: (FileIssue) async -> Void, progress: (FileCheckReport) async -> Void
@@ -77,22 +83,6 @@ public enum LockHolderChange: Sendable {
   /// It has given up a session for another. That loses its locks, unless its grace period goes on.
   case replaced
   case gone
-}
-
-/// A deleted file that can be restored.
-public struct DeletedFileSummary: Hashable, Sendable {
-  /// The last path; nil if its directory was deleted too.
-  public var path: String?
-  public var fileID: UUID
-  public var size: UInt64
-  public var deleted: Timestamp
-
-  public init(path: String?, fileID: UUID, size: UInt64, deleted: Timestamp) {
-    self.path = path
-    self.fileID = fileID
-    self.size = size
-    self.deleted = deleted
-  }
 }
 
 /// The content of a stripe, without parity.

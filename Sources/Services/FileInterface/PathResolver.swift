@@ -97,7 +97,7 @@ public struct PathResolver {
   }
 
   /// The parts of a path of a request, which may not have `.` and `..`.
-  private static func names(of path: String) throws(FileOperationError) -> [ByteBuffer] {
+  public static func names(of path: String) throws(FileOperationError) -> [ByteBuffer] {
     if path.utf8.count > pathBytesMaximum { throw FileOperationError(.nameTooLong) }
     if path.utf8.contains(0) { throw FileOperationError(.invalid, "the path has a NUL") }
     let parts = path.utf8.split(separator: UInt8(ascii: "/"))

@@ -83,44 +83,31 @@ public struct FileAdministrator: FileAdministration {
   }
 
   public func deletedFiles(
-    after count: Int, maximum: Int
+    after last: DeletedFile?, maximum: Int
   ) async throws(FileOperationError) -> [DeletedFileSummary] {
     try await service.read(isBrief: false) { queries throws(DatabaseError) in
-      var files: [DeletedFileSummary] = []
-      let deleted = try await queries.deletedFiles(until: .max, onlyRegular: true, maximum: count + maximum)
-      for file in deleted.dropFirst(count) {
-        guard let inode = try await queries.inode(file.inode) else { continue }
-        let directory = try await queries.path(of: file.directory)
-        let name = file.name.withReadableBytes { String(decoding: $0, as: UTF8.self) }
+      var (files, paths) = ([DeletedFileSummary](), [InodeNumber: String]())
+      for file in try await queries.deletedFiles(
+        after: last, until: .max, onlyRegular: true, maximum: maximum)
+      {
+        if paths[file.directory] == nil {
+          paths[file.directory] = try await queries.lastPath(of: file.directory)
+        }
         files.append(
-          DeletedFileSummary(
-            path: directory.map { $0 == "/" ? "/" + name : "\($0)/\(name)" }, fileID: inode.attributes.fileID,
-            size: inode.attributes.size, deleted: Timestamp(nanoseconds: file.deleted * 1_000_000)))
+          DeletedFileSummary(file, path: paths[file.directory].map { FileName.path([file.name], below: $0) }))
       }
       return files
     }
   }
 
   public func restore(_ fileID: UUID, as path: String?) async throws(FileOperationError) -> String {
-    let found = try await service.read { queries throws(DatabaseError) in
-      let inode = try await queries.inode(withID: fileID)
-      let deleted = try await queries.deletedFiles(until: .max, maximum: .max)
-      return (inode, deleted.first { $0.inode == inode?.attributes.inode })
-    }
-    guard let inode = found.0, let deleted = found.1 else {
-      throw FileOperationError(.notFound, "there is no deleted file \(fileID)")
-    }
-    let number = inode.attributes.inode
-    var (directory, name) = (deleted.directory, deleted.name)
-    if let path {
-      let files = service.connect(as: fileID)
-      (directory, name) = try await PathResolver(files: files, caller: .root).entry(
-        at: path, createsDirectories: true)
-    }
-    _ = try await service.submit(.restore(number, name: name, in: directory))
-    service.changes.publish([.name(name, in: directory), .inode(directory)], from: Self.client)
-    return try await service.read { queries throws(DatabaseError) in try await queries.path(of: number) }
-      ?? ""
+    try await FileRestorer(service, as: Self.client).restore(fileID, as: path)
+  }
+
+  public func restore(
+    _ request: RestoreRequest, report: (RestoreReport) async -> Void
+  ) async throws(FileOperationError) {
+    try await FileRestorer(service, as: Self.client).restore(request, report: report)
   }
 
   public func check(

@@ -44,7 +44,7 @@ extension FileService {
           apply(to: file) { $0.load(content, as: index) }
         }
       }
-      let now = time.wall
+      let now = clock.now()
       apply(to: file) { $0.write(part, at: position, replacedBytes: replacedBytes, time: now) }
       position += UInt64(part.count)
       if position.isMultiple(of: stripeBytes) { try await storeInBackground(index, of: file) }
@@ -91,7 +91,7 @@ extension FileService {
       let kept = try await content(0..<length, of: index, in: file)
       if !kept.isEmpty { last = try await writeStripe(StripeBuffer(kept), index, of: file, fileBytes: size) }
     }
-    let now = time.wall
+    let now = clock.now()
     apply(to: file) { $0.truncate(to: size, last: last, time: now) }
     try await commitLocked(file)
   }
@@ -110,7 +110,7 @@ extension FileService {
     defer { file.mutex.unlock() }
     if file.isClosed { throw FileOperationError(.stale) }
     if removes || zeroes { try await zero(range, of: file) }
-    let (extends, now) = (!keepsSize && range.upperBound > file.attributes.size, time.wall)
+    let (extends, now) = (!keepsSize && range.upperBound > file.attributes.size, clock.now())
     if extends { apply(to: file) { $0.truncate(to: range.upperBound, time: now) } }
     // Clients do not repeat this after a crash.
     if removes || zeroes || extends { try await commitLocked(file) }
@@ -136,7 +136,7 @@ extension FileService {
   /// Makes a range read as zeros. Stripes within it are removed.
   private func zero(_ range: Range<UInt64>, of file: OpenFile) async throws(FileOperationError) {
     let (size, stripeBytes) = file.withBuffer { ($0.attributes.size, $0.stripeBytes) }
-    let (inode, range, now) = (file.inode, range.clamped(to: 0..<size), time.wall)
+    let (inode, range, now) = (file.inode, range.clamped(to: 0..<size), clock.now())
     var next = range.lowerBound / stripeBytes
     while true {
       try await commitLocked(file)

@@ -99,6 +99,7 @@ extension FileService {
     let until = time.wall.milliseconds - kept
     let page = 500
     do throws(FileOperationError) {
+      try await expireNames(until: until)
       while !Task.isCancelled {
         let files = try await read { queries throws(DatabaseError) in
           try await queries.deletedFiles(until: until, maximum: page)

@@ -121,6 +121,9 @@ public final class FileService: Sendable {
 
   // MARK: The namespace
 
+  /// The source of all times that files get.
+  var clock: FileClock { namespace.domain.clock }
+
   /// Submits a command.
   ///
   /// - Parameter client: is bound by the path locks of others; nil for the service's own commands.
@@ -203,7 +206,7 @@ public final class FileService: Sendable {
 
   /// Sets the time of the last access as the mount option `relatime` does: after a change, and once a day.
   func recordAccess(_ attributes: FileAttributes) async {
-    let (now, last) = (time.wall, attributes.accessed)
+    let (now, last) = (clock.now(), attributes.accessed)
     let isDue =
       last <= attributes.modified || last <= attributes.changed
       || last.nanoseconds < now.nanoseconds - 86_400_000_000_000

@@ -229,8 +229,16 @@ struct TestAdministration: FileAdministration {
   func totals() -> NamespaceTotals { .zero }
 
   /// The model keeps no deleted files, and has no chunks to check.
-  func deletedFiles(after count: Int, maximum: Int) async throws(FileOperationError) -> [DeletedFileSummary] {
+  func deletedFiles(after last: DeletedFile?, maximum: Int) async throws(FileOperationError)
+    -> [DeletedFileSummary]
+  {
     []
+  }
+
+  func restore(_ request: RestoreRequest, report: (RestoreReport) async -> Void)
+    async throws(FileOperationError)
+  {
+    throw FileOperationError(.notFound)
   }
 
   func restore(_ fileID: Core.UUID, as path: String?) async throws(FileOperationError) -> String {

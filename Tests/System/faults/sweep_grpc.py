@@ -129,7 +129,7 @@ class Files(Service):
 
     OMITTED = ("CloseSession", "RetireDisk", "AddDisk")
     ADMINISTRATION = ("ListFiles", "GetTotals", "ListDeletedFiles", "RestoreFile", "CheckFiles", "ReadStripe", "WriteStripe")
-    ADMINISTRATION += ("SetStoragePolicy", "GetClusterStatus", "GetNodeHealth")
+    ADMINISTRATION += ("RestoreTree", "SetStoragePolicy", "GetClusterStatus", "GetNodeHealth")
 
     def __init__(self, node, user, uid):
         self.client, self.uid = Client(node, user), uid

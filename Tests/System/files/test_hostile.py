@@ -204,6 +204,7 @@ def test_administration_needs_the_admin_role(alice, home):
         "GetTotals",
         "ListDeletedFiles",
         "RestoreFile",
+        "RestoreTree",
         "CheckFiles",
         "ReadStripe",
         "WriteStripe",
@@ -275,16 +276,15 @@ def test_failed_and_cancelled_uploads_leave_nothing(node, root):
 
 
 def name_like_uploads(root, alice, home):
-    """The next start removes unfinished uploads, and must not take these for some."""
+    """The next start removes unfinished uploads for good, so no other file may get the name of its upload."""
 
     def upload(attributes):
         return f".upload-{uuid.UUID(bytes=attributes.file_id)}".encode()
 
     root.StoreFile(path="/victim", mode=0o666, data=b"precious")
     victim = alice.GetAttr(ref={"path": "/victim"}).attr
-    alice.Link(ref={"ino": victim.ino}, parent=home, name=upload(victim))
-    directory = alice.Mkdir(parent=home, name=b"upload", mode=0o700).attr
-    alice.Rename(old_parent=home, old_name=b"upload", new_parent=home, new_name=upload(directory))
+    alice.refused(errno.EINVAL, "Link", ref={"ino": victim.ino}, parent=home, name=upload(victim))
+    root.refused(errno.EINVAL, "Rename", old_parent=1, old_name=b"victim", new_parent=home, new_name=upload(victim))
 
 
 def test_restart_removes_unfinished_uploads_and_nothing_else(node, root, alice, home):

@@ -1766,7 +1766,7 @@ public struct Wormfs_ListDeletedFilesResponse: Protobuf.Message {
       set { self._fileID = newValue.isEmpty ? nil : newValue }
     }
 
-    /// The last path; empty if its directory was deleted too.
+    /// The last path; empty if a directory on it was removed for good.
     public var path: String = ""
 
     public var size: UInt64 = 0
@@ -1828,6 +1828,98 @@ public struct Wormfs_RestoreFileResponse: Protobuf.Message {
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreFileResponse", [
     .plain(1, .string, MemoryLayout<Self>.offset(of: \.path)),
+  ])
+}
+
+/// The message `wormfs.RestoreTreeRequest`.
+public struct Wormfs_RestoreTreeRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var path: String = ""
+
+  /// Restores what existed at this time. Without it: the last deletion.
+  public var asOf: Wormfs_Time {
+    get { self._asOf ?? Wormfs_Time() }
+    set { self._asOf = newValue }
+  }
+  public var hasAsOf: Bool { self._asOf != nil }
+  public mutating func clearAsOf() { self._asOf = nil }
+
+  /// The path to restore to; empty for `path`.
+  public var destination: String = ""
+
+  private var _asOf: Wormfs_Time?
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreTreeRequest", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.path)),
+    .optional(2, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._asOf)),
+    .plain(3, .string, MemoryLayout<Self>.offset(of: \.destination)),
+  ])
+}
+
+/// New problems, and the totals so far.
+public struct Wormfs_RestoreTreeResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var problems: [Wormfs_RestoreTreeResponse.Problem] = []
+
+  /// The time from which on deletions are undone; absent if there are none.
+  public var since: Wormfs_Time {
+    get { self._since ?? Wormfs_Time() }
+    set { self._since = newValue }
+  }
+  public var hasSince: Bool { self._since != nil }
+  public mutating func clearSince() { self._since = nil }
+
+  /// The names to restore.
+  public var total: UInt64 = 0
+
+  /// Those that exist again.
+  public var restored: UInt64 = 0
+
+  /// Those that stay deleted because of a problem.
+  public var skipped: UInt64 = 0
+
+  /// The names that an earlier call has restored.
+  public var restoredBefore: UInt64 = 0
+
+  /// The names that stay deleted because they are older than the last deletion.
+  public var older: UInt64 = 0
+
+  private var _since: Wormfs_Time?
+
+  public init() {}
+
+  /// A file or directory that is not as it was.
+  public struct Problem: Protobuf.Message {
+    public var unknownFields = Protobuf.UnknownStorage()
+
+    /// exists, expired, overwritten or failed.
+    public var kind: String = ""
+
+    public var path: String = ""
+
+    public var description_p: String = ""
+
+    public init() {}
+
+    public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreTreeResponse.Problem", [
+      .plain(1, .string, MemoryLayout<Self>.offset(of: \.kind)),
+      .plain(2, .string, MemoryLayout<Self>.offset(of: \.path)),
+      .plain(3, .string, MemoryLayout<Self>.offset(of: \.description_p)),
+    ])
+  }
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.RestoreTreeResponse", [
+    .repeated(1, Wormfs_RestoreTreeResponse.Problem.self, MemoryLayout<Self>.offset(of: \.problems)),
+    .optional(2, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._since)),
+    .plain(3, .uint64, MemoryLayout<Self>.offset(of: \.total)),
+    .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.restored)),
+    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.skipped)),
+    .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.restoredBefore)),
+    .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.older)),
   ])
 }
 
@@ -2522,7 +2614,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CqVoChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CrtsChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIo8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2617,90 +2709,97 @@ public enum Wormfs_WormFSService {
       dGVkRmlsZXNSZXNwb25zZS5GaWxlUgVmaWxlcxpvCgRGaWxlEhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJ\
       UgRwYXRoEhIKBHNpemUYAyABKARSBHNpemUSJgoHZGVsZXRlZBgEIAEoCzIMLndvcm1mcy5UaW1lUgdkZWxldGVkIkEKElJlc3Rv\
       cmVGaWxlUmVxdWVzdBIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aCIpChNSZXN0b3JlRmlsZVJl\
-      c3BvbnNlEhIKBHBhdGgYASABKAlSBHBhdGgiyQEKEUNoZWNrRmlsZXNSZXF1ZXN0EjIKBG1vZGUYASABKA4yHi53b3JtZnMuQ2hl\
-      Y2tGaWxlc1JlcXVlc3QuTW9kZVIEbW9kZRIXCgdmaWxlX2lkGAIgASgMUgZmaWxlSWQSFgoGcmVwYWlyGAMgASgIUgZyZXBhaXIS\
-      JQoOcmVtb3ZlX29ycGhhbnMYBCABKAhSDXJlbW92ZU9ycGhhbnMiKAoETW9kZRILCgdTSEFMTE9XEAASCQoFUVVJQ0sQARIICgRE\
-      RUVQEAIiogQKEkNoZWNrRmlsZXNSZXNwb25zZRI4CgZpc3N1ZXMYASADKAsyIC53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlLklz\
-      c3VlUgZpc3N1ZXMSFAoFZmlsZXMYAiABKARSBWZpbGVzEhgKB3N0cmlwZXMYAyABKARSB3N0cmlwZXMSFgoGY2h1bmtzGAQgASgE\
-      UgZjaHVua3MSFAoFYnl0ZXMYBSABKARSBWJ5dGVzEhgKB29ycGhhbnMYBiABKARSB29ycGhhbnMSIQoMbG9zdF9zdHJpcGVzGAcg\
-      ASgEUgtsb3N0U3RyaXBlcxIQCgNlbmQYCCABKAhSA2VuZBIYCgdzdG9wcGVkGAkgASgJUgdzdG9wcGVkGooCCgVJc3N1ZRISCgRr\
-      aW5kGAEgASgJUgRraW5kEhoKCHNldmVyaXR5GAIgASgJUghzZXZlcml0eRIXCgdmaWxlX2lkGAMgASgMUgZmaWxlSWQSEgoEcGF0\
-      aBgEIAEoCVIEcGF0aBIhCgxzdHJpcGVfaW5kZXgYBSABKARSC3N0cmlwZUluZGV4Eh8KC2NodW5rX2luZGV4GAYgASgNUgpjaHVu\
-      a0luZGV4EiAKC2Rlc2NyaXB0aW9uGAcgASgJUgtkZXNjcmlwdGlvbhIdCgpjYW5fcmVwYWlyGAggASgIUgljYW5SZXBhaXISHwoL\
-      aXNfcmVwYWlyZWQYCSABKAhSCmlzUmVwYWlyZWQimAIKEFN0b3JlRmlsZVJlcXVlc3QSEgoEcGF0aBgBIAEoCVIEcGF0aBISCgRt\
-      b2RlGAIgASgNUgRtb2RlEiYKBnBvbGljeRgDIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeRISCgRkYXRhGAQgASgMUgRkYXRh\
-      EhwKCWV4Y2x1c2l2ZRgFIAEoCFIJZXhjbHVzaXZlEhcKB2ZpbGVfaWQYBiABKAxSBmZpbGVJZBIiCgVtdGltZRgHIAEoCzIMLndv\
-      cm1mcy5UaW1lUgVtdGltZRIXCgRzaXplGAggASgESABSBHNpemWIAQESGQoFY3JjMzIYCSABKAdIAVIFY3JjMzKIAQFCBwoFX3Np\
-      emVCCAoGX2NyYzMyIlYKEVN0b3JlRmlsZVJlc3BvbnNlEhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRzaXplGAIgASgEUgRz\
-      aXplEhQKBWNyYzMyGAMgASgHUgVjcmMzMiI0ChNSZXRyaWV2ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZS\
-      A3JlZiIqChRSZXRyaWV2ZUZpbGVSZXNwb25zZRISCgRkYXRhGAEgASgMUgRkYXRhIjIKEURlbGV0ZUZpbGVSZXF1ZXN0Eh0KA3Jl\
-      ZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiJdChRTdG9yYWdlUG9saWN5UmVxdWVzdBIdCgpzY29wZV9wYXRoGAEgASgJUglzY29w\
-      ZVBhdGgSJgoGcG9saWN5GAIgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5Ij8KFVN0b3JhZ2VQb2xpY3lSZXNwb25zZRImCgZw\
-      b2xpY3kYASABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiLAoRTm9kZUhlYWx0aFJlcXVlc3QSFwoHbm9kZV9pZBgBIAEoCVIG\
-      bm9kZUlkIl4KDkFkZERpc2tSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSEgoEcGF0aBgCIAEoCVIEcGF0aBIkCg5taW5fZnJl\
-      ZV9ieXRlcxgDIAEoBFIMbWluRnJlZUJ5dGVzIj0KEVJldGlyZURpc2tSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSFAoFZm9y\
-      Y2UYAiABKAhSBWZvcmNlIrkBCgpEaXNrU3RhdHVzEhcKB2Rpc2tfaWQYASABKAlSBmRpc2tJZBISCgRwYXRoGAIgASgJUgRwYXRo\
-      Eh8KC3RvdGFsX2J5dGVzGAMgASgEUgp0b3RhbEJ5dGVzEh0KCmZyZWVfYnl0ZXMYBCABKARSCWZyZWVCeXRlcxIUCgVzdGF0ZRgF\
-      IAEoCVIFc3RhdGUSFAoFZXJyb3IYBiABKAlSBWVycm9yEhIKBG5hbWUYByABKAlSBG5hbWUi+wEKCk5vZGVTdGF0dXMSFwoHbm9k\
-      ZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3BlZXJfaWQYAiABKAlSBnBlZXJJZBIUCgVzdGF0ZRgDIAEoCVIFc3RhdGUSKQoJbGFzdF9z\
-      ZWVuGAQgASgLMgwud29ybWZzLlRpbWVSCGxhc3RTZWVuEhUKBnJ0dF9tcxgFIAEoDVIFcnR0TXMSHwoLYXBwbGllZF9zZXEYBiAB\
-      KARSCmFwcGxpZWRTZXESKAoFZGlza3MYByADKAsyEi53b3JtZnMuRGlza1N0YXR1c1IFZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIH\
-      dmVyc2lvbiKeBAoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEhIKBHRlcm0YASABKARSBHRlcm0SFgoGbWFzdGVyGAIgASgJUgZtYXN0\
-      ZXISKAoFbm9kZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0YXR1c1IFbm9kZXMSKQoQZGVncmFkZWRfc3RyaXBlcxgEIAEoBFIPZGVn\
-      cmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEoBFILbG9zdFN0cmlwZXMSJQoOcmVwYWlyX2JhY2tsb2cYBiABKARSDXJl\
-      cGFpckJhY2tsb2cSSAoKcmVkdW5kYW5jeRgHIAMoCzIoLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9uc2UuUmVkdW5kYW5jeVIK\
-      cmVkdW5kYW5jeRIlCg5uYXJyb3dfc3RyaXBlcxgIIAEoBFINbmFycm93U3RyaXBlcxIaCghhY3Rpdml0eRgJIAEoCVIIYWN0aXZp\
-      dHkSKQoQZXhhbWluZWRfc3RyaXBlcxgKIAEoBFIPZXhhbWluZWRTdHJpcGVzEiMKDXRvdGFsX3N0cmlwZXMYCyABKARSDHRvdGFs\
-      U3RyaXBlcxpdCgpSZWR1bmRhbmN5Eh8KC3NwYXJlX2Rpc2tzGAEgASgNUgpzcGFyZURpc2tzEhgKB3N0cmlwZXMYAiABKARSB3N0\
-      cmlwZXMSFAoFYnl0ZXMYAyABKARSBWJ5dGVzIogBChFMaXN0Tm9kZXNSZXNwb25zZRI0CgVub2RlcxgBIAMoCzIeLndvcm1mcy5M\
-      aXN0Tm9kZXNSZXNwb25zZS5Ob2RlUgVub2Rlcxo9CgROb2RlEhcKB25vZGVfaWQYASABKAlSBm5vZGVJZBIcCglhZGRyZXNzZXMY\
-      AiADKAlSCWFkZHJlc3NlcyKiAQoTSGVhbHRoQ2hlY2tSZXNwb25zZRI6CgZzdGF0dXMYASABKA4yIi53b3JtZnMuSGVhbHRoQ2hl\
-      Y2tSZXNwb25zZS5TdGF0dXNSBnN0YXR1cxIaCghwcm9ibGVtcxgCIAMoCVIIcHJvYmxlbXMiMwoGU3RhdHVzEgsKB1VOS05PV04Q\
-      ABILCgdTRVJWSU5HEAESDwoLTk9UX1NFUlZJTkcQAiLeAQoJTWV0YUV2ZW50EhAKA3NlcRgBIAEoBFIDc2VxEioKBGtpbmQYAiAB\
-      KA4yFi53b3JtZnMuTWV0YUV2ZW50LktpbmRSBGtpbmQSEAoDaW5vGAMgASgEUgNpbm8SFgoGcGFyZW50GAQgASgEUgZwYXJlbnQS\
-      HgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2VuZXJhdGlvbhISCgRuYW1lGAYgASgMUgRuYW1lIjUKBEtpbmQSDwoLVU5TUEVDSUZJRUQQ\
-      ABIJCgVJTk9ERRABEggKBE5BTUUQAhIHCgNBTEwQAzLbFwoNV29ybUZTU2VydmljZRI1CgZMb29rdXASFS53b3JtZnMuTG9va3Vw\
-      UmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHR2V0QXR0chIWLndvcm1mcy5HZXRBdHRyUmVxdWVzdBoULndvcm1mcy5B\
-      dHRyUmVzcG9uc2USNwoHU2V0QXR0chIWLndvcm1mcy5TZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USOQoIVHJ1\
-      bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRIzCgVNa2RpchIULndvcm1mcy5Na2Rp\
-      clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEi0KBVJtZGlyEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1w\
-      dHkSLgoGVW5saW5rEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGUmVuYW1lEhUud29ybWZzLlJlbmFt\
-      ZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSNwoHU3ltbGluaxIWLndvcm1mcy5TeW1saW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVz\
-      cG9uc2USPQoIUmVhZExpbmsSFy53b3JtZnMuUmVhZExpbmtSZXF1ZXN0Ghgud29ybWZzLlJlYWRMaW5rUmVzcG9uc2USMQoETGlu\
-      axITLndvcm1mcy5MaW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtub2QSFC53b3JtZnMuTWtub2RSZXF1ZXN0\
-      GhQud29ybWZzLkF0dHJSZXNwb25zZRI8CgdSZWFkRGlyEhYud29ybWZzLlJlYWREaXJSZXF1ZXN0Ghcud29ybWZzLlJlYWREaXJS\
-      ZXNwb25zZTABEjoKCEdldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoYLndvcm1mcy5HZXRYYXR0clJlc3BvbnNlEi8KCFNl\
-      dFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRI8CglMaXN0WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1\
-      ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJlc3BvbnNlEjIKC1JlbW92ZVhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1m\
-      cy5FbXB0eRIvCgZTdGF0RnMSDS53b3JtZnMuRW1wdHkaFi53b3JtZnMuU3RhdEZzUmVzcG9uc2USNwoGQ3JlYXRlEhUud29ybWZz\
-      LkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMuQ3JlYXRlUmVzcG9uc2USMQoET3BlbhITLndvcm1mcy5PcGVuUmVxdWVzdBoULndvcm1m\
-      cy5PcGVuUmVzcG9uc2USMwoEUmVhZBITLndvcm1mcy5SZWFkUmVxdWVzdBoULndvcm1mcy5SZWFkUmVzcG9uc2UwARI2CgVXcml0\
-      ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsKCUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxs\
-      b2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZz\
-      LkF0dHJSZXNwb25zZRI0CgVGc3luYxIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI2CgdSZWxl\
-      YXNlEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KClJlYWRTdHJpcGUSFS53b3JtZnMuU3Ry\
-      aXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3Qa\
-      Fi53b3JtZnMuU3RyaXBlUmVzcG9uc2UoARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2Nr\
-      UmVzcG9uc2USNgoJUmVuZXdMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRI4CgtSZWxlYXNl\
-      TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoIVGVzdExvY2sSEy53b3JtZnMuTG9ja1Jl\
-      cXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZzLk9wZW5TZXNzaW9uUmVxdWVzdBobLndv\
-      cm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNlEiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5FbXB0eRoNLndvcm1mcy5FbXB0eRJCCglM\
-      aXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVzUmVxdWVzdBoZLndvcm1mcy5MaXN0RmlsZXNSZXNwb25zZTABEjIKCUdldFRvdGFs\
-      cxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5Ub3RhbHNSZXNwb25zZRJCCglTdG9yZUZpbGUSGC53b3JtZnMuU3RvcmVGaWxlUmVx\
-      dWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25zZSgBEksKDFJldHJpZXZlRmlsZRIbLndvcm1mcy5SZXRyaWV2ZUZpbGVSZXF1\
-      ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3BvbnNlMAESNgoKRGVsZXRlRmlsZRIZLndvcm1mcy5EZWxldGVGaWxlUmVxdWVz\
-      dBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRlZEZpbGVzEg0ud29ybWZzLkVtcHR5GiAud29ybWZzLkxpc3REZWxldGVkRmls\
-      ZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhoud29ybWZzLlJlc3RvcmVGaWxlUmVxdWVzdBobLndvcm1mcy5SZXN0b3JlRmls\
-      ZVJlc3BvbnNlEkUKCkNoZWNrRmlsZXMSGS53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3Bv\
-      bnNlMAESMAoHQWRkRGlzaxIWLndvcm1mcy5BZGREaXNrUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFCgpSZXRpcmVEaXNrEhkud29y\
-      bWZzLlJldGlyZURpc2tSZXF1ZXN0Ghoud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZTABEk8KEFNldFN0b3JhZ2VQb2xpY3kSHC53\
-      b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xp\
-      Y3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0\
-      ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53\
-      b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1m\
-      cy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZRI5CgtIZWFsdGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5I\
-      ZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRzEg0ud29ybWZzLkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90\
-      bzM=
+      c3BvbnNlEhIKBHBhdGgYASABKAlSBHBhdGgibQoSUmVzdG9yZVRyZWVSZXF1ZXN0EhIKBHBhdGgYASABKAlSBHBhdGgSIQoFYXNf\
+      b2YYAiABKAsyDC53b3JtZnMuVGltZVIEYXNPZhIgCgtkZXN0aW5hdGlvbhgDIAEoCVILZGVzdGluYXRpb24i2gIKE1Jlc3RvcmVU\
+      cmVlUmVzcG9uc2USPwoIcHJvYmxlbXMYASADKAsyIy53b3JtZnMuUmVzdG9yZVRyZWVSZXNwb25zZS5Qcm9ibGVtUghwcm9ibGVt\
+      cxIiCgVzaW5jZRgCIAEoCzIMLndvcm1mcy5UaW1lUgVzaW5jZRIUCgV0b3RhbBgDIAEoBFIFdG90YWwSGgoIcmVzdG9yZWQYBCAB\
+      KARSCHJlc3RvcmVkEhgKB3NraXBwZWQYBSABKARSB3NraXBwZWQSJwoPcmVzdG9yZWRfYmVmb3JlGAYgASgEUg5yZXN0b3JlZEJl\
+      Zm9yZRIUCgVvbGRlchgHIAEoBFIFb2xkZXIaUwoHUHJvYmxlbRISCgRraW5kGAEgASgJUgRraW5kEhIKBHBhdGgYAiABKAlSBHBh\
+      dGgSIAoLZGVzY3JpcHRpb24YAyABKAlSC2Rlc2NyaXB0aW9uIskBChFDaGVja0ZpbGVzUmVxdWVzdBIyCgRtb2RlGAEgASgOMh4u\
+      d29ybWZzLkNoZWNrRmlsZXNSZXF1ZXN0Lk1vZGVSBG1vZGUSFwoHZmlsZV9pZBgCIAEoDFIGZmlsZUlkEhYKBnJlcGFpchgDIAEo\
+      CFIGcmVwYWlyEiUKDnJlbW92ZV9vcnBoYW5zGAQgASgIUg1yZW1vdmVPcnBoYW5zIigKBE1vZGUSCwoHU0hBTExPVxAAEgkKBVFV\
+      SUNLEAESCAoEREVFUBACIqIEChJDaGVja0ZpbGVzUmVzcG9uc2USOAoGaXNzdWVzGAEgAygLMiAud29ybWZzLkNoZWNrRmlsZXNS\
+      ZXNwb25zZS5Jc3N1ZVIGaXNzdWVzEhQKBWZpbGVzGAIgASgEUgVmaWxlcxIYCgdzdHJpcGVzGAMgASgEUgdzdHJpcGVzEhYKBmNo\
+      dW5rcxgEIAEoBFIGY2h1bmtzEhQKBWJ5dGVzGAUgASgEUgVieXRlcxIYCgdvcnBoYW5zGAYgASgEUgdvcnBoYW5zEiEKDGxvc3Rf\
+      c3RyaXBlcxgHIAEoBFILbG9zdFN0cmlwZXMSEAoDZW5kGAggASgIUgNlbmQSGAoHc3RvcHBlZBgJIAEoCVIHc3RvcHBlZBqKAgoF\
+      SXNzdWUSEgoEa2luZBgBIAEoCVIEa2luZBIaCghzZXZlcml0eRgCIAEoCVIIc2V2ZXJpdHkSFwoHZmlsZV9pZBgDIAEoDFIGZmls\
+      ZUlkEhIKBHBhdGgYBCABKAlSBHBhdGgSIQoMc3RyaXBlX2luZGV4GAUgASgEUgtzdHJpcGVJbmRleBIfCgtjaHVua19pbmRleBgG\
+      IAEoDVIKY2h1bmtJbmRleBIgCgtkZXNjcmlwdGlvbhgHIAEoCVILZGVzY3JpcHRpb24SHQoKY2FuX3JlcGFpchgIIAEoCFIJY2Fu\
+      UmVwYWlyEh8KC2lzX3JlcGFpcmVkGAkgASgIUgppc1JlcGFpcmVkIpgCChBTdG9yZUZpbGVSZXF1ZXN0EhIKBHBhdGgYASABKAlS\
+      BHBhdGgSEgoEbW9kZRgCIAEoDVIEbW9kZRImCgZwb2xpY3kYAyABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kSEgoEZGF0YRgE\
+      IAEoDFIEZGF0YRIcCglleGNsdXNpdmUYBSABKAhSCWV4Y2x1c2l2ZRIXCgdmaWxlX2lkGAYgASgMUgZmaWxlSWQSIgoFbXRpbWUY\
+      ByABKAsyDC53b3JtZnMuVGltZVIFbXRpbWUSFwoEc2l6ZRgIIAEoBEgAUgRzaXpliAEBEhkKBWNyYzMyGAkgASgHSAFSBWNyYzMy\
+      iAEBQgcKBV9zaXplQggKBl9jcmMzMiJWChFTdG9yZUZpbGVSZXNwb25zZRIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEc2l6\
+      ZRgCIAEoBFIEc2l6ZRIUCgVjcmMzMhgDIAEoB1IFY3JjMzIiNAoTUmV0cmlldmVGaWxlUmVxdWVzdBIdCgNyZWYYASABKAsyCy53\
+      b3JtZnMuUmVmUgNyZWYiKgoUUmV0cmlldmVGaWxlUmVzcG9uc2USEgoEZGF0YRgBIAEoDFIEZGF0YSIyChFEZWxldGVGaWxlUmVx\
+      dWVzdBIdCgNyZWYYASABKAsyCy53b3JtZnMuUmVmUgNyZWYiXQoUU3RvcmFnZVBvbGljeVJlcXVlc3QSHQoKc2NvcGVfcGF0aBgB\
+      IAEoCVIJc2NvcGVQYXRoEiYKBnBvbGljeRgCIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSI/ChVTdG9yYWdlUG9saWN5UmVz\
+      cG9uc2USJgoGcG9saWN5GAEgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5IiwKEU5vZGVIZWFsdGhSZXF1ZXN0EhcKB25vZGVf\
+      aWQYASABKAlSBm5vZGVJZCJeCg5BZGREaXNrUmVxdWVzdBISCgRuYW1lGAEgASgJUgRuYW1lEhIKBHBhdGgYAiABKAlSBHBhdGgS\
+      JAoObWluX2ZyZWVfYnl0ZXMYAyABKARSDG1pbkZyZWVCeXRlcyI9ChFSZXRpcmVEaXNrUmVxdWVzdBISCgRuYW1lGAEgASgJUgRu\
+      YW1lEhQKBWZvcmNlGAIgASgIUgVmb3JjZSK5AQoKRGlza1N0YXR1cxIXCgdkaXNrX2lkGAEgASgJUgZkaXNrSWQSEgoEcGF0aBgC\
+      IAEoCVIEcGF0aBIfCgt0b3RhbF9ieXRlcxgDIAEoBFIKdG90YWxCeXRlcxIdCgpmcmVlX2J5dGVzGAQgASgEUglmcmVlQnl0ZXMS\
+      FAoFc3RhdGUYBSABKAlSBXN0YXRlEhQKBWVycm9yGAYgASgJUgVlcnJvchISCgRuYW1lGAcgASgJUgRuYW1lIvsBCgpOb2RlU3Rh\
+      dHVzEhcKB25vZGVfaWQYASABKAlSBm5vZGVJZBIXCgdwZWVyX2lkGAIgASgJUgZwZWVySWQSFAoFc3RhdGUYAyABKAlSBXN0YXRl\
+      EikKCWxhc3Rfc2VlbhgEIAEoCzIMLndvcm1mcy5UaW1lUghsYXN0U2VlbhIVCgZydHRfbXMYBSABKA1SBXJ0dE1zEh8KC2FwcGxp\
+      ZWRfc2VxGAYgASgEUgphcHBsaWVkU2VxEigKBWRpc2tzGAcgAygLMhIud29ybWZzLkRpc2tTdGF0dXNSBWRpc2tzEhgKB3ZlcnNp\
+      b24YCCABKAlSB3ZlcnNpb24ingQKFUNsdXN0ZXJTdGF0dXNSZXNwb25zZRISCgR0ZXJtGAEgASgEUgR0ZXJtEhYKBm1hc3RlchgC\
+      IAEoCVIGbWFzdGVyEigKBW5vZGVzGAMgAygLMhIud29ybWZzLk5vZGVTdGF0dXNSBW5vZGVzEikKEGRlZ3JhZGVkX3N0cmlwZXMY\
+      BCABKARSD2RlZ3JhZGVkU3RyaXBlcxIhCgxsb3N0X3N0cmlwZXMYBSABKARSC2xvc3RTdHJpcGVzEiUKDnJlcGFpcl9iYWNrbG9n\
+      GAYgASgEUg1yZXBhaXJCYWNrbG9nEkgKCnJlZHVuZGFuY3kYByADKAsyKC53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlLlJl\
+      ZHVuZGFuY3lSCnJlZHVuZGFuY3kSJQoObmFycm93X3N0cmlwZXMYCCABKARSDW5hcnJvd1N0cmlwZXMSGgoIYWN0aXZpdHkYCSAB\
+      KAlSCGFjdGl2aXR5EikKEGV4YW1pbmVkX3N0cmlwZXMYCiABKARSD2V4YW1pbmVkU3RyaXBlcxIjCg10b3RhbF9zdHJpcGVzGAsg\
+      ASgEUgx0b3RhbFN0cmlwZXMaXQoKUmVkdW5kYW5jeRIfCgtzcGFyZV9kaXNrcxgBIAEoDVIKc3BhcmVEaXNrcxIYCgdzdHJpcGVz\
+      GAIgASgEUgdzdHJpcGVzEhQKBWJ5dGVzGAMgASgEUgVieXRlcyKIAQoRTGlzdE5vZGVzUmVzcG9uc2USNAoFbm9kZXMYASADKAsy\
+      Hi53b3JtZnMuTGlzdE5vZGVzUmVzcG9uc2UuTm9kZVIFbm9kZXMaPQoETm9kZRIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSHAoJ\
+      YWRkcmVzc2VzGAIgAygJUglhZGRyZXNzZXMiogEKE0hlYWx0aENoZWNrUmVzcG9uc2USOgoGc3RhdHVzGAEgASgOMiIud29ybWZz\
+      LkhlYWx0aENoZWNrUmVzcG9uc2UuU3RhdHVzUgZzdGF0dXMSGgoIcHJvYmxlbXMYAiADKAlSCHByb2JsZW1zIjMKBlN0YXR1cxIL\
+      CgdVTktOT1dOEAASCwoHU0VSVklORxABEg8KC05PVF9TRVJWSU5HEAIi3gEKCU1ldGFFdmVudBIQCgNzZXEYASABKARSA3NlcRIq\
+      CgRraW5kGAIgASgOMhYud29ybWZzLk1ldGFFdmVudC5LaW5kUgRraW5kEhAKA2lubxgDIAEoBFIDaW5vEhYKBnBhcmVudBgEIAEo\
+      BFIGcGFyZW50Eh4KCmdlbmVyYXRpb24YBSABKARSCmdlbmVyYXRpb24SEgoEbmFtZRgGIAEoDFIEbmFtZSI1CgRLaW5kEg8KC1VO\
+      U1BFQ0lGSUVEEAASCQoFSU5PREUQARIICgROQU1FEAISBwoDQUxMEAMypRgKDVdvcm1GU1NlcnZpY2USNQoGTG9va3VwEhUud29y\
+      bWZzLkxvb2t1cFJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcKB0dldEF0dHISFi53b3JtZnMuR2V0QXR0clJlcXVlc3Qa\
+      FC53b3JtZnMuQXR0clJlc3BvbnNlEjcKB1NldEF0dHISFi53b3JtZnMuU2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3Bv\
+      bnNlEjkKCFRydW5jYXRlEhcud29ybWZzLlRydW5jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtkaXISFC53\
+      b3JtZnMuTWtkaXJSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRItCgVSbWRpchIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0u\
+      d29ybWZzLkVtcHR5Ei4KBlVubGluaxIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlJlbmFtZRIVLndv\
+      cm1mcy5SZW5hbWVSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5EjcKB1N5bWxpbmsSFi53b3JtZnMuU3ltbGlua1JlcXVlc3QaFC53b3Jt\
+      ZnMuQXR0clJlc3BvbnNlEj0KCFJlYWRMaW5rEhcud29ybWZzLlJlYWRMaW5rUmVxdWVzdBoYLndvcm1mcy5SZWFkTGlua1Jlc3Bv\
+      bnNlEjEKBExpbmsSEy53b3JtZnMuTGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rbm9kEhQud29ybWZzLk1r\
+      bm9kUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPAoHUmVhZERpchIWLndvcm1mcy5SZWFkRGlyUmVxdWVzdBoXLndvcm1m\
+      cy5SZWFkRGlyUmVzcG9uc2UwARI6CghHZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGC53b3JtZnMuR2V0WGF0dHJSZXNw\
+      b25zZRIvCghTZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSPAoJTGlzdFhhdHRyEhQud29ybWZz\
+      LlhhdHRyUmVxdWVzdBoZLndvcm1mcy5MaXN0WGF0dHJSZXNwb25zZRIyCgtSZW1vdmVYYXR0chIULndvcm1mcy5YYXR0clJlcXVl\
+      c3QaDS53b3JtZnMuRW1wdHkSLwoGU3RhdEZzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlN0YXRGc1Jlc3BvbnNlEjcKBkNyZWF0\
+      ZRIVLndvcm1mcy5DcmVhdGVSZXF1ZXN0GhYud29ybWZzLkNyZWF0ZVJlc3BvbnNlEjEKBE9wZW4SEy53b3JtZnMuT3BlblJlcXVl\
+      c3QaFC53b3JtZnMuT3BlblJlc3BvbnNlEjMKBFJlYWQSEy53b3JtZnMuUmVhZFJlcXVlc3QaFC53b3JtZnMuUmVhZFJlc3BvbnNl\
+      MAESNgoFV3JpdGUSFC53b3JtZnMuV3JpdGVSZXF1ZXN0GhUud29ybWZzLldyaXRlUmVzcG9uc2UoARI7CglGYWxsb2NhdGUSGC53\
+      b3JtZnMuRmFsbG9jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNAoFRmx1c2gSFS53b3JtZnMuSGFuZGxlUmVxdWVz\
+      dBoULndvcm1mcy5BdHRyUmVzcG9uc2USNAoFRnN5bmMSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9u\
+      c2USNgoHUmVsZWFzZRIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CgpSZWFkU3RyaXBlEhUu\
+      d29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UwARI+CgtXcml0ZVN0cmlwZRIVLndvcm1mcy5TdHJp\
+      cGVSZXF1ZXN0GhYud29ybWZzLlN0cmlwZVJlc3BvbnNlKAESOAoLQWNxdWlyZUxvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53\
+      b3JtZnMuTG9ja1Jlc3BvbnNlEjYKCVJlbmV3TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2US\
+      OAoLUmVsZWFzZUxvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjUKCFRlc3RMb2NrEhMud29y\
+      bWZzLkxvY2tSZXF1ZXN0GhQud29ybWZzLkxvY2tSZXNwb25zZRJGCgtPcGVuU2Vzc2lvbhIaLndvcm1mcy5PcGVuU2Vzc2lvblJl\
+      cXVlc3QaGy53b3JtZnMuT3BlblNlc3Npb25SZXNwb25zZRIsCgxDbG9zZVNlc3Npb24SDS53b3JtZnMuRW1wdHkaDS53b3JtZnMu\
+      RW1wdHkSQgoJTGlzdEZpbGVzEhgud29ybWZzLkxpc3RGaWxlc1JlcXVlc3QaGS53b3JtZnMuTGlzdEZpbGVzUmVzcG9uc2UwARIy\
+      CglHZXRUb3RhbHMSDS53b3JtZnMuRW1wdHkaFi53b3JtZnMuVG90YWxzUmVzcG9uc2USQgoJU3RvcmVGaWxlEhgud29ybWZzLlN0\
+      b3JlRmlsZVJlcXVlc3QaGS53b3JtZnMuU3RvcmVGaWxlUmVzcG9uc2UoARJLCgxSZXRyaWV2ZUZpbGUSGy53b3JtZnMuUmV0cmll\
+      dmVGaWxlUmVxdWVzdBocLndvcm1mcy5SZXRyaWV2ZUZpbGVSZXNwb25zZTABEjYKCkRlbGV0ZUZpbGUSGS53b3JtZnMuRGVsZXRl\
+      RmlsZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSRQoQTGlzdERlbGV0ZWRGaWxlcxINLndvcm1mcy5FbXB0eRogLndvcm1mcy5MaXN0\
+      RGVsZXRlZEZpbGVzUmVzcG9uc2UwARJGCgtSZXN0b3JlRmlsZRIaLndvcm1mcy5SZXN0b3JlRmlsZVJlcXVlc3QaGy53b3JtZnMu\
+      UmVzdG9yZUZpbGVSZXNwb25zZRJICgtSZXN0b3JlVHJlZRIaLndvcm1mcy5SZXN0b3JlVHJlZVJlcXVlc3QaGy53b3JtZnMuUmVz\
+      dG9yZVRyZWVSZXNwb25zZTABEkUKCkNoZWNrRmlsZXMSGS53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tG\
+      aWxlc1Jlc3BvbnNlMAESMAoHQWRkRGlzaxIWLndvcm1mcy5BZGREaXNrUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFCgpSZXRpcmVE\
+      aXNrEhkud29ybWZzLlJldGlyZURpc2tSZXF1ZXN0Ghoud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZTABEk8KEFNldFN0b3JhZ2VQ\
+      b2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0\
+      b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEkAK\
+      EEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHkaHS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVI\
+      ZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3QaHS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2Rl\
+      cxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZRI5CgtIZWFsdGhDaGVjaxINLndvcm1mcy5FbXB0eRob\
+      Lndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dhdGNoRXZlbnRzEg0ud29ybWZzLkVtcHR5GhEud29ybWZzLk1ldGFFdmVu\
+      dDABYgZwcm90bzM=
       """
 
   /// The service's methods.
@@ -2870,9 +2969,14 @@ public enum Wormfs_WormFSService {
     public static let listDeletedFiles = GRPC.GRPCMethod<Wormfs_Empty, Wormfs_ListDeletedFilesResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "ListDeletedFiles"), .serverStreaming)
 
-    /// Needs the role admin.
+    /// Restores a file, and the deleted directories on its last path. Needs the role admin.
     public static let restoreFile = GRPC.GRPCMethod<Wormfs_RestoreFileRequest, Wormfs_RestoreFileResponse>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "RestoreFile"), .unary)
+
+    /// Restores what was deleted at and below a path. Nothing that exists is replaced, and a repeated call continues an
+    /// interrupted one. Needs the role admin.
+    public static let restoreTree = GRPC.GRPCMethod<Wormfs_RestoreTreeRequest, Wormfs_RestoreTreeResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "RestoreTree"), .serverStreaming)
 
     /// Examines the chunks of files, and repairs them if that is wanted. Needs the role admin.
     public static let checkFiles = GRPC.GRPCMethod<Wormfs_CheckFilesRequest, Wormfs_CheckFilesResponse>(
@@ -3042,6 +3146,9 @@ public enum Wormfs_WormFSService {
         },
         .unary(Methods.restoreFile) { request, call throws(GRPC.GRPCStatus) in
           try await provider.restoreFile(request, call)
+        },
+        .serverStreaming(Methods.restoreTree) { request, responses, call throws(GRPC.GRPCStatus) in
+          try await provider.restoreTree(request, responses, call)
         },
         .serverStreaming(Methods.checkFiles) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.checkFiles(request, responses, call)
@@ -3296,10 +3403,18 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
     _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus)
 
-  /// Needs the role admin.
+  /// Restores a file, and the deleted directories on its last path. Needs the role admin.
   func restoreFile(
     _ request: Wormfs_RestoreFileRequest, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_RestoreFileResponse
+
+  /// Restores what was deleted at and below a path. Nothing that exists is replaced, and a repeated call continues an
+  /// interrupted one. Needs the role admin.
+  func restoreTree(
+    _ request: Wormfs_RestoreTreeRequest,
+    _ responses: GRPC.GRPCResponseWriter<Wormfs_RestoreTreeResponse>,
+    _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus)
 
   /// Examines the chunks of files, and repairs them if that is wanted. Needs the role admin.
   func checkFiles(
@@ -3652,11 +3767,19 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.listDeletedFiles, request, options)
   }
 
-  /// Needs the role admin.
+  /// Restores a file, and the deleted directories on its last path. Needs the role admin.
   public func restoreFile(
     _ request: Wormfs_RestoreFileRequest, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> Wormfs_RestoreFileResponse {
     try await self.caller.unary(Wormfs_WormFSService.Methods.restoreFile, request, options)
+  }
+
+  /// Restores what was deleted at and below a path. Nothing that exists is replaced, and a repeated call continues an
+  /// interrupted one. Needs the role admin.
+  public func restoreTree(
+    _ request: Wormfs_RestoreTreeRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> GRPC.GRPCResponseStream<Wormfs_RestoreTreeResponse> {
+    try await self.caller.serverStreaming(Wormfs_WormFSService.Methods.restoreTree, request, options)
   }
 
   /// Examines the chunks of files, and repairs them if that is wanted. Needs the role admin.

@@ -93,6 +93,8 @@ public struct Varve_Files_V1_InodeCreated: Protobuf.Message {
   /// The folder of its chunks on every disk, if it is not the one that follows from the file's id.
   public var folder: String = ""
 
+  public var timeNs: Int64 = 0
+
   private var _fileID: ByteBuffer?
   private var _name: ByteBuffer?
   private var _target: ByteBuffer?
@@ -111,6 +113,7 @@ public struct Varve_Files_V1_InodeCreated: Protobuf.Message {
     .plain(9, .uint32, MemoryLayout<Self>.offset(of: \.device)),
     .plain(10, .bytes, MemoryLayout<Self>.offset(of: \._target)),
     .plain(11, .string, MemoryLayout<Self>.offset(of: \.folder)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -156,6 +159,8 @@ public struct Varve_Files_V1_AttributesSet: Protobuf.Message {
   public var hasModifiedNs: Bool { self._modifiedNs != nil }
   public mutating func clearModifiedNs() { self._modifiedNs = nil }
 
+  public var timeNs: Int64 = 0
+
   private var _mode: UInt32?
   private var _user: UInt32?
   private var _group: UInt32?
@@ -171,6 +176,7 @@ public struct Varve_Files_V1_AttributesSet: Protobuf.Message {
     .optional(4, .uint32, MemoryLayout<Self>.offset(of: \._group)),
     .optional(5, .int64, MemoryLayout<Self>.offset(of: \._accessedNs)),
     .optional(6, .int64, MemoryLayout<Self>.offset(of: \._modifiedNs)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -293,6 +299,8 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
   /// The event undoes torn writes, so its stripes may have lower versions than those that they replace.
   public var isRollback: Bool = false
 
+  public var timeNs: Int64 = 0
+
   private var _removedFrom: UInt64?
   private var _mode: UInt32?
   private var _former: Varve_Files_V1_FormerContent?
@@ -313,6 +321,7 @@ public struct Varve_Files_V1_ContentWritten: Protobuf.Message {
     .plain(11, .uint64, MemoryLayout<Self>.offset(of: \.formerSize)),
     .optional(12, Varve_Files_V1_FormerContent.self, MemoryLayout<Self>.offset(of: \._former)),
     .plain(13, .bool, MemoryLayout<Self>.offset(of: \.isRollback)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -423,6 +432,8 @@ public struct Varve_Files_V1_Linked: Protobuf.Message {
 
   public var cookie: UInt64 = 0
 
+  public var timeNs: Int64 = 0
+
   private var _name: ByteBuffer?
 
   public init() {}
@@ -432,6 +443,7 @@ public struct Varve_Files_V1_Linked: Protobuf.Message {
     .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.directory)),
     .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._name)),
     .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.cookie)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -453,6 +465,8 @@ public struct Varve_Files_V1_Unlinked: Protobuf.Message {
 
   public var isDirectory: Bool = false
 
+  public var timeNs: Int64 = 0
+
   private var _name: ByteBuffer?
 
   public init() {}
@@ -463,6 +477,7 @@ public struct Varve_Files_V1_Unlinked: Protobuf.Message {
     .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._name)),
     .plain(4, .bool, MemoryLayout<Self>.offset(of: \.isLast)),
     .plain(5, .bool, MemoryLayout<Self>.offset(of: \.isDirectory)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -497,6 +512,8 @@ public struct Varve_Files_V1_Renamed: Protobuf.Message {
 
   public var replacedIsDirectory: Bool = false
 
+  public var timeNs: Int64 = 0
+
   private var _name: ByteBuffer?
   private var _newName: ByteBuffer?
 
@@ -513,6 +530,7 @@ public struct Varve_Files_V1_Renamed: Protobuf.Message {
     .plain(8, .uint64, MemoryLayout<Self>.offset(of: \.replaced)),
     .plain(9, .bool, MemoryLayout<Self>.offset(of: \.replacedIsLast)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.replacedIsDirectory)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -542,6 +560,8 @@ public struct Varve_Files_V1_Exchanged: Protobuf.Message {
 
   public var otherIsDirectory: Bool = false
 
+  public var timeNs: Int64 = 0
+
   private var _name: ByteBuffer?
   private var _otherName: ByteBuffer?
 
@@ -556,6 +576,7 @@ public struct Varve_Files_V1_Exchanged: Protobuf.Message {
     .plain(6, .uint64, MemoryLayout<Self>.offset(of: \.otherDirectory)),
     .plain(7, .bytes, MemoryLayout<Self>.offset(of: \._otherName)),
     .plain(8, .bool, MemoryLayout<Self>.offset(of: \.otherIsDirectory)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -575,6 +596,8 @@ public struct Varve_Files_V1_ExtendedAttributeSet: Protobuf.Message {
     set { self._value = newValue.isEmpty ? nil : newValue }
   }
 
+  public var timeNs: Int64 = 0
+
   private var _name: ByteBuffer?
   private var _value: ByteBuffer?
 
@@ -584,6 +607,7 @@ public struct Varve_Files_V1_ExtendedAttributeSet: Protobuf.Message {
     .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.inode)),
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._name)),
     .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._value)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -598,6 +622,8 @@ public struct Varve_Files_V1_ExtendedAttributeRemoved: Protobuf.Message {
     set { self._name = newValue.isEmpty ? nil : newValue }
   }
 
+  public var timeNs: Int64 = 0
+
   private var _name: ByteBuffer?
 
   public init() {}
@@ -605,6 +631,7 @@ public struct Varve_Files_V1_ExtendedAttributeRemoved: Protobuf.Message {
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.ExtendedAttributeRemoved", [
     .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.inode)),
     .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._name)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
   ])
 }
 
@@ -625,7 +652,7 @@ public struct Varve_Files_V1_InodesRemoved: Protobuf.Message {
   ])
 }
 
-/// A deleted file got a name again.
+/// A deleted inode, or a deleted hard link, got a name again.
 public struct Varve_Files_V1_Restored: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -640,7 +667,34 @@ public struct Varve_Files_V1_Restored: Protobuf.Message {
 
   public var cookie: UInt64 = 0
 
+  /// The deleted name that has returned. 0: the inode's last name, which is forgotten.
+  public var formerDirectory: UInt64 = 0
+
+  public var formerName: ByteBuffer {
+    get { self._formerName ?? ByteBuffer() }
+    set { self._formerName = newValue.isEmpty ? nil : newValue }
+  }
+
+  /// 16 bytes if the inode is a directory, which returns with a new id; otherwise empty.
+  public var directoryID: ByteBuffer {
+    get { self._directoryID ?? ByteBuffer() }
+    set { self._directoryID = newValue.isEmpty ? nil : newValue }
+  }
+
+  /// The time of modification that `directory` gets in place of the event's.
+  public var directoryModifiedNs: Int64 {
+    get { self._directoryModifiedNs ?? 0 }
+    set { self._directoryModifiedNs = newValue }
+  }
+  public var hasDirectoryModifiedNs: Bool { self._directoryModifiedNs != nil }
+  public mutating func clearDirectoryModifiedNs() { self._directoryModifiedNs = nil }
+
+  public var timeNs: Int64 = 0
+
   private var _name: ByteBuffer?
+  private var _formerName: ByteBuffer?
+  private var _directoryID: ByteBuffer?
+  private var _directoryModifiedNs: Int64?
 
   public init() {}
 
@@ -649,6 +703,24 @@ public struct Varve_Files_V1_Restored: Protobuf.Message {
     .plain(2, .uint64, MemoryLayout<Self>.offset(of: \.directory)),
     .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._name)),
     .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.cookie)),
+    .plain(5, .uint64, MemoryLayout<Self>.offset(of: \.formerDirectory)),
+    .plain(6, .bytes, MemoryLayout<Self>.offset(of: \._formerName)),
+    .plain(7, .bytes, MemoryLayout<Self>.offset(of: \._directoryID)),
+    .optional(8, .int64, MemoryLayout<Self>.offset(of: \._directoryModifiedNs)),
+    .plain(15, .sfixed64, MemoryLayout<Self>.offset(of: \.timeNs)),
+  ])
+}
+
+/// Names that were deleted up to a time can no longer be restored.
+public struct Varve_Files_V1_NamesExpired: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var untilNs: Int64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.NamesExpired", [
+    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.untilNs)),
   ])
 }
 

@@ -1,0 +1,21 @@
+public import Runtime
+import Synchronization
+
+/// The clock for all times of files: those that the decider gives to events, and those of reads and writes.
+///
+/// Each time is later than the one before, also if the system's clock is set back. Programs such as `make` compare the times
+/// of files, and caches recognize changed content by them.
+public final class FileClock: Sendable {
+  private let time: any TimeSource
+  private let last = Atomic<Int64>(0)
+
+  init(_ time: any TimeSource) { self.time = time }
+
+  public func now() -> Timestamp { now(notBefore: 0) }
+
+  /// - Parameter minimum: nanoseconds since 1970.
+  func now(notBefore minimum: Int64) -> Timestamp {
+    last.max(max(time.wall.nanoseconds, minimum) - 1, ordering: .relaxed)
+    return Timestamp(nanoseconds: last.add(1, ordering: .relaxed).newValue)
+  }
+}
