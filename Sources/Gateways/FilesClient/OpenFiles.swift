@@ -63,6 +63,17 @@ final class OpenFiles: Sendable {
     for file in files(of: inode) where file.mode.contains(.append) { file.end = size }
   }
 
+  /// Notes that a file was emptied through a handle. The node commits that with the handle's next flush.
+  func noteTruncation(through file: RemoteFile, at time: Timestamp) {
+    // Earlier writes must not be repeated.
+    for writer in writers(of: file.inode) {
+      let writes = writer.doneWrites
+      writer.drop { writes.contains($0) }
+    }
+    resize(file.inode, to: 0)
+    if file.mode.contains(.write) { file.keep(ByteBuffer(), at: 0, truncatedAt: time, isDone: true) }
+  }
+
   /// The handle of a file in a session. It is opened there if the response to its first opening came too late for `restore`.
   func handle(of file: RemoteFile, in session: NodeSession) async throws(CallError) -> ByteBuffer {
     if let handle = try file.handle(in: session) { return handle }
@@ -71,6 +82,7 @@ final class OpenFiles: Sendable {
     if let handle = try file.handle(in: session) { return handle }
     if session.isAbandoned { throw .sessionEnded }
     let handle = try await open(file, file.mode, in: session)
+    try await `repeat`(file.writes.filter { $0.truncatedAt != nil }, of: file, through: handle, in: session)
     try file.attach(handle, in: session)
     return handle
   }
@@ -146,12 +158,13 @@ final class OpenFiles: Sendable {
 
   private func repeatWrites(of file: RemoteFile, in session: NodeSession) async throws(CallError) {
     guard file.mode.contains(.append) else {
-      return try await `repeat`(file.writes, through: try await handle(of: file, in: session), in: session)
+      return try await `repeat`(
+        file.writes, of: file, through: try await handle(of: file, in: session), in: session)
     }
     // Through a handle for appending, they would be written to the end.
     let handle = try await open(file, file.mode.subtracting(.append), in: session)
     let result = await Result { () async throws(CallError) in
-      try await `repeat`(file.writes, through: handle, in: session)
+      try await `repeat`(file.writes, of: file, through: handle, in: session)
     }
     try await session.release(handle)
     try result.get()
@@ -166,14 +179,36 @@ final class OpenFiles: Sendable {
     return try await session.call(Wormfs_WormFSService.Methods.open, request).handle
   }
 
+  /// Repeats a truncation that the node has lost. One that it has recorded must not be repeated, since other clients may have
+  /// written and synced the file since.
+  private func repeatTruncation(
+    of file: RemoteFile, at time: Timestamp, through handle: ByteBuffer, in session: NodeSession
+  ) async throws(CallError) {
+    var query = Wormfs_GetAttrRequest()
+    query.ref.handle = handle
+    let found = try FileAttributes(
+      received: try await session.call(Wormfs_WormFSService.Methods.getAttr, query).attr)
+    // A modification time after the last change is one that a program has set to the future.
+    if time <= found.modified && found.modified <= found.changed { return }
+    var request = Wormfs_TruncateRequest()
+    request.ref.handle = handle
+    if session.isAdmin { request.caller = Wormfs_Caller(file.caller) }
+    _ = try await session.call(Wormfs_WormFSService.Methods.truncate, request)
+  }
+
   /// Writes what follows each other in one call.
   private func `repeat`(
-    _ writes: [RemoteFile.Write], through handle: ByteBuffer, in session: NodeSession
+    _ writes: [RemoteFile.Write], of file: RemoteFile, through handle: ByteBuffer, in session: NodeSession
   ) async throws(CallError) {
     var index = 0
     while index < writes.count {
       let start = index
-      repeat { index += 1 } while index < writes.count && writes[index].offset == writes[index - 1].end
+      index += 1
+      if let time = writes[start].truncatedAt {
+        try await repeatTruncation(of: file, at: time, through: handle, in: session)
+        continue
+      }
+      while index < writes.count && writes[index].offset == writes[index - 1].end { index += 1 }
       let run = writes[start..<index]
       let call = try await session.start(Wormfs_WormFSService.Methods.write)
       _ = try await call.call { () throws(GRPCStatus) in

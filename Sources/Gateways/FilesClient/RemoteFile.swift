@@ -8,13 +8,16 @@ import Synchronization
 
 /// An open file of the client, which outlives the session in which it was opened.
 final class RemoteFile: Sendable {
-  /// A write since the last flush. The node may have it only in memory.
+  /// A write or a truncation to zero since the last flush. The node may have it only in memory.
   struct Write: Sendable {
     let number: UInt64
     let offset: UInt64
     let bytes: ByteBuffer
+    /// For a truncation, which has no bytes, the modification time that it gave the file.
+    let truncatedAt: Timestamp?
     var isDone: Bool
 
+    var keptBytes: Int { max(bytes.count, 1) }
     var end: UInt64 { offset + UInt64(bytes.count) }
   }
 
@@ -23,6 +26,7 @@ final class RemoteFile: Sendable {
     var handle: ByteBuffer
     var writes: [UInt64: Write] = [:]
     var lastWrite: UInt64 = 0
+    var isPostponed = false
     /// The reason for which the file cannot be used any more.
     var failure: FileOperationError?
     /// The error of lost writes, for the next flush.
@@ -88,6 +92,8 @@ final class RemoteFile: Sendable {
 
   var hasWrites: Bool { state.withLock { !$0.writes.isEmpty } }
 
+  var hasOnlyTruncation: Bool { state.withLock { $0.writes.values.allSatisfy { $0.truncatedAt != nil } } }
+
   /// The writes in their order.
   var writes: [Write] { state.withLock { $0.writes.values.sorted { $0.number < $1.number } } }
 
@@ -97,13 +103,24 @@ final class RemoteFile: Sendable {
   }
 
   /// Keeps a write until the file is flushed.
-  func keep(_ bytes: ByteBuffer, at offset: UInt64, isDone: Bool) -> UInt64 {
-    kept.add(bytes.count)
-    return state.withLock { state in
+  @discardableResult
+  func keep(_ bytes: ByteBuffer, at offset: UInt64, truncatedAt: Timestamp? = nil, isDone: Bool) -> UInt64 {
+    state.withLock { state in
       state.lastWrite += 1
-      let write = Write(number: state.lastWrite, offset: offset, bytes: bytes, isDone: isDone)
+      let write = Write(
+        number: state.lastWrite, offset: offset, bytes: bytes, truncatedAt: truncatedAt, isDone: isDone)
+      kept.add(write.keptBytes)
       state.writes[write.number] = write
       return write.number
+    }
+  }
+
+  /// Returns true if a periodic flush should leave the file out, which happens every other time while its content is being
+  /// replaced. The flush might fall just after the truncation, and make an empty or partial file durable.
+  func postponeFlush() -> Bool {
+    state.withLock { state in
+      state.isPostponed = !state.isPostponed && state.writes.values.contains { $0.truncatedAt != nil }
+      return state.isPostponed
     }
   }
 
@@ -119,7 +136,7 @@ final class RemoteFile: Sendable {
     let bytes = state.withLock { state in
       var bytes = 0
       for (number, write) in state.writes where isDropped(number) {
-        bytes += write.bytes.count
+        bytes += write.keptBytes
         state.writes[number] = nil
       }
       return bytes

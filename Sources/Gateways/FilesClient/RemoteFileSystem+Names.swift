@@ -88,13 +88,20 @@ extension RemoteFileSystem {
   ) async throws(FileOperationError) -> FileAttributes {
     var file: RemoteFile?
     if let handle { file = try files.file(handle) }
-    if change.size != nil { try await storeWrites(of: inode) }
+    if let size = change.size { try await storeWrites(of: inode, beforeResizingTo: size) }
     let attributes = try await perform { [file] attempt throws(CallError) in
       var request = Wormfs_SetAttrRequest(change)
       request.ref.ino = inode.rawValue
       request.set(caller, attempt)
       if let file { request.lockID = try await self.files.handle(of: file, in: attempt.session) }
-      return try FileAttributes(received: try await attempt.session.call(Methods.setAttr, request).attr)
+      let attributes = try FileAttributes(
+        received: try await attempt.session.call(Methods.setAttr, request).attr)
+      if let file, change.size == 0 {
+        self.files.noteTruncation(through: file, at: attributes.modified)
+        // The files may have been restored without it.
+        if attempt.session.isAbandoned { throw .sessionEnded }
+      }
+      return attributes
     }
     if let size = change.size { files.resize(inode, to: size) }
     return attributes

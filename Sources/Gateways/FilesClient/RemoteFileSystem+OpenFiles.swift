@@ -31,15 +31,17 @@ extension RemoteFileSystem {
       request.request = attempt.request
       if let caller = attempt.caller(caller) { request.caller = caller }
       let response = try await attempt.session.call(Methods.create, request)
+      // A new file has nothing to truncate.
       return self.opened(
-        try FileAttributes(received: response.attr), mode, caller, response.handle, attempt.session)
+        try FileAttributes(received: response.attr), request.exclusive ? mode.subtracting(.truncate) : mode,
+        caller, response.handle, attempt.session)
     }
   }
 
   public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
     -> OpenedFile
   {
-    if mode.contains(.truncate) { try await storeWrites(of: inode) }
+    if mode.contains(.truncate) { try await storeWrites(of: inode, beforeResizingTo: 0) }
     return try await perform { attempt throws(CallError) in
       try await self.open(inode, mode, as: caller, attempt)
     }
@@ -60,15 +62,8 @@ extension RemoteFileSystem {
     _ attributes: FileAttributes, _ mode: OpenMode, _ caller: Caller, _ handle: ByteBuffer,
     _ session: NodeSession
   ) -> OpenedFile {
-    if mode.contains(.truncate) {
-      // Earlier writes must not be repeated.
-      for writer in files.writers(of: attributes.inode) {
-        let writes = writer.doneWrites
-        writer.drop { writes.contains($0) }
-      }
-      files.resize(attributes.inode, to: 0)
-    }
     let file = RemoteFile(attributes, mode, caller, handle: handle, in: session, files.kept)
+    if mode.contains(.truncate) { files.noteTruncation(through: file, at: attributes.modified) }
     return OpenedFile(handle: files.add(file), attributes: attributes)
   }
 
@@ -264,7 +259,7 @@ extension RemoteFileSystem {
   func storeRegularly(on loop: EventLoop) async {
     while true {
       do throws(CancellationError) { try await loop.sleep(for: configuration.keptTime) } catch { return }
-      for file in files.kept.count == 0 ? [] : files.all where file.hasWrites {
+      for file in files.kept.count == 0 ? [] : files.all where file.hasWrites && !file.postponeFlush() {
         do throws(FileOperationError) { try await store(file) } catch {
           logger.debug("storing writes failed; they are kept", ["cause": .error(error)])
         }
@@ -273,8 +268,12 @@ extension RemoteFileSystem {
   }
 
   /// Stores the writes of all handles before the content changes in another way, which repeating them would undo.
-  func storeWrites(of inode: InodeNumber) async throws(FileOperationError) {
-    for writer in files.writers(of: inode) { try await store(writer) }
+  func storeWrites(of inode: InodeNumber, beforeResizingTo size: UInt64? = nil)
+    async throws(FileOperationError)
+  {
+    for writer in files.writers(of: inode) where size != 0 || !writer.hasOnlyTruncation {
+      try await store(writer)
+    }
   }
 
   /// Stores what was written, or leaves the error to the file's next flush.

@@ -6,7 +6,6 @@ import Glibc
 import Namespace
 import Observability
 import Runtime
-import Synchronization
 
 extension Mount {
   static func addFiles(to callbacks: inout fuse_lowlevel_ops) {
@@ -57,12 +56,11 @@ extension Mount {
       guard let written = MountChannel.current(of: request.mount)?.written(bytes, count) else {
         return request.fail(.inputOutput)
       }
-      file.isWritten.store(true, ordering: .releasing)
       let isFromPageCache = information.pointee.writepage != 0
       let appends = information.pointee.flags & O_APPEND != 0 && !isFromPageCache
       request.execute { request, mount throws(FileOperationError) in
         let handle = try await file.handle(appends: appends && !mount.delaysWrites, mount.operations)
-        try await mount.operations.write(written, to: handle, at: UInt64(offset))
+        try await file.write(written, through: handle, at: UInt64(offset), mount.operations)
         fuse_reply_write(request.pointer, count)
       }
     }
@@ -71,19 +69,13 @@ extension Mount {
       guard let information, let file = OpenFile.of(information) else { return request.fail(.badDescriptor) }
       let mount = request.mount
       let owner = LockOwner(client: mount.client, number: information.pointee.lock_owner, isWholeFile: false)
-      let isWritten = file.isWritten.exchange(false, ordering: .acquiringAndReleasing)
       let isLocked = mount.locks.remove(owner, of: file.inode)
-      if !isWritten && !isLocked { return request.succeed() }
+      // A truncation alone is left to the release: a shell closes a copy of the descriptor before anything is written.
+      if !file.needsFlush && !isLocked { return request.succeed() }
       request.execute { request, mount throws(FileOperationError) in
-        do throws(FileOperationError) {
-          // POSIX: a process that closes any descriptor of a file loses all its locks there.
-          if isLocked { try await mount.operations.unlock(0..<UInt64.max, of: owner, of: file.handle) }
-          for handle in file.handles where isWritten { try await mount.operations.flush(handle) }
-        } catch {
-          // This may be a copy of the descriptor, whose error nobody sees.
-          if isWritten { file.isWritten.store(true, ordering: .releasing) }
-          throw error
-        }
+        // POSIX: a process that closes any descriptor of a file loses all its locks there.
+        if isLocked { try await mount.operations.unlock(0..<UInt64.max, of: owner, of: file.handle) }
+        if file.needsFlush { try await file.flush(mount.operations) }
         request.succeed()
       }
     }
@@ -116,7 +108,6 @@ extension Mount {
       guard let from = OpenFile.of(sourceFile), let to = OpenFile.of(targetFile) else {
         return MountRequest(request).fail(.badDescriptor)
       }
-      to.isWritten.store(true, ordering: .releasing)
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         // The caller continues where this ends.
         let count = min(count, Mount.copiedBytesMaximum)
@@ -126,7 +117,7 @@ extension Mount {
             from.handle, at: UInt64(source) + UInt64(copied),
             count: min(count - copied, MountChannel.transferBytesMaximum))
           if part.isEmpty { break }
-          try await mount.operations.write(part, to: to.handle, at: UInt64(target) + UInt64(copied))
+          try await to.write(part, through: to.handle, at: UInt64(target) + UInt64(copied), mount.operations)
           copied += part.count
         }
         fuse_reply_write(request.pointer, copied)

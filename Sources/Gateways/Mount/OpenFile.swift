@@ -1,4 +1,5 @@
 import CFuse
+import Core
 import FileInterface
 import Glibc
 import Namespace
@@ -11,8 +12,10 @@ final class OpenFile: Sendable {
   let inode: InodeNumber
   let mode: OpenMode
   private let opener: Caller
-  /// True if something was written since the last flush.
-  let isWritten = Atomic(false)
+  /// The number of writes that have ended.
+  private let writes = Atomic(0)
+  /// The number of writes that a flush has stored.
+  private let flushedWrites = Atomic(0)
   /// The same file, opened for appending if `handle` is not, and the other way round.
   private let counterpart = LockedValue<FileHandle?>(nil)
   /// The attributes at the last lock.
@@ -37,6 +40,24 @@ final class OpenFile: Sendable {
     }
     // Safe: `OpenFileTable` keeps the object until the kernel releases the file, which it does once and last.
     return Unmanaged<OpenFile>.fromOpaque(file).takeUnretainedValue()
+  }
+
+  func write(
+    _ bytes: ByteBuffer, through handle: FileHandle, at offset: UInt64, _ operations: any FileOperations
+  ) async throws(FileOperationError) {
+    // A write that fails may have been done in part.
+    defer { writes.add(1, ordering: .releasing) }
+    try await operations.write(bytes, to: handle, at: offset)
+  }
+
+  /// True until a flush has succeeded, not just begun: a copy of the descriptor that is closed meanwhile must wait for the
+  /// content too, and report its errors.
+  var needsFlush: Bool { flushedWrites.load(ordering: .acquiring) < writes.load(ordering: .acquiring) }
+
+  func flush(_ operations: any FileOperations) async throws(FileOperationError) {
+    let count = writes.load(ordering: .acquiring)
+    for handle in handles { try await operations.flush(handle) }
+    flushedWrites.max(count, ordering: .releasing)
   }
 
   /// Returns true if the content may have changed since the last call.
@@ -94,8 +115,8 @@ final class OpenFileTable: Sendable {
     var files: [UInt64: OpenFile] = [:]
     /// Files that were created by their open handle and have no extended attributes yet.
     var new: Set<InodeNumber> = []
-    /// The generations of files whose content the kernel may have cached.
-    var generations: [InodeNumber: UInt64] = [:]
+    /// The generations of files whose content the kernel may have cached. Uncommitted changes only move the time.
+    var generations: [InodeNumber: (UInt64, modified: Timestamp)] = [:]
   }
 
   private static let generationsMaximum = 65_536
@@ -109,13 +130,13 @@ final class OpenFileTable: Sendable {
   {
     let file = OpenFile(opened, mode, by: caller)
     information.fh = UInt64(UInt(bitPattern: Unmanaged.passUnretained(file).toOpaque()))
-    let (address, generation) = (information.fh, opened.attributes.generation)
+    let (address, generation) = (information.fh, (opened.attributes.generation, opened.attributes.modified))
     let isUnchanged = state.withLock { state in
       state.files[address] = file
       if state.generations.count >= Self.generationsMaximum {
         state.generations.removeAll(keepingCapacity: true)
       }
-      return state.generations.updateValue(generation, forKey: file.inode) == generation
+      return state.generations.updateValue(generation, forKey: file.inode).map { $0 == generation } ?? false
     }
     // Close-to-open consistency: a file that is opened shows what other clients wrote before they closed it.
     information.keep_cache = isUnchanged ? 1 : 0

@@ -4,7 +4,8 @@ public import Namespace
 /// The operations of the file system, as gateways and mounts use them: on the node itself, or through its gRPC service.
 ///
 /// Names are bytes without `/` and NUL. Errors are those of the POSIX calls. Changes that returned survive a crash of the
-/// node; those before a `sync` also a power failure.
+/// node; those before a `sync` also a power failure. Writes need a `flush` or `close` for that, and so does a truncation to zero
+/// through a handle that is open for writing.
 public protocol FileOperations: Sendable {
   // MARK: Names and attributes
 

@@ -96,7 +96,11 @@ public final class FileClient: FileOperations {
     var attributes = service.current(try await existing(inode))
     if rest != AttributeChange() {
       // Times of uncommitted writes must not replace what is set now.
-      if let file = service.openFile(inode) { try await service.commit(file) }
+      if let file = service.openFile(inode),
+        rest.modified != nil || !file.withBuffer({ $0.holdsOnlyTruncation })
+      {
+        try await service.commit(file)
+      }
       let changed = try await service.change(.setAttributes(rest, inode, caller), by: id)
       service.openFile(inode)?.update(changed)
       attributes = service.current(changed)
@@ -121,12 +125,16 @@ public final class FileClient: FileOperations {
     let file = try await service.open(stored, writes: true)
     do throws(FileOperationError) {
       if caller.user != 0 { file.dropPrivileges() }
-      try await service.resize(file, to: size)
+      if size == 0 && isOpen {
+        try await service.beginReplacing(file)
+      } else {
+        try await service.resize(file, to: size)
+      }
     } catch {
       try await service.close(file)
       throw error
     }
-    try await service.close(file)
+    try await service.close(file, commits: false)
   }
 
   public func target(ofLink inode: InodeNumber) async throws(FileOperationError) -> ByteBuffer {
@@ -255,7 +263,11 @@ public final class FileClient: FileOperations {
       do throws(FileOperationError) {
         let file = try handle(opened.handle).file
         if caller.user != 0 { file.dropPrivileges() }
-        try await service.resize(file, to: 0)
+        if mode.contains(.write) {
+          try await service.beginReplacing(file)
+        } else {
+          try await service.resize(file, to: 0)
+        }
         opened.attributes = file.attributes
         publish(.inode(inode))
       } catch {
@@ -373,7 +385,8 @@ public final class FileClient: FileOperations {
     guard let closed else { throw FileOperationError(.stale) }
     defer { if closed.mode.changesContent { service.locks.endUse(of: closed.file.inode, by: id) } }
     if closed.isLast { service.locks.unlockAll(of: closed.file.inode) { $0.client == id } }
-    try await service.close(closed.file)
+    // A reader must not commit half of what another program is saving.
+    try await service.close(closed.file, commits: closed.mode.contains(.write))
   }
 
   public func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError) {
@@ -421,6 +434,8 @@ public final class FileClient: FileOperations {
       if service.current(try await existing(inode)).size > 0 {
         throw FileOperationError(.notEmpty, "the file has content")
       }
+      // The log may still have the stripes from before a truncation.
+      if let file = service.openFile(inode) { try await service.commit(file) }
     }
     if name == Self.capability { service.openFile(inode)?.withBuffer { $0.forgetFreshNames() } }
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)

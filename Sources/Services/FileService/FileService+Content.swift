@@ -5,6 +5,7 @@ import FileInterface
 import Files
 import Namespace
 import Observability
+import Projections
 import Runtime
 import Synchronization
 
@@ -94,6 +95,18 @@ extension FileService {
     let now = clock.now()
     apply(to: file) { $0.truncate(to: size, last: last, time: now) }
     try await commitLocked(file)
+  }
+
+  /// Empties a file that is about to be written. The next commit records that together with the new content, so that a crash
+  /// or a power failure in between leaves the old content, and not an empty file.
+  func beginReplacing(_ file: OpenFile) async throws(FileOperationError) {
+    await file.mutex.lock()
+    defer { file.mutex.unlock() }
+    await file.awaitStoring()
+    let now = clock.now()
+    apply(to: file) { $0.truncate(to: 0, time: now) }
+    // If nothing is written, a later error would not reach the caller.
+    if namespace.refusal != nil { try await commitLocked(file) }
   }
 
   /// Allocates, zeroes or removes a range as fallocate(2) does.
@@ -318,12 +331,15 @@ extension FileService {
   }
 
   /// Commits what was written to files that stay open, and returns the first error.
+  ///
+  /// - Parameter mayPostpone: true to leave files whose content is being replaced to the next call.
   @discardableResult
-  func writeBackAll() async -> FileOperationError? {
+  func writeBackAll(mayPostpone: Bool = false) async -> FileOperationError? {
     await writeBack.lock()
     defer { writeBack.unlock() }
     var failure: FileOperationError?
     for file in state.withLock({ Array($0.files.values) }) {
+      if mayPostpone && file.withBuffer({ $0.postponeCommit() }) { continue }
       do throws(FileOperationError) { try await commit(file) } catch { failure = failure ?? error }
     }
     return failure

@@ -18,7 +18,7 @@ extension FileService {
         await self.gracePeriod.expire(in: self)
         await self.periodically { await self.removeUnused() }
       }
-      group.addTask { await self.periodically { await self.checkpoint() } }
+      group.addTask { await self.periodically { await self.checkpoint(mayPostpone: true) } }
       group.addTask { await self.periodically { await self.repairQueued() } }
     }
   }
@@ -44,8 +44,10 @@ extension FileService {
   }
 
   /// Commits everything that was written, and makes it durable.
-  public func checkpoint() async {
-    await writeBackAll()
+  ///
+  /// - Parameter mayPostpone: true to leave files whose content is being replaced to the next checkpoint.
+  public func checkpoint(mayPostpone: Bool = false) async {
+    await writeBackAll(mayPostpone: mayPostpone)
     await checkpointer.run()
   }
 

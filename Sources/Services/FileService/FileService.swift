@@ -281,12 +281,16 @@ public final class FileService: Sendable {
   }
 
   /// Commits what was written, and forgets the file after its last handle.
-  func close(_ file: OpenFile) async throws(FileOperationError) {
+  ///
+  /// - Parameter commits: false to leave the commit to the other handles, if there are any.
+  func close(_ file: OpenFile, commits: Bool = true) async throws(FileOperationError) {
     // No write may come between the commit and the end of the file's buffers.
     await file.mutex.lock()
     defer { file.mutex.unlock() }
     var failure: FileOperationError?
-    do throws(FileOperationError) { try await commitLocked(file) } catch { failure = error }
+    if commits || file.state.withLock({ $0.handles == 1 }) {
+      do throws(FileOperationError) { try await commitLocked(file) } catch { failure = error }
+    }
     let effects = state.withLock { state -> WriteBuffer.Effects in
       file.state.withLock { file in
         file.handles -= 1

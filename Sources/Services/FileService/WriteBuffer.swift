@@ -63,6 +63,7 @@ struct WriteBuffer: Sendable {
   private var doubtful: [Version: FileStripe] = [:]
   /// True if a user other than root has written since the last commit.
   private var dropsPrivileges = false
+  private var isPostponed = false
   /// The reason why a stripe last returned from `storing` to `dirty`.
   private var storingError: FileOperationError?
   /// The number of failed syncs of the disks before the first uncommitted chunk was written.
@@ -283,6 +284,14 @@ struct WriteBuffer: Sendable {
 
   // MARK: Committing
 
+  /// Returns true if a periodic commit should leave the file out, which happens once while its content is being replaced. The
+  /// commit might fall just after the truncation, and make an empty or partial file durable.
+  mutating func postponeCommit() -> Bool {
+    if !replacesContent || isPostponed { return false }
+    isPostponed = true
+    return true
+  }
+
   /// Returns the change for the log, once all stripes are stored. A retry contains all that the failed commit had.
   func beginCommit() -> ContentChange {
     precondition(dirty.isEmpty && storing.isEmpty, "stripes are stored before their commit")
@@ -309,7 +318,7 @@ struct WriteBuffer: Sendable {
     // After a failed commit, `replaced` may contain the very stripes that this one has repeated.
     let garbage = (replaced + doubtful.values).filter { stored[$0.index]?.version != $0.version }
     let effects = Effects(garbage: Set(garbage), syncFailures: syncFailures)
-    (removedFrom, removed, doubtful) = (nil, [], [:])
+    (removedFrom, removed, doubtful, isPostponed) = (nil, [], [:], false)
     commits += 1
     if let first = change.removedFrom { committed = committed.filter { $0.key < first } }
     for index in change.removed { committed[index] = .some(nil) }

@@ -7,10 +7,11 @@ import Runtime
 
 /// The model as a node has it that keeps written content in memory until it is flushed: `crash` undoes other writes.
 final class CrashingFileSystem: FileOperations {
-  /// The content that a write has replaced.
+  /// The content that a write or a truncation to zero has replaced.
   private struct Undo {
     let inode: InodeNumber
     let size: UInt64
+    let modified: Timestamp
     let offset: UInt64
     let bytes: ByteBuffer
   }
@@ -19,6 +20,7 @@ final class CrashingFileSystem: FileOperations {
     var undo: [Undo] = []
     var inodes: [FileHandle: InodeNumber] = [:]
     var isCrashing = false
+    var losesTruncations = false
   }
 
   let model: ModelFileSystem
@@ -40,6 +42,13 @@ final class CrashingFileSystem: FileOperations {
 
   func anotherClient() -> CrashingFileSystem { CrashingFileSystem(sharing: self) }
 
+  /// True if the next crash also undoes truncations to zero that were not flushed. Their old content is then read, which tests
+  /// that compare access times or cut huge files cannot afford.
+  var losesTruncations: Bool {
+    get { state.withLock { $0.losesTruncations } }
+    set { state.withLock { $0.losesTruncations = newValue } }
+  }
+
   var hasUnflushedWrites: Bool { state.withLock { !$0.undo.isEmpty } }
 
   /// Loses the writes that were not flushed.
@@ -57,7 +66,8 @@ final class CrashingFileSystem: FileOperations {
         let opened = try await model.open(write.inode, .write, as: .root)
         try await model.write(write.bytes, to: opened.handle, at: write.offset)
         _ = try await model.setAttributes(
-          AttributeChange(size: write.size), of: write.inode, through: nil, as: .root)
+          AttributeChange(size: write.size, modified: .at(write.modified)), of: write.inode, through: nil,
+          as: .root)
         try await model.close(opened.handle)
       } catch {
         // The file was removed.
@@ -77,15 +87,37 @@ final class CrashingFileSystem: FileOperations {
 
   // MARK: Content
 
+  private func undo(of inode: InodeNumber, at offset: UInt64, count: Int) async throws(FileOperationError)
+    -> Undo
+  {
+    let attributes = try await model.attributes(of: inode)
+    let reader = try await model.open(inode, .read, as: Caller(user: 0, group: 0, needsCheck: false))
+    let old = try await model.read(reader.handle, at: offset, count: count)
+    try await model.close(reader.handle)
+    return Undo(
+      inode: inode, size: attributes.size, modified: attributes.modified, offset: offset, bytes: old)
+  }
+
+  /// Runs an operation that empties a file through a handle for writing.
+  private func emptying<Output>(
+    _ inode: InodeNumber, _ body: () async throws(FileOperationError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    guard losesTruncations else {
+      store(inode)
+      return try await body()
+    }
+    let undo = try await undo(of: inode, at: 0, count: Int(try await model.attributes(of: inode).size))
+    let output = try await body()
+    state.withLock { $0.undo.append(undo) }
+    return output
+  }
+
   func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64) async throws(FileOperationError) {
     await writing.lock()
     defer { writing.unlock() }
     if let inode = state.withLock({ $0.inodes[handle] }) {
-      let size = try await model.attributes(of: inode).size
-      let reader = try await model.open(inode, .read, as: Caller(user: 0, group: 0, needsCheck: false))
-      let old = try await model.read(reader.handle, at: offset, count: bytes.count)
-      try await model.close(reader.handle)
-      state.withLock { $0.undo.append(Undo(inode: inode, size: size, offset: offset, bytes: old)) }
+      let undo = try await undo(of: inode, at: offset, count: bytes.count)
+      state.withLock { $0.undo.append(undo) }
     }
     try await model.write(bytes, to: handle, at: offset)
   }
@@ -113,6 +145,11 @@ final class CrashingFileSystem: FileOperations {
   func setAttributes(
     _ change: AttributeChange, of inode: InodeNumber, through handle: FileHandle?, as caller: Caller
   ) async throws(FileOperationError) -> FileAttributes {
+    if change.size == 0 && handle != nil {
+      return try await emptying(inode) { () throws(FileOperationError) in
+        try await model.setAttributes(change, of: inode, through: handle, as: caller)
+      }
+    }
     if change.size != nil { store(inode) }
     return try await model.setAttributes(change, of: inode, through: handle, as: caller)
   }
@@ -128,8 +165,10 @@ final class CrashingFileSystem: FileOperations {
   func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
     -> OpenedFile
   {
-    if mode.contains(.truncate) { store(inode) }
-    return opened(try await model.open(inode, mode, as: caller))
+    guard mode.contains(.truncate) else { return opened(try await model.open(inode, mode, as: caller)) }
+    return try await emptying(inode) { () throws(FileOperationError) in
+      opened(try await model.open(inode, mode, as: caller))
+    }
   }
 
   // MARK: Everything else

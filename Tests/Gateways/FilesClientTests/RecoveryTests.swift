@@ -123,6 +123,77 @@ import Testing
     }
   }
 
+  // MARK: Truncations
+
+  private static let old = ByteBuffer("the old content")
+
+  /// Gives the file content with a modification time, and lets the next crash undo truncations.
+  private func prepareOld(_ scene: Scene, modified: AttributeChange.Time = .now) async throws {
+    let handle = try await scene.open()
+    try await scene.client.write(Self.old, to: handle, at: 0)
+    try await scene.client.close(handle)
+    _ = try await scene.client.setAttributes(
+      AttributeChange(modified: modified), of: scene.inode, through: nil, as: .root)
+    scene.node.model.losesTruncations = true
+  }
+
+  @Test(
+    arguments: [[.write, .truncate], [.write, .truncate, .append], .write] as [OpenMode],
+    [.now, .at(Timestamp(nanoseconds: 4_000_000_000_000_000_000))] as [AttributeChange.Time])
+  func repeatsATruncationBeforeTheWrites(mode: OpenMode, modified: AttributeChange.Time) async throws {
+    try await Scene.with { scene in
+      try await prepareOld(scene, modified: modified)
+      let handle = try await scene.open(mode)
+      if !mode.contains(.truncate) {
+        _ = try await scene.client.setAttributes(
+          AttributeChange(size: 0), of: scene.inode, through: handle, as: .root)
+      }
+      try await scene.client.write(ByteBuffer("new"), to: handle, at: 0)
+      try await scene.restart()
+      if !mode.contains(.append) { #expect(try await scene.content(of: scene.inode) == Self.old) }
+      try await scene.client.close(handle)
+      #expect(try await scene.content(of: scene.inode) == ByteBuffer("new"))
+    }
+  }
+
+  @Test func doesNotRepeatATruncationThatAnotherClientHasSynced() async throws {
+    try await Scene.with { scene in
+      try await prepareOld(scene)
+      let handle = try await scene.open([.write, .truncate])
+      try await scene.node.withClient { other in
+        let handle = try await other.open(scene.inode, .write, as: .root).handle
+        try await other.write(ByteBuffer("synced"), to: handle, at: 0)
+        try await other.sync(handle)
+      }
+      try await scene.restart()
+      try await scene.client.close(handle)
+      #expect(try await scene.content(of: scene.inode) == ByteBuffer("synced"))
+    }
+  }
+
+  @Test(arguments: [false, true]) func repeatsATruncationAfterALateResponse(isOpen: Bool) async throws {
+    try await Scene.with { scene in
+      try await prepareOld(scene)
+      let handle = LockedValue(isOpen ? try await scene.open() : nil)
+      try await scene.withLateResponse(
+        to: isOpen ? .setAttributes : .open, isDone: { scene.node.model.hasUnflushedWrites },
+        { () throws(FileOperationError) in
+          if let open = handle.withLock({ $0 }) {
+            _ = try await scene.client.setAttributes(
+              AttributeChange(size: 0), of: scene.inode, through: open, as: .root)
+          } else {
+            let opened = try await scene.client.open(scene.inode, [.write, .truncate], as: .root)
+            handle.withLock { $0 = opened.handle }
+          }
+        })
+      let opened = try #require(handle.withLock { $0 })
+      try await scene.client.write(ByteBuffer("new"), to: opened, at: 0)
+      #expect(try await scene.content(of: scene.inode) == ByteBuffer("new"))
+    }
+  }
+
+  // MARK: Locks and appends
+
   @Test func acquiresAgainAfterALateGrant() async throws {
     try await Scene.with { scene in
       let handle = try await scene.open()

@@ -159,6 +159,32 @@ import Testing
     }
   }
 
+  @Test func closeWaitsForTheFlushOfAnotherDescriptor() async throws {
+    let (flushes, gate) = (LockedValue(0), AsyncSemaphore(permits: 0))
+    let files = InterceptedFileSystem(ModelFileSystem()) { operation throws(FileOperationError) in
+      guard operation == .flush else { return }
+      let isFirst = flushes.withLock { count in
+        count += 1
+        return count == 1
+      }
+      if isFirst { do { try await gate.acquire() } catch { throw FileOperationError(.interrupted) } }
+      throw FileOperationError(.noSpace)
+    }
+    try await MountedDirectory.with(files) { mounted in
+      let (first, second) = try await blocking { [path = mounted.path("file")] in
+        let descriptor = open(path, O_CREAT | O_RDWR | O_CLOEXEC, 0o600)
+        #expect(write(descriptor, "x", 1) == 1)
+        return (descriptor, fcntl(descriptor, F_DUPFD_CLOEXEC, 0))
+      }
+      async let firstError = blocking { error(of: close(first)) }
+      defer { gate.release() }
+      try await waitUntil { flushes.withLock { $0 } >= 1 }
+      #expect(try await blocking { error(of: close(second)) } == ENOSPC)
+      gate.release()
+      #expect(try await firstError == ENOSPC)
+    }
+  }
+
   /// All loops execute as many slow requests as they may; those that need not wait go on.
   @Test func slowRequestsDelayNoOthers() async throws {
     let (reads, gate) = (LockedValue(0), AsyncSemaphore(permits: 0))

@@ -14,8 +14,6 @@ import Testing
   private static let client = Core.UUID(high: 0, low: 1)
   private static let content = ByteBuffer((0..<500).map { UInt8(truncatingIfNeeded: $0 &* 7) })
 
-  private struct Crash: Error {}
-
   /// Failed writes have made the disks suspect, and a check clears that.
   private func recover(_ fixture: FileServiceFixture, _ service: FileService) async throws {
     fixture.files.faults.removeAll()
@@ -25,30 +23,24 @@ import Testing
   @Test("A checkpoint stores what an earlier one could not", arguments: [false, true])
   func failedCheckpoint(crashes: Bool) async throws {
     let fixture = try FileServiceFixture()
-    await #expect(throws: Crash.self) {
-      try await fixture.withService { service in
-        let client = service.connect(as: Self.client)
-        let handle = try await client.open("file")
-        try await client.write(Self.content, to: handle, at: 0)
-        fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.open], of: .suffix(".dat")))
-        await service.checkpoint()
-        try await recover(fixture, service)
-        if crashes { await service.checkpoint() } else { try await client.close(handle) }
-        throw Crash()
-      }
+    try await fixture.crash { service in
+      let client = service.connect(as: Self.client)
+      let handle = try await client.open("file")
+      try await client.write(Self.content, to: handle, at: 0)
+      fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.open], of: .suffix(".dat")))
+      await service.checkpoint()
+      try await recover(fixture, service)
+      if crashes { await service.checkpoint() } else { try await client.close(handle) }
     }
     try await fixture.expect(Self.content, in: "file")
   }
 
   @Test("A hole outlasts a crash without a flush") func hole() async throws {
     let fixture = try FileServiceFixture()
-    await #expect(throws: Crash.self) {
-      try await fixture.withService { service in
-        let client = service.connect(as: Self.client)
-        try await client.write(Self.content, as: "file")
-        try await client.allocate(0..<500, mode: 3, of: try await client.open("file"))
-        throw Crash()
-      }
+    try await fixture.crash { service in
+      let client = service.connect(as: Self.client)
+      try await client.write(Self.content, as: "file")
+      try await client.allocate(0..<500, mode: 3, of: try await client.open("file"))
     }
     try await fixture.expect(ByteBuffer([UInt8](repeating: 0, count: 500)), in: "file")
   }
@@ -126,14 +118,11 @@ import Testing
 
   @Test("A read error at the start is not a torn write") func unreadableAtStart() async throws {
     let fixture = try FileServiceFixture()
-    await #expect(throws: Crash.self) {
-      try await fixture.withService { service in
-        let client = service.connect(as: Self.client)
-        let handle = try await client.open("file")
-        try await client.write(Self.content, to: handle, at: 0)
-        try await client.sync(handle)
-        throw Crash()
-      }
+    try await fixture.crash { service in
+      let client = service.connect(as: Self.client)
+      let handle = try await client.open("file")
+      try await client.write(Self.content, to: handle, at: 0)
+      try await client.sync(handle)
     }
     fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.open], of: .suffix(".dat")))
     try await fixture.withService { try await recover(fixture, $0) }
@@ -202,15 +191,5 @@ extension FileClient {
   fileprivate func open(_ name: String) async throws -> FileInterface.FileHandle {
     try await createAndOpen(NewNode(.file, mode: 0o600), as: ByteBuffer(name), in: .root, .write, as: .root)
       .handle
-  }
-}
-
-extension FileServiceFixture {
-  /// Starts the service again, and compares a file.
-  fileprivate func expect(_ content: ByteBuffer, in name: String) async throws {
-    let found = try await withService {
-      try await $0.connect(as: Core.UUID(high: 0, low: 2)).content(of: name)
-    }
-    #expect(found == content)
   }
 }

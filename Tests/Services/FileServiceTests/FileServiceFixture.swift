@@ -12,6 +12,7 @@ import Observability
 import Projections
 import Runtime
 import TestKit
+import Testing
 
 /// A file service on a log, tables and disks in a temporary folder, which tests stop and start again.
 final class FileServiceFixture {
@@ -72,6 +73,25 @@ final class FileServiceFixture {
         throw error
       }
     }
+  }
+
+  /// Runs the service, and ends it without a checkpoint or closing its files.
+  func crash(after body: (FileService) async throws -> Void) async throws {
+    struct Crash: Error {}
+    do {
+      try await withService { service in
+        try await body(service)
+        throw Crash()
+      }
+    } catch is Crash {}
+  }
+
+  /// Starts the service again, and compares a file.
+  func expect(_ content: ByteBuffer, in name: String) async throws {
+    let found = try await withService {
+      try await $0.connect(as: Core.UUID(high: 0, low: 2)).content(of: name)
+    }
+    #expect(found == content)
   }
 
   /// The chunk files on all disks.

@@ -18,7 +18,7 @@ public import Runtime
 /// It keeps no policies: `user.wormfs.policy` is an attribute like others.
 public final class ModelFileSystem: FileOperations {
   /// The operations before which a test can act or wait.
-  public enum Step: Sendable { case open, write, lock, unlock, close }
+  public enum Step: Sendable { case open, write, setAttributes, lock, unlock, close }
 
   public typealias Hook = @Sendable (Step) async -> Void
 
@@ -92,7 +92,8 @@ extension ModelFileSystem {
   public func setAttributes(
     _ change: AttributeChange, of inode: InodeNumber, through handle: FileHandle?, as caller: Caller
   ) async throws(FileOperationError) -> FileAttributes {
-    try perform { state throws(FileOperationError) in
+    await begin(.setAttributes)
+    return try perform { state throws(FileOperationError) in
       let inode = try state.inode(inode)
       if let handle {
         let opened = try state.opened(handle)
