@@ -15,7 +15,7 @@ struct CodingOptions: ArgumentGroup {
     arguments.option(
       "data-shards", short: "k", \.dataShards, .integer(1...maximum), "Number of data shards per stripe.")
     arguments.option(
-      "parity-shards", short: "m", \.parityShards, .integer(0...maximum - 1),
+      "parity-shards", short: "m", \.parityShards, .integer(1...maximum - 1),
       "Number of parity shards per stripe: the number of shards that may be lost.")
     arguments.option(
       "stripe", \.stripe,

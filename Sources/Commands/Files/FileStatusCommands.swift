@@ -127,22 +127,27 @@ struct FileListCommand: DataCommand {
 
 struct FileHealthCommand: DataCommand {
   static let about = CommandDescription(
-    "health-check", "Print OK if the file system responds.", exitCodes: ExitCodes.projections)
+    "health-check", "Print OK if the file system responds and all files have their parity.",
+    exitCodes: [.found] + ExitCodes.projections)
 
   var options = FilesOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let status = try await options.connect(console) { try await $0.healthCheck(Wormfs_Empty()).status }
-    if status != .serving { throw CommandFailure(.unavailable, "the node is shutting down") }
+    let health = try await options.connect(console) { try await $0.healthCheck(Wormfs_Empty()) }
+    if health.status != .serving { throw CommandFailure(.unavailable, "the node is shutting down") }
+    if !health.problems.isEmpty {
+      try console.print(options.isJSON ? "{\"status\":\"DEGRADED\"}" : "DEGRADED")
+      throw CommandFailure(.found, health.problems.joined(separator: "; "))
+    }
     try console.print(options.isJSON ? "{\"status\":\"OK\"}" : "OK")
   }
 }
 
 struct FileStatsCommand: DataCommand {
   static let about = CommandDescription(
-    "stats", "Show the number of files, their space, and the state of the disks.",
+    "stats", "Show the number of files, their space, and the disk failures that they survive.",
     exitCodes: ExitCodes.projections)
 
   var options = FilesOptions()
@@ -173,6 +178,21 @@ struct FileStatsCommand: DataCommand {
         writer.member("parity_shards", policy.parityShards)
         writer.member("stripe_size", policy.stripeSize)
         writer.member("repair_backlog", status.repairBacklog)
+        writer.member("degraded_stripes", status.degradedStripes)
+        writer.member("lost_stripes", status.lostStripes)
+        writer.member("narrow_stripes", status.narrowStripes)
+        writer.key("redundancy")
+        writer.beginArray()
+        for level in status.redundancy {
+          writer.beginObject()
+          writer.member("spare_disks", level.spareDisks)
+          writer.member("stripes", level.stripes)
+          writer.member("bytes", level.bytes)
+          writer.endObject()
+        }
+        writer.endArray()
+        writer.member("activity", status.activity)
+        writer.member("examined_stripes", status.examinedStripes)
         writer.endObject()
       }
     }
@@ -186,7 +206,18 @@ struct FileStatsCommand: DataCommand {
         Available space: \(FileSize.text(space.bavail * UInt64(space.bsize)))
         Erasure coding: \(coding)
         Stripe size: \(FileSize.text(policy.stripeSize))
-        Stripes to repair: \(status.repairBacklog)
+        Stripes to repair: \(max(status.degradedStripes, status.repairBacklog))
+        Narrow stripes: \(status.narrowStripes)
+        Lost stripes: \(status.lostStripes)
       """)
+    for level in status.redundancy {
+      let disks = level.spareDisks == 1 ? "1 disk" : "\(level.spareDisks) disks"
+      let label = level.spareDisks == 0 ? "At risk if a disk fails" : "Safe from the loss of \(disks)"
+      try console.print("  \(label): \(level.stripes) stripes, \(FileSize.text(level.bytes))")
+    }
+    if status.activity.isEmpty { return }
+    try console.print(
+      "  In progress: \(status.activity), \(status.examinedStripes) of \(status.totalStripes) stripes examined"
+    )
   }
 }

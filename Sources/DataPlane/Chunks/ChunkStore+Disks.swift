@@ -105,7 +105,8 @@ extension ChunkStore {
         writes: info.state == .suspect || info.state == .offline && info.wasOnline)
       change = state.withLock { state in
         state.monitor.checkSucceeded(
-          number, totalBytes: space.totalBytes, availableBytes: space.availableBytes, at: time.wall)
+          number, totalBytes: space.totalBytes, availableBytes: space.availableBytes,
+          availableInodes: space.availableInodes, device: disk.syncGroup, at: time.wall)
       }
     } catch {
       // It is checked when it responds again.

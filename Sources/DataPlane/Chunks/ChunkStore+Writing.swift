@@ -5,7 +5,8 @@ import Observability
 import Runtime
 
 extension ChunkStore {
-  /// Encodes the content of a stripe and writes its chunks. They are durable after `sync`.
+  /// Encodes the content of a stripe and writes its chunks, with fewer data chunks if there are too few disks for its coding.
+  /// They are durable after `sync`.
   ///
   /// - Parameter content: the bytes of the stripe, in pieces. What lies in one buffer for the length of a chunk is not copied.
   public func write(
@@ -43,57 +44,104 @@ extension ChunkStore {
     throw .notRun(.cancelled)
   }
 
+  /// Writes the widest stripe that the disks take with all its parity.
   private func write(
     _ content: [ByteBuffer], of stripe: NewStripe, _ patience: Patience
   ) async throws(ChunkError) -> StoredStripe {
-    let coding = stripe.coding
-    let codec = codec(dataChunks: coding.dataChunks, parityChunks: coding.parityChunks)
-    let contentBytes = content.reduce(0) { $0 + $1.count }
+    let (coding, contentBytes) = (stripe.coding, content.reduce(0) { $0 + $1.count })
     guard contentBytes <= coding.stripeBytes else {
       throw .invalid("\(contentBytes) bytes do not fit into a stripe of \(coding.stripeBytes)")
     }
+    var failedWidth = Int.max
+    while let width = placement.dataChunks(
+      upTo: coding.dataChunks, parityChunks: coding.parityChunks, contentBytes: contentBytes, on: disks,
+      below: failedWidth)
+    {
+      do throws(ChunkError) {
+        return try await write(
+          content, of: stripe, dataChunks: width, spareChunks: coding.parityChunks, patience)
+      } catch {
+        // A disk has turned out to be full or faulty.
+        guard case .placement = error else { throw error }
+        failedWidth = width
+      }
+    }
+    // This fails unless the configuration gives up parity, or lets chunks share disks.
+    let spareChunks = placement.parityChunksRequired(of: coding.parityChunks, on: disks)
+    return try await write(content, of: stripe, dataChunks: 1, spareChunks: spareChunks, patience)
+  }
+
+  /// Writes the content of a stripe again as a new version, as wide as its policy and the disks allow.
+  ///
+  /// The caller syncs, stores the result, and then removes the old version.
+  public func recode(
+    _ stripe: StoredStripe, version: UInt64, stripeBytes: Int
+  ) async throws(ChunkError) -> StoredStripe {
+    let coding: StripeCoding
+    do throws(InvalidStripeCoding) {
+      coding = try StripeCoding(
+        dataChunks: max(stripe.dataChunks, stripe.policyDataChunks), parityChunks: stripe.parityChunks,
+        stripeBytes: stripeBytes)
+    } catch {
+      throw .invalid("\(error)")
+    }
+    let content = try await read(stripe).content
+    let calculated = CRC32.checksum(of: content.readable)
+    guard calculated == stripe.checksum else {
+      throw .contentMismatch(expected: stripe.checksum, calculated: calculated)
+    }
+    // The description stays as old as the content, since the recovery of metadata compares their times.
+    let new = NewStripe(
+      fileID: stripe.fileID, folder: stripe.folder, index: stripe.index, version: version,
+      offset: stripe.offset,
+      coding: coding, description: await description(of: stripe))
+    return try await write([content], of: new)
+  }
+
+  private func write(
+    _ content: [ByteBuffer], of stripe: NewStripe, dataChunks: Int, spareChunks: Int, _ patience: Patience
+  ) async throws(ChunkError) -> StoredStripe {
+    let (coding, contentBytes) = (stripe.coding, content.reduce(0) { $0 + $1.count })
+    let codec = codec(dataChunks: dataChunks, parityChunks: coding.parityChunks)
     let encoded = try await compute(bytes: contentBytes) { () throws(ChunkError) in
       do throws(StripeCodecError) { return try codec.encode(content) } catch { throw .invalid("\(error)") }
     }
     var stored = StoredStripe(
       fileID: stripe.fileID, folder: stripe.folder, index: stripe.index, version: stripe.version,
       offset: stripe.offset, contentBytes: contentBytes, shardBytes: encoded.shardBytes,
-      dataChunks: coding.dataChunks, parityChunks: coding.parityChunks, checksum: encoded.checksum,
-      disks: [DiskNumber?](repeating: nil, count: codec.chunks))
+      dataChunks: dataChunks, parityChunks: coding.parityChunks, checksum: encoded.checksum,
+      disks: [DiskNumber?](repeating: nil, count: codec.chunks),
+      policyDataChunks: dataChunks < coding.dataChunks ? coding.dataChunks : 0)
     var description = stripe.description
     description.stripeBytes = UInt64(coding.stripeBytes)
-    try await write(encoded, Array(0..<codec.chunks), of: &stored, description, isNew: true, patience)
+    try await write(
+      encoded, Array(0..<codec.chunks), of: &stored, description, spareChunks: spareChunks, patience)
     return stored
   }
 
   /// Writes chunks of a stripe to disks that have none of it, and sets their disks.
   ///
-  /// Disks that fail are replaced. Missing parity is an error if the configuration does not allow it.
+  /// Disks that fail are replaced.
   ///
-  /// - Parameter isNew: also makes it an error if a disk is left out because it is full. Unlike a failure, that does not pass, and
-  ///   all later stripes would be without protection. A repair adds as many chunks as it can.
+  /// - Parameter spareChunks: the least that the stripe must have afterwards. A repair adds as many chunks as it can.
   /// - Throws: `DiskError.stalled` if no other disk can take the chunk of one that has stalled meanwhile.
   func write(
     _ encoded: StripeCodec.EncodedStripe, _ chunks: [Int], of stripe: inout StoredStripe,
-    _ description: FileDescription, isNew: Bool = false, _ patience: Patience = .untilStalled
+    _ description: FileDescription, spareChunks: Int = 0, _ patience: Patience = .untilStalled
   ) async throws(ChunkError) {
     let headers = try headers(encoded, chunks, of: stripe, description)
     let fileBytes = encoded.shardBytes + (headers.first?.count ?? 0)
     var pending = Array(chunks.indices)
     var failedDisks: Set<DiskNumber> = []
-    var (attempt, hasMetFullDisk, stall) = (0, false, ChunkError?.none)
+    var (attempt, stall) = (0, ChunkError?.none)
     while !pending.isEmpty {
       let occupied = failedDisks.union(stripe.disks.compactMap(\.self))
-      let lacksSpace =
-        hasMetFullDisk
-        || disks.contains { $0.takesWrites && !occupied.contains($0.number) && !$0.hasSpace(for: fileBytes) }
-      let mayOmitParity = configuration.allowsMissingParity && !(isNew && (lacksSpace || stall != nil))
       let placement: ChunkPlacement
       do throws(PlacementError) {
         placement = try place(
-          pending.count, of: stripe, fileBytes, occupied, attempt, mayOmitParity: mayOmitParity)
+          pending.count, of: stripe, fileBytes, occupied, attempt, spareChunks: spareChunks)
       } catch {
-        if mayOmitParity, stripe.spareChunks >= 0 { break }
+        if stripe.spareChunks >= spareChunks { break }
         await removeChunks(chunks, of: stripe)
         throw stall ?? .placement(error)
       }
@@ -114,7 +162,6 @@ extension ChunkStore {
         switch error {
         case .folderTaken: ownFailure = error
         case _ where error.isOutOfResources: ownFailure = error
-        case .file(let cause) where cause.isOutOfSpace: hasMetFullDisk = true
         default: if error.isStall { stall = error }
         }
         failedDisks.insert(disk)
@@ -130,10 +177,10 @@ extension ChunkStore {
     syncs.add(stripe)
   }
 
-  /// Chooses disks for chunks: fewer than wanted if only parity is left out.
+  /// Chooses disks for chunks: fewer than wanted if the stripe still gets `spareChunks`.
   private func place(
     _ count: Int, of stripe: StoredStripe, _ fileBytes: Int, _ occupied: Set<DiskNumber>, _ attempt: Int,
-    mayOmitParity: Bool
+    spareChunks: Int
   ) throws(PlacementError) -> ChunkPlacement {
     try state.withLock { state throws(PlacementError) in
       let disks = state.monitor.disks
@@ -142,9 +189,8 @@ extension ChunkStore {
         placement = try state.strategy.place(
           chunks: count, chunkBytes: fileBytes, on: disks, occupied: occupied, attempt: attempt)
       } catch {
-        let present = stripe.disks.count { $0 != nil }
-        guard case .tooFewDisks(_, let available) = error, mayOmitParity,
-          available < count, present + available >= stripe.dataChunks
+        guard case .tooFewDisks(_, let available) = error, available < count,
+          stripe.spareChunks + available >= spareChunks
         else { throw error }
         placement = try state.strategy.place(
           chunks: available, chunkBytes: fileBytes, on: disks, occupied: occupied, attempt: attempt)
@@ -162,6 +208,7 @@ extension ChunkStore {
   ) throws(ChunkError) -> [ByteBuffer] {
     var description = description
     description.stripeVersion = stripe.version == 1 ? nil : stripe.version
+    description.policyDataChunks = stripe.policyDataChunks == 0 ? nil : UInt64(stripe.policyDataChunks)
     let fields = description.encoded()
     var randomBytes = [UInt64](repeating: 0, count: 2 * chunks.count)
     randomBytes.withUnsafeMutableBytes { random.fill($0) }

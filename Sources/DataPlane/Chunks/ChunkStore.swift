@@ -12,9 +12,6 @@ public struct ChunkStoreConfiguration: Sendable {
   public var placement = PlacementPolicy()
   /// The most threads with which a disk reads, and the most with which it writes.
   public var threadsPerDisk = 4
-  /// Writes a stripe also when there are disks for its data and not for all of its parity, unless a disk is left out because
-  /// it is full. `repair` adds the missing chunks when there are disks again.
-  public var allowsMissingParity = true
 
   public init(nodeID: String, clusterID: String, disks: [DiskConfiguration]) {
     self.nodeID = nodeID
@@ -84,9 +81,9 @@ public final class ChunkStore: Sendable {
   public var disks: [DiskInfo] { state.withLock { $0.monitor.disks } }
 
   /// Returns whether all chunks of a stripe have a place when all disks work.
-  public func hasDisks(for coding: StripeCoding) -> Bool {
-    configuration.placement.allowsDegraded || disks.count >= coding.chunks
-  }
+  public func hasDisks(forChunks chunks: Int) -> Bool { placement.allowsDegraded || disks.count >= chunks }
+
+  public var placement: PlacementPolicy { configuration.placement }
 
   public var diskStatistics: DiskStatistics { state.withLock { $0.monitor.statistics } }
 

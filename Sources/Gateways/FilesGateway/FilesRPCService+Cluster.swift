@@ -97,6 +97,7 @@ extension FilesRPCService {
       // The file system responds.
       _ = try await client.files.attributes(of: .root)
       response.status = call.isDraining ? .notServing : .serving
+      response.problems = await administration.problems()
       return response
     }
   }
@@ -116,8 +117,19 @@ extension Wormfs_ClusterStatusResponse {
     self.init()
     term = status.term
     master = status.leader.map { "\($0)" } ?? ""
-    degradedStripes = status.degradedStripes
-    lostStripes = status.lostStripes
+    degradedStripes = UInt64(status.redundancy.degradedStripes)
+    lostStripes = UInt64(status.redundancy.lostStripes)
+    narrowStripes = UInt64(status.redundancy.narrowStripes)
+    redundancy = status.redundancy.bySpareDisks.sorted { $0.key < $1.key }.map { spareDisks, amount in
+      var level = Redundancy()
+      level.spareDisks = UInt32(spareDisks)
+      (level.stripes, level.bytes) = (UInt64(amount.stripes), UInt64(amount.bytes))
+      return level
+    }
+    if let progress = status.progress {
+      activity = progress.activity.rawValue
+      (examinedStripes, totalStripes) = (UInt64(progress.examinedStripes), UInt64(progress.totalStripes))
+    }
     repairBacklog = status.repairBacklog
     nodes = status.nodes.map { known in
       var node = Wormfs_NodeStatus()

@@ -255,16 +255,14 @@ extension RangeLock {
 
 extension Wormfs_StatFsResponse {
   private static let blockBytes: UInt64 = 4096
-  /// Inodes are not limited.
-  private static let freeFiles: UInt64 = 1 << 40
 
   public init(_ statistics: FileSystemStatistics) {
     self.init()
     blocks = statistics.totalBytes / Self.blockBytes
     bfree = statistics.freeBytes / Self.blockBytes
     bavail = bfree
-    files = statistics.files &+ Self.freeFiles
-    ffree = Self.freeFiles
+    files = statistics.files &+ statistics.freeFiles
+    ffree = statistics.freeFiles
     bsize = UInt32(Self.blockBytes)
     namemax = UInt32(NamespaceLimits.nameBytesMaximum)
     totalBytes = statistics.totalBytes
@@ -276,7 +274,7 @@ extension FileSystemStatistics {
   public init(_ message: Wormfs_StatFsResponse) {
     self.init(
       totalBytes: message.totalBytes, freeBytes: message.freeBytes,
-      files: message.files - min(message.files, message.ffree))
+      files: message.files - min(message.files, message.ffree), freeFiles: message.ffree)
   }
 }
 

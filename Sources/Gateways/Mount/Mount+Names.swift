@@ -183,10 +183,9 @@ extension statvfs {
     f_blocks = fsblkcnt_t(statistics.totalBytes / 4096)
     f_bfree = fsblkcnt_t(statistics.freeBytes / 4096)
     f_bavail = f_bfree
-    // Inodes have no limit of their own; `df -i` shows what the free bytes would do for.
-    f_ffree = f_bfree
-    f_favail = f_bfree
-    f_files = fsfilcnt_t(statistics.files) + f_ffree
+    f_ffree = fsfilcnt_t(statistics.freeFiles)
+    f_favail = f_ffree
+    f_files = fsfilcnt_t(statistics.files) &+ f_ffree
     f_namemax = 255
   }
 }

@@ -13,6 +13,7 @@ package struct FilesConfiguration: ConfigurationSection {
   package var node: String?
   package var dataChunks = 4
   package var parityChunks = 2
+  package var parityChunksMinimum: Int?
   package var stripeBytes = 1 << 20
   package var allowsFewerDisks = false
   package var fileBytesMaximum = 100 << 30
@@ -52,6 +53,10 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key(
       "parity_chunks", \.parityChunks, .integer(1...254),
       "Chunks of a stripe that may be lost, with their disks.")
+    section.key(
+      "parity_chunks_minimum", \.parityChunksMinimum, .integer(0...254),
+      "Parity with which files are still written when so many disks have failed that not even one data chunk fits with all of it. Default: such writes are refused."
+    )
     section.key("stripe", \.stripeBytes, .bytes(4096...1 << 30), "Content of a file in one stripe.")
     section.key(
       "allow_fewer_disks", \.allowsFewerDisks, .bool,
@@ -161,8 +166,9 @@ package struct ScrubConfiguration: ConfigurationSection {
       "Time between passes that read all chunks and collect orphans.")
     section.key(
       "quick_interval", \.quickInterval, .duration(.seconds(1) ... .seconds(31_536_000)),
-      "Time between passes that check that all chunk files exist.")
-    section.key("rate", \.rate, .bytes(1024...1 << 40), "Chunks read in a second.")
+      "Time between checks that chunk files exist. Each takes up to a minute and continues the last.")
+    section.key(
+      "rate", \.rate, .bytes(1024...1 << 40), "Chunks read in a second, also for widening and balancing.")
     section.key(
       "stripes_per_second", \.stripesPerSecond, .integer(1...1_000_000), "Stripes checked in a second.")
   }

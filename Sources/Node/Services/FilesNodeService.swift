@@ -67,6 +67,7 @@ package final class FilesNodeService: Service {
     var settings = ChunkStoreConfiguration(
       nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: disks)
     settings.placement.allowsDegraded = configuration.allowsFewerDisks
+    settings.placement.parityChunksMinimum = configuration.parityChunksMinimum
     settings.monitoring.checkInterval = configuration.diskCheckInterval
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
     let chunks = try ChunkStore(settings, pool: pool, time: time, log: logger)
@@ -110,11 +111,15 @@ package final class FilesNodeService: Service {
       logger.warning("disk offline", ["disk": .string(disk.id), "reason": .string(disk.lastError ?? "")])
     }
     if disks.count >= coding.chunks { return }
+    let effect =
+      chunks.hasDisks(forChunks: coding.chunks)
+      ? "chunks share disks"
+      : chunks.hasDisks(forChunks: 1 + coding.parityChunks) ? "stripes are narrower" : "writes are refused"
     logger.warning(
       "fewer disks than a stripe has chunks",
       [
         "disks": .int(disks.count), "policy": .describing(coding),
-        "effect": .string(chunks.hasDisks(for: coding) ? "chunks share disks" : "writes are refused"),
+        "effect": .string(effect),
       ])
   }
 
@@ -174,20 +179,19 @@ package final class FilesNodeService: Service {
       return try await time.sleep(until: .never)
     }
     let scrubbing = group.next().spawn { await Scrubber(running.service).run() }
-    self.running.withLock { $0?.tasks.append(scrubbing) }
+    let rebuilding = group.next().spawn { await Rebuilder(running.service).run() }
+    self.running.withLock { $0?.tasks += [scrubbing, rebuilding] }
     while !Task.isCancelled {
-      let state = Self.state(running.chunks.diskStatistics, lostStripes: running.service.lostStripes)
+      let problems = await RedundancyMonitor(running.service).problems()
+      let state = Self.state(running.chunks.diskStatistics, problems)
       if health.state != state { health.state = state }
       do throws(CancellationError) { try await time.sleep(for: .seconds(1)) } catch { return }
     }
   }
 
-  private static func state(_ disks: DiskStatistics, lostStripes: Int) -> HealthState {
+  private static func state(_ disks: DiskStatistics, _ problems: [String]) -> HealthState {
     if disks.online == 0 { return .notReady(reason: "all \(disks.offline) disks are offline") }
-    var reasons: [String] = []
-    if disks.offline > 0 { reasons.append("\(disks.offline) disks are offline, see `varve files disk list`") }
-    if lostStripes > 0 { reasons.append("\(lostStripes) stripes are lost, see `varve files verify`") }
-    return reasons.isEmpty ? .ready : .degraded(reason: reasons.joined(separator: "; "))
+    return problems.isEmpty ? .ready : .degraded(reason: problems.joined(separator: "; "))
   }
 
   package func stop(deadline: MonotonicInstant) async {

@@ -27,4 +27,16 @@ extension NamespaceQueries {
         contentBytes: try row.take())
     }
   }
+
+  /// Returns runs of stripes that begin at evenly spaced inodes, so that old and new files are among them.
+  public func sampleOfStripes(places: Int, stripesEach: Int) async throws(DatabaseError) -> [ListedStripe] {
+    let step = try await nextNumber().rawValue / UInt64(places)
+    var sample: [ListedStripe] = []
+    for place in 0..<UInt64(places) {
+      var start = StripeID(inode: InodeNumber(place * step), index: 0)
+      if let last = sample.last?.id, last.inode >= start.inode { start = last }
+      sample += try await stripes(after: start, maximum: stripesEach)
+    }
+    return sample
+  }
 }

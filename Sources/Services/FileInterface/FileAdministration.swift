@@ -73,6 +73,8 @@ public protocol FileAdministration: Sendable {
   /// Sets the policy of a directory; nil removes it.
   func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError)
   func clusterStatus() async throws(FileOperationError) -> FileClusterStatus
+  /// Returns the reasons why files are less safe than their policies demand, or cannot be stored.
+  func problems() async -> [String]
   /// Nodes that serve the API, with host and port.
   func nodes() async throws(FileOperationError) -> [FileServiceNode]
 }
@@ -124,21 +126,20 @@ public struct FileClusterStatus: Sendable {
   public var term: UInt64
   public var leader: NodeID?
   public var nodes: [Node]
-  /// Stripes that lack chunks and can be restored.
-  public var degradedStripes: UInt64
-  public var lostStripes: UInt64
-  /// Stripes that wait for repair.
+  public var redundancy: FileRedundancy
+  public var progress: RepairProgress?
+  /// Stripes in which reads have found damage, and that wait for repair.
   public var repairBacklog: UInt64
 
   public init(
-    term: UInt64, leader: NodeID?, nodes: [Node], degradedStripes: UInt64, lostStripes: UInt64,
+    term: UInt64, leader: NodeID?, nodes: [Node], redundancy: FileRedundancy, progress: RepairProgress? = nil,
     repairBacklog: UInt64
   ) {
     self.term = term
     self.leader = leader
     self.nodes = nodes
-    self.degradedStripes = degradedStripes
-    self.lostStripes = lostStripes
+    self.redundancy = redundancy
+    self.progress = progress
     self.repairBacklog = repairBacklog
   }
 }

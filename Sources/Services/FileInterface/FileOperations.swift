@@ -253,11 +253,14 @@ public struct FileSystemStatistics: Hashable, Sendable {
   public var totalBytes: UInt64
   public var freeBytes: UInt64
   public var files: UInt64
+  /// The number of further small files for which the disks have inodes.
+  public var freeFiles: UInt64
 
-  public init(totalBytes: UInt64, freeBytes: UInt64, files: UInt64) {
+  public init(totalBytes: UInt64, freeBytes: UInt64, files: UInt64, freeFiles: UInt64) {
     self.totalBytes = totalBytes
     self.freeBytes = freeBytes
     self.files = files
+    self.freeFiles = freeFiles
   }
 }
 

@@ -89,7 +89,7 @@ struct CrashRecovery {
     }
     if damage.count(where: { !$0.mayBeIntact }) > stripe.parityChunks { return .torn }
     if damage.count > stripe.parityChunks { return .unknown }
-    if !damage.isEmpty { service.repairs.add(StripeID(inode: inode, index: stripe.index)) }
+    if !damage.isEmpty { service.repairs.queue.add(StripeID(inode: inode, index: stripe.index)) }
     return .readable
   }
 

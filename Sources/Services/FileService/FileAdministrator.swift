@@ -8,7 +8,6 @@ import Log
 public import Namespace
 import Projections
 import Runtime
-import Synchronization
 
 /// The operations of the API beyond those of POSIX, on the node that has the files.
 public struct FileAdministrator: FileAdministration {
@@ -146,6 +145,7 @@ public struct FileAdministrator: FileAdministration {
     } catch {
       throw FileOperationError(error)
     }
+    RedundancyMonitor(service).suspectEmptiedDisk()
   }
 
   public func retireDisk(
@@ -161,7 +161,7 @@ public struct FileAdministrator: FileAdministration {
     defer { chunks.setDraining(disk.number, false) }
     let report: FileCheckReport
     do throws(FileOperationError) {
-      report = try await service.drain(disk.number, isForced: isForced, progress: progress)
+      report = try await Repairer(service).drain(disk.number, isForced: isForced, progress: progress)
     } catch {
       guard error.number == .noSpace else { throw error }
       throw FileOperationError(.noSpace, "no other disk can take the chunks of \(name): add one first")
@@ -243,6 +243,8 @@ public struct FileAdministrator: FileAdministration {
     let found = try await cluster.query { queries throws(DatabaseError) in
       (try await queries.nodes(), try await queries.disks())
     }
+    let monitor = RedundancyMonitor(service)
+    try await monitor.refresh(isExact: true)
     let now = service.time.wall
     let applied = UInt64(clamping: service.namespace.positions.first?.next.value ?? 0)
     return FileClusterStatus(
@@ -250,10 +252,11 @@ public struct FileAdministrator: FileAdministration {
       nodes: found.0.map { node in
         FileClusterStatus.Node(
           node, disks: found.1.filter { $0.node == node.id }, lastSeen: now, applied: applied)
-      }, degradedStripes: UInt64(service.counters.degradedStripes.load(ordering: .relaxed)),
-      lostStripes: UInt64(service.counters.lostStripes.load(ordering: .relaxed)),
-      repairBacklog: UInt64(service.repairs.count))
+      }, redundancy: monitor.redundancy, progress: service.repairs.progress.withLock { $0 },
+      repairBacklog: UInt64(service.repairs.queue.count))
   }
+
+  public func problems() async -> [String] { await RedundancyMonitor(service).problems() }
 
   public func nodes() async throws(FileOperationError) -> [FileServiceNode] {
     [FileServiceNode(id: node, addresses: addresses)]

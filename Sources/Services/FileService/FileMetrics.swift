@@ -1,4 +1,5 @@
 import Chunks
+import FileInterface
 public import Observability
 import Runtime
 import Synchronization
@@ -12,9 +13,6 @@ final class FileCounters: Sendable {
   let degradedWrites = Atomic(0)
   let repairedStripes = Atomic(0)
   let scrubbedBytes = Atomic(0)
-  /// As of the scrubber's last pass.
-  let degradedStripes = Atomic(0)
-  let lostStripes = Atomic(0)
 }
 
 extension FileService {
@@ -26,6 +24,16 @@ extension FileService {
       -> @Sendable () -> [(labels: [String], value: Double)]
     {
       { [chunks] in chunks.disks.map { ([$0.id], Double(read($0))) } }
+    }
+    func bySpareDisks(_ read: @escaping @Sendable (FileRedundancy.Amount) -> Int)
+      -> @Sendable () -> [(labels: [String], value: Double)]
+    {
+      { [weak self] in
+        var amounts = self.map { RedundancyMonitor($0).redundancy.bySpareDisks } ?? [:]
+        // Alerts need this series also while it is 0.
+        amounts[0] = amounts[0] ?? FileRedundancy.Amount()
+        return amounts.sorted { $0.key < $1.key }.map { (["\($0.key)"], Double(read($0.value))) }
+      }
     }
     registry.counter(
       "varve_files_written_bytes_total", help: "Content written to chunks.",
@@ -52,14 +60,33 @@ extension FileService {
       "varve_files_sync_failures_total", help: "Syncs after which content may be lost.",
       read: value { $0.chunks.syncFailures })
     registry.gauge(
-      "varve_files_degraded_stripes", help: "Stripes with missing chunks in the last scrub.",
-      read: value { $0.counters.degradedStripes.load(ordering: .relaxed) })
+      "varve_files_degraded_stripes", help: "Readable stripes with chunks that are lost or in doubt.",
+      read: value { RedundancyMonitor($0).redundancy.degradedStripes })
     registry.gauge(
-      "varve_files_lost_stripes", help: "Stripes that could not be read in the last scrub.",
-      read: value { $0.counters.lostStripes.load(ordering: .relaxed) })
+      "varve_files_lost_stripes", help: "Stripes that cannot be read.",
+      read: value { RedundancyMonitor($0).redundancy.lostStripes })
+    registry.gauge(
+      "varve_files_narrow_stripes", help: "Stripes with fewer data chunks than their policy has.",
+      read: value { RedundancyMonitor($0).redundancy.narrowStripes })
+    registry.gauge(
+      "varve_files_stripes", help: "Readable stripes, by the disks that they can lose.",
+      labels: ["spare_disks"], read: bySpareDisks { $0.stripes })
+    registry.gauge(
+      "varve_files_stripe_bytes", help: "Content of readable stripes, by the disks that they can lose.",
+      labels: ["spare_disks"], read: bySpareDisks { $0.bytes })
+    registry.gauge(
+      "varve_files_pass_remaining_stripes", help: "Stripes that the running pass has yet to examine.",
+      labels: ["activity"]
+    ) { [repairs] in
+      let progress = repairs.progress.withLock { $0 }
+      let remaining = progress.map { $0.totalStripes - $0.examinedStripes } ?? 0
+      return RepairProgress.Activity.allCases.map {
+        ([$0.rawValue], $0 == progress?.activity ? Double(remaining) : 0)
+      }
+    }
     registry.gauge(
       "varve_files_repair_queue_stripes", help: "Stripes that wait for repair.",
-      read: value { $0.repairs.count })
+      read: value { $0.repairs.queue.count })
     registry.gauge(
       "varve_files_open", help: "Open files.", read: value { $0.state.withLock { $0.files.count } })
     registry.gauge(

@@ -6,12 +6,8 @@ import Files
 public import Namespace
 import Observability
 import Runtime
-import Synchronization
 
 extension FileService {
-  /// The stripes that the last scrub or check of all files could not read.
-  public var lostStripes: Int { counters.lostStripes.load(ordering: .relaxed) }
-
   /// Examines the disks and the chunks of files.
   ///
   /// - Parameters:
@@ -63,7 +59,7 @@ extension FileService {
       await progress(report)
     }
     if report.stopped == nil && only == nil {
-      counters.lostStripes.store(report.lostStripes, ordering: .relaxed)
+      RedundancyMonitor(self).record(lostStripes: report.lostStripes)
     }
     if report.stopped == nil && (options.removesOrphans || options.depth == .deep && only == nil) {
       // Lost stripes suggest that the log is behind the disks, so that it cannot tell what is an orphan.
@@ -81,6 +77,7 @@ extension FileService {
           let text = "disk \(disk.id): \(disk.configuration.path) was deleted, and is a new disk now"
           issues.append(FileIssue(kind: .offlineDisk, severity: .major, description: text))
           issues[issues.count - 1].isRepaired = true
+          RedundancyMonitor(self).suspectEmptiedDisk()
         }
       } catch {
         throw FileOperationError(error)
@@ -132,7 +129,7 @@ extension FileService {
     }
     let remaining =
       repairs && hasDisk && unreadable == nil && !damage.isEmpty
-      ? await repair(listed.id, replacesOffline: replacesOffline) : nil
+      ? await Repairer(self).repair(listed.id, replacesOffline: replacesOffline) : nil
     var issues = damage.map { damage in
       var issue = FileIssue(
         kind: damage.isMissing ? .missingChunk : .corruptedChunk, severity: .major, chunk: damage.chunk,
@@ -146,7 +143,7 @@ extension FileService {
       var issue = FileIssue(
         kind: .invalidChunkPlacement, severity: .minor, description: "chunks share a disk")
       do throws(FileOperationError) {
-        if repairs { try await spread(listed.id) }
+        if repairs { try await Repairer(self).spread(listed.id) }
         issue.isRepaired = repairs
       } catch {
         issue.description += ", and cannot be moved: \(error)"
@@ -212,8 +209,8 @@ extension FileService {
     let id = StripeID(inode: file?.attributes.inode ?? InodeNumber(0), index: chunk.name.stripe)
     if openFile(id.inode)?.isModified == true { return nil }
     // A repair may write a chunk of this name.
-    await relocating.lock(id)
-    defer { relocating.unlock(id) }
+    await repairs.relocating.lock(id)
+    defer { repairs.relocating.unlock(id) }
     var isRemoved = removal == .all
     if let listed = try await stripe(id) {
       let (disks, isCurrent) = (listed.stripe.disks, listed.stripe.version == chunk.name.version)

@@ -28,7 +28,7 @@ extension FileService {
     let (end, overflow) = offset.addingReportingOverflow(UInt64(bytes.count))
     if overflow || end > configuration.fileBytesMaximum { throw FileOperationError(.fileTooBig) }
     if file.isClosed { throw FileOperationError(.stale) }
-    try checkDisks(for: file.coding, orThrow: .noSpace)
+    try checkParity(of: file.coding)
     var (position, rest) = (offset, bytes)
     while !rest.isEmpty {
       if file.withBuffer({ $0.uncommittedStripes }) >= Self.stripesPerEvent { try await commitLocked(file) }
@@ -87,7 +87,7 @@ extension FileService {
     try await storeDirty(of: file, below: index)
     var last: FileStripe?
     if length > 0 {
-      try checkDisks(for: file.coding, orThrow: .noSpace)
+      try checkParity(of: file.coding)
       file.withBuffer { $0.forgetFreshNames() }
       let kept = try await content(0..<length, of: index, in: file)
       if !kept.isEmpty { last = try await writeStripe(StripeBuffer(kept), index, of: file, fileBytes: size) }

@@ -19,7 +19,7 @@ extension FileService {
         await self.periodically { await self.removeUnused() }
       }
       group.addTask { await self.periodically { await self.checkpoint(mayPostpone: true) } }
-      group.addTask { await self.periodically { await self.repairQueued() } }
+      group.addTask { await self.periodically { await Repairer(self).repairQueued() } }
     }
   }
 
@@ -137,13 +137,10 @@ extension FileService {
   /// Capacity and usage in bytes of content, with the coding of new files.
   func statistics() async throws(FileOperationError) -> FileSystemStatistics {
     let files = try await read { queries throws(DatabaseError) in try await queries.inodeCount() }
-    let disks = chunks.diskStatistics
-    let coding = policies.standard
-    func content(_ bytes: UInt64) -> UInt64 {
-      bytes / UInt64(coding.chunks) * UInt64(coding.dataChunks)
-    }
+    let capacity = chunks.placement.capacity(for: policies.standard, on: chunks.disks)
     return FileSystemStatistics(
-      totalBytes: content(disks.totalBytes), freeBytes: content(disks.availableBytes), files: UInt64(files))
+      totalBytes: capacity.totalBytes, freeBytes: capacity.freeBytes, files: UInt64(files),
+      freeFiles: capacity.freeFiles)
   }
 }
 

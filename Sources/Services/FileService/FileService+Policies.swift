@@ -19,7 +19,7 @@ extension FileService {
     if coding.shardBytes * coding.chunks > Self.encodedStripeBytesMaximum {
       throw FileOperationError(.invalid, "a stripe may have up to 128 MiB with its parity")
     }
-    try checkDisks(for: coding, orThrow: .invalid)
+    try checkDisks(for: coding)
     // If chunks may share a disk, a user could otherwise create hundreds of chunk files with each stripe.
     let disks = chunks.disks.count
     if caller.user != 0 && coding.chunks > max(disks, policies.standard.chunks) {
@@ -27,19 +27,28 @@ extension FileService {
     }
   }
 
-  /// Refuses a policy whose stripes would lack chunks even while all disks work.
-  func checkDisks(for coding: StripeCoding, orThrow number: ErrorNumber) throws(FileOperationError) {
-    if chunks.hasDisks(for: coding) { return }
+  /// Refuses a policy whose stripes would be narrower even while all disks work.
+  func checkDisks(for coding: StripeCoding) throws(FileOperationError) {
+    if chunks.hasDisks(forChunks: coding.chunks) { return }
     throw FileOperationError(
-      number,
+      .invalid,
       "the policy \(coding) needs \(coding.chunks) disks, and the node has \(chunks.disks.count): add disks, or choose fewer chunks"
+    )
+  }
+
+  /// Refuses a write for which even all disks together are too few: the narrowest stripe has one data chunk and all its parity.
+  func checkParity(of coding: StripeCoding) throws(FileOperationError) {
+    if chunks.hasDisks(forChunks: 1 + coding.parityChunks) { return }
+    throw FileOperationError(
+      .noSpace,
+      "the policy \(coding) needs at least \(1 + coding.parityChunks) disks, and the node has \(chunks.disks.count): add disks, or choose less parity"
     )
   }
 
   /// Sets a policy; nil removes it.
   func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {
     guard let cluster else { throw FileOperationError(.notSupported, "there is no cluster") }
-    if let coding { try checkDisks(for: try StripeCoding(coding), orThrow: .invalid) }
+    if let coding { try checkDisks(for: try StripeCoding(coding)) }
     try await cluster.change(coding.map { .setPolicy(path, $0) } ?? .removePolicy(path))
     try await updatePolicies()
   }

@@ -131,7 +131,7 @@ extension FileService {
     logger.warning(
       "chunks are damaged or missing",
       ["inode": .describing(inode), "stripe": .describing(stripe.index), "chunks": .describing(damage.count)])
-    repairs.add(StripeID(inode: inode, index: stripe.index))
+    repairs.queue.add(StripeID(inode: inode, index: stripe.index))
   }
 }
 
@@ -142,8 +142,8 @@ extension StoredStripe {
       offset: stripe.index * UInt64(stripeBytes), contentBytes: stripe.contentBytes,
       shardBytes: stripe.chunkBytes,
       dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks, checksum: stripe.checksum,
-      disks: stripe.disks.map { $0 == 0 ? nil : DiskNumber($0) },
-      format: stripe.format == 1 ? .version1 : .version2)
+      disks: stripe.disks.map { DiskNumber(stored: $0) },
+      format: stripe.format == 1 ? .version1 : .version2, policyDataChunks: stripe.policyDataChunks)
   }
 }
 
@@ -165,6 +165,6 @@ extension FileStripe {
       index: stripe.index, version: stripe.version, contentBytes: stripe.contentBytes,
       chunkBytes: stripe.shardBytes, dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks,
       checksum: stripe.checksum, disks: stripe.disks.map { $0?.rawValue ?? 0 },
-      format: Int(stripe.format.rawValue))
+      format: Int(stripe.format.rawValue), policyDataChunks: stripe.policyDataChunks)
   }
 }

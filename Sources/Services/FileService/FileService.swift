@@ -66,7 +66,7 @@ public final class FileService: Sendable {
   let content: ContentCache
   let garbage = GarbageQueue()
   let checkpointer: Checkpointer
-  let repairs = RepairQueue()
+  let repairs = RepairState()
   let counters = FileCounters()
   /// The bytes in the buffers of all files.
   let buffered = Atomic(0)
@@ -81,8 +81,6 @@ public final class FileService: Sendable {
   let reclaiming = AsyncMutex()
   /// Held from the choice of a new file's folder until the file is open.
   let choosingFolder = AsyncMutex()
-  /// Held while chunks of a stripe are repaired or moved.
-  let relocating = KeyedMutex<StripeID>()
   let state: LockedValue<State>
   /// Has the policies of directories; nil in a file system without a cluster.
   let cluster: DomainService<ClusterDomain>?

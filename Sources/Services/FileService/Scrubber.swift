@@ -12,7 +12,7 @@ import Synchronization
 public struct ScrubPolicy: Hashable, Sendable {
   /// From the beginning of a pass that reads all chunks to that of the next.
   public var interval = Duration.seconds(14 * 86_400)
-  /// Between passes that check that all chunk files exist.
+  /// Between checks that chunk files exist.
   public var quickInterval = Duration.seconds(3600)
   public var bytesPerSecond = 20 << 20
   public var stripesPerSecond = 200
@@ -24,13 +24,27 @@ public struct ScrubPolicy: Hashable, Sendable {
 
 /// Finds and repairs damage in the background, at a limited rate.
 ///
-/// A quick pass runs at short intervals, and when a disk is added or returns. A deep pass runs at long ones, continues after
-/// a restart where it was, and ends by collecting orphans.
+/// A quick pass runs when a disk is added or returns. Otherwise it advances by a minute's work at short intervals, so that the
+/// disks can rest, unless it finds damage. A deep pass runs at long intervals, continues after a restart where it was, and ends by
+/// collecting orphans.
 public struct Scrubber: Sendable {
   private static let pollInterval = Duration.seconds(1)
   private static let cursorInterval = Duration.seconds(10)
   /// Leaves the disks to clients after a start, and spaces attempts after errors.
   private static let delayMaximum = Duration.seconds(60)
+
+  /// The length of the part of a quick pass that runs at each interval.
+  private static let quickPartSeconds = 60
+
+  /// The findings of a pass so far.
+  private struct Pass {
+    var last = StripeID.start
+    var repaired = 0
+    var degraded = 0
+    var lost = 0
+    /// False if it continues a pass of an earlier process, whose findings are unknown.
+    var isWhole = true
+  }
 
   private let service: FileService
   private var policy: ScrubPolicy { service.configuration.scrub }
@@ -51,11 +65,16 @@ public struct Scrubber: Sendable {
 
   private func runQuickPasses() async {
     var due = time.monotonic.advanced(by: min(policy.quickInterval, Self.delayMaximum))
-    var arrivals = service.chunks.diskArrivals
+    var (arrivals, pass) = (service.chunks.diskArrivals, Pass())
     while await service.pause(Self.pollInterval) {
-      guard service.chunks.diskArrivals != arrivals || time.monotonic >= due else { continue }
+      let hasArrival = service.chunks.diskArrivals != arrivals
+      guard hasArrival || time.monotonic >= due else { continue }
       arrivals = service.chunks.diskArrivals
-      await logFailure { () throws(FileOperationError) in try await pass(.quick, from: .start) { _ in } }
+      if hasArrival { pass = Pass() }
+      let limit = hasArrival ? Int.max : Self.quickPartSeconds * policy.stripesPerSecond
+      await logFailure { () throws(FileOperationError) in
+        try await advance(&pass, .quick, stripesMaximum: limit) { _ in }
+      }
       due = time.monotonic.advanced(by: policy.quickInterval)
     }
   }
@@ -68,13 +87,15 @@ public struct Scrubber: Sendable {
       cursor.began = time.wall.milliseconds
     }
     var stored = time.monotonic
-    try await pass(.deep, from: cursor.last) { last throws(FileOperationError) in
+    var pass = Pass(last: cursor.last, isWhole: cursor.last == .start)
+    try await advance(&pass, .deep) { last throws(FileOperationError) in
       guard time.monotonic.since(stored) >= Self.cursorInterval else { return }
       (cursor.last, stored) = (last, time.monotonic)
       _ = try await service.submit(.recordScrub(cursor))
     }
     var (removed, kept) = (0, 0)
-    try await service.findOrphans(removing: service.lostStripes == 0 ? .superseded : .none) { issue in
+    try await service.findOrphans(removing: RedundancyMonitor(service).foundLost == 0 ? .superseded : .none) {
+      issue in
       if issue.isRepaired { removed += 1 } else { kept += 1 }
     } pace: { count in
       await pause(stripes: count, bytes: 0)
@@ -93,36 +114,43 @@ public struct Scrubber: Sendable {
     _ = try await service.submit(.recordScrub(cursor))
   }
 
-  private func pass(
-    _ depth: FileCheckOptions.Depth, from start: StripeID,
-    _ advance: (StripeID) async throws(FileOperationError) -> Void
+  /// Continues a pass. At its end, it reports the findings and is reset.
+  ///
+  /// - Parameter stripesMaximum: the pass rests after so many stripes, unless it has repaired one.
+  private func advance(
+    _ pass: inout Pass, _ depth: FileCheckOptions.Depth, stripesMaximum: Int = .max,
+    _ reached: (StripeID) async throws(FileOperationError) -> Void
   ) async throws(FileOperationError) {
-    var (last, repaired, degraded, lost) = (start, 0, 0, 0)
-    while case let batch = try await service.batch(after: last), let end = batch.last {
+    let repairedBefore = pass.repaired
+    var stripes = 0
+    while case let batch = try await service.batch(after: pass.last), let end = batch.last {
+      if stripes >= stripesMaximum && pass.repaired == repairedBefore { return }
+      stripes += batch.count
       if Task.isCancelled { throw FileOperationError(.interrupted) }
       var bytes = 0
       for listed in batch {
         let issues = try await service.issues(of: listed, depth, repairs: true, replacesOffline: false)
         if issues.contains(where: { !$0.canRepair }) {
-          lost += 1
+          pass.lost += 1
         } else if issues.contains(where: { !$0.isRepaired }) {
-          degraded += 1
+          pass.degraded += 1
         } else if !issues.isEmpty {
-          repaired += 1
+          // The same disk may lack many more chunks.
+          if pass.repaired == repairedBefore { RedundancyMonitor(service).suspectEmptiedDisk() }
+          pass.repaired += 1
         }
         if depth == .deep || issues.contains(where: \.isRepaired) {
           bytes += listed.stripe.chunkBytes * listed.stripe.disks.count
         }
       }
       service.counters.scrubbedBytes.add(bytes, ordering: .relaxed)
-      last = end.id
+      pass.last = end.id
       await pause(stripes: batch.count, bytes: bytes)
-      try await advance(last)
+      try await reached(pass.last)
     }
-    if start == .start {
-      service.counters.degradedStripes.store(degraded, ordering: .relaxed)
-      service.counters.lostStripes.store(lost, ordering: .relaxed)
-    }
+    let (repaired, degraded, lost) = (pass.repaired, pass.degraded, pass.lost)
+    if pass.isWhole { RedundancyMonitor(service).record(lostStripes: lost) }
+    pass = Pass()
     if degraded + lost > 0 {
       service.logger.warning(
         "scrub found damage",
@@ -136,7 +164,7 @@ public struct Scrubber: Sendable {
   }
 
   /// Waits for as long as the work may take at the policy's rates, and longer while clients keep the disks busy.
-  private func pause(stripes: Int, bytes: Int) async {
+  func pause(stripes: Int, bytes: Int) async {
     let seconds = max(
       Double(stripes) / Double(policy.stripesPerSecond), Double(bytes) / Double(policy.bytesPerSecond))
     var turns = 10

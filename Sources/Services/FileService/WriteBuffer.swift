@@ -164,6 +164,17 @@ struct WriteBuffer: Sendable {
     if doubtful[Version(stripe)] != nil { doubtful[Version(stripe)] = stripe }
   }
 
+  /// Drops the cache of the tables, which may have other versions now.
+  mutating func forgetCommittedStripes() {
+    (committed, hasFreshNames) = ([:], false)
+    commits += 1
+  }
+
+  /// Returns true if a stripe has new content that the log does not have yet.
+  func hasUncommittedContent(of index: UInt64) -> Bool {
+    dirty[index] != nil || storing[index] != nil || stored[index] != nil
+  }
+
   // MARK: Changing content
 
   /// Announces a change, and returns the size of stripes, which a new policy no longer affects. New chunks are not orphans.
@@ -337,7 +348,6 @@ struct WriteBuffer: Sendable {
     // Only a refusal proves that there is no event.
     if error.number == .stale { return }
     for stripe in change.stripes + replaced { doubtful[Version(stripe)] = stripe }
-    (committed, hasFreshNames) = ([:], false)
-    commits += 1
+    forgetCommittedStripes()
   }
 }

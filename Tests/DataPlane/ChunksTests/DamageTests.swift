@@ -179,9 +179,9 @@ struct DamageTests {
     #expect(try !files.exists("/disks/2") && !files.exists("/disks/5"))
     // This sync fails if it has writes from before the deletions. That of the repairs must succeed.
     _ = await Result { () async throws(ChunkError) in try await store.sync() }
-    // Five disks are left: one chunk of parity is left out.
+    // Five disks are left: the stripe is narrower.
     let stripe = try await fixture.write(content(1000), .fourPlusTwo, index: 99)
-    #expect(stripe.lostChunks == [5])
+    #expect(stripe.dataChunks == 3 && stripe.spareChunks == 2)
     for stripe in stripes {
       let repaired = try await store.repair(stripe)
       // A stripe from before the deletions still names the offline disk whose chunk has no replacement.
@@ -199,7 +199,7 @@ struct DamageTests {
     try fixture.files.rename("/disks/2", to: "/away")
     try fixture.files.createDirectories("/disks/2")
     let during = try await fixture.write(content(100, seed: 2), coding, index: 1)
-    #expect(during.lostChunks.count == 1 && !during.disks.contains(DiskNumber(2)))
+    #expect(during.dataChunks == 1 && during.spareChunks == 1 && !during.disks.contains(DiskNumber(2)))
     for _ in 1...3 { await fixture.store.checkDisks() }
     #expect(fixture.store.disks[1].state == .offline)
     #expect(try fixture.files.list("/disks/2").isEmpty)
@@ -210,14 +210,14 @@ struct DamageTests {
     try fixture.files.rename("/away", to: "/disks/2")
     await fixture.store.checkDisks()
     #expect(fixture.store.disks[1].state == .online)
-    let repaired = try await fixture.store.repair(during)
-    #expect(repaired.lostChunks.isEmpty)
+    let repaired = try await fixture.store.recode(during, version: 2, stripeBytes: 4096)
+    #expect(repaired.dataChunks == 2 && repaired.spareChunks == 1 && repaired.checksum == during.checksum)
     for stripe in [before, repaired] { #expect(try await fixture.store.check(stripe, .deep).isEmpty) }
   }
 
-  @Test func `a store that must not leave out parity refuses`() async throws {
-    let fixture = try await StoreFixture(disks: 5) { $0.allowsMissingParity = false }
-    await #expect(throws: ChunkError.placement(.tooFewDisks(needed: 6, available: 5))) {
+  @Test func `a stripe is refused if not even one data chunk fits with its parity`() async throws {
+    let fixture = try await StoreFixture(disks: 2)
+    await #expect(throws: ChunkError.placement(.tooFewDisks(needed: 3, available: 2))) {
       try await fixture.write(content(100), .fourPlusTwo)
     }
   }
@@ -229,8 +229,12 @@ struct DamageTests {
       if isKnownBefore { $0.disks[2].minFreeBytes = 1 << 60 }
     }
     files.faults.add(FaultRule(.fail(.noSpace), on: [.write], of: .inside("/disks/3")))
-    let error = await #expect(throws: ChunkError.self) { try await fixture.write(content(100), .fourPlusTwo) }
-    #expect(error == .placement(isKnownBefore ? .tooFewDisks(needed: 6, available: 5) : .noDisks))
+    let stripe = try await fixture.write(content(100), .fourPlusTwo)
+    #expect(stripe.dataChunks == 3 && stripe.policyDataChunks == 4 && stripe.spareChunks == 2)
+    #expect(try await fixture.store.check(stripe, .deep).isEmpty)
+    #expect(try await fixture.store.recoverFiles(inTopDirectory: 434).flatMap(\.stripes) == [stripe])
+    // Nothing is left of the wider attempt.
+    await fixture.store.remove([stripe])
     for disk in 1...6 { #expect(try files.list(FilePath("/disks/\(disk)/434")).isEmpty) }
   }
 

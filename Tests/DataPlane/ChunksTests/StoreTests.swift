@@ -252,14 +252,14 @@ struct StoreTests {
   }
 
   @Test func `a disk is added while the store is in use`() async throws {
-    let fixture = try await StoreFixture(disks: 5)
+    let fixture = try await StoreFixture(disks: 6)
     let stripe = try await fixture.write(content(100), .fourPlusTwo)
-    #expect(stripe.lostChunks == [5] && stripe.spareChunks == 1)
+    try fixture.store.removeDisk(try #require(stripe.disks[5]))
     try await fixture.store.add(
-      DiskConfiguration(number: DiskNumber(6), id: "new", path: "/disks/6", minFreeBytes: 0))
-    try await fixture.store.initialize(DiskNumber(6))
+      DiskConfiguration(number: DiskNumber(7), id: "new", path: "/disks/7", minFreeBytes: 0))
+    try await fixture.store.initialize(DiskNumber(7))
     let repaired = try await fixture.store.repair(stripe)
-    #expect(repaired.lostChunks.isEmpty && repaired.disks[5] == DiskNumber(6))
+    #expect(repaired.lostChunks.isEmpty && repaired.disks[5] == DiskNumber(7))
     #expect(try await fixture.store.check(repaired, .deep).isEmpty)
   }
 }

@@ -296,8 +296,10 @@ struct TestAdministration: FileAdministration {
   func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {}
 
   func clusterStatus() async throws(FileOperationError) -> FileClusterStatus {
-    FileClusterStatus(term: 3, leader: nil, nodes: [], degradedStripes: 1, lostStripes: 0, repairBacklog: 2)
+    FileClusterStatus(term: 3, leader: nil, nodes: [], redundancy: FileRedundancy(), repairBacklog: 2)
   }
+
+  func problems() async -> [String] { [] }
 
   func nodes() async throws(FileOperationError) -> [FileServiceNode] { [] }
 }

@@ -517,7 +517,8 @@ extension ModelFileSystem {
   public func statistics() async throws(FileOperationError) -> FileSystemStatistics {
     try perform { state throws(FileOperationError) in
       FileSystemStatistics(
-        totalBytes: state.capacity, freeBytes: state.capacity - state.used, files: UInt64(state.inodes.count))
+        totalBytes: state.capacity, freeBytes: state.capacity - state.used, files: UInt64(state.inodes.count),
+        freeFiles: (state.capacity - state.used) / 4096)
     }
   }
 

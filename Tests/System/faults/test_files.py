@@ -54,8 +54,8 @@ def test_reads_beyond_the_budget_go_on_in_small_parts(folder):
         assert (len(parts), b"".join(parts) == content) == (33, True)
 
 
-def test_nothing_is_written_with_fewer_disks_than_chunks(folder):
-    with FilesNode.with_disks(folder, 3, CODING | {"files.parity_chunks": 2}).start() as node:
+def test_nothing_is_written_without_a_disk_for_the_data_and_each_parity_chunk(folder):
+    with FilesNode.with_disks(folder, 3, CODING | {"files.parity_chunks": 3}).start() as node:
         content = randbytes(10_000)
         node.store("/file", content, code=TRY_LATER)
         node.files("disk", "add", "new", "d3", "--min-free=0")
@@ -63,9 +63,10 @@ def test_nothing_is_written_with_fewer_disks_than_chunks(folder):
         assert len(node.chunks()) == 4
 
 
-def test_nothing_is_written_without_parity_while_a_disk_is_full(folder):
-    node = FilesNode.with_disks(folder, 3, CODING)
-    node.settings["files.disks"]["d1"]["min_free"] = 1 << 50
+def test_nothing_is_written_without_parity_while_disks_are_full(folder):
+    node = FilesNode.with_disks(folder, 3, CODING | {"files.parity_chunks_minimum": 0})
+    for disk in ("d1", "d2"):
+        node.settings["files.disks"][disk]["min_free"] = 1 << 50
     with node.start():
         node.store("/file", randbytes(10_000), code=TRY_LATER)
         assert node.chunks() == []

@@ -198,13 +198,12 @@ def test_damage_is_reported_and_tolerated_up_to_the_parity(node):
     assert glob.glob(f"{node.folder}/*lost*") + glob.glob(f"{node.folder}/.*lost*") == [], "no output is left"
 
 
-def test_policy_without_parity_is_ignored_with_a_warning(folder):
-    """The cluster accepts a policy without parity, which files cannot have."""
+def test_policy_without_parity_is_refused(folder):
     with FilesNode.with_disks(folder, 6) as node:
         node.files("list")
-        node.command("cluster", "policy", "set", "/bare", "-k", "2", "-m", "0")
-        node.start().store("/bare/file", randbytes(5000))
-        assert (len(node.chunks()), len(node.wait_for_lines("policy ignored"))) == (6, 1)
+        node.command("cluster", "policy", "set", "/bare", "-k", "2", "-m", "0", code=USAGE)
+        node.store("/bare/file", randbytes(5000))
+        assert len(node.chunks()) == 6
 
 
 # Earlier states

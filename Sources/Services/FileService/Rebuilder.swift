@@ -1,0 +1,239 @@
+import Chunks
+import Core
+import Database
+import FileInterface
+import Files
+public import Namespace
+import Observability
+import Runtime
+
+/// Brings the stripes into the best shape that the disks allow, in the background.
+///
+/// It first rebuilds missing chunks at full speed, those of the stripes with the fewest spare disks first. Then it widens narrow
+/// stripes and balances the disks, both at the scrubber's rate. There are no stored jobs: the work follows from the tables and
+/// the disks, so that a restart finds what is left. Stripes are only listed if one of their groups can be improved.
+public struct Rebuilder: Sendable {
+  private enum Job: Sendable {
+    case remedy(RedundancyRules.Remedy)
+    case move(chunk: Int, to: DiskNumber)
+  }
+
+  private enum Outcome: Sendable {
+    case changed
+    case unchanged
+    case lost
+    case failed(FileOperationError)
+  }
+
+  /// The totals of one or more passes.
+  private struct Totals {
+    var passes = 0
+    var changed = 0
+    var lost = 0
+    var failed = 0
+    /// True if the disks have changed, so that other work may be more urgent.
+    var isInterrupted = false
+  }
+
+  /// Chooses the job for each stripe of a batch.
+  private typealias Planner = (StripeLayout) -> Job?
+
+  private static let pageStripes = 256
+  /// Balancing leaves the disks to clients after a start, unless a disk arrives.
+  private static let balancingDelayMaximum = Duration.seconds(60)
+  /// Each look for work takes time for every group of stripes, so it comes less often if there are very many.
+  private static let groupsPerSecond = 5000
+
+  private let service: FileService
+  private let monitor: RedundancyMonitor
+  private var chunks: ChunkStore { service.chunks }
+
+  public init(_ service: FileService) {
+    self.service = service
+    monitor = RedundancyMonitor(service)
+  }
+
+  /// Works until the task is cancelled.
+  public func run() async {
+    let (time, quickInterval) = (service.time, service.configuration.scrub.quickInterval)
+    let (start, arrivals) = (time.monotonic, chunks.diskArrivals)
+    var (conditions, due, backoff) = (monitor.conditions, start, Duration.zero)
+    while await service.pause(.seconds(1 + monitor.groups.count / Self.groupsPerSecond)) {
+      if monitor.conditions != conditions { (conditions, due, backoff) = (monitor.conditions, start, .zero) }
+      guard time.monotonic >= due else { continue }
+      let balances =
+        chunks.diskArrivals != arrivals
+        || time.monotonic.since(start) >= min(quickInterval, Self.balancingDelayMaximum)
+      var isStuck = true
+      do throws(FileOperationError) { isStuck = try await !improve(balances: balances) } catch {
+        if !Task.isCancelled { service.logger.error("rebuilding failed", ["cause": .error(error)]) }
+      }
+      backoff = isStuck ? min(max(backoff * 2, .seconds(1)), quickInterval) : .zero
+      due = time.monotonic.advanced(by: backoff)
+    }
+  }
+
+  /// Runs the passes for which there is work.
+  ///
+  /// - Returns: false if work has failed or was in vain, so that it should not be tried again soon.
+  @discardableResult
+  public func improve(balances: Bool = true) async throws(FileOperationError) -> Bool {
+    try await monitor.refresh(isExact: false)
+    var totals = Totals()
+    try await rebuild(&totals)
+    if case let rules = monitor.rules,
+      monitor.groups.contains(where: { rules.remedy(for: $0.layout) == .widen })
+    {
+      try await pass(.widening, &totals) {
+        let rules = monitor.rules
+        return { rules.remedy(for: $0) == .widen ? .remedy(.widen) : nil }
+      }
+    }
+    if balances { try await balance(&totals) }
+    if totals.passes == 0 { return true }
+    try await monitor.refresh(isExact: true)
+    return totals.failed == 0 && (totals.changed > 0 || totals.isInterrupted)
+  }
+
+  private func rebuild(_ totals: inout Totals) async throws(FileOperationError) {
+    func urgency(_ layout: StripeLayout, _ rules: RedundancyRules) -> Int? {
+      rules.remedy(for: layout).flatMap { $0 == .widen ? nil : rules.spareDisks(of: layout) }
+    }
+    let conditions = monitor.conditions
+    let emptied = conditions.emptied.filter { conditions.states[$0] == .online }
+    let rules = monitor.rules
+    for spare in Set(monitor.groups.compactMap { urgency($0.layout, rules) }).sorted() {
+      try await pass(.rebuilding, &totals) {
+        let rules = monitor.rules
+        return { urgency($0, rules) == spare ? rules.remedy(for: $0).map { .remedy($0) } : nil }
+      }
+    }
+    if totals.lost > monitor.foundLost { monitor.record(lostStripes: totals.lost) }
+    // The tables record the chunks that found no disk, so that these stay visible.
+    if totals.failed == 0 && monitor.conditions == conditions { monitor.record(rebuilt: emptied) }
+  }
+
+  private func balance(_ totals: inout Totals) async throws(FileOperationError) {
+    func planner(_ disks: DiskBalance) -> Planner {
+      var (disks, rules) = (disks, monitor.rules)
+      return { layout in
+        rules.isDegraded(layout) ? nil : disks.move(of: layout).map { .move(chunk: $0.chunk, to: $0.target) }
+      }
+    }
+    let disks = DiskBalance(chunks.disks)
+    guard disks.isUneven, case let plan = planner(disks),
+      monitor.groups.contains(where: { plan($0.layout) != nil })
+    else { return }
+    try await pass(.balancing, &totals) {
+      let disks = DiskBalance(chunks.disks)
+      return disks.isEven ? nil : planner(disks)
+    }
+  }
+
+  // MARK: Passes
+
+  /// Walks over all stripes, and runs their jobs in batches.
+  ///
+  /// - Parameter plan: called before each batch; nil ends the pass.
+  private func pass(
+    _ activity: RepairProgress.Activity, _ totals: inout Totals, plan: () -> Planner?
+  ) async throws(FileOperationError) {
+    if totals.isInterrupted { return }
+    let (conditions, before) = (monitor.conditions, totals)
+    var progress = RepairProgress(activity, totalStripes: monitor.stripes)
+    var (last, failure) = (StripeID.start, FileOperationError?.none)
+    totals.passes += 1
+    service.logger.info("\(activity.rawValue) started")
+    defer { service.repairs.progress.withLock { $0 = nil } }
+    while !totals.isInterrupted, let planner = plan() {
+      if Task.isCancelled { throw FileOperationError(.interrupted) }
+      service.repairs.progress.withLock { [progress] in $0 = progress }
+      let page = try await page(after: last)
+      if page.isEmpty { break }
+      var (batch, contentBytes) = ([(listed: ListedStripe, job: Job)](), 0)
+      for listed in page {
+        if batch.count == FileService.batchMaximum.stripes || contentBytes >= FileService.batchMaximum.bytes {
+          break
+        }
+        (last, progress.examinedStripes) = (
+          listed.id, min(progress.examinedStripes + 1, progress.totalStripes)
+        )
+        guard let job = planner(StripeLayout(listed.stripe)) else { continue }
+        batch.append((listed, job))
+        contentBytes += listed.stripe.contentBytes
+      }
+      for outcome in try await service.map(batch, { await self.outcome(of: $0.job, for: $0.listed) }) {
+        switch outcome {
+        case .changed: totals.changed += 1
+        case .unchanged: break
+        case .lost: totals.lost += 1
+        case .failed(let error): (totals.failed, failure) = (totals.failed + 1, error)
+        }
+      }
+      if activity != .rebuilding && !batch.isEmpty {
+        let bytes =
+          activity == .widening ? contentBytes : batch.reduce(0) { $0 + $1.listed.stripe.chunkBytes }
+        await Scrubber(service).pause(stripes: batch.count, bytes: bytes)
+        // The next batch is planned with the space that this one has freed.
+        await chunks.checkDisks()
+      }
+      totals.isInterrupted = monitor.conditions != conditions
+    }
+    let (changed, failed) = (totals.changed - before.changed, totals.failed - before.failed)
+    guard let failure else {
+      let end = totals.isInterrupted ? "interrupted" : "finished"
+      return service.logger.info("\(activity.rawValue) \(end)", ["stripes": .int(changed)])
+    }
+    if Task.isCancelled { return }
+    service.logger.warning(
+      "\(activity.rawValue) incomplete",
+      [
+        "stripes": .int(changed), "failed": .int(failed), "cause": .error(failure),
+        "hint": "varve files verify",
+      ])
+  }
+
+  private func page(after last: StripeID) async throws(FileOperationError) -> [ListedStripe] {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.stripes(after: last, maximum: Self.pageStripes)
+    }
+  }
+
+  private func outcome(of job: Job, for listed: ListedStripe) async -> Outcome {
+    let repairer = Repairer(service)
+    do throws(FileOperationError) {
+      switch job {
+      case .remedy(.repair): return try await repair(listed)
+      case .remedy(.narrow), .remedy(.widen): return try await repairer.recode(listed) ? .changed : .unchanged
+      case .remedy(.spread): try await repairer.spread(listed.id)
+      case .move(let chunk, let target): try await repairer.move(chunk: chunk, of: listed, to: target)
+      }
+      return .changed
+    } catch {
+      return .failed(error)
+    }
+  }
+
+  private func repair(_ listed: ListedStripe) async throws(FileOperationError) -> Outcome {
+    // A rebuild that was interrupted does not read again what it has written.
+    let damage = try await service.damage(of: service.location(of: listed.stripe, in: listed.file), .quick)
+    let known = chunks.disks.map(\.number)
+    if damage.allSatisfy({ $0.kind == .diskOffline && $0.disk.map(known.contains) == true }) {
+      return .unchanged
+    }
+    if damage.count > listed.stripe.parityChunks {
+      return try await service.stripe(listed.id)?.stripe == listed.stripe ? .lost : .unchanged
+    }
+    let remaining = try await Repairer(service).restore(listed.id, replacesOffline: false)
+    return remaining.count < damage.count ? .changed : .unchanged
+  }
+}
+
+extension StripeLayout {
+  fileprivate init(_ stripe: FileStripe) {
+    self.init(
+      dataChunks: stripe.dataChunks, parityChunks: stripe.parityChunks,
+      policyDataChunks: stripe.policyDataChunks, disks: stripe.disks.map(DiskNumber.init(stored:)),
+      contentBytes: stripe.contentBytes)
+  }
+}

@@ -1,0 +1,236 @@
+import Chunks
+import Core
+import Database
+import FileInterface
+import Files
+import Log
+import Namespace
+import Observability
+import Projections
+import Runtime
+
+/// Knows how many disk failures the stripes would survive, and logs when that changes.
+///
+/// It does not wait for a scrub. The tables name the disks of every stripe, so one query groups the stripes by their disks, and
+/// the states of the disks decide the rest. Only a disk that has lost its chunks without failing is not visible there; a sample of
+/// the chunk files finds it.
+public struct RedundancyMonitor: Sendable {
+  /// The stripes that have one layout. Its `contentBytes` are their average.
+  struct Group: Sendable {
+    let layout: StripeLayout
+    let stripes: Int
+    let bytes: Int
+  }
+
+  /// The states of the disks, on which the redundancy of every stripe depends.
+  struct Conditions: Hashable, Sendable {
+    var states: [DiskNumber: DiskState] = [:]
+    var emptied: Set<DiskNumber> = []
+  }
+
+  struct State: Sendable {
+    var groups: [Group] = []
+    var stripes = 0
+    /// The position of the tables and the time when `groups` were read.
+    var read: (position: LogOffset?, time: MonotonicInstant)?
+    /// Those for which `redundancy` was computed.
+    var conditions = Conditions()
+    var redundancy = FileRedundancy()
+    /// Disks that work but lack chunks, until these are rebuilt.
+    var emptied: Set<DiskNumber> = []
+    /// The number of disk arrivals at the last sample; nil if another one is due anyway.
+    var sampledArrivals: Int?
+    /// The stripes that the last scrub, check or rebuild could not read. The tables do not know of corrupt chunks.
+    var foundLost = 0
+  }
+
+  /// While the disks stay as they are, the groups are read again after a second for every so many stripes. That keeps the query
+  /// at about a hundredth of a core.
+  private static let stripesPerSecond = 10_000
+  private static let sample = (places: 8, stripesEach: 32)
+
+  private let service: FileService
+  private var state: LockedValue<State> { service.repairs.redundancy }
+
+  public init(_ service: FileService) { self.service = service }
+
+  /// The result of the last `refresh`.
+  var redundancy: FileRedundancy {
+    state.withLock { state in
+      var redundancy = state.redundancy
+      redundancy.lostStripes = max(redundancy.lostStripes, state.foundLost)
+      return redundancy
+    }
+  }
+
+  var groups: [Group] { state.withLock { $0.groups } }
+
+  var stripes: Int { state.withLock { $0.stripes } }
+
+  var conditions: Conditions {
+    Conditions(
+      states: Dictionary(service.chunks.disks.map { ($0.number, $0.state) }) { first, _ in first },
+      emptied: state.withLock { $0.emptied })
+  }
+
+  var rules: RedundancyRules {
+    RedundancyRules(
+      service.chunks.placement, disks: service.chunks.disks, emptied: state.withLock { $0.emptied })
+  }
+
+  /// Returns the reasons why files are less safe than their policies demand, or cannot be stored.
+  public func problems() async -> [String] {
+    var problems: [String] = []
+    do throws(FileOperationError) { try await refresh(isExact: false) } catch {
+      problems.append("the redundancy of the files is not known: \(error)")
+    }
+    let (disks, redundancy, coding) = (service.chunks.disks, redundancy, service.policies.standard)
+    for state in [DiskState.offline, .suspect] {
+      let count = disks.count { $0.state == state }
+      if count > 0 { problems.append("\(count) disks are \(state.rawValue), see `varve files disk list`") }
+    }
+    if redundancy.lostStripes > 0 {
+      problems.append("\(redundancy.lostStripes) stripes are lost, see `varve files verify`")
+    }
+    if redundancy.degradedStripes > 0 {
+      problems.append(
+        "\(redundancy.degradedStripes) stripes lack chunks and \(redundancy.unprotected.stripes) may not survive "
+          + "the loss of another disk, see `varve files stats`")
+    }
+    let width = service.chunks.placement.dataChunks(
+      upTo: coding.dataChunks, parityChunks: coding.parityChunks, contentBytes: coding.stripeBytes, on: disks)
+    if width == nil {
+      problems.append("too few disks have space for new files with their parity, see `varve files disk list`")
+    }
+    return problems
+  }
+
+  /// Brings `redundancy` up to date with the disks.
+  ///
+  /// - Parameter isExact: also counts the latest writes, however many stripes there are.
+  func refresh(isExact: Bool) async throws(FileOperationError) {
+    await service.repairs.refreshing.lock()
+    defer { service.repairs.refreshing.unlock() }
+    try await findEmptiedDisks()
+    let (before, conditions) = (state.withLock { $0 }, conditions)
+    let (position, now) = (service.namespace.positions.first?.next, service.time.monotonic)
+    let interval = Duration.seconds(max(1, before.stripes / Self.stripesPerSecond))
+    let reads =
+      before.read.map { read in
+        read.position != position
+          && (isExact || conditions != before.conditions || now.since(read.time) >= interval)
+      } ?? true
+    guard reads || conditions != before.conditions else { return }
+    let groups = reads ? try await readGroups() : before.groups
+    let redundancy = FileRedundancy(of: groups, rules)
+    state.withLock { state in
+      (state.groups, state.stripes) = (groups, groups.reduce(0) { $0 + $1.stripes })
+      (state.conditions, state.redundancy) = (conditions, redundancy)
+      if reads { state.read = (position, now) }
+    }
+    logChange(from: before.redundancy, to: redundancy)
+  }
+
+  private func readGroups() async throws(FileOperationError) -> [Group] {
+    try await service.read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.stripeGroups()
+    }.map { group in
+      let layout = StripeLayout(
+        dataChunks: group.dataChunks, parityChunks: group.parityChunks,
+        policyDataChunks: group.policyDataChunks, disks: group.disks.map(DiskNumber.init(stored:)),
+        contentBytes: group.contentBytes / group.stripes)
+      return Group(layout: layout, stripes: group.stripes, bytes: group.contentBytes)
+    }
+  }
+
+  private func logChange(from old: FileRedundancy, to new: FileRedundancy) {
+    func severity(_ redundancy: FileRedundancy) -> Int {
+      if redundancy.lostStripes > 0 { return 3 }
+      return redundancy.degradedStripes == 0 ? 0 : redundancy.unprotected.stripes == 0 ? 1 : 2
+    }
+    if severity(new) > severity(old) {
+      service.logger.warning(
+        "redundancy reduced",
+        [
+          "degraded_stripes": .int(new.degradedStripes), "unprotected_stripes": .int(new.unprotected.stripes),
+          "unprotected_bytes": .int(new.unprotected.bytes), "lost_stripes": .int(new.lostStripes),
+          "hint": "varve files stats",
+        ])
+    } else if severity(new) == 0 && severity(old) > 0 {
+      service.logger.info("redundancy restored")
+    }
+    if new.narrowStripes > 0 && old.narrowStripes == 0 {
+      service.logger.warning(
+        "stripes are narrower than their policy",
+        [
+          "stripes": .int(new.narrowStripes), "effect": "they have all their parity, but take more space",
+          "hint": "varve files disk list shows the disks that are full or offline",
+        ])
+    }
+  }
+
+  // MARK: Findings
+
+  /// The stripes that the last scrub, check or rebuild could not read.
+  var foundLost: Int { state.withLock { $0.foundLost } }
+
+  func record(lostStripes: Int) { state.withLock { $0.foundLost = lostStripes } }
+
+  /// Has the next `refresh` take a sample, since a disk may have been replaced or emptied.
+  func suspectEmptiedDisk() { state.withLock { $0.sampledArrivals = nil } }
+
+  func record(rebuilt disks: Set<DiskNumber>) { state.withLock { $0.emptied.subtract(disks) } }
+
+  private func findEmptiedDisks() async throws(FileOperationError) {
+    let arrivals = service.chunks.diskArrivals
+    let isDue = state.withLock { state in
+      defer { state.sampledArrivals = arrivals }
+      return state.sampledArrivals != arrivals
+    }
+    guard isDue else { return }
+    do throws(FileOperationError) {
+      let sample = try await service.read(isBrief: false) { queries throws(DatabaseError) in
+        try await queries.sampleOfStripes(places: Self.sample.places, stripesEach: Self.sample.stripesEach)
+      }
+      let found = try await service.map(sample) { listed throws(FileOperationError) in
+        try await disksMissingChunks(of: listed)
+      }
+      state.withLock { $0.emptied.formUnion(found.joined()) }
+    } catch {
+      suspectEmptiedDisk()
+      throw error
+    }
+  }
+
+  private func disksMissingChunks(of listed: ListedStripe) async throws(FileOperationError) -> [DiskNumber] {
+    let damage = try await service.damage(of: service.location(of: listed.stripe, in: listed.file), .quick)
+    let disks = damage.filter { $0.kind == .missing }.compactMap(\.disk)
+    // Nothing is missing if the stripe was replaced or removed meanwhile.
+    if disks.isEmpty { return [] }
+    return try await service.stripe(listed.id)?.stripe == listed.stripe ? disks : []
+  }
+}
+
+extension FileRedundancy {
+  fileprivate init(of groups: [RedundancyMonitor.Group], _ rules: RedundancyRules) {
+    self.init()
+    for group in groups {
+      guard let spare = rules.spareDisks(of: group.layout) else {
+        lostStripes += group.stripes
+        continue
+      }
+      bySpareDisks[spare, default: Amount()].stripes += group.stripes
+      bySpareDisks[spare, default: Amount()].bytes += group.bytes
+      if rules.isDegraded(group.layout) { degradedStripes += group.stripes }
+      if group.layout.isNarrow { narrowStripes += group.stripes }
+    }
+  }
+}
+
+extension DiskNumber {
+  /// Nil for 0, which the tables have for a lost chunk.
+  init?(stored number: UInt32) {
+    if number == 0 { return nil }
+    self.init(number)
+  }
+}

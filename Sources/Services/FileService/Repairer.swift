@@ -1,0 +1,285 @@
+import Chunks
+import Core
+import Database
+import FileInterface
+import Files
+import Namespace
+import Observability
+import Runtime
+import Synchronization
+
+/// The state of a file service's repairs.
+final class RepairState: Sendable {
+  /// Stripes in which reads have found damage.
+  let queue = RepairQueue()
+  /// Held while chunks of a stripe are repaired, moved or encoded again.
+  let relocating = KeyedMutex<StripeID>()
+  /// Nil unless a `Rebuilder` is at work.
+  let progress = LockedValue<RepairProgress?>(nil)
+  let redundancy = LockedValue(RedundancyMonitor.State())
+  /// Held while `redundancy` is computed.
+  let refreshing = AsyncMutex()
+}
+
+/// Changes the chunks of stripes without changing their content.
+///
+/// Each change writes new chunks beside the old ones, syncs them, commits one event, and removes the old chunks only when that
+/// event is durable. So a stripe is complete after a crash or a power failure at any step.
+struct Repairer: Sendable {
+  private let service: FileService
+  private var chunks: ChunkStore { service.chunks }
+  private var state: RepairState { service.repairs }
+
+  init(_ service: FileService) { self.service = service }
+
+  // MARK: Repair
+
+  /// Repairs the stripes in which reads have found damage.
+  func repairQueued() async {
+    let queued = state.queue.takeAll()
+    // The same disk may lack many more chunks.
+    if !queued.isEmpty { RedundancyMonitor(service).suspectEmptiedDisk() }
+    for id in queued where !Task.isCancelled { _ = await repair(id, replacesOffline: false) }
+  }
+
+  /// Restores the missing and damaged chunks of a stripe, and returns those that are still missing; nil after an error.
+  ///
+  /// - Parameter replacesOffline: also replaces the chunks of disks that may come back.
+  func repair(_ id: StripeID, replacesOffline: Bool) async -> [ChunkDamage]? {
+    do throws(FileOperationError) {
+      return try await restore(id, replacesOffline: replacesOffline)
+    } catch {
+      if Task.isCancelled { return nil }
+      service.logger.error(
+        "repairing a stripe failed",
+        ["inode": .describing(id.inode), "stripe": .describing(id.index), "cause": .describing(error)])
+      return nil
+    }
+  }
+
+  /// Like `repair`, but throws.
+  func restore(_ id: StripeID, replacesOffline: Bool) async throws(FileOperationError) -> [ChunkDamage] {
+    let repaired = try await relocate(id) { stripe throws(ChunkError) in
+      let known = chunks.disks.map(\.number)
+      let hasRetiredDisk = stripe.disks.contains { $0.map { !known.contains($0) } ?? false }
+      return try await chunks.repair(stripe, replacesOffline: replacesOffline || hasRetiredDisk)
+    }
+    guard let repaired else { return [] }
+    let missing = try await service.damage(of: repaired, .quick)
+    if missing.isEmpty { service.counters.repairedStripes.add(1, ordering: .relaxed) }
+    return missing
+  }
+
+  // MARK: Moves
+
+  /// Moves the chunks that share a disk with another one of their stripe.
+  func spread(_ id: StripeID) async throws(FileOperationError) {
+    try await relocate(id) { stripe throws(ChunkError) in
+      var moved = stripe
+      for chunk in stripe.disks.indices where stripe.disks[chunk] != nil {
+        if stripe.disks[..<chunk].contains(stripe.disks[chunk]) {
+          moved = try await chunks.move(chunk: chunk, of: moved)
+        }
+      }
+      return moved
+    }
+  }
+
+  /// Moves a chunk to a disk, unless its stripe has changed since it was listed.
+  func move(chunk: Int, of listed: ListedStripe, to target: DiskNumber) async throws(FileOperationError) {
+    try await relocate(listed.id) { stripe throws(ChunkError) in
+      guard FileStripe(stripe) == listed.stripe else { return stripe }
+      return try await chunks.move(chunk: chunk, of: stripe, to: target)
+    }
+  }
+
+  /// Lets `change` write chunks of a stripe, stores their location, and removes the chunks that they replace.
+  ///
+  /// - Returns: nil if the stripe was replaced or removed meanwhile.
+  @discardableResult
+  private func relocate(
+    _ id: StripeID, _ change: (StoredStripe) async throws(ChunkError) -> StoredStripe
+  ) async throws(FileOperationError) -> StoredStripe? {
+    await state.relocating.lock(id)
+    defer { state.relocating.unlock(id) }
+    guard let listed = try await service.stripe(id) else { return nil }
+    let before = service.location(of: listed.stripe, in: listed.file)
+    let after: StoredStripe
+    do throws(ChunkError) {
+      after = try await change(before)
+      if after == before { return after }
+      try await chunks.sync()
+    } catch {
+      if try await service.stripe(id)?.stripe != listed.stripe { return nil }
+      throw FileOperationError(error)
+    }
+    do throws(FileOperationError) {
+      _ = try await service.submit(.moveStripes([FileStripe(after)], id.inode))
+    } catch {
+      if error.number != .stale { throw error }
+      service.garbage.add([after])
+      return nil
+    }
+    service.openFile(id.inode)?.remember(FileStripe(after))
+    try await service.checkpointer.syncLog()
+    await chunks.remove(before, replacedBy: after)
+    return after
+  }
+
+  // MARK: Encoding again
+
+  /// Encodes a stripe again as a new version, with all its parity and as many data chunks as the disks allow.
+  ///
+  /// - Returns: false if that is no improvement, or if a client writes the stripe.
+  func recode(_ listed: ListedStripe) async throws(FileOperationError) -> Bool {
+    let (id, old) = (listed.id, listed.stripe)
+    await state.relocating.lock(id)
+    defer { state.relocating.unlock(id) }
+    // The log refuses a write whose version is lower than the stripe's. So the version is drawn first: a write with a lower one
+    // is then either still in the file's buffer or already in the tables, and later writes get higher ones.
+    let version = service.newVersion(after: old.version)
+    if await hasUncommittedContent(id) { return false }
+    guard try await service.stripe(id)?.stripe == old else { return false }
+    let (before, syncFailures) = (service.location(of: old, in: listed.file), chunks.syncFailures)
+    let known = chunks.disks.map(\.number)
+    let isComplete = before.disks.allSatisfy { $0.map(known.contains) ?? false }
+    let after: StoredStripe
+    do throws(ChunkError) {
+      after = try await chunks.recode(before, version: version, stripeBytes: listed.file.stripeBytes)
+    } catch {
+      if try await service.stripe(id)?.stripe != old { return false }
+      throw FileOperationError(error)
+    }
+    guard after.lostChunks.isEmpty, !isComplete || after.dataChunks > before.dataChunks else {
+      await chunks.remove([after])
+      return false
+    }
+    do throws(ChunkError) { try await chunks.sync() } catch {
+      await chunks.remove([after])
+      throw FileOperationError(error)
+    }
+    guard try await commit(FileStripe(after), replacing: old, of: id.inode) else {
+      await chunks.remove([after])
+      return false
+    }
+    // Readers and the recovery after a power failure may need the old version until the next checkpoint.
+    service.garbage.add([before], replacedAfter: syncFailures)
+    return true
+  }
+
+  private func hasUncommittedContent(_ id: StripeID) async -> Bool {
+    guard let file = service.openFile(id.inode) else { return false }
+    // A truncation writes its last stripe before the buffer knows of it.
+    await file.mutex.lock()
+    defer { file.mutex.unlock() }
+    return file.withBuffer { $0.hasUncommittedContent(of: id.index) }
+  }
+
+  /// Returns false if the stripe was replaced or removed meanwhile.
+  private func commit(
+    _ stripe: FileStripe, replacing old: FileStripe, of inode: InodeNumber
+  ) async throws(FileOperationError) -> Bool {
+    // A commit of the file must know which version it replaces, to remove its chunks.
+    let file = service.openFile(inode)
+    await file?.mutex.lock()
+    defer { file?.mutex.unlock() }
+    // After an error it is unknown which version the log has.
+    defer { service.openFile(inode)?.withBuffer { $0.forgetCommittedStripes() } }
+    do throws(FileOperationError) {
+      _ = try await service.submit(.recodeStripe(stripe, replacing: old.version, inode))
+      return true
+    } catch {
+      if error.number == .stale { return false }
+      throw error
+    }
+  }
+
+  // MARK: Draining
+
+  /// Moves all chunks of a disk that takes no writes to others.
+  ///
+  /// - Parameter isForced: continues after chunks that cannot be moved.
+  /// - Returns: the totals of the stripes that were moved; `lostStripes` counts those that were not.
+  func drain(
+    _ disk: DiskNumber, isForced: Bool, progress: (FileCheckReport) async -> Void
+  ) async throws(FileOperationError) -> FileCheckReport {
+    // Open files may have chunks there that the tables don't know yet.
+    if let failure = await service.writeBackAll(), !isForced { throw failure }
+    var (report, last) = (FileCheckReport(), StripeID.start)
+    while case let batch = try await service.batch(after: last), let end = batch.last {
+      if Task.isCancelled { throw FileOperationError(.interrupted) }
+      let stripes = batch.filter { $0.stripe.disks.contains(disk.rawValue) }
+      let failures = try await service.map(stripes) { await failure(ofMoving: $0.id, from: disk) }
+      for (listed, failure) in zip(stripes, failures) {
+        if let failure, !isForced { throw failure }
+        if failure == nil { report.stripes += 1 } else { report.lostStripes += 1 }
+        report.bytes += UInt64(listed.stripe.chunkBytes)
+      }
+      await progress(report)
+      last = end.id
+    }
+    await service.removeUnused()
+    return report
+  }
+
+  private func failure(ofMoving id: StripeID, from disk: DiskNumber) async -> FileOperationError? {
+    do throws(FileOperationError) {
+      try await relocate(id) { stripe throws(ChunkError) in
+        var moved = stripe
+        while let chunk = moved.disks.firstIndex(of: disk) {
+          do throws(ChunkError) { moved = try await chunks.move(chunk: chunk, of: moved) } catch {
+            // It cannot be read, so it is computed from the others.
+            guard case .tooFewChunks = error else { throw error }
+            moved = try await chunks.repair(moved)
+            if moved.disks[chunk] == disk || moved.disks[chunk] == nil { throw .placement(.noDisks) }
+          }
+        }
+        return moved
+      }
+      return nil
+    } catch {
+      return error
+    }
+  }
+}
+
+/// Walks over stripes.
+extension FileService {
+  /// Stripes that are examined or repaired at the same time. They share the syncs of the disks.
+  static let batchMaximum = (stripes: 32, bytes: 32 << 20)
+
+  /// Returns the next stripes, as many as are worked on at the same time.
+  func batch(after last: StripeID) async throws(FileOperationError) -> [ListedStripe] {
+    let stripes = try await read { queries throws(DatabaseError) in
+      try await queries.stripes(after: last, maximum: Self.batchMaximum.stripes)
+    }
+    var bytes = 0
+    return Array(
+      stripes.prefix { listed in
+        defer { bytes += listed.stripe.contentBytes }
+        return bytes < Self.batchMaximum.bytes
+      })
+  }
+
+  /// Runs `work` for all stripes at the same time, and returns the results in their order.
+  func map<Stripe: Sendable, Output: Sendable>(
+    _ stripes: [Stripe], _ work: @escaping @Sendable (Stripe) async throws(FileOperationError) -> Output
+  ) async throws(FileOperationError) -> [Output] {
+    let results = await withTaskGroup(of: (Int, Result<Output, FileOperationError>).self) { group in
+      for (index, stripe) in stripes.enumerated() {
+        group.addTask {
+          let result = await Result { () async throws(FileOperationError) in try await work(stripe) }
+          return (index, result)
+        }
+      }
+      var results: [(Int, Result<Output, FileOperationError>)] = []
+      for await result in group { results.append(result) }
+      return results.sorted { $0.0 < $1.0 }
+    }
+    return try results.map { result throws(FileOperationError) in try result.1.get() }
+  }
+
+  func stripe(_ id: StripeID) async throws(FileOperationError) -> ListedStripe? {
+    try await read { queries throws(DatabaseError) in try await queries.stripe(id) }
+  }
+}

@@ -1,0 +1,229 @@
+"""Stripes keep their parity on disks that are unequal, full or away; the reports about it; widening, rebuilding and balancing."""
+
+import contextlib
+import errno
+import itertools
+import os
+import re
+import shutil
+from random import randbytes
+
+import pytest
+
+from ..harness import get, run, wait
+from .files_node import ISSUES_FOUND, FilesNode, write
+
+pytestmark = pytest.mark.needs("root", "fuse")
+
+MIB = 1 << 20
+STRIPE = 256 << 10
+SETTINGS = {
+    "files.data_chunks": 2,
+    "files.parity_chunks": 1,
+    "files.stripe": STRIPE,
+    "files.read_cache": 0,
+    "files.mounts": ["mnt"],
+    "files.disk_check_interval": "200ms",
+    "files.checkpoint_interval": "500ms",
+}
+
+
+def mount_disk(path, options):
+    os.mkdir(path)
+    run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", path])
+
+
+def start(folder, disks, settings=None):
+    """Starts a node that is mounted at `mnt`. A disk is a small file system with these options, or for None a directory."""
+    os.mkdir(folder / "mnt")
+    for number, options in enumerate(disks):
+        if options:
+            mount_disk(folder / f"d{number}", options)
+    return FilesNode.with_disks(folder, len(disks), SETTINGS | (settings or {})).start()
+
+
+def store(node, count, size=2 * STRIPE, prefix="f"):
+    files = {f"{prefix}{number}": randbytes(size) for number in range(count)}
+    for name, content in files.items():
+        write(node.folder / "mnt" / name, content)
+    return files
+
+
+def fill(node, size):
+    """Writes files until there is no space, and returns those that were stored."""
+    files = {}
+    for number in itertools.count():
+        try:
+            files |= store(node, 1, size, f"{number}-")
+        except OSError as error:
+            assert error.errno == errno.ENOSPC
+            return files
+
+
+def unreadable(node, files):
+    def is_intact(name):
+        with contextlib.suppress(OSError), open(node.folder / "mnt" / name, "rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            return file.read() == files[name]
+
+    return [name for name in files if not is_intact(name)]
+
+
+def stats(node):
+    return node.objects("stats")[0]
+
+
+def spare_disks(node):
+    """The number of stripes by the disks that they can lose."""
+    return {level["spare_disks"]: level["stripes"] for level in stats(node)["redundancy"]}
+
+
+def finish(node):
+    # The copies of the log catch up in the background when a disk returns.
+    wait("a clean check", lambda: node.command("files", "verify", code=None).returncode == 0)
+    node.verify_and_stop()
+
+
+def wait_for_state(node, disk, state):
+    wait(f"{disk} to be {state}", lambda: {row["name"]: row["state"] for row in node.objects("disk", "list")}[disk] == state)
+
+
+@contextlib.contextmanager
+def away(node, *disks):
+    """Hides disks behind empty directories, as if they were not mounted."""
+    for disk in disks:
+        run(["mount", "-t", "tmpfs", "-o", "size=4k", "tmpfs", node.folder / disk])
+    for disk in disks:
+        wait_for_state(node, disk, "offline")
+    yield
+    for disk in disks:
+        run(["umount", "--lazy", node.folder / disk])
+    for disk in disks:
+        wait_for_state(node, disk, "online")
+
+
+def test_unequal_disks_take_what_df_offers_and_any_of_them_may_be_lost(folder):
+    with start(folder, ["size=3m", "size=9m", "size=9m"]) as node:
+        status = os.statvfs(folder / "mnt")
+        files = fill(node, STRIPE)
+        # 6 MiB fit as 2+1, and 6 more as 1+1. Headers and the copies of the log take a part of that.
+        offered, stored = status.f_bavail * status.f_frsize, len(files) * STRIPE
+        assert 11 * MIB < offered <= 12 * MIB and offered - 2 * MIB < stored <= offered
+        assert os.statvfs(folder / "mnt").f_bavail * status.f_frsize < 2 * STRIPE
+        assert list(spare_disks(node)) == [1] and stats(node)["narrow_stripes"] > 0
+        node.wait_for_lines("stripes are narrower than their policy")
+        assert "too few disks have space" in node.files("health-check", code=ISSUES_FOUND)
+        for disk in ("d0", "d1", "d2"):
+            with away(node, disk):
+                assert unreadable(node, files) == []
+        finish(node)
+
+
+def test_directories_of_one_file_system_are_counted_once(folder):
+    mount_disk(folder / "all", "size=30m")
+    os.mkdir(folder / "mnt")
+    disks = {name: {"path": f"all/{name}", "min_free": 0} for name in "abc"}
+    with FilesNode(folder, SETTINGS | {"files.disks": disks}).start():
+        status = os.statvfs(folder / "mnt")
+        assert status.f_blocks * status.f_frsize == pytest.approx(20 * MIB, rel=0.01)
+
+
+def test_df_shows_inodes_and_a_disk_without_them_is_full(folder):
+    with start(folder, ["size=8m,nr_inodes=1060"] * 3) as node:
+        offered = os.statvfs(folder / "mnt").f_favail
+        files = fill(node, 100)
+        # The copies of the log take some inodes too.
+        assert 0 < offered < 90 and offered / 2 < len(files) <= offered
+        wait("df", lambda: os.statvfs(folder / "mnt").f_favail <= 1 and stats(node)["free_bytes"] == 0)
+        assert spare_disks(node) == {1: len(files)}
+
+
+def test_a_lost_disk_is_reported_at_once_and_new_files_are_narrow_until_it_returns(folder):
+    with start(folder, [None] * 3) as node:
+        files = store(node, 2)
+        assert spare_disks(node) == {1: 4}
+        wait("good health", lambda: node.command("files", "health-check", code=None).stdout == "OK\n")
+        with away(node, "d0"):
+            narrow = store(node, 3, prefix="narrow")
+            for restarts in (False, True):
+                if restarts:
+                    node.stop()
+                    node.start()
+                assert spare_disks(node) == {0: 4, 1: 6}
+                assert "At risk if a disk fails: 4 stripes, 1.0 MB" in node.files("stats")
+                assert "4 may not survive the loss of another disk" in node.files("health-check", code=ISSUES_FOUND)
+                node.wait_until("/readyz", lambda: b"4 stripes lack chunks" in get(node.admin_port, "/readyz"), ignoring=OSError)
+                assert node.metrics()['varve_files_stripe_bytes{spare_disks="0"}'] == 4 * STRIPE
+                assert (node.metrics()["varve_files_degraded_stripes"], node.metrics()["varve_files_narrow_stripes"]) == (4, 6)
+                node.wait_for_lines("redundancy reduced")
+            with away(node, "d1"):
+                assert (unreadable(node, narrow), stats(node)["lost_stripes"]) == ([], 4)
+            before = os.stat(folder / "mnt/narrow0")
+        wait("the widening", lambda: stats(node)["narrow_stripes"] == 0 and len(node.chunks()) == 3 * 10)
+        node.wait_for_lines("redundancy restored")
+        node.stop()
+        node.start()
+        after = os.stat(folder / "mnt/narrow0")
+        assert (after.st_mtime_ns, after.st_ctime_ns) == (before.st_mtime_ns, before.st_ctime_ns)
+        assert unreadable(node, files | narrow) == []
+        finish(node)
+
+
+def test_narrow_and_widened_stripes_are_recovered_from_their_chunks(folder):
+    with start(folder, [None] * 2) as node:
+        files = store(node, 2)
+        for disks in (2, 3):
+            node.stop()
+            shutil.rmtree(folder / "data")
+            # Only the chunks are left, without the copies of the log.
+            for path in [path for path in folder.glob("d?/*") if not re.fullmatch(r"\d+|\.wormfs.*", path.name)]:
+                shutil.rmtree(path) if path.is_dir() else path.unlink()
+            node.files("recover")
+            assert unreadable(node.start(), files) == []
+            if disks == 2:
+                assert stats(node)["narrow_stripes"] == 4
+                node.files("disk", "add", "d2", "d2", "--min-free=0")
+                node.settings["files.disks"]["d2"] = {"path": "d2", "min_free": 0}
+                wait("the widening", lambda: stats(node)["narrow_stripes"] == 0 and len(node.chunks()) == 3 * 4)
+        assert (spare_disks(node), stats(node)["narrow_stripes"]) == ({1: 4}, 0)
+        finish(node)
+
+
+def test_parity_is_only_given_up_if_the_configuration_allows_it(folder):
+    with start(folder, [None] * 3) as node:
+        with away(node, "d0", "d1"):
+            assert fill(node, STRIPE) == {}
+            node.stop()
+            node.settings["files.parity_chunks_minimum"] = 0
+            files = store(node.start(), 1)
+            assert spare_disks(node) == {0: 2}
+        wait("the repair", lambda: spare_disks(node) == {1: 2} and stats(node)["narrow_stripes"] == 0)
+        assert unreadable(node, files) == []
+        finish(node)
+
+
+def test_a_replaced_disk_is_rebuilt_without_the_limits_of_the_scrubber(folder):
+    with start(folder, [None] * 3, {"files.scrub.rate": "1KiB", "files.scrub.stripes_per_second": 1}) as node:
+        files = store(node, 40, 5000)
+        os.rename(folder / "d1", folder / "dead")
+        node.files("disk", "add", "d1", "d1", "--min-free=0")
+        wait("the rebuild", lambda: len(node.chunks("d1")) == 40 and spare_disks(node) == {1: 40})
+        node.wait_for_lines("rebuilding finished")
+        with away(node, "d2"):
+            assert unreadable(node, files) == []
+
+
+def test_a_new_disk_is_filled_from_the_others(folder):
+    def usage():
+        return [100 * shutil.disk_usage(folder / f"d{number}").used / (8 * MIB) for number in range(4)]
+
+    with start(folder, ["size=8m"] * 3) as node:
+        files = store(node, 16)
+        mount_disk(folder / "d3", "size=8m")
+        node.files("disk", "add", "d3", "d3", "--min-free=0")
+        node.wait_for_lines("balancing finished")
+        assert all(abs(percent - sum(usage()) / 4) < 6 for percent in usage()), usage()
+        assert (len(node.chunks()), spare_disks(node)) == (3 * 32, {1: 32})
+        with away(node, "d0"):
+            assert unreadable(node, files) == []
+        finish(node)
