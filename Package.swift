@@ -506,8 +506,9 @@ let suites: [Target] = [
   fuzzTargets([
     "Canal", "Catalogue", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
     "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP", "Images", "JSON", "KafkaProtocol", "Log", "MySQL",
-    "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3",
-    "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
+    "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis",
+    "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket",
+    "XML",
   ]),
 ]
 

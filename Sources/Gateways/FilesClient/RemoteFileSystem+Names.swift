@@ -128,7 +128,7 @@ extension RemoteFileSystem {
         var request = Wormfs_MkdirRequest()
         request.parent = directory.rawValue
         request.name = name
-        request.mode = node.mode
+        (request.mode, request.maskedBits) = (node.mode, node.maskedBits)
         request.request = attempt.request
         request.set(caller, attempt)
         response = try await attempt.session.call(Methods.mkdir, request)
@@ -144,7 +144,7 @@ extension RemoteFileSystem {
         var request = Wormfs_MknodRequest()
         request.parent = directory.rawValue
         request.name = name
-        request.mode = node.mode
+        (request.mode, request.maskedBits) = (node.mode, node.maskedBits)
         request.kind = Wormfs_Attr.Kind(node.kind)
         request.rdev = node.device
         request.request = attempt.request
@@ -312,6 +312,8 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, to value: ByteBuffer, _ mode: ExtendedAttributeMode, of inode: InodeNumber,
     as caller: Caller
   ) async throws(FileOperationError) {
+    // Earlier writes would remove the capabilities if they were repeated after a restart of the node.
+    if name == ExtendedAttributeName.capabilities { try await storeWrites(of: inode) }
     try await perform { attempt throws(CallError) in
       var request = Self.request(name, of: inode)
       request.value = value

@@ -25,7 +25,7 @@ extension RemoteFileSystem {
       var request = Wormfs_CreateRequest()
       request.parent = directory.rawValue
       request.name = name
-      request.mode = node.mode
+      (request.mode, request.maskedBits) = (node.mode, node.maskedBits)
       request.openFlags = mode.flags
       request.exclusive = mode.contains(.exclusive)
       request.request = attempt.request

@@ -84,7 +84,9 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
         of: request, user: request.hasUid ? request.uid : nil, group: request.hasGid ? request.gid : nil)
       return Wormfs_AttrResponse(
         try await client.files.create(
-          NewNode(.directory, mode: request.mode, fileID: client.fileID(for: request)), as: request.name,
+          NewNode(
+            .directory, mode: request.mode, maskedBits: request.maskedBits,
+            fileID: client.fileID(for: request)), as: request.name,
           in: try await self.inode(request.parent, client),
           as: caller))
     }
@@ -118,7 +120,9 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
       let caller = try client.caller(of: request)
       return Wormfs_AttrResponse(
         try await client.files.create(
-          NewNode(kind, mode: request.mode, device: request.rdev, fileID: client.fileID(for: request)),
+          NewNode(
+            kind, mode: request.mode, maskedBits: request.maskedBits, device: request.rdev,
+            fileID: client.fileID(for: request)),
           as: request.name,
           in: try await self.inode(request.parent, client), as: caller))
     }
@@ -188,6 +192,8 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
 
   /// Entries in a response.
   private static let entriesMaximum = 4096
+  /// The ACLs in a response, which has to fit into a message.
+  private static let aclBytesMaximum = 1 << 20
 
   public func readDir(
     _ request: Wormfs_ReadDirRequest, _ responses: GRPCResponseWriter<Wormfs_ReadDirResponse>,
@@ -204,10 +210,16 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
     }
     let maximum = request.max == 0 ? Self.entriesMaximum : min(Int(request.max), Self.entriesMaximum)
     while !isDone {
-      let entries = try await attempt(call) { () throws(FileOperationError) in
+      let found = try await attempt(call) { () throws(FileOperationError) in
         try await client.files.entries(
           of: try await self.inode(request.ino, client), after: cookie, maximum: maximum,
           keepsAccessTime: request.keepsAtime, as: caller)
+      }
+      var aclBytes = 0
+      let entries = found.prefix { entry in
+        aclBytes += entry.attributes.accessACL?.encodedBytes ?? 0
+        aclBytes += entry.attributes.defaultACL?.encodedBytes ?? 0
+        return aclBytes <= Self.aclBytesMaximum
       }
       var response = Wormfs_ReadDirResponse()
       response.entries = entries.map { Wormfs_ReadDirResponse.Entry($0, withAttributes: request.withAttrs) }

@@ -18,7 +18,9 @@ extension FilesRPCService {
         of: request, user: request.hasUid ? request.uid : nil, group: request.hasGid ? request.gid : nil)
       let opened = try await client.session.open(mode) { () throws(FileOperationError) in
         try await client.files.createAndOpen(
-          NewNode(.file, mode: request.mode, fileID: client.fileID(for: request)), as: request.name,
+          NewNode(
+            .file, mode: request.mode, maskedBits: request.maskedBits, fileID: client.fileID(for: request)),
+          as: request.name,
           in: try await self.inode(request.parent, client), mode, as: caller)
       }
       var response = Wormfs_CreateResponse()

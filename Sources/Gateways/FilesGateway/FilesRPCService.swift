@@ -219,16 +219,22 @@ extension FilesRPCService.Client {
   func caller(
     _ message: Wormfs_Caller?, user: UInt32? = nil, group: UInt32? = nil
   ) throws(FileOperationError) -> Caller {
-    let requested = Caller(
-      user: user ?? message?.uid ?? self.user.user, group: group ?? message?.gid ?? self.user.group,
-      groups: message?.groups ?? [], needsCheck: message?.checked != true)
-    if self.user.role == .admin { return requested }
-    guard requested.user == self.user.user && requested.group == self.user.group else {
-      throw FileOperationError(
-        .notPermitted, "\(self.user.name) may act only as user \(self.user.user) and group \(self.user.group)"
-      )
+    let key = self.user
+    var caller = Caller(user: user ?? message?.uid ?? key.user, group: group ?? message?.gid ?? key.group)
+    if key.role == .admin {
+      let actsAsItself = message == nil && user == nil && group == nil
+      caller.groups = message?.groups ?? (caller.user == key.user ? key.groups : [])
+      // An administrator could act as root. Its own number only says who owns the files that it creates.
+      caller.needsCheck = !actsAsItself && message?.checked != true
+      return caller
     }
-    return Caller(user: self.user.user, group: self.user.group)
+    guard caller.user == key.user && key.caller.isMember(of: caller.group) else {
+      let groups = ([key.group] + key.groups).map { "\($0)" }.joined(separator: " or ")
+      throw FileOperationError(
+        .notPermitted, "\(key.name) may act only as user \(key.user) and group \(groups)")
+    }
+    caller.groups = caller.group == key.group ? key.groups : key.groups + [key.group]
+    return caller
   }
 }
 

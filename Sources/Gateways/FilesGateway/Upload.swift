@@ -50,8 +50,8 @@ struct Upload: Sendable {
   }
 
   private mutating func create() async throws(FileOperationError) -> OpenedFile {
-    let node = NewNode(
-      .file, mode: request.mode == 0 ? 0o644 : request.mode, fileID: fileID, path: request.path)
+    var node = request.mode == 0 ? NewNode.standard(.file) : NewNode(.file, mode: request.mode)
+    (node.fileID, node.path) = (fileID, request.path)
     var attempts = 0
     while true {
       do throws(FileOperationError) {

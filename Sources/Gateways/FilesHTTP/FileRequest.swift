@@ -15,9 +15,6 @@ struct FileRequest: Sendable {
     let existing: FileAttributes?
   }
 
-  static let fileMode: UInt32 = 0o644
-  static let directoryMode: UInt32 = 0o755
-
   let head: HTTPRequestHead
   let path: ResourcePath
   let user: FileUser
@@ -35,7 +32,7 @@ struct FileRequest: Sendable {
   var files: any WebDAVOperations { server.files }
   /// A new, empty reservation for the content that this request reads.
   func contentMemory() -> MemoryBudget.Reservation { .init(server.contentMemory, user: user.name) }
-  var caller: Caller { Caller(user: user.user, group: user.group) }
+  var caller: Caller { user.caller }
 
   /// The value of Depth; nil for infinity, which is the default.
   func depth(allowing allowed: [Int]) throws(HTTPError) -> Int? {
@@ -87,7 +84,7 @@ struct FileRequest: Sendable {
   /// Checks the permission to create, replace or remove an entry, before the first step of doing so.
   func checkChange(of entry: Entry) throws(FileOperationError) {
     guard let existing = entry.existing else {
-      return try Permissions.check(.write, of: entry.directory, for: caller)
+      return try Permissions.check(.changeNames, of: entry.directory, for: caller)
     }
     try Permissions.checkRemoval(of: existing, from: entry.directory, by: caller)
     try checkRangeLocks(of: existing)

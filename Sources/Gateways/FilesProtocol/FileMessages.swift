@@ -53,6 +53,8 @@ extension Wormfs_Attr {
     blksize = Self.preferredBytes
     rdev = attributes.device
     storedBytes = attributes.storedBytes
+    if let list = attributes.acl(.access) { accessAcl = list.encoded }
+    if let list = attributes.acl(.default) { defaultAcl = list.encoded }
   }
 }
 
@@ -69,6 +71,12 @@ extension FileAttributes {
       user: message.uid, group: message.gid, size: message.size, storedBytes: message.storedBytes,
       accessed: accessed, modified: modified, changed: changed, created: created,
       generation: message.generation, device: message.rdev)
+    do throws(FileOperationError) {
+      accessACL = try AccessControlList.parse(message.accessAcl)
+      defaultACL = try AccessControlList.parse(message.defaultAcl)
+    } catch {
+      return nil
+    }
   }
 }
 

@@ -1,9 +1,10 @@
 public import Core
 public import Crypto
+public import Namespace
 
 /// A user of the API: the name and the content of a file `<name>.psk`.
 ///
-/// The first line is the pre-shared key in hexadecimal. Further lines are `uid=`, `gid=`, `role=` and `disabled`.
+/// The first line is the pre-shared key in hexadecimal. Further lines are `uid=`, `gid=`, `groups=`, `role=` and `disabled`.
 public struct FileUser: Sendable {
   public enum Role: String, CaseIterable, Sendable {
     /// May act as every user, and administer the cluster.
@@ -17,6 +18,8 @@ public struct FileUser: Sendable {
     /// The length of keys.
     public static let keyBytes = 32...64
     public static let fileBytes = 4096
+    /// Supplementary groups. With ten digits each, they still fit into a file.
+    public static let groups = 256
   }
 
   /// The error of a file, with the line.
@@ -35,6 +38,8 @@ public struct FileUser: Sendable {
   public let key: SecretBytes
   public var user: UInt32
   public var group: UInt32
+  /// The supplementary groups.
+  public var groups: [UInt32] = []
   public var role = Role.user
   public var isDisabled = false
 
@@ -63,19 +68,28 @@ public struct FileUser: Sendable {
       switch (parts[0], parts.count == 2 ? parts[1] : nil) {
       case ("uid", let value?): user = try Self.number(value, line: index)
       case ("gid", let value?): group = try Self.number(value, line: index)
+      case ("groups", let value?):
+        let numbers = value.isEmpty ? [] : value.split(separator: ",", omittingEmptySubsequences: false)
+        guard numbers.count <= Limit.groups else {
+          throw ParsingError(line: index, reason: "a user may have \(Limit.groups) groups")
+        }
+        groups = try numbers.map { text throws(ParsingError) in try Self.number(text, line: index) }
       case ("role", let value?):
         guard let role = Role(rawValue: String(value)) else {
           throw ParsingError(line: index, reason: "the role is none of admin, user and readonly")
         }
         self.role = role
       case ("disabled", nil): isDisabled = true
-      default: throw ParsingError(line: index, reason: "none of uid=, gid=, role= and disabled")
+      default: throw ParsingError(line: index, reason: "none of uid=, gid=, groups=, role= and disabled")
       }
     }
     self.name = name
     self.user = user ?? (role == .admin ? 0 : Self.nobody)
     self.group = group ?? self.user
   }
+
+  /// The user as the file system checks its permissions.
+  public var caller: Caller { Caller(user: user, group: group, groups: groups) }
 
   private static func key(_ line: Substring) throws(ParsingError) -> SecretBytes {
     // The reasons do not quote the key.
@@ -108,6 +122,6 @@ public struct FileUser: Sendable {
 extension FileUser: Equatable {
   public static func == (left: Self, right: Self) -> Bool {
     left.name == right.name && left.key == right.key && left.user == right.user && left.group == right.group
-      && left.role == right.role && left.isDisabled == right.isDisabled
+      && left.groups == right.groups && left.role == right.role && left.isDisabled == right.isDisabled
   }
 }

@@ -18,12 +18,32 @@ final class KernelCache: Sendable {
     var entry = 0.0
     /// For a name that does not exist.
     var absent = 0.0
+    /// The result of `begin` for the operation.
+    var start: UInt64 = 0
   }
 
   private struct State {
     var changes: [FileSystemChange] = []
     var isStarted = false
     var isStopping = false
+  }
+
+  /// Inodes without ACLs, each with the end of the time for which the kernel may use its attributes. When the newer half is
+  /// full, the older one is dropped.
+  private struct InodesWithoutACL {
+    static let halfMaximum = 32_768
+
+    var newer: [InodeNumber: MonotonicInstant] = [:]
+    var older: [InodeNumber: MonotonicInstant] = [:]
+
+    mutating func set(_ end: MonotonicInstant?, of inode: InodeNumber) {
+      if newer.count == Self.halfMaximum {
+        swap(&newer, &older)
+        newer.removeAll(keepingCapacity: true)
+      }
+      newer[inode] = end
+      if end == nil { older[inode] = nil }
+    }
   }
 
   /// Waiting changes; beyond that everything is made invalid.
@@ -38,6 +58,7 @@ final class KernelCache: Sendable {
   private let serial = Atomic<UInt64>(0)
   private let isWatching = Atomic(false)
   private let state = LockedValue(State())
+  private let withoutACL = LockedValue(InodesWithoutACL())
   private let isWork = ThreadSemaphore()
   private let hasStopped = ThreadSemaphore()
 
@@ -64,7 +85,36 @@ final class KernelCache: Sendable {
   /// The timeouts for a result of an operation that began at `start`. If something has changed since, the result may be old,
   /// and the kernel was told before it had it.
   func timeouts(since start: UInt64) -> Timeouts {
-    isWatched && serial.load(ordering: .acquiring) == start ? watched : unwatched
+    var timeouts = isWatched && serial.load(ordering: .acquiring) == start ? watched : unwatched
+    timeouts.start = start
+    return timeouts
+  }
+
+  /// Notes attributes that the kernel is about to get, and returns for how many seconds it may use them.
+  func deliver(_ attributes: FileAttributes, _ timeouts: Timeouts) -> Double {
+    let hasACL = attributes.accessACL != nil || attributes.defaultACL != nil
+    let end = SystemTime().monotonic.advanced(by: .milliseconds(Int64(timeouts.attributes * 1000)))
+    withoutACL.withLock { inodes in
+      let isCurrent = serial.load(ordering: .acquiring) == timeouts.start
+      inodes.set(isCurrent && !hasACL ? end : nil, of: attributes.inode)
+    }
+    // A write clears the set-user-id bit, and the kernel would not notice.
+    return attributes.kind == .file && attributes.hasPrivileges ? 0 : timeouts.attributes
+  }
+
+  // MARK: ACLs
+
+  /// True if attributes that are still valid have shown no ACL. The kernel asks for the ACL of a file that the user does not own
+  /// each time that it has read the attributes, and such a request should not reach the service.
+  func hasNoACL(_ inode: InodeNumber) -> Bool {
+    guard let end = withoutACL.withLock({ $0.newer[inode] ?? $0.older[inode] }) else { return false }
+    return SystemTime().monotonic < end
+  }
+
+  /// Called after this mount has set an ACL, of which the service notifies only the others.
+  func forgetACLs(of inode: InodeNumber) {
+    serial.wrappingAdd(1, ordering: .acquiringAndReleasing)
+    withoutACL.withLock { $0.set(nil, of: inode) }
   }
 
   // MARK: Changes
@@ -92,6 +142,10 @@ final class KernelCache: Sendable {
 
   private func add(_ change: FileSystemChange) {
     serial.wrappingAdd(1, ordering: .acquiringAndReleasing)
+    withoutACL.withLock { inodes in
+      if case .inode(let inode) = change { inodes.set(nil, of: inode) }
+      if change == .all { inodes = InodesWithoutACL() }
+    }
     state.withLock { state in
       if change == .all || state.changes.count == Self.changesMaximum {
         state.changes = [.all]

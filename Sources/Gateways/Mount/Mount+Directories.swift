@@ -35,14 +35,18 @@ extension Mount {
 
   static func addExtendedAttributes(to callbacks: inout fuse_lowlevel_ops) {
     callbacks.getxattr = { request, inode, name, size in
-      // `ls -l` reads labels and ACLs of each file, unless they are not supported.
-      guard let name, !isSystemAttribute(name) else { return MountRequest(request).fail(.notSupported) }
+      guard let name else { return MountRequest(request).fail(.invalid) }
+      let attribute = ByteBuffer(name)
+      if let kind = AccessControlList.Kind(attribute: attribute) {
+        return MountRequest(request).reply(acl: kind, of: InodeNumber(inode), size)
+      }
+      // `ls -l` reads the label of each file, unless labels are not supported.
+      if isSystemAttribute(name) { return MountRequest(request).fail(.notSupported) }
       // The kernel reads the capabilities before the first write to a file.
       let mount = MountRequest(request).mount
-      if strcmp(name, "security.capability") == 0 && mount.openFiles.isNew(InodeNumber(inode)) {
+      if attribute == ExtendedAttributeName.capabilities && mount.openFiles.isNew(InodeNumber(inode)) {
         return MountRequest(request).fail(ErrorNumber(rawValue: ENODATA))
       }
-      let attribute = ByteBuffer(name)
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         let value = try await mount.operations.extendedAttribute(attribute, of: InodeNumber(inode))
         try request.reply(extended: value, size)
@@ -66,8 +70,14 @@ extension Mount {
       let name = ByteBuffer(name)
       let value = ByteBuffer(copying: UnsafeRawBufferPointer(start: value, count: size))
       MountRequest(request).execute { request, mount throws(FileOperationError) in
-        try await mount.operations.setExtendedAttribute(
-          name, to: value, mode, of: InodeNumber(inode), as: request.caller)
+        let isACL = AccessControlList.Kind(attribute: name) != nil
+        // An ACL clears the set-group-id bit unless the user is in the group of the file, which the kernel does not check.
+        let caller = isACL && request.caller.user != 0 ? request.callerWithGroups : request.caller
+        do {
+          defer { if isACL { mount.cache.forgetACLs(of: InodeNumber(inode)) } }
+          try await mount.operations.setExtendedAttribute(
+            name, to: value, mode, of: InodeNumber(inode), as: caller)
+        }
         request.succeed()
       }
     }
@@ -81,12 +91,23 @@ extension Mount {
   }
 }
 
-/// True for extended attributes that no file has: ACLs and the labels of SELinux, which a mount has as a whole.
+/// True for extended attributes that no file has: the ACLs of NFS, and the labels of SELinux, which a mount has as a whole.
 private func isSystemAttribute(_ name: UnsafePointer<CChar>) -> Bool {
   strncmp(name, "system.", 7) == 0 || strcmp(name, "security.selinux") == 0
 }
 
 extension MountRequest {
+  /// Replies with an ACL. It comes from the attributes, as the kernel's other grounds for a permission do.
+  fileprivate func reply(acl kind: AccessControlList.Kind, of inode: InodeNumber, _ size: Int) {
+    if mount.cache.hasNoACL(inode) { return fail(.noData) }
+    execute { request, mount throws(FileOperationError) in
+      guard let list = try await mount.operations.attributes(of: inode).acl(kind) else {
+        throw FileOperationError(.noData)
+      }
+      try request.reply(extended: list.encoded, size)
+    }
+  }
+
   /// Replies with the value, or with its size if the caller has no memory for it yet.
   fileprivate func reply(extended value: ByteBuffer, _ size: Int) throws(FileOperationError) {
     if size == 0 {
@@ -156,7 +177,7 @@ private struct DirectoryPage {
         text.copyMemory(from: name)
         text[name.count] = 0
         return append(
-          text.baseAddress?.assumingMemoryBound(to: CChar.self), fuse_entry_param(entry.attributes, timeouts),
+          text.baseAddress?.assumingMemoryBound(to: CChar.self), request.entry(entry.attributes, timeouts),
           off_t(entry.cookie + 1))
       }
     }

@@ -11,7 +11,7 @@ extension Mount {
   static func addFiles(to callbacks: inout fuse_lowlevel_ops) {
     callbacks.create = { request, directory, name, mode, information in
       let name = ByteBuffer(name)
-      let node = NewNode(.file, mode: mode & 0o7777)
+      let node = MountRequest(request).node(.file, mode: mode)
       guard let information = information?.pointee else { return MountRequest(request).fail(.invalid) }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         let cache = mount.cache.begin()
@@ -26,7 +26,7 @@ extension Mount {
           throw mayExist ? FileOperationError(.stale) : error
         }
         mount.openFiles.setNew(opened.attributes.inode, true)
-        var entry = fuse_entry_param(opened.attributes, mount.cache.timeouts(since: cache))
+        var entry = request.entry(opened.attributes, mount.cache.timeouts(since: cache))
         try await mount.add(opened, mode, by: request.caller, isCreated: true, information) { information in
           fuse_reply_create(request.pointer, &entry, &information)
         }

@@ -27,6 +27,8 @@ extension Mount {
     connection.max_read = UInt32(MountChannel.transferBytesMaximum)
     connection.max_background = options.backgroundRequestsMaximum
     var wanted = UInt32(FUSE_CAP_CACHE_SYMLINKS | FUSE_CAP_EXPORT_SUPPORT)
+    // The kernel checks ACLs, and leaves the umask to the file system, since it does not apply under a default ACL.
+    wanted |= UInt32(FUSE_CAP_POSIX_ACL | FUSE_CAP_DONT_MASK)
     if options.delaysWrites && options.usesCache { wanted |= UInt32(FUSE_CAP_WRITEBACK_CACHE) }
     connection.want |= connection.capable & wanted
   }
@@ -78,11 +80,13 @@ extension Mount {
     }
     callbacks.mknod = { request, directory, name, mode, device in
       guard let kind = InodeKind(mode: mode) else { return MountRequest(request).fail(.invalid) }
-      let node = NewNode(kind, mode: mode & 0o7777, device: UInt32(truncatingIfNeeded: device))
+      var node = MountRequest(request).node(kind, mode: mode)
+      node.device = UInt32(truncatingIfNeeded: device)
       MountRequest(request).create(node, name, in: directory)
     }
     callbacks.mkdir = { request, directory, name, mode in
-      MountRequest(request).create(NewNode(.directory, mode: mode & 0o7777), name, in: directory)
+      let request = MountRequest(request)
+      request.create(request.node(.directory, mode: mode), name, in: directory)
     }
     callbacks.symlink = { request, target, directory, name in
       let node = NewNode(.symbolicLink, mode: 0o777, target: ByteBuffer(target))

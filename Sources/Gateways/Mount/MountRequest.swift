@@ -13,6 +13,8 @@ struct MountRequest: @unchecked Sendable {
   /// Executes the request and replies to it, or throws what is replied then.
   typealias Work = @Sendable (MountRequest, Mount) async throws(FileOperationError) -> Void
 
+  private static let groupsMaximum = 1024
+
   let pointer: fuse_req_t
 
   init(_ pointer: fuse_req_t?) {
@@ -20,7 +22,7 @@ struct MountRequest: @unchecked Sendable {
     self.pointer = pointer
   }
 
-  /// In a callback of libfuse.
+  /// Until the request has its reply.
   var mount: Mount {
     guard let mount = fuse_req_userdata(pointer) else { preconditionFailure("a request belongs to a mount") }
     return Unmanaged<Mount>.fromOpaque(mount).takeUnretainedValue()
@@ -30,6 +32,22 @@ struct MountRequest: @unchecked Sendable {
   var caller: Caller {
     let context = fuse_req_ctx(pointer).pointee
     return Caller(user: context.uid, group: context.gid, needsCheck: false)
+  }
+
+  /// The caller with the supplementary groups of its process, which are read from /proc. It has none if that fails.
+  var callerWithGroups: Caller {
+    var caller = caller
+    caller.groups = Array(unsafeUninitializedCapacity: Self.groupsMaximum) { groups, count in
+      let found = fuse_req_getgroups(pointer, Int32(Self.groupsMaximum), groups.baseAddress)
+      count = max(0, min(Int(found), Self.groupsMaximum))
+    }
+    return caller
+  }
+
+  /// An inode to create, with the umask of the process.
+  func node(_ kind: InodeKind, mode: mode_t) -> NewNode {
+    let umask = fuse_req_ctx(pointer).pointee.umask & 0o777
+    return NewNode(kind, mode: mode & 0o7777 & ~umask, maskedBits: mode & umask)
   }
 
   /// Executes `work` after the callback.
@@ -46,30 +64,28 @@ struct MountRequest: @unchecked Sendable {
 
   func reply(_ attributes: FileAttributes, _ timeouts: KernelCache.Timeouts) {
     var status = stat(attributes)
-    fuse_reply_attr(pointer, &status, timeouts.attributes)
+    fuse_reply_attr(pointer, &status, mount.cache.deliver(attributes, timeouts))
   }
 
   func reply(entry attributes: FileAttributes, _ timeouts: KernelCache.Timeouts) {
-    var entry = fuse_entry_param(attributes, timeouts)
+    var entry = entry(attributes, timeouts)
     fuse_reply_entry(pointer, &entry)
+  }
+
+  /// An entry for a reply. Inode numbers are never used again, except that a removed directory can be restored. It has a new
+  /// ID then, and needs a new generation: the kernel regards the old inode as dead for as long as a program has it as its working
+  /// directory.
+  func entry(_ attributes: FileAttributes, _ timeouts: KernelCache.Timeouts) -> fuse_entry_param {
+    let generation = attributes.kind == .directory ? attributes.fileID.low & 0xffff_ffff : 0
+    return fuse_entry_param(
+      ino: attributes.inode.rawValue, generation: generation, attr: stat(attributes),
+      attr_timeout: mount.cache.deliver(attributes, timeouts), entry_timeout: timeouts.entry)
   }
 
   func reply(_ bytes: ByteBuffer) {
     bytes.withReadableBytes { bytes in
       _ = fuse_reply_buf(pointer, bytes.baseAddress?.assumingMemoryBound(to: CChar.self), bytes.count)
     }
-  }
-}
-
-extension fuse_entry_param {
-  /// Inode numbers are never used again, except that a removed directory can be restored. It has a new ID then, and needs a new
-  /// generation: the kernel regards the old inode as dead for as long as a program has it as its working directory.
-  init(_ attributes: FileAttributes, _ timeouts: KernelCache.Timeouts) {
-    let generation = attributes.kind == .directory ? attributes.fileID.low & 0xffff_ffff : 0
-    self.init(
-      ino: attributes.inode.rawValue, generation: generation, attr: stat(attributes),
-      attr_timeout: timeouts.attributes,
-      entry_timeout: timeouts.entry)
   }
 }
 

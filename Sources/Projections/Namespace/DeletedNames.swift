@@ -35,7 +35,7 @@ extension NamespaceQueries {
       SELECT d.directory, d.name, d.deleted_ns, d.directory_modified_ns, d.is_restored,
         i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
         i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder,
-        i.stripe_bytes
+        i.stripe_bytes, i.access_acl, i.default_acl, i.has_capabilities
       FROM deleted_names d JOIN inodes i ON i.inode = d.inode
       WHERE d.directory = ?1 AND d.name >= ?2 AND d.name <= ?3
       """, directory, name ?? ByteBuffer(), last

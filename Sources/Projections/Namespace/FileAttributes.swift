@@ -72,6 +72,11 @@ public struct FileAttributes: Hashable, Sendable {
   public var generation: UInt64
   /// The device number of a device; otherwise 0.
   public var device: UInt32
+  /// Nil if the mode has all permissions.
+  public var accessACL: AccessControlList?
+  public var defaultACL: AccessControlList?
+  /// True if the extended attribute `security.capability` exists. Only the node itself knows this.
+  public var hasCapabilities = false
 
   public init(
     inode: InodeNumber, fileID: UUID, kind: InodeKind, mode: UInt32, links: UInt32, user: UInt32,

@@ -63,6 +63,8 @@ public struct NewInode: Hashable, Sendable {
   public var kind: InodeKind
   /// 12 permission bits.
   public var mode: UInt32
+  /// The bits that the umask has removed from `mode`. They count if the directory has a default ACL.
+  public var maskedBits: UInt32
   public var device: UInt32
   public var target: ByteBuffer
   /// The folder of the chunks, if it does not follow from the file's id.
@@ -71,11 +73,12 @@ public struct NewInode: Hashable, Sendable {
   public var fileID: UUID?
 
   public init(
-    _ kind: InodeKind, mode: UInt32, device: UInt32 = 0, target: ByteBuffer = ByteBuffer(),
-    folder: String = "", fileID: UUID? = nil
+    _ kind: InodeKind, mode: UInt32, maskedBits: UInt32 = 0, device: UInt32 = 0,
+    target: ByteBuffer = ByteBuffer(), folder: String = "", fileID: UUID? = nil
   ) {
     self.kind = kind
     self.mode = mode
+    self.maskedBits = maskedBits
     self.device = device
     self.target = target
     self.folder = folder
@@ -186,4 +189,6 @@ public enum NamespaceLimits {
   public static let extendedAttributeValueBytesMaximum = 64 << 10
   /// All extended attributes of an inode, with their names.
   public static let extendedAttributeBytesMaximum = 128 << 10
+  /// The entries of an ACL, which is read with the attributes of its inode.
+  public static let aclEntriesMaximum = 128
 }

@@ -83,6 +83,16 @@ struct NamespaceDecider {
     return attributes
   }
 
+  /// Accepts a command with several events, which take effect together.
+  func accepted(
+    all events: [NamespaceEvent], about inode: InodeNumber, _ attributes: FileAttributes
+  ) -> Decision<NamespaceDomain> {
+    var reply = Reply()
+    reply.attributes = attributes.message
+    return .accepted(
+      events.map { NewEvent($0.at(now.nanoseconds), about: EventKey.inode(inode.rawValue)) }, reply: reply)
+  }
+
   func existing(_ number: InodeNumber) async throws(DecisionFailure) -> FileAttributes {
     guard let inode = try await read({ queries throws(DatabaseError) in try await queries.inode(number) })
     else { throw refuse(.stale) }
@@ -154,7 +164,9 @@ struct NamespaceDecider {
     {
       throw refuse(.exists)
     }
-    try check { () throws(FileOperationError) in try Permissions.check(.write, of: directory, for: caller) }
+    try check { () throws(FileOperationError) in
+      try Permissions.check(.changeNames, of: directory, for: caller)
+    }
     if directory.links == 0 { throw refuse(.notFound) }
     if node.kind == .symbolicLink && node.target.isEmpty { throw refuse(.notFound, "the target is empty") }
     if node.target.count > NamespaceLimits.targetBytesMaximum { throw refuse(.nameTooLong) }
@@ -169,26 +181,37 @@ struct NamespaceDecider {
     event.fileID = bytes(of: id)
     (event.directory, event.name) = (number.rawValue, name)
     event.kind = Varve_Files_V1_Kind(rawValue: node.kind.rawValue) ?? .unspecified
-    event.mode = node.mode & 0o7777
+    let (mode, accessACL) =
+      node.kind == .symbolicLink
+      ? (node.mode & 0o7777, nil) : directory.inheritance(mode: node.mode, maskedBits: node.maskedBits)
+    let defaultACL = node.kind == .directory ? directory.defaultACL : nil
+    event.mode = mode
     (event.user, event.group) = (caller.user, caller.group)
     // Files in a set-group-id directory have its group.
     if directory.mode & 0o2000 != 0 {
       event.group = directory.group
       if node.kind == .directory {
         event.mode |= 0o2000
-      } else if event.mode & 0o10 != 0 && caller.isRestricted && !caller.isMember(of: event.group) {
+      } else if node.mode & 0o10 != 0 && caller.isRestricted && !caller.isMember(of: event.group) {
         event.mode &= ~0o2000
       }
     }
     if node.kind == .characterDevice || node.kind == .blockDevice { event.device = node.device }
     (event.target, event.folder) = (node.target, node.folder)
-    let attributes = FileAttributes(
+    var attributes = FileAttributes(
       inode: InodeNumber(event.inode), fileID: id, kind: node.kind, mode: event.mode,
       links: node.kind == .directory ? 2 : 1, user: event.user, group: event.group,
       size: UInt64(node.target.count), storedBytes: 0, accessed: now, modified: now, changed: now,
       created: now,
       generation: 1, device: event.device)
-    return accepted(.created(event), about: number, attributes)
+    (attributes.accessACL, attributes.defaultACL) = (accessACL, defaultACL)
+    var events = [NamespaceEvent.created(event)]
+    for kind in AccessControlList.Kind.allCases {
+      guard let list = attributes.acl(kind) else { continue }
+      events.append(.setting(kind.attribute, to: list.encoded, of: attributes.inode))
+    }
+    attributes.generation = UInt64(events.count)
+    return accepted(all: events, about: number, attributes)
   }
 
   private func link(
@@ -200,7 +223,9 @@ struct NamespaceDecider {
     if !Permissions.allowLink(to: attributes, by: caller) {
       throw refuse(.notPermitted, "a link to another user's file needs the permission to read and write it")
     }
-    try check { () throws(FileOperationError) in try Permissions.check(.write, of: directory, for: caller) }
+    try check { () throws(FileOperationError) in
+      try Permissions.check(.changeNames, of: directory, for: caller)
+    }
     if attributes.kind == .directory { throw refuse(.notPermitted, "a directory has one name") }
     if attributes.links == 0 || directory.links == 0 { throw refuse(.notFound) }
     if attributes.links >= NamespaceLimits.linksMaximum { throw refuse(.tooManyLinks) }
@@ -270,7 +295,7 @@ struct NamespaceDecider {
       if let replaced {
         try Permissions.checkRemoval(of: replaced, from: target, by: caller)
       } else {
-        try Permissions.check(.write, of: target, for: caller)
+        try Permissions.check(.changeNames, of: target, for: caller)
       }
       if let replaced, rename.mode == .replace {
         if inode.kind == .directory && replaced.kind != .directory { throw FileOperationError(.notDirectory) }
@@ -355,6 +380,7 @@ struct NamespaceDecider {
     try check { () throws(FileOperationError) in try checkOwner(change, attributes, caller) }
     var event = Varve_Files_V1_AttributesSet()
     event.inode = inode.rawValue
+    var events: [NamespaceEvent] = []
     if change.user != nil || change.group != nil {
       if let user = change.user { (event.user, attributes.user) = (user, user) }
       if let group = change.group { (event.group, attributes.group) = (group, group) }
@@ -362,6 +388,10 @@ struct NamespaceDecider {
       if attributes.kind != .directory && attributes.hasPrivileges {
         attributes.dropPrivileges()
         event.mode = attributes.mode
+      }
+      if attributes.kind != .directory && attributes.hasCapabilities {
+        events.append(.setting(ExtendedAttributeName.capabilities, to: nil, of: inode))
+        attributes.hasCapabilities = false
       }
     }
     if let mode = change.mode {
@@ -378,8 +408,9 @@ struct NamespaceDecider {
       event.modifiedNs = attributes.modified.nanoseconds
     }
     attributes.changed = now
-    attributes.generation += 1
-    return accepted(.attributesSet(event), about: inode, attributes)
+    events.append(.attributesSet(event))
+    attributes.generation += UInt64(events.count)
+    return accepted(all: events, about: inode, attributes)
   }
 
   private func access(_ inode: InodeNumber, at time: Int64) -> Decision<NamespaceDomain> {
@@ -403,48 +434,6 @@ struct NamespaceDecider {
       if change.accessed != .now || change.modified != .now { throw FileOperationError(.notPermitted) }
       try Permissions.check(.write, of: attributes, for: caller)
     }
-  }
-
-  private func setExtendedAttribute(
-    _ name: ByteBuffer, to value: ByteBuffer, _ rule: ExistenceRule, of inode: InodeNumber, _ caller: Caller
-  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    let attributes = try await existing(inode)
-    try check { () throws(FileOperationError) in
-      try ExtendedAttributeName.checkChange(name, of: attributes, by: caller)
-    }
-    let current = try await read { queries throws(DatabaseError) in
-      try await queries.extendedAttribute(name, of: inode)
-    }
-    if rule == .mustNotExist && current != nil { throw refuse(.exists) }
-    if rule == .mustExist && current == nil { throw refuse(.noData) }
-    let others = try await read { queries throws(DatabaseError) in
-      try await queries.extendedAttributeBytes(of: inode, except: name)
-    }
-    if value.count > NamespaceLimits.extendedAttributeValueBytesMaximum {
-      throw refuse(.noSpace, "the value exceeds 64 KiB")
-    }
-    if others + name.count + value.count > NamespaceLimits.extendedAttributeBytesMaximum {
-      throw refuse(.noSpace, "the extended attributes exceed 128 KiB")
-    }
-    var event = Varve_Files_V1_ExtendedAttributeSet()
-    (event.inode, event.name, event.value) = (inode.rawValue, name, value)
-    return accepted(.extendedAttributeSet(event), about: inode, changed(attributes))
-  }
-
-  private func removeExtendedAttribute(
-    _ name: ByteBuffer, of inode: InodeNumber, _ caller: Caller
-  ) async throws(DecisionFailure) -> Decision<NamespaceDomain> {
-    let attributes = try await existing(inode)
-    try check { () throws(FileOperationError) in
-      try ExtendedAttributeName.checkChange(name, of: attributes, by: caller)
-    }
-    let current = try await read { queries throws(DatabaseError) in
-      try await queries.extendedAttribute(name, of: inode)
-    }
-    if current == nil { throw refuse(.noData) }
-    var event = Varve_Files_V1_ExtendedAttributeRemoved()
-    (event.inode, event.name) = (inode.rawValue, name)
-    return accepted(.extendedAttributeRemoved(event), about: inode, changed(attributes))
   }
 }
 
@@ -480,6 +469,13 @@ extension FileAttributes {
       modified: Timestamp(nanoseconds: message.modifiedNs),
       changed: Timestamp(nanoseconds: message.changedNs), created: Timestamp(nanoseconds: message.createdNs),
       generation: message.generation, device: message.device)
+    hasCapabilities = message.hasCapabilities
+    do throws(FileOperationError) {
+      accessACL = try AccessControlList.parse(message.accessAcl)
+      defaultACL = try AccessControlList.parse(message.defaultAcl)
+    } catch {
+      return nil
+    }
   }
 
   var message: Varve_Files_Api_V1_Attributes {
@@ -495,6 +491,9 @@ extension FileAttributes {
     message.createdNs = created.nanoseconds
     message.generation = generation
     message.device = device
+    if let accessACL { message.accessAcl = accessACL.encoded }
+    if let defaultACL { message.defaultAcl = defaultACL.encoded }
+    message.hasCapabilities = hasCapabilities
     return message
   }
 }

@@ -33,17 +33,9 @@ extension NamespaceDomain {
     case .renamed(let event): try projector.rename(event)
     case .exchanged(let event): try projector.exchange(event)
     case .extendedAttributeSet(let event):
-      try tables.write(
-        """
-        INSERT INTO extended_attributes (inode, name, value) VALUES (?1, ?2, ?3)
-        ON CONFLICT (inode, name) DO UPDATE SET value = excluded.value
-        """, InodeNumber(event.inode), event.name, event.value)
-      try projector.countLinks(0, of: event.inode)
+      try projector.setExtendedAttribute(event.name, to: event.value, of: event.inode)
     case .extendedAttributeRemoved(let event):
-      try tables.write(
-        "DELETE FROM extended_attributes WHERE inode = ?1 AND name = ?2", InodeNumber(event.inode), event.name
-      )
-      try projector.countLinks(0, of: event.inode)
+      try projector.setExtendedAttribute(event.name, to: nil, of: event.inode)
     case .removed(let event): try projector.remove(event.inodes)
     case .restored(let event): try projector.restore(event)
     case .namesExpired(let event): try projector.expireNames(until: event.untilNs)
@@ -122,6 +114,30 @@ private struct NamespaceProjector {
       """, InodeNumber(event.inode), event.hasMode ? event.mode : nil, event.hasUser ? event.user : nil,
       event.hasGroup ? event.group : nil, event.hasAccessedNs ? event.accessedNs : nil,
       event.hasModifiedNs ? event.modifiedNs : nil, nanoseconds)
+  }
+
+  /// Sets an extended attribute, or removes it. ACLs and the presence of capabilities are columns of the inode, so that checks
+  /// of permissions and writes need no further query.
+  func setExtendedAttribute(_ name: ByteBuffer, to value: ByteBuffer?, of number: UInt64)
+    throws(DatabaseError)
+  {
+    let inode = InodeNumber(number)
+    switch (AccessControlList.Kind(attribute: name), value) {
+    case (.access?, _): try tables.write("UPDATE inodes SET access_acl = ?2 WHERE inode = ?1", inode, value)
+    case (.default?, _): try tables.write("UPDATE inodes SET default_acl = ?2 WHERE inode = ?1", inode, value)
+    case (nil, nil):
+      try tables.write("DELETE FROM extended_attributes WHERE inode = ?1 AND name = ?2", inode, name)
+    case (nil, let value?):
+      try tables.write(
+        """
+        INSERT INTO extended_attributes (inode, name, value) VALUES (?1, ?2, ?3)
+        ON CONFLICT (inode, name) DO UPDATE SET value = excluded.value
+        """, inode, name, value)
+    }
+    if name == ExtendedAttributeName.capabilities {
+      try tables.write("UPDATE inodes SET has_capabilities = ?2 WHERE inode = ?1", inode, value != nil)
+    }
+    try countLinks(0, of: number)
   }
 
   // MARK: Contents

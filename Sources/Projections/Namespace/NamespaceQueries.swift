@@ -15,7 +15,7 @@ public struct NamespaceQueries {
     try await tables.first(
       """
       SELECT inode, file_id, kind, mode, links, user_id, group_id, size, stored_bytes, accessed_ns, modified_ns,
-        changed_ns, created_ns, generation, device, folder, stripe_bytes
+        changed_ns, created_ns, generation, device, folder, stripe_bytes, access_acl, default_acl, has_capabilities
       FROM inodes WHERE inode = ?1
       """, number
     ) { row throws(DatabaseError) in try StoredInode(&row) }
@@ -25,7 +25,7 @@ public struct NamespaceQueries {
     try await tables.first(
       """
       SELECT inode, file_id, kind, mode, links, user_id, group_id, size, stored_bytes, accessed_ns, modified_ns,
-        changed_ns, created_ns, generation, device, folder, stripe_bytes
+        changed_ns, created_ns, generation, device, folder, stripe_bytes, access_acl, default_acl, has_capabilities
       FROM inodes WHERE file_id = ?1
       """, file
     ) { row throws(DatabaseError) in try StoredInode(&row) }
@@ -54,7 +54,7 @@ public struct NamespaceQueries {
       """
       SELECT i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
         i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder,
-        i.stripe_bytes
+        i.stripe_bytes, i.access_acl, i.default_acl, i.has_capabilities
       FROM entries e JOIN inodes i ON i.inode = e.inode WHERE e.directory = ?1 AND e.name = ?2
       """, directory, name
     ) { row throws(DatabaseError) in try StoredInode(&row) }
@@ -68,7 +68,7 @@ public struct NamespaceQueries {
       """
       SELECT e.name, e.cookie, i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size,
         i.stored_bytes, i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device,
-        i.folder, i.stripe_bytes
+        i.folder, i.stripe_bytes, i.access_acl, i.default_acl, i.has_capabilities
       FROM entries e JOIN inodes i ON i.inode = e.inode
       WHERE e.directory = ?1 AND e.cookie > ?2 ORDER BY e.cookie LIMIT ?3
       """, directory, Int64(clamping: cookie), maximum
@@ -90,7 +90,7 @@ public struct NamespaceQueries {
         (SELECT CAST(coalesce(SUM(s.data_chunks + s.parity_chunks), 0) AS INTEGER) FROM stripes s WHERE s.inode = i.inode),
         i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
         i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder,
-        i.stripe_bytes
+        i.stripe_bytes, i.access_acl, i.default_acl, i.has_capabilities
       FROM entries e JOIN inodes i ON i.inode = e.inode
       WHERE e.directory = ?1 AND e.name > ?2 AND i.kind <= 2 ORDER BY e.name LIMIT ?3
       """, directory, name, maximum
@@ -204,6 +204,7 @@ public struct NamespaceQueries {
       """
       SELECT i.inode, i.file_id, i.kind, i.mode, i.links, i.user_id, i.group_id, i.size, i.stored_bytes,
         i.accessed_ns, i.modified_ns, i.changed_ns, i.created_ns, i.generation, i.device, i.folder, i.stripe_bytes,
+        i.access_acl, i.default_acl, i.has_capabilities,
         s.stripe, s.version, s.content_bytes, s.chunk_bytes, s.data_chunks, s.parity_chunks, s.checksum, s.disks,
         s.format, s.policy_data_chunks
       FROM stripes s JOIN inodes i ON i.inode = s.inode
@@ -360,6 +361,9 @@ public struct StoredInode: Hashable, Sendable {
       generation: UInt64(clamping: try row.take(Int64.self)), device: try row.take())
     folder = try row.take()
     stripeBytes = try row.take()
+    attributes.accessACL = try row.take(AccessControlList?.self)
+    attributes.defaultACL = try row.take(AccessControlList?.self)
+    attributes.hasCapabilities = try row.take()
   }
 }
 

@@ -11,19 +11,26 @@ public struct Permissions: OptionSet, Sendable {
   public static let write = Permissions(rawValue: 2)
   /// To use names in a directory.
   public static let execute = Permissions(rawValue: 1)
+  /// To add or remove names in a directory. One entry of an ACL has to grant both.
+  public static let changeNames: Permissions = [.write, .execute]
 
   /// Throws EACCES unless the caller has these permissions.
   public static func check(
     _ permissions: Permissions, of attributes: FileAttributes, for caller: Caller
   ) throws(FileOperationError) {
-    if caller.isRestricted && !granted(by: attributes, to: caller).isSuperset(of: permissions) {
+    if caller.isRestricted && !permissions.areGranted(by: attributes, to: caller) {
       throw FileOperationError(.accessDenied)
     }
   }
 
-  private static func granted(by attributes: FileAttributes, to caller: Caller) -> Permissions {
-    let shift: UInt32 = attributes.user == caller.user ? 6 : caller.isMember(of: attributes.group) ? 3 : 0
-    return Permissions(rawValue: attributes.mode >> shift & 7)
+  fileprivate func areGranted(by attributes: FileAttributes, to caller: Caller) -> Bool {
+    let isOwner = attributes.user == caller.user
+    // Linux ignores an ACL whose mask is empty, and the kernel of a mount must come to the same result as the node.
+    if let list = attributes.accessACL, !isOwner, attributes.mode & 0o070 != 0 {
+      return list.grants(rawValue, to: caller, of: attributes)
+    }
+    let shift: UInt32 = isOwner ? 6 : caller.isMember(of: attributes.group) ? 3 : 0
+    return attributes.mode >> shift & rawValue == rawValue
   }
 
   /// The rule of Linux's `fs.protected_hardlinks`. Without it a user could keep the secrets and privileged programs of others
@@ -31,14 +38,14 @@ public struct Permissions: OptionSet, Sendable {
   static func allowLink(to attributes: FileAttributes, by caller: Caller) -> Bool {
     if !caller.isRestricted || caller.user == attributes.user { return true }
     return attributes.kind == .file && !attributes.hasPrivileges
-      && granted(by: attributes, to: caller).isSuperset(of: [.read, .write])
+      && Permissions([.read, .write]).areGranted(by: attributes, to: caller)
   }
 
   /// Throws EACCES if the caller may not change a directory, and EPERM if its sticky bit protects an inode in it.
   public static func checkRemoval(
     of attributes: FileAttributes, from directory: FileAttributes, by caller: Caller
   ) throws(FileOperationError) {
-    try check(.write, of: directory, for: caller)
+    try check(.changeNames, of: directory, for: caller)
     if !caller.isRestricted || directory.mode & 0o1000 == 0 { return }
     if caller.user != attributes.user && caller.user != directory.user {
       throw FileOperationError(.notPermitted)
@@ -50,7 +57,7 @@ extension Caller {
   /// False for root, and for callers whose permissions the kernel has checked.
   var isRestricted: Bool { needsCheck && user != 0 }
 
-  func isMember(of group: UInt32) -> Bool { group == self.group || groups.contains(group) }
+  public func isMember(of group: UInt32) -> Bool { group == self.group || groups.contains(group) }
 }
 
 extension FileAttributes {
@@ -82,6 +89,9 @@ public enum FileName {
 
 /// The rules for names of extended attributes.
 public enum ExtendedAttributeName {
+  /// The privileges that a program gets when it starts.
+  public static let capabilities = ByteBuffer("security.capability")
+
   private static let scopes = [ByteBuffer("user."), ByteBuffer("trusted."), ByteBuffer("security.")]
 
   /// Throws EOPNOTSUPP for names outside of the scopes `user`, `trusted` and `security`.
@@ -92,6 +102,14 @@ public enum ExtendedAttributeName {
     if !scopes.contains(where: { name.count > $0.count && name.slice(from: 0, count: $0.count) == $0 }) {
       throw FileOperationError(.notSupported)
     }
+  }
+
+  static func checkRemoval(
+    _ name: ByteBuffer, of attributes: FileAttributes, by caller: Caller
+  ) throws(FileOperationError) {
+    // Before a write or a change of the group, the kernel of a mount removes the capabilities in the name of the user.
+    let mayDrop = caller.user == attributes.user || Permissions.write.areGranted(by: attributes, to: caller)
+    if name != capabilities || !mayDrop { try checkChange(name, of: attributes, by: caller) }
   }
 
   static func checkChange(

@@ -126,6 +126,8 @@ public struct NewNode: Hashable, Sendable {
   public var kind: InodeKind
   /// 12 permission bits, with the caller's umask applied.
   public var mode: UInt32
+  /// The bits that the umask has removed from `mode`. They count if the directory has a default ACL.
+  public var maskedBits: UInt32
   /// The device number of a device.
   public var device: UInt32
   /// The target of a symbolic link.
@@ -136,15 +138,21 @@ public struct NewNode: Hashable, Sendable {
   public var path: String?
 
   public init(
-    _ kind: InodeKind, mode: UInt32, device: UInt32 = 0, target: ByteBuffer = ByteBuffer(),
-    fileID: UUID? = nil, path: String? = nil
+    _ kind: InodeKind, mode: UInt32, maskedBits: UInt32 = 0, device: UInt32 = 0,
+    target: ByteBuffer = ByteBuffer(), fileID: UUID? = nil, path: String? = nil
   ) {
     self.kind = kind
     self.mode = mode
+    self.maskedBits = maskedBits
     self.device = device
     self.target = target
     self.fileID = fileID
     self.path = path
+  }
+
+  /// A file or directory for which the client has named no mode: 0644 or 0755, unless its directory has a default ACL.
+  public static func standard(_ kind: InodeKind) -> NewNode {
+    NewNode(kind, mode: kind == .directory ? 0o755 : 0o644, maskedBits: 0o022)
   }
 }
 

@@ -86,7 +86,7 @@ public struct PathResolver {
   {
     do throws(FileOperationError) {
       let new = try await files.create(
-        NewNode(.directory, mode: 0o755), as: name, in: walk.current, as: caller)
+        .standard(.directory), as: name, in: walk.current, as: caller)
       created((walk.current, name))
       walk.directories.append(new.inode)
     } catch {

@@ -203,6 +203,7 @@ public struct FileAdministrator: FileAdministration {
       if offset + UInt64(content.count) < min(attributes.size, offset + UInt64(bytes)) {
         throw FileOperationError(.invalid, "stripe \(index) has more bytes than the new content")
       }
+      try await service.dropPrivileges(of: file, byRoot: true)
       try await service.write(content, to: file, at: offset)
       try await service.commitLocked(file)
       service.changes.publish([.inode(file.inode)], from: Self.client)

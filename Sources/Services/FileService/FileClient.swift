@@ -29,8 +29,6 @@ public final class FileClient: FileOperations {
   /// Open files of one client.
   public static let handlesMaximum = 65_536
 
-  private static let capability = ByteBuffer("security.capability")
-
   public let id: UUID
   let service: FileService
   private let state = LockedValue(State())
@@ -124,7 +122,7 @@ public final class FileClient: FileOperations {
     if !isOpen { try await service.checkPathLocks(against: .inode(inode), by: id) }
     let file = try await service.open(stored, writes: true)
     do throws(FileOperationError) {
-      if caller.user != 0 { file.dropPrivileges() }
+      try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
       if size == 0 && isOpen {
         try await service.beginReplacing(file)
       } else {
@@ -156,7 +154,8 @@ public final class FileClient: FileOperations {
     _ node: NewNode, folder: String, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller
   ) async throws(FileOperationError) -> FileAttributes {
     let inode = NewInode(
-      node.kind, mode: node.mode, device: node.device, target: node.target, folder: folder,
+      node.kind, mode: node.mode, maskedBits: node.maskedBits, device: node.device, target: node.target,
+      folder: folder,
       fileID: node.fileID)
     let attributes = try await service.change(.create(inode, name: name, in: directory, caller), by: id)
     publish(.name(name, in: directory), .inode(directory))
@@ -262,7 +261,7 @@ public final class FileClient: FileOperations {
     if mode.contains(.truncate) {
       do throws(FileOperationError) {
         let file = try handle(opened.handle).file
-        if caller.user != 0 { file.dropPrivileges() }
+        try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
         if mode.contains(.write) {
           try await service.beginReplacing(file)
         } else {
@@ -338,7 +337,7 @@ public final class FileClient: FileOperations {
     let admitted = try await service.admitChange(of: file)
     defer { service.changing.release(admitted) }
     try await service.limitBuffers(beforeWriting: file)
-    if !found.isRoot { file.dropPrivileges() }
+    try await service.dropPrivileges(of: file, byRoot: found.isRoot)
     do {
       await file.mutex.lock()
       defer { file.mutex.unlock() }
@@ -353,7 +352,7 @@ public final class FileClient: FileOperations {
   {
     let found = try writable(handle)
     let file = found.file
-    if !found.isRoot { file.dropPrivileges() }
+    try await service.dropPrivileges(of: file, byRoot: found.isRoot)
     try await service.allocate(range, mode, of: file)
     publish(.inode(file.inode))
   }
@@ -398,11 +397,17 @@ public final class FileClient: FileOperations {
   public func extendedAttribute(_ name: ByteBuffer, of inode: InodeNumber)
     async throws(FileOperationError) -> ByteBuffer
   {
-    // The kernel asks for this before writes. A new file has none.
-    if name == Self.capability, service.openFile(inode)?.withBuffer({ $0.hasFreshNames }) == true {
+    // The kernel asks for this before writes.
+    if name == ExtendedAttributeName.capabilities,
+      service.openFile(inode)?.attributes.hasCapabilities == false
+    {
       throw FileOperationError(.noData)
     }
-    _ = try await existing(inode)
+    let attributes = try await existing(inode)
+    if let kind = AccessControlList.Kind(attribute: name) {
+      guard let list = attributes.acl(kind) else { throw FileOperationError(.noData) }
+      return list.encoded
+    }
     try ExtendedAttributeName.check(name)
     if name == StripeCoding.attribute {
       return ByteBuffer("\(try await service.coding(of: try await service.inode(inode), isNew: false))")
@@ -415,7 +420,10 @@ public final class FileClient: FileOperations {
   }
 
   public func extendedAttributes(of inode: InodeNumber) async throws(FileOperationError) -> [ByteBuffer] {
-    try await service.read { queries throws(DatabaseError) in try await queries.extendedAttributes(of: inode)
+    try await service.read { queries throws(DatabaseError) in
+      let attributes = try await queries.inode(inode)?.attributes
+      let lists = AccessControlList.Kind.allCases.filter { attributes?.acl($0) != nil }
+      return try await queries.extendedAttributes(of: inode) + lists.map(\.attribute)
     }
   }
 
@@ -437,10 +445,13 @@ public final class FileClient: FileOperations {
       // The log may still have the stripes from before a truncation.
       if let file = service.openFile(inode) { try await service.commit(file) }
     }
-    if name == Self.capability { service.openFile(inode)?.withBuffer { $0.forgetFreshNames() } }
+    // Capabilities are meant for the new content, and a crash must not leave them with the old one.
+    if name == ExtendedAttributeName.capabilities, let file = service.openFile(inode) {
+      try await service.commit(file)
+    }
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
     _ = try await existing(inode)
-    _ = try await service.submit(command, by: id)
+    try await service.changeExtendedAttribute(command, by: id)
     if name == StripeCoding.attribute, let coding = StripeCoding(parsing: value) {
       service.openFile(inode)?.withBuffer { $0.adopt(coding) }
     }
@@ -464,7 +475,7 @@ public final class FileClient: FileOperations {
   {
     if name == StripeCoding.attribute, try await setPolicy(nil, ofDirectory: inode, as: caller) { return }
     _ = try await existing(inode)
-    _ = try await service.submit(.removeExtendedAttribute(name: name, inode, caller), by: id)
+    try await service.changeExtendedAttribute(.removeExtendedAttribute(name: name, inode, caller), by: id)
     publish(.inode(inode))
   }
 

@@ -168,6 +168,27 @@ public final class FileService: Sendable {
     return attributes
   }
 
+  /// Submits a command that changes an extended attribute. An open file has to know of new capabilities before its next write.
+  func changeExtendedAttribute(_ command: NamespaceCommand, by client: UUID? = nil)
+    async throws(FileOperationError)
+  {
+    let attributes = try await change(command, by: client)
+    openFile(attributes.inode)?.update(attributes)
+  }
+
+  /// Takes a program's privileges away before its content changes. Root keeps the set-user-id bit, but not the capabilities.
+  func dropPrivileges(of file: OpenFile, byRoot isRoot: Bool) async throws(FileOperationError) {
+    if !isRoot { file.dropPrivileges() }
+    if !file.attributes.hasCapabilities { return }
+    do throws(FileOperationError) {
+      try await changeExtendedAttribute(
+        .removeExtendedAttribute(name: ExtendedAttributeName.capabilities, file.inode, .root))
+    } catch {
+      // Another write was first.
+      if error.number != .noData { throw error }
+    }
+  }
+
   /// Runs a query.
   ///
   /// - Parameter isBrief: false if it may read many rows.

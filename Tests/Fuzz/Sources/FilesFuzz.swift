@@ -2,6 +2,7 @@ import Chunks
 import Configuration
 import Core
 import FilesProtocol
+import Namespace
 import Node
 
 /// A header has no checksum in version 1, so it is also parsed without the data, whose checksum the fuzzer rarely finds.
@@ -19,6 +20,14 @@ let chunkFileFuzz = FuzzTarget(name: "chunk-file") { bytes in
   law((try? ChunkHeader(parsing: encoded.readable)) == header, "a header survives a round trip")
 }
 
+let accessControlListFuzz = FuzzTarget(name: "acl") { bytes in
+  guard let list = try? AccessControlList.parse(ByteBuffer(copying: bytes)) else { return }
+  law((try? AccessControlList.parse(list.encoded)) == list, "an ACL survives a round trip")
+  law(list.encodedBytes == bytes.count, "an ACL keeps all entries")
+  law(list.applying(mode: 0o751).mode == 0o751, "an ACL takes a mode")
+  law(list.applying(mode: 0).applying(mode: list.mode) == list, "a mode changes only its three entries")
+}
+
 let chunkIndexFuzz = FuzzTarget(name: "chunk-index") { bytes in
   guard let index = try? ChunkIndex(parsing: ByteBuffer(copying: bytes)) else { return }
   law((try? ChunkIndex(parsing: index.encoded())) == index, "an index survives a round trip")
@@ -32,8 +41,9 @@ let diskMarkerFuzz = FuzzTarget(name: "disk-marker") { bytes in
 let fileUserFuzz = FuzzTarget(name: "file-user") { bytes in
   guard let user = try? FileUser(name: "a", parsing: ByteBuffer(copying: bytes)) else { return }
   let key = String(decoding: bytes.prefix { $0 != 10 && $0 != 13 }, as: UTF8.self)
+  let groups = user.groups.map { "\($0)" }.joined(separator: ",")
   let text =
-    "\(key)\nuid=\(user.user)\ngid=\(user.group)\nrole=\(user.role)\n\(user.isDisabled ? "disabled" : "")"
+    "\(key)\nuid=\(user.user)\ngid=\(user.group)\ngroups=\(groups)\nrole=\(user.role)\n\(user.isDisabled ? "disabled" : "")"
   law((try? FileUser(name: "a", parsing: ByteBuffer(text))) == user, "a user survives a round trip")
 }
 

@@ -13,6 +13,7 @@ struct FuzzTarget: Sendable {
 /// Every target there is. `VARVE_FUZZ_TARGET=list` prints their names.
 let allTargets: [FuzzTarget] = [
   accessTokenFuzz,
+  accessControlListFuzz,
   appliedRangeFuzz,
   base58Fuzz,
   base64Fuzz,

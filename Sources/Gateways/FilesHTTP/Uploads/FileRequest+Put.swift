@@ -102,14 +102,16 @@ extension FileRequest {
 
   /// The access of the file that PUT replaces, or that of a new one.
   func access(of entry: Entry) -> FileAccess {
-    guard let old = entry.existing else { return newAccess(in: entry.directory, mode: Self.fileMode) }
-    return FileAccess(user: old.user, group: old.group, mode: old.mode & 0o777)
+    guard let old = entry.existing else { return newAccess(of: .standard(.file), in: entry.directory) }
+    return FileAccess(user: old.user, group: old.group, mode: old.mode & 0o777, acl: old.acl(.access))
   }
 
-  /// The owner and group that the user's new file in `directory` gets.
-  func newAccess(in directory: FileAttributes, mode: UInt32) -> FileAccess {
-    FileAccess(
-      user: user.user, group: directory.mode & 0o2000 != 0 ? directory.group : user.group, mode: mode)
+  /// The owner, group and permissions that the user's new file in `directory` gets.
+  func newAccess(of node: NewNode, in directory: FileAttributes) -> FileAccess {
+    let (mode, acl) = directory.inheritance(mode: node.mode, maskedBits: node.maskedBits)
+    return FileAccess(
+      user: user.user, group: directory.mode & 0o2000 != 0 ? directory.group : user.group, mode: mode,
+      acl: acl)
   }
 
   /// Renames a staged file to `entry`, durably. It acts as root: the caller has checked the permissions.
@@ -130,6 +132,12 @@ extension FileRequest {
     // Last-Modified must not be earlier than that of a file that was stored during the transfer.
     let change = AttributeChange(mode: access.mode, user: access.user, group: access.group, modified: .now)
     let file = try await files.setAttributes(change, of: inode, through: nil, as: .root)
+    // The file may have inherited an ACL from the staging directory.
+    if file.acl(.access) != access.acl {
+      try await files.setExtendedAttribute(
+        AccessControlList.Kind.access.attribute, to: access.acl?.encoded ?? ByteBuffer(), .createOrReplace,
+        of: inode, as: .root)
+    }
     try await files.rename(
       staged.contentName, in: staged.directory, to: entry.path.name, in: entry.directory.inode,
       entry.existing == nil ? .keep : .replace, as: .root)

@@ -124,6 +124,7 @@ struct FileAccess: Sendable {
   let user: UInt32
   let group: UInt32
   let mode: UInt32
+  let acl: AccessControlList?
 }
 
 /// A file in the staging directory.

@@ -40,7 +40,7 @@ extension FileRequest {
       try await checkConditions(nil)
       try checkLocks(path, changesName: true)
       _ = try await files.create(
-        NewNode(.directory, mode: Self.directoryMode), as: path.name, in: entry.directory.inode, as: caller)
+        .standard(.directory), as: path.name, in: entry.directory.inode, as: caller)
       return HTTPResponse(201)
     }
   }
@@ -201,7 +201,7 @@ extension FileRequest {
         try await files.syncDirectory(target.directory.inode)
       } else {
         let file = try await files.open(source.inode, .read, as: caller)
-        let access = newAccess(in: target.directory, mode: source.mode & 0o777)
+        let access = newAccess(of: NewNode(.file, mode: source.permissionsWithoutACL), in: target.directory)
         try await files.closing(file) {
           try await stage(for: target, access) {
             try await copyContent(of: file, to: $0)
@@ -219,7 +219,7 @@ extension FileRequest {
     _ source: FileAttributes, to path: ResourcePath, in directory: InodeNumber, isShallow: Bool = false,
     _ failures: inout Failures
   ) async throws {
-    var node = NewNode(source.kind, mode: source.mode & 0o777)
+    var node = NewNode(source.kind, mode: source.permissionsWithoutACL)
     switch source.kind {
     case .file:
       let file = try await files.open(source.inode, .read, as: caller)

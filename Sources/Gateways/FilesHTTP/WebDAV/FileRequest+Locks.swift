@@ -45,7 +45,7 @@ extension FileRequest {
       if let unmapped {
         do throws(FileOperationError) {
           _ = try await files.create(
-            NewNode(.file, mode: Self.fileMode), as: path.name, in: unmapped.directory.inode, as: caller)
+            .standard(.file), as: path.name, in: unmapped.directory.inode, as: caller)
         } catch {
           files.updatePathLocks { $0.remove(lock) }
           throw error

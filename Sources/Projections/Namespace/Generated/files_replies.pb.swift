@@ -43,7 +43,21 @@ public struct Varve_Files_Api_V1_Attributes: Protobuf.Message {
 
   public var device: UInt32 = 0
 
+  public var accessAcl: ByteBuffer {
+    get { self._accessAcl ?? ByteBuffer() }
+    set { self._accessAcl = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var defaultAcl: ByteBuffer {
+    get { self._defaultAcl ?? ByteBuffer() }
+    set { self._defaultAcl = newValue.isEmpty ? nil : newValue }
+  }
+
+  public var hasCapabilities: Bool = false
+
   private var _fileID: ByteBuffer?
+  private var _accessAcl: ByteBuffer?
+  private var _defaultAcl: ByteBuffer?
 
   public init() {}
 
@@ -63,6 +77,9 @@ public struct Varve_Files_Api_V1_Attributes: Protobuf.Message {
     .plain(13, .int64, MemoryLayout<Self>.offset(of: \.createdNs)),
     .plain(14, .uint64, MemoryLayout<Self>.offset(of: \.generation)),
     .plain(15, .uint32, MemoryLayout<Self>.offset(of: \.device)),
+    .plain(16, .bytes, MemoryLayout<Self>.offset(of: \._accessAcl)),
+    .plain(17, .bytes, MemoryLayout<Self>.offset(of: \._defaultAcl)),
+    .plain(18, .bool, MemoryLayout<Self>.offset(of: \.hasCapabilities)),
   ])
 }
 
@@ -72,8 +89,8 @@ public struct Varve_Files_Api_V1_FilesReply: Protobuf.Message {
 
   /// The inode that was created or changed, as it is now.
   public var attributes: Varve_Files_Api_V1_Attributes {
-    get { self._attributes ?? Varve_Files_Api_V1_Attributes() }
-    set { self._attributes = newValue }
+    get { self._attributes?.value ?? Varve_Files_Api_V1_Attributes() }
+    set { self._attributes = Protobuf.ProtobufBox(newValue) }
   }
   public var hasAttributes: Bool { self._attributes != nil }
   public mutating func clearAttributes() { self._attributes = nil }
@@ -87,12 +104,12 @@ public struct Varve_Files_Api_V1_FilesReply: Protobuf.Message {
   /// The deleted inodes that were removed for good.
   public var removed: [UInt64] = []
 
-  private var _attributes: Varve_Files_Api_V1_Attributes?
+  private var _attributes: Protobuf.ProtobufBox<Varve_Files_Api_V1_Attributes>?
 
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.api.v1.FilesReply", [
-    .optional(1, Varve_Files_Api_V1_Attributes.self, MemoryLayout<Self>.offset(of: \._attributes)),
+    .boxed(1, Varve_Files_Api_V1_Attributes.self, MemoryLayout<Self>.offset(of: \._attributes)),
     .packed(2, .uint64, MemoryLayout<Self>.offset(of: \.renamed)),
     .plain(3, .uint32, MemoryLayout<Self>.offset(of: \.disk)),
     .packed(4, .uint64, MemoryLayout<Self>.offset(of: \.removed)),
