@@ -1,6 +1,8 @@
 import Core
 package import Files
 import FilesProtocol
+import Glibc
+import Namespace
 import Runtime
 
 /// The keys of the file system's API on the node itself.
@@ -14,7 +16,8 @@ package enum FileIdentities {
     directory / (user + FileUser.fileExtension)
   }
 
-  /// Creates the key of the local user, if it is missing.
+  /// Creates the key of the local user, if it is missing. It has the user and groups of this process, so that files which
+  /// commands store belong to the same user as those in the node's mounts.
   static func createLocal(in directory: FilePath) throws(FileError) {
     let files = LocalFileSystem()
     try files.createDirectories(directory)
@@ -23,7 +26,19 @@ package enum FileIdentities {
     var key = ByteBuffer()
     key.append(repeating: 0, count: FileUser.Limit.keyBytes.lowerBound)
     key.withMutableReadableBytes { SystemRandom().fill($0) }
-    let content = "\(Hex.encode(key.readable))\nuid=0\ngid=0\nrole=admin\n"
+    let user = Caller.process
+    var content = "\(Hex.encode(key.readable))\nuid=\(user.user)\ngid=\(user.group)\nrole=admin\n"
+    let groups = user.groups.filter { $0 != user.group }.prefix(FileUser.Limit.groups)
+    if !groups.isEmpty { content += "groups=\(groups.map { "\($0)" }.joined(separator: ","))\n" }
     try files.replace(atomically: path, with: ByteBuffer(content))
+  }
+}
+
+extension Caller {
+  /// The user of this process.
+  static var process: Caller {
+    var groups = [gid_t](repeating: 0, count: Int(max(0, getgroups(0, nil))))
+    let count = getgroups(Int32(groups.count), &groups)
+    return Caller(user: geteuid(), group: getegid(), groups: Array(groups.prefix(Int(max(0, count)))))
   }
 }

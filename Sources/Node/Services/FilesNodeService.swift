@@ -72,7 +72,8 @@ package final class FilesNodeService: Service {
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
     let chunks = try ChunkStore(settings, pool: pool, time: time, log: logger)
     await chunks.checkDisks()
-    _ = try await namespace.submit(.createRoot(mode: 0o755, user: 0, group: 0))
+    let user = Caller.process
+    _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
     let service = FileService(
       try configuration.service(), namespace: namespace, cluster: cluster, chunks: chunks, on: group,
       time: time, logger: logger
@@ -171,6 +172,16 @@ package final class FilesNodeService: Service {
   private func mount(_ service: FileService, at directory: String) async throws -> Mount {
     var random = SystemRandomNumberGenerator()
     let client = service.connect(as: UUID(version4: &random))
+    let (user, root) = (Caller.process, try await client.attributes(of: .root))
+    // Nobody else may use the mount of a user other than root.
+    if (try? Permissions.check(.changeNames, of: root, for: user)) == nil {
+      logger.warning(
+        "the user of the node cannot write to the root directory of its mount",
+        [
+          "directory": .string(directory), "owner": .string("\(root.user):\(root.group)"),
+          "hint": .string("`varve files chown \(user.user):\(user.group) /` gives it to this user"),
+        ])
+    }
     return try await Mount(at: directory, of: client, on: group, logger: logger)
   }
 
