@@ -43,7 +43,8 @@ import Testing
         var stalled: WebConnection? = try beginUpload(server, "/1,01637037d6")
         // Uploads are accepted until the first one is counted.
         try await server.untilRefused("/1,02637037d6")
-        #expect(try server.upload("/1,03637037d6?type=replicate", "copies do not wait").status == 201)
+        // Copies do not wait. The content differs in each attempt, since the same one would get 204.
+        #expect(try server.upload("/1,03637037d6?type=replicate", UUID().uuidString).status == 201)
         let refused = try server.upload("/1,04637037d6", "too late")
         #expect(refused.status == 429 && refused.text.contains("inflight upload data"))
         let waiting = try WebConnection(server.port)
