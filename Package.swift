@@ -28,7 +28,8 @@ enum Optimization: String {
 /// The targets that tests import with `@testable`. Tests link the modules of the release build, so that everything is compiled
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
-  "Catalogue", "CatalogueGateway", "Cluster", "Commands", "Crypto", "Database", "FileService", "FilesHTTP",
+  "Catalogue", "CatalogueGateway", "Chunks", "Cluster", "Commands", "Crypto", "Database", "FileService",
+  "FilesHTTP",
   "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "Log", "log-crash-probe", "MySQL",
   "MySQLCapture", "Needles", "Observability", "Projections", "Protobuf", "protoc-gen-varve", "Redis",
   "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket", "websocket-probe",

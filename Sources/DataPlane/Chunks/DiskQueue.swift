@@ -1,4 +1,4 @@
-import Runtime
+public import Runtime
 
 /// The threads of one disk, which run its blocking calls by a `DiskSchedule`, and the watchdog that keeps their deadlines.
 ///
@@ -73,6 +73,8 @@ final class DiskQueue: Sendable {
   func onEvent(_ handler: @escaping @Sendable (Event) -> Void) { state.withLock { $0.onEvent = handler } }
 
   var isBusy: Bool { state.withLock { $0.schedule.isBusy } }
+
+  var isIdle: Bool { state.withLock { $0.schedule.isIdle } }
 
   /// Lets the threads end when their calls have returned. It does not wait for that, since they may never return.
   func stop() {
@@ -208,5 +210,17 @@ final class DiskQueue: Sendable {
     }
     for event in events { onEvent(event) }
     for work in expired { work.fail(.disk(.stalled(disk))) }
+  }
+}
+
+/// Runs blocking reads of a disk that no `ChunkStore` has yet, on a thread of their own. Returns nil if the disk stalls.
+public func readUnlessStalled<Output: Sendable>(
+  time: any TimeSource = SystemTime(), _ work: @escaping @Sendable () -> Output
+) async throws(ChunkError) -> Output? {
+  let queue = try DiskQueue(DiskNumber(0), threads: 1, policy: DiskMonitoringPolicy(), time: time)
+  defer { queue.stop() }
+  do throws(ChunkError) { return try await queue.run(.read) { _ in work() } } catch {
+    if error.isStall { return nil }
+    throw error
   }
 }

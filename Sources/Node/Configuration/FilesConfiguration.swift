@@ -92,7 +92,9 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key(
       "keep_uploads", \.uploadsKept, .duration(.seconds(1) ... .seconds(31_536_000)),
       "Time for which an interrupted upload over HTTP can be resumed.")
-    section.key("threads", \.threads, .integer(1...256), "Threads that read and write chunks.")
+    section.key(
+      "threads", \.threads, .integer(1...256),
+      "Threads that encode stripes. Each disk has up to as many for reads, and as many for writes.")
     section.key(
       "disk_check_interval", \.diskCheckInterval, .duration(.milliseconds(100) ... .seconds(86_400)),
       "Time between checks of a disk's marker and free space.")

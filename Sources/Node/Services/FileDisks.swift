@@ -36,7 +36,7 @@ struct FileDisks {
     let sorted = configuration.disks.sorted { $0.key < $1.key }
     // All are examined before the first is taken over.
     for (name, disk) in sorted where !Self.areRetired(known.filter { $0.name == name.text }) {
-      try checkUnused(name.text, at: try FilePath(absolute: disk.path))
+      try await checkUnused(name.text, at: try FilePath(absolute: disk.path))
     }
     for (name, disk) in sorted {
       try await register(name.text, disk, known.filter { $0.name == name.text }, in: registry)
@@ -86,19 +86,23 @@ struct FileDisks {
   }
 
   /// Refuses a disk whose directory the chunk store of another process has locked.
-  private func checkUnused(_ name: String, at path: FilePath) throws(CommandFailure) {
-    do throws(FileError) {
-      let root = try LocalFileSystem().open(path, [.read, .directory])
-      try root.lock()
-      try root.close()
-    } catch {
-      // A new disk has no directory yet, and the chunk store reports one that fails.
-      guard error.number == .wouldBlock else { return }
-      throw CommandFailure(
-        .configuration,
-        "files.disks.\(name): \(path) is in use by a running node with another data directory",
-        hint: "name the data directory of that node with --data, or give this node disks of its own")
+  private func checkUnused(_ name: String, at path: FilePath) async throws {
+    let isLocked = try await readUnlessStalled {
+      do throws(FileError) {
+        let root = try LocalFileSystem().open(path, [.read, .directory])
+        try root.lock()
+        try root.close()
+        return false
+      } catch {
+        return error.number == .wouldBlock
+      }
     }
+    // A new disk has no directory yet, and the chunk store reports one that fails or hangs.
+    guard isLocked == true else { return }
+    throw CommandFailure(
+      .configuration,
+      "files.disks.\(name): \(path) is in use by a running node with another data directory",
+      hint: "name the data directory of that node with --data, or give this node disks of its own")
   }
 
   /// - Parameter known: the cluster's disks of this name.
@@ -116,8 +120,9 @@ struct FileDisks {
     }
     // A known disk without a marker is not mounted, and must not become an empty one.
     let path = try FilePath(absolute: disk.path)
-    let hasMarker = try LocalFileSystem().exists(path / DiskMarker.fileName)
-    guard known.isEmpty || configuration.adoptsDisks && hasMarker else { return }
+    guard
+      try known.isEmpty || configuration.adoptsDisks && LocalFileSystem().exists(path / DiskMarker.fileName)
+    else { return }
     do throws(FileOperationError) {
       try await registry.add(
         NewDisk(name: name, path: path.string, minFreeBytes: disk.minFreeBytes),

@@ -63,15 +63,16 @@ package final class FilesNodeService: Service {
     let (registry, disks) = try await FileDisks(
       configuration: configuration, cluster: cluster, namespace: namespace, pool: pool, logger: logger
     ).register()
-    for disk in disks { logger.warnIfExposed(disk.path) }
     var settings = ChunkStoreConfiguration(
       nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: disks)
     settings.placement.allowsDegraded = configuration.allowsFewerDisks
     settings.placement.parityChunksMinimum = configuration.parityChunksMinimum
+    settings.threadsPerDisk = configuration.threads
     settings.monitoring.checkInterval = configuration.diskCheckInterval
     settings.monitoring.failureThreshold = configuration.diskFailuresMaximum
     let chunks = try ChunkStore(settings, pool: pool, time: time, log: logger)
     await chunks.checkDisks()
+    for disk in chunks.disks where !disk.isStalled { logger.warnIfExposed(disk.configuration.path) }
     let user = Caller.process
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
     let service = FileService(

@@ -106,7 +106,7 @@ final class Checkpointer: Sendable {
     await running.lock()
     defer { running.unlock() }
     let (entries, end) = (garbage.takeAll(), end)
-    if entries.isEmpty && state.withLock({ $0.recorded >= end }) { return }
+    if entries.isEmpty && !chunks.hasUnsyncedChunks && state.withLock({ $0.recorded >= end }) { return }
     do throws(FileOperationError) { try await sync() } catch {
       if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
       return garbage.putBack(entries)
@@ -125,8 +125,8 @@ final class Checkpointer: Sendable {
     if known.recorded >= end { return }
     var record = SyncRecord(
       offset: known.synced, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
-    // After a failed sync too, the next start examines all that was written since.
-    if known.hasUnverifiedWrites || chunks.syncFailures > 0 {
+    // After a sync that failed or left out a stalled disk too, the next start examines all that was written since.
+    if known.hasUnverifiedWrites || chunks.syncFailures > 0 || chunks.hasUnsyncedChunks {
       (record.offset, record.kept) = (known.verified, known.start..<max(known.start, known.synced))
     }
     let (verified, next) = (record.offset, try await submit(record).next.value)

@@ -20,6 +20,7 @@ extension FileService {
       }
       group.addTask { await self.periodically { await self.checkpoint(mayPostpone: true) } }
       group.addTask { await self.periodically { await Repairer(self).repairQueued() } }
+      group.addTask { await self.periodically { await Repairer(self).repairUnsynced() } }
     }
   }
 

@@ -42,6 +42,27 @@ struct Repairer: Sendable {
     for id in queued where !Task.isCancelled { _ = await repair(id, replacesOffline: false) }
   }
 
+  /// Writes the chunks that a stalled disk has not synced to other disks, so that an `fsync` does not cost their redundancy.
+  func repairUnsynced() async {
+    for stripe in chunks.takeUnsyncedStripes() where !Task.isCancelled {
+      // Without another disk it stays degraded until the stalled one returns.
+      guard chunks.disks.contains(where: { $0.takesWrites && !stripe.disks.contains($0.number) }) else {
+        continue
+      }
+      do throws(FileOperationError) {
+        let file = try await service.read { queries throws(DatabaseError) in
+          try await queries.inode(withID: stripe.fileID)
+        }
+        guard let inode = file?.attributes.inode else { continue }
+        _ = try await restore(StripeID(inode: inode, index: stripe.index), replacesOffline: true)
+      } catch {
+        if Task.isCancelled { return }
+        service.logger.warning(
+          "replacing an unsynced chunk failed", ["file": .describing(stripe.fileID), "cause": .error(error)])
+      }
+    }
+  }
+
   /// Restores the missing and damaged chunks of a stripe, and returns those that are still missing; nil after an error.
   ///
   /// - Parameter replacesOffline: also replaces the chunks of disks that may come back.

@@ -21,6 +21,9 @@ final class FileServiceFixture {
   let disks: Int
   /// That of the disks.
   let files: FaultyFileSystem
+  /// The clock for the deadlines of the disks.
+  var diskTime: any TimeSource = SystemTime()
+  var configureStore: (inout ChunkStoreConfiguration) -> Void = { _ in }
 
   init(
     dataChunks: Int = 2, parityChunks: Int = 1, stripeBytes: Int = 1000, disks: Int = 4,
@@ -42,14 +45,15 @@ final class FileServiceFixture {
   ) async throws -> Result {
     try await domain.withDomain { namespace, _ in
       let group = try EventLoopGroup()
-      let store = ChunkStoreConfiguration(
+      var store = ChunkStoreConfiguration(
         nodeID: "node", clusterID: "cluster",
         disks: (1...disks).map { number in
           DiskConfiguration(
             number: DiskNumber(UInt32(number)), id: "disk\(number)", path: FilePath(disk(number)),
             minFreeBytes: 1)
         })
-      let chunks = try ChunkStore(store, files: files, pool: domain.pool)
+      configureStore(&store)
+      let chunks = try ChunkStore(store, files: files, pool: domain.pool, time: diskTime)
       for disk in chunks.disks
       where creatingDisks && !FileManager.default.fileExists(atPath: self.disk(Int(disk.number.rawValue))) {
         try FileManager.default.createDirectory(
