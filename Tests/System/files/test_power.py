@@ -1,0 +1,321 @@
+"""Power failures on real disks, and the chunks that crashes leak."""
+
+import concurrent.futures
+import ctypes
+import errno
+import os
+import random
+import shutil
+import threading
+from random import randbytes
+
+import pytest
+
+from ..harness import PATIENCE, free_port, run
+from ..harness.disks import LoopDisk, cut_power
+from ..mount.unsynced import UnsyncedTree
+from . import watchdog
+from .files_node import FilesNode, read, write
+from .test_http_clients import KEYS, Client
+
+pytestmark = pytest.mark.needs("root", "fuse")
+
+STRIPE = 64 << 10
+SETTINGS = {
+    "files.data_chunks": 2,
+    "files.parity_chunks": 1,
+    "files.stripe": STRIPE,
+    "files.mounts": ["mnt"],
+    "files.checkpoint_interval": "1h",
+}
+AT_FDCWD, RENAME_EXCHANGE = -100, 2
+
+
+class Machine:
+    """A node whose data directory and three disks lose power together."""
+
+    def __init__(self, folder, settings=None):
+        self.data = LoopDisk(folder / "data", 1 << 30)
+        self.disks = [LoopDisk(folder / f"d{number}") for number in range(3)]
+        self.mount = folder / "mnt"
+        self.mount.mkdir()
+        self.node = FilesNode.on_disks(folder, self.disks, SETTINGS | (settings or {}))
+
+    def cut(self, ahead=()):
+        """The disks in `ahead` have happened to write everything in time."""
+        self.node.kill()
+        for disk in ahead:
+            disk.sync()
+        disks = [self.data, *self.disks]
+        cut_power(disks)
+        watchdog.abort_mounts(self.mount)
+        for disk in disks:
+            disk.remount()
+
+
+# Ways of saving
+
+
+def by_rename(path, content):
+    os.rename(write(f"{path}.tmp", content), path)
+
+
+def by_truncation(path, content):
+    write(path, content)
+
+
+def in_place(path, content):
+    with open(path, "r+b") as file:
+        file.write(content)
+
+
+def by_exchange(path, content):
+    new = write(f"{path}.tmp", content)
+    assert ctypes.CDLL(None).renameat2(AT_FDCWD, new.encode(), AT_FDCWD, path.encode(), RENAME_EXCHANGE) == 0
+    os.unlink(new)
+
+
+def twice(path, content):
+    by_rename(path, content)
+    by_rename(path, content)
+
+
+def with_backup(path, content):
+    write(f"{path}.tmp", content)
+    os.rename(path, f"{path}~")
+    os.rename(f"{path}.tmp", path)
+
+
+def after_unlink(path, content):
+    write(f"{path}.tmp", content)
+    os.unlink(path)
+    os.rename(f"{path}.tmp", path)
+
+
+def as_new_file(path, content):
+    os.rename(path, f"{path}~")
+    write(path, content)
+    os.unlink(f"{path}~")
+
+
+def in_parts(path, content):
+    os.truncate(path, 0)
+    for start in range(0, len(content), STRIPE):
+        with open(path, "ab") as file:
+            file.write(content[start : start + STRIPE])
+
+
+def with_fsync(path, content):
+    with open(path, "wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+# These also hold on ext4, and wherever the log ends.
+WAYS_OF_EXT4 = [by_rename, by_truncation, in_place]
+WAYS = [*WAYS_OF_EXT4, by_exchange, twice, with_backup, after_unlink, as_new_file, in_parts]
+
+
+def outcome(path, old, new):
+    content = read(path) if os.path.exists(path) else None
+    return {old: "old", new: "new", None: "missing"}.get(content) or f"{len(content)} other bytes"
+
+
+@pytest.mark.needs("loop")
+def test_power_cut_leaves_the_old_or_the_new_file(folder):
+    machine, control = Machine(folder), LoopDisk(folder / "ext4")
+    node, data, disks = machine.node.start(), machine.data, machine.disks
+    for ahead in ([data], [data, disks[0]], [data, *disks[1:]], []):
+        old, new = randbytes(2 * STRIPE + 100), randbytes(3 * STRIPE + 5)
+        saves = {f"{machine.mount}/{save.__name__}": save for save in (WAYS if data in ahead else WAYS_OF_EXT4)}
+        saves |= {f"{control.path}/{save.__name__}": save for save in WAYS_OF_EXT4}
+        times = {path: os.stat(write(path, old)).st_mtime_ns for path in saves}
+        run(["sync", machine.mount])
+        control.sync()
+        for path, save in saves.items():
+            save(path, new)
+        cut_power([control])
+        machine.cut(ahead)
+        control.remount()
+        node.start()
+        outcomes = {path: outcome(path, old, new) for path in saves}
+        assert {path: found for path, found in outcomes.items() if found not in ("old", "new")} == {}
+        assert [path for path in saves if outcomes[path] == "old" and os.stat(path).st_mtime_ns != times[path]] == []
+        # The result of the rollback is durable before anyone sees it.
+        machine.cut()
+        node.start()
+        assert {path: outcome(path, old, new) for path in saves} == outcomes
+        node.files("repair")
+    node.verify_and_stop()
+
+
+@pytest.mark.needs("loop")
+def test_power_cut_undoes_nothing_that_was_synced(folder):
+    client = Client(free_port())
+    machine = Machine(folder, {"files.http.listen": f"127.0.0.1:{client.port}"})
+    node, old, new = machine.node, randbytes(2 * STRIPE), randbytes(3 * STRIPE)
+    node.start().add_user("admin", KEYS["admin"], "role=admin")
+    node.stop()
+    node.start()
+
+    def with_sync_command(path, content):
+        by_rename(path, content)
+        run(["sync", machine.mount])
+
+    def by_put(path, content):
+        client.request(204, "PUT", "/file", content)
+
+    def by_store(path, content):
+        node.store("/file", content, "--replace")
+
+    def emptied(path, content):
+        with_fsync(path, b"")
+
+    path = f"{machine.mount}/file"
+    for save, synced in ((with_fsync, new), (with_sync_command, new), (by_put, new), (by_store, new), (emptied, b"")):
+        with_fsync(path, old)
+        save(path, new)
+        later = randbytes(3 * STRIPE)
+        in_place(path, later)
+        machine.cut([machine.data])
+        node.start()
+        assert outcome(path, synced, later) in ("old", "new"), save.__name__
+    node.files("repair")
+    node.verify_and_stop()
+
+
+# Without real disks, so that the test decides which chunks are lost
+
+
+def start(folder, settings=None):
+    os.makedirs(folder / "mnt", exist_ok=True)
+    return FilesNode.with_disks(folder, 3, SETTINGS | (settings or {})).start()
+
+
+def save_in_all_ways(node):
+    """Returns the old and the new content, and the chunks of the new one. The node is killed."""
+    old, new = randbytes(2 * STRIPE + 100), randbytes(3 * STRIPE)
+    for save in WAYS:
+        write(f"{node.folder}/mnt/{save.__name__}", old)
+    run(["sync", node.folder / "mnt"])
+    durable = set(node.chunks())
+    for save in WAYS:
+        save(f"{node.folder}/mnt/{save.__name__}", new)
+    node.kill()
+    return old, new, set(node.chunks()) - durable
+
+
+def contents(node):
+    return {name: read(node.folder / "mnt" / name) for name in os.listdir(node.folder / "mnt")}
+
+
+def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
+    with start(folder, {"files.keep_deleted": "1s"}) as node:
+        old, _, chunks = save_in_all_ways(node)
+        for chunk in chunks:
+            if "chunk_1_" in chunk:
+                os.truncate(chunk, 0)
+        for disk in ("d0", "d1"):
+            os.rename(folder / disk, folder / f"away-{disk}")
+        node.settings["files.checkpoint_interval"] = "100ms"
+        node.start().wait_for_lines("a write may be torn", path="/by_rename")
+        assert node.lines("torn write rolled back") == []
+        node.stop()
+        for disk in ("d0", "d1"):
+            os.rename(folder / f"away-{disk}", folder / disk)
+        node.start()
+        assert contents(node) == {save.__name__: old for save in WAYS}
+        assert {line["path"] for line in node.lines("torn write rolled back")} == {f"/{save.__name__}" for save in WAYS}
+        node.verify_and_stop()
+
+
+def test_killed_node_undoes_nothing(folder):
+    with start(folder) as node:
+        old, new, _ = save_in_all_ways(node)
+        node.start()
+        assert contents(node) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
+        assert node.lines("torn write rolled back") == []
+        node.verify_and_stop()
+
+
+def test_chunks_that_a_crash_has_leaked_are_removed(folder):
+    """Chunks of a file that the log has never known stay."""
+    with start(folder / "other") as other:
+        write(other.folder / "mnt/unknown", b"all that is left")
+        other.stop()
+    with start(folder) as node:
+        mount = folder / "mnt"
+        unknown = [shutil.copy2(chunk, chunk.replace("/other/", "/")) for chunk in other.chunks()]
+        files = {name: read(write(mount / name, randbytes(2 * STRIPE))) for name in ("replaced", "truncated", "open")}
+        node.stop()
+        node.start()
+        files["replaced"], files["truncated"] = randbytes(2 * STRIPE), b""
+        in_place(mount / "replaced", files["replaced"])
+        os.truncate(mount / "truncated", 0)
+        count = len(node.chunks())
+        descriptor = os.open(mount / "open", os.O_WRONLY | os.O_APPEND)
+        os.write(descriptor, randbytes(2 * STRIPE))
+        node.wait_until("the uncommitted chunks", lambda: len(node.chunks()) == count + 6)
+        node.kill()
+        with pytest.raises(OSError):
+            os.close(descriptor)
+        node.start().wait_for_lines("leaked chunks removed")
+        assert len(node.chunks()) == 4 * 3 + len(unknown)
+        assert all(map(os.path.exists, unknown))
+        assert contents(node) == files
+
+
+# Random operations
+
+
+@pytest.mark.long
+@pytest.mark.needs("loop")
+def test_power_cuts_at_random_moments(folder, seed):
+    rng, machine = random.Random(seed), Machine(folder, {"files.keep_deleted": "1s", "files.stripe": 16 << 10})
+    node = machine.node.start()
+    trees = [UnsyncedTree(machine.mount / f"worker-{number}", f"{seed} {number}") for number in range(3)]
+    run(["sync", machine.mount])
+    rollbacks = 0
+
+    def work(tree, done):
+        try:
+            while True:
+                tree.step()
+                done.release()
+        except OSError as error:
+            if error.errno not in (errno.ENOTCONN, errno.ECONNABORTED):
+                raise
+        finally:
+            done.release(1 << 10)
+
+    def cut():
+        disks = [disk for disk in machine.disks if rng.random() < 0.3]
+        machine.cut(disks + [machine.data] * (rng.random() < 0.8))
+
+    for _ in range(int(os.environ.get("CUTS", 500))):
+        done = threading.Semaphore(0)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            workers = [pool.submit(work, tree, done) for tree in trees]
+            try:
+                for _ in range(rng.randrange(1, 100)):
+                    assert done.acquire(timeout=PATIENCE)
+            finally:
+                node.kill()
+            for worker in workers:
+                worker.result()
+        cut()
+        node.settings["files.checkpoint_interval"] = rng.choice(["100ms", "1s", "1h"])
+        if rng.random() < 0.2:
+            # Again, at some moment of the start.
+            node.launch()
+            threading.Event().wait(rng.random() * 0.5)
+            cut()
+        node.start()
+        rollbacks += len(node.lines("torn write rolled back"))
+        for tree in trees:
+            tree.compare_after_cut()
+    assert rollbacks > 0
+    # The repair of parity that the last cuts have torn may still be queued.
+    node.files("repair")
+    node.verify_and_stop()

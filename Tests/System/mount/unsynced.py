@@ -1,0 +1,130 @@
+"""Random changes in a directory, and the states in which a power failure may leave it.
+
+Each name must have a content that it has had since the last fsync. In particular, a name that a rename has given to a new file
+never has that file's unfinished states. Only a name that was free may: it may have been synced while it was free.
+"""
+
+import os
+import random
+
+from .model import BLOCK, changed, make_block, read_version
+
+NAMES = ["a", "b", "c", "d", "e", "sub/a", "sub/b"]
+BLOCKS_MAXIMUM = 14
+
+
+class UnsyncedFile:
+    """Its states since the last sync. Each has the numbers of the writes that the blocks are from."""
+
+    def __init__(self, blocks=()):
+        self.states = [tuple(blocks)]
+
+
+class UnsyncedTree:
+    """Each method notes the outcome before it makes a call, since an interrupted call may have had its effect."""
+
+    def __init__(self, folder, seed):
+        self.folder, self.rng, self.version = folder, random.Random(seed), 0
+        self.files = {}
+        os.makedirs(folder / "sub")
+        self.synced()
+
+    def synced(self):
+        for file in self.files.values():
+            del file.states[:-1]
+        self.possible = {name: {self.files[name].states[-1] if name in self.files else None} for name in NAMES}
+        self.journal = []
+
+    def compare_after_cut(self):
+        by_inode, self.files = {}, {}
+        for name in NAMES:
+            path, found = self.folder / name, None
+            if path.exists():
+                data = path.read_bytes()
+                assert len(data) % BLOCK == 0, f"{path} has {len(data)} bytes"
+                found = tuple(
+                    read_version(path, 0, 0, index, data[index * BLOCK :][:BLOCK]) for index in range(len(data) // BLOCK)
+                )
+                self.files[name] = by_inode.setdefault(path.stat().st_ino, UnsyncedFile(found))
+            assert found in self.possible[name], f"{path} is {found}, not one of {self.possible[name]}, after {self.journal}"
+        for name, file in self.files.items():
+            assert (self.folder / name).stat().st_nlink == list(self.files.values()).count(file), name
+        self.synced()
+
+    def step(self):
+        name, other = self.rng.sample(NAMES, 2)
+        operations = [self.overwrite, self.replace, self.replace]
+        if name in self.files:
+            operations += [self.write, self.write, self.rename, self.unlink, self.truncate, self.link]
+        operation = self.sync if self.rng.random() < 0.02 else self.rng.choice(operations)
+        self.journal.append(f"{operation.__name__} {name} {other}")
+        operation(name, other)
+
+    def sync(self, name, other):
+        descriptor = os.open(self.folder / name if name in self.files else self.folder, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+        self.synced()
+
+    # Names
+
+    def assign(self, name, file):
+        self.possible[name].update(file.states[-1:] if name in self.files else file.states)
+        self.files[name] = file
+
+    def release(self, name):
+        self.possible[name].add(None)
+        return self.files.pop(name)
+
+    def rename(self, name, other):
+        if self.files[name] is not self.files.get(other):
+            self.assign(other, self.release(name))
+            os.rename(self.folder / name, self.folder / other)
+
+    def link(self, name, other):
+        if other not in self.files:
+            self.assign(other, self.files[name])
+            os.link(self.folder / name, self.folder / other)
+
+    def unlink(self, name, other):
+        self.release(name)
+        os.unlink(self.folder / name)
+
+    def replace(self, name, other):
+        self.overwrite(other, name)
+        self.rename(other, name)
+
+    # Content
+
+    def change(self, file, *change):
+        file.states.append(tuple(changed(list(file.states[-1]), change)))
+        for name in self.files:
+            if self.files[name] is file:
+                self.possible[name].add(file.states[-1])
+
+    def truncate(self, name, other):
+        blocks = self.rng.randrange(BLOCKS_MAXIMUM)
+        self.change(self.files[name], "truncate", blocks, 0, 0)
+        os.truncate(self.folder / name, blocks * BLOCK)
+
+    def overwrite(self, name, other):
+        if name not in self.files:
+            self.assign(name, UnsyncedFile())
+        self.change(self.files[name], "truncate", 0, 0, 0)
+        self.write_blocks(name, "wb", 0)
+
+    def write(self, name, other):
+        self.write_blocks(name, "r+b", self.rng.randrange(BLOCKS_MAXIMUM))
+
+    def write_blocks(self, name, mode, first):
+        count, self.version = self.rng.randint(1, BLOCKS_MAXIMUM - first), self.version + 1
+        # A checkpoint may come between the parts of a write.
+        for index in range(first, first + count):
+            self.change(self.files[name], "write", index, 1, self.version)
+        data = b"".join(make_block(0, 0, index, self.version) for index in range(first, first + count))
+        with open(self.folder / name, mode, 0) as file:
+            written = 0
+            while written < len(data):
+                written += os.pwrite(file.fileno(), data[written:], first * BLOCK + written)
