@@ -227,8 +227,15 @@ extension FileService {
       isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
     }
     guard isRemoved else { return false }
-    // A power failure must not bring back an event that refers to it.
-    try await checkpointer.sync()
+    // Neither a power failure nor the rollback after it must bring back a stripe that refers to it.
+    let changed = try await read { queries throws(DatabaseError) in
+      try await queries.inode(id.inode)?.attributes.changed
+    }
+    if let changed, changed >= state.withLock({ $0.started }) {
+      try await checkpointer.sync()
+    } else {
+      try await checkpointer.syncLog()
+    }
     do throws(ChunkError) { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
     return true
   }

@@ -47,6 +47,8 @@ public final class FileService: Sendable {
     /// The last attributes of files that were written and closed, for queries that began before.
     var closed: (new: [InodeNumber: FileAttributes], old: [InodeNumber: FileAttributes]) = ([:], [:])
     var lastVersion: UInt64 = 0
+    /// All changes before this time are synced, and all older chunks are those of earlier runs.
+    var started = Timestamp(nanoseconds: 0)
   }
 
   private static let closedMaximum = 1024
@@ -58,8 +60,6 @@ public final class FileService: Sendable {
   let group: EventLoopGroup
   let time: any TimeSource
   let logger: Logger
-  /// Older chunks are those of earlier runs.
-  let created: Timestamp
   let locks = LockTable()
   let gracePeriod = GracePeriod()
   let changes = ChangeBroadcaster()
@@ -98,7 +98,6 @@ public final class FileService: Sendable {
     self.group = group
     self.time = time
     self.logger = logger
-    created = time.wall
     state = LockedValue(State(policies: StoragePolicies(standard: configuration.coding)))
     content = ContentCache(bytesMaximum: configuration.cachedBytesMaximum)
     checkpointer = Checkpointer(namespace: namespace, chunks: chunks, garbage: garbage, logger: logger)
@@ -108,6 +107,7 @@ public final class FileService: Sendable {
   /// Takes over from the node's last run. Call it before clients connect.
   public func start() async throws(FileOperationError) {
     try await CrashRecovery(self).run()
+    state.withLock { $0.started = time.wall }
     gracePeriod.begin(
       awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
   }

@@ -21,7 +21,7 @@ struct LeakCollector {
     var files: [UUID: UInt64] = [:]
 
     func removal(of chunk: FoundChunk) -> FileService.OrphanRemoval {
-      if let since, chunk.modified >= since { return .all }
+      if let since, let written = chunk.written, written >= since { return .all }
       guard let file = chunk.fileID, let first = files[file] else { return .none }
       return chunk.name.stripe >= first ? .all : .superseded
     }
@@ -74,12 +74,13 @@ struct LeakCollector {
   /// Returns the number of chunks that it has removed.
   private func collect(_ suspects: Suspects, on disk: DiskNumber) async throws(FileOperationError) -> Int {
     let rate = Double(service.configuration.scrub.stripesPerSecond * Self.headersPerStripe)
+    let started = service.state.withLock { $0.started }
     var (scan, removed) = (service.chunks.scan(disk).makeAsyncIterator(), 0)
     while true {
       let batch: [FoundChunk]?
       do throws(ChunkError) { batch = try await scan.next() } catch { throw FileOperationError(error) }
       guard let batch else { return removed }
-      for chunk in batch where chunk.modified < service.created {
+      for chunk in batch where chunk.modified < started {
         let removal = suspects.removal(of: chunk)
         if removal != .none, try await service.examine(chunk, removing: removal) == true { removed += 1 }
       }
@@ -91,6 +92,12 @@ struct LeakCollector {
 }
 
 extension FoundChunk {
+  /// The time at which the content was written. The chunk's file may be a later copy, which an operator has made for `recover`.
+  fileprivate var written: Timestamp? {
+    guard case .success(let header) = header else { return modified }
+    return header.description.modified
+  }
+
   /// A power failure leaves chunks without a header. Most have the id in their names too: see `FolderHash.prefix`.
   var fileID: UUID? {
     if case .success(let header) = header { return header.fileID }

@@ -239,6 +239,7 @@ def test_torn_writes_are_rolled_back(folder):
             os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
         assert [line["path"] for line in node.start().lines("torn write rolled back")] == ["/file", "/new"]
         # The rollback writes no chunks that a second failure could tear.
+        node.wait_for_lines("leaked chunks removed")
         assert set(node.chunks()) == durable
         node.kill()
         assert node.start().lines("torn write rolled back") == []

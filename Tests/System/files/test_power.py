@@ -146,6 +146,8 @@ def test_power_cut_leaves_the_old_or_the_new_file(folder):
         machine.cut()
         node.start()
         assert {path: outcome(path, old, new) for path in saves} == outcomes
+        # Neither of them is to sync in the middle of the next save.
+        node.wait_for_lines("leaked chunks removed")
         node.files("repair")
     node.verify_and_stop()
 
@@ -246,7 +248,7 @@ def test_chunks_that_a_crash_has_leaked_are_removed(folder):
         other.stop()
     with start(folder) as node:
         mount = folder / "mnt"
-        unknown = [shutil.copy2(chunk, chunk.replace("/other/", "/")) for chunk in other.chunks()]
+        unknown = [shutil.copy(chunk, chunk.replace("/other/", "/")) for chunk in other.chunks()]
         files = {name: read(write(mount / name, randbytes(2 * STRIPE))) for name in ("replaced", "truncated", "open")}
         node.stop()
         node.start()
