@@ -187,6 +187,18 @@ def test_power_cut_undoes_nothing_that_was_synced(folder):
     node.verify_and_stop()
 
 
+@pytest.mark.needs("loop")
+def test_file_with_more_stripes_than_an_event_lists_is_old_or_new(folder):
+    machine = Machine(folder, {"files.stripe": 4096})
+    node, path = machine.node.start(), f"{machine.mount}/file"
+    old = randbytes(1001 * 4096)
+    with_fsync(path, old)
+    by_truncation(path, b"new")
+    machine.cut([machine.data])
+    node.start()
+    assert outcome(path, old, b"new") in ("old", "new")
+
+
 # Without real disks, so that the test decides which chunks are lost
 
 
@@ -273,7 +285,8 @@ def test_chunks_that_a_crash_has_leaked_are_removed(folder):
 
 @pytest.mark.long
 @pytest.mark.needs("loop")
-def test_power_cuts_at_random_moments(folder, seed):
+def test_power_cuts_at_random_moments(folder, seed, pytestconfig):
+    """500 cuts, or one for each of the seconds in --seconds."""
     rng, machine = random.Random(seed), Machine(folder, {"files.keep_deleted": "1s", "files.stripe": 16 << 10})
     node = machine.node.start()
     trees = [UnsyncedTree(machine.mount / f"worker-{number}", f"{seed} {number}") for number in range(3)]
@@ -295,7 +308,7 @@ def test_power_cuts_at_random_moments(folder, seed):
         disks = [disk for disk in machine.disks if rng.random() < 0.3]
         machine.cut(disks + [machine.data] * (rng.random() < 0.8))
 
-    for _ in range(int(os.environ.get("CUTS", 500))):
+    for _ in range(pytestconfig.option.seconds or 500):
         done = threading.Semaphore(0)
         with concurrent.futures.ThreadPoolExecutor() as pool:
             workers = [pool.submit(work, tree, done) for tree in trees]
