@@ -51,4 +51,34 @@ import Testing
       #expect(results == [0] + (0..<5).flatMap { _ in [0, EAGAIN] })
     }
   }
+
+  @Test func theLockOfAClosedFileIsNotReported() async throws {
+    let (model, releasing) = (ModelFileSystem(), ThreadSemaphore())
+    model.hook.withLock {
+      $0 = { step in
+        guard step == .unlock else { return }
+        releasing.signal()
+        // lint:allow-sleep: a slow release gives the test for the lock time to overtake it
+        do throws(CancellationError) { try await SystemTime().sleep(for: .milliseconds(100)) } catch {
+          return
+        }
+      }
+    }
+    try await MountedDirectory.with(model) { mounted in
+      let reported = try await blocking { [path = mounted.path("file")] in
+        let flags = O_CREAT | O_RDWR | O_CLOEXEC
+        let (observer, holder) = (open(path, flags, 0o600), open(path, flags, 0o600))
+        defer { close(observer) }
+        func reportedType() -> Int32 {
+          var lock = flock(l_type: Int16(F_RDLCK), l_whence: 0, l_start: 0, l_len: 0, l_pid: 0)
+          return fcntl(observer, F_GETLK, &lock) == 0 ? Int32(lock.l_type) : -1
+        }
+        let before = [Kind.openFileDescription.lock(holder), reportedType()]
+        close(holder)
+        releasing.wait()
+        return before + [reportedType()]
+      }
+      #expect(reported == [0, F_WRLCK, F_UNLCK])
+    }
+  }
 }
