@@ -136,6 +136,8 @@ extension FilesRPCService {
     _ request: Wormfs_StripeRequest, _ responses: GRPCResponseWriter<Wormfs_StripeResponse>, _ call: GRPCCall
   ) async throws(GRPCStatus) {
     _ = try client(of: call, .administration)
+    try await admitStripeCall()
+    defer { stripeCalls.release() }
     let stripe = try await attempt(call) { () throws(FileOperationError) in
       let stripe = try await administration.stripe(request.stripeIndex, of: try Self.fileID(request.fileID))
       guard request.generation == 0 || request.generation == stripe.generation else {
@@ -156,6 +158,8 @@ extension FilesRPCService {
     _ requests: GRPCRequestStream<Wormfs_StripeRequest>, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_StripeResponse {
     _ = try client(of: call, .administration)
+    try await admitStripeCall()
+    defer { stripeCalls.release() }
     var iterator = requests.makeAsyncIterator()
     guard let first = try await iterator.next() else {
       throw GRPCStatus(.invalidArgument, "WriteStripe needs a request with the stripe")
@@ -179,6 +183,12 @@ extension FilesRPCService {
       var response = Wormfs_StripeResponse(stripe, index: first.stripeIndex)
       response.crc32 = first.crc32
       return response
+    }
+  }
+
+  private func admitStripeCall() async throws(GRPCStatus) {
+    do throws(CancellationError) { try await stripeCalls.acquire() } catch {
+      throw GRPCStatus(.cancelled, "the call was cancelled while it waited for other calls with stripes")
     }
   }
 

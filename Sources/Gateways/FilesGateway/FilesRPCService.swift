@@ -57,6 +57,8 @@ public final class FilesRPCService: Sendable {
   private let refusals: LogThrottle
   /// The content that calls hold for their clients. Beyond it they go on in small parts.
   let contentMemory = MemoryBudget(bytesMaximum: 128 << 20)
+  /// Calls that have a whole stripe in memory. Only administrators may make them.
+  let stripeCalls = AsyncSemaphore(permits: 4)
   /// Held while data is appended to a file.
   let appending = KeyedMutex<InodeNumber>()
   /// The number of watches of each user. They are not counted in sessions, since they outlive them.

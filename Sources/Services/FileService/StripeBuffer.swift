@@ -1,6 +1,6 @@
 import Core
 
-/// The content of a stripe in memory. Content that is written in order is kept as it came, without a copy.
+/// The content of a stripe in memory. Content that is written in order in large pieces is kept without a copy.
 struct StripeBuffer: Sendable {
   private(set) var pieces: [ByteBuffer]
   private(set) var count: Int
@@ -36,7 +36,8 @@ struct StripeBuffer: Sendable {
     if let last = pieces.indices.last, pieces[last].count < Self.joinedBytes {
       pieces[last].append(bytes)
     } else {
-      pieces.append(bytes)
+      // The limits of memory count the content, and not the receive buffer that a short piece would keep allocated.
+      pieces.append(bytes.capacity > 4 * bytes.count ? ByteBuffer(copying: bytes.readable) : bytes)
     }
   }
 
@@ -48,7 +49,8 @@ struct StripeBuffer: Sendable {
     return pieces[0].slice(from: range.lowerBound, count: range.count)
   }
 
-  private mutating func flatten() {
+  /// Joins the pieces.
+  mutating func flatten() {
     if pieces.count <= 1 { return }
     var joined = ByteBuffer(capacity: count)
     for piece in pieces { joined.append(piece) }

@@ -268,7 +268,9 @@ struct WriteBuffer: Sendable {
 
   /// Hands out a dirty stripe, whose chunks the driver writes. Then it calls `didStore` or `storingFailed`.
   mutating func takeForStoring(_ index: UInt64) -> (content: StripeBuffer, Effects)? {
-    guard let content = dirty.removeValue(forKey: index) else { return nil }
+    guard var content = dirty.removeValue(forKey: index) else { return nil }
+    // A partial stripe is cached afterwards. In one piece, the encoder, readers and the cache all share it.
+    if content.count < coding.stripeBytes { content.flatten() }
     storing[index] = content
     return (content, Effects(dirtyBytes: -content.count))
   }

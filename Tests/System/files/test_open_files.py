@@ -1,0 +1,152 @@
+"""The changes of open files that are not committed yet: truncations, failed commits, attributes and memory."""
+
+import errno
+import os
+import resource
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from ..harness import VARVE, Process, run, wait
+from .files_node import FilesNode, read, write
+
+pytestmark = pytest.mark.needs("root", "fuse")
+
+OLD, NEW = b"old " * 5000, b"new " * 100
+
+
+def create_node(folder, disks=3, settings=None):
+    """The node has its mount at `own`, and makes no checkpoints unless a test asks for them."""
+    os.mkdir(folder / "own")
+    defaults = {
+        "files.data_chunks": disks - 1,
+        "files.parity_chunks": 1,
+        "files.mounts": ["own"],
+        "files.checkpoint_interval": "1h",
+    }
+    return FilesNode.with_disks(folder, disks, defaults | (settings or {}))
+
+
+def mount_remotely(node):
+    directory = node.folder / "remote"
+    os.mkdir(directory)
+    client = Process([VARVE, "mount", node.address, directory], f"{directory}.log", cwd=node.folder)
+    client.wait_until("the mount", lambda: "node ready" in client.output() and os.path.ismount(directory))
+    return client
+
+
+def start_saving(node, path):
+    """Starts a shell that has truncated the file and waits for the new content on its input."""
+    shell = Process(["sh", "-c", 'exec cat > "$0"', path], node.folder / "shell.log", stdin=subprocess.PIPE)
+    shell.wait_until("the program after the redirection", lambda: read(f"/proc/{shell.pid}/comm") == b"cat\n")
+    return shell
+
+
+def test_crash_after_a_redirection_leaves_the_old_file(folder):
+    node = create_node(folder).start()
+    path = write(folder / "own/file", OLD)
+    shell = start_saving(node, path)
+    assert os.stat(path).st_size == 0
+    assert read(path) == b""
+    node.kill()
+    shell.kill()
+    node.start()
+    assert read(path) == OLD
+    node.verify_and_stop()
+
+
+def test_remote_mount_repeats_a_truncation_after_a_crash(folder):
+    node = create_node(folder).start()
+    client = mount_remotely(node)
+    path = write(folder / "remote/file", OLD)
+    shell = start_saving(node, path)
+    shell.stdin.write(NEW[:100])
+    shell.stdin.flush()
+    shell.wait_until("the first write", lambda: os.stat(path).st_size == 100)
+    node.kill()
+    node.start()
+    shell.stdin.write(NEW[100:])
+    shell.stdin.close()
+    shell.finish()
+    assert read(folder / "own/file") == NEW
+    client.stop()
+    node.verify_and_stop()
+
+
+def test_file_can_be_replaced_if_only_one_of_its_versions_fits(folder):
+    for disk in ("d0", "d1", "d2"):
+        os.mkdir(folder / disk)
+        run(["mount", "-t", "tmpfs", "-o", "size=8M", "tmpfs", folder / disk])
+    node = create_node(folder).start()
+    for content in (os.urandom(10 << 20), os.urandom(10 << 20)):
+        write(folder / "own/file", content)
+    assert node.retrieve("/file") == content
+    node.verify_and_stop()
+
+
+def test_commit_is_repeated_after_a_failure_that_left_its_event_in_the_log(folder):
+    node = create_node(folder).start(prefix=["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"])
+    path = write(folder / "own/file", OLD)
+    with open(path, "r+b", 0) as file:
+        file.write(NEW)
+        # The log is still short and takes the event, but the tables cannot grow.
+        limits = resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE)
+        resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (48 << 10, limits[1]))
+        with pytest.raises(OSError) as failure:
+            os.fsync(file.fileno())
+        assert failure.value.errno in (errno.EIO, errno.ENOSPC)
+        node.wait_for_lines("read model recovery failed")
+        resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, limits)
+        wait("the tables to take the event", node.is_ready)
+        os.fsync(file.fileno())
+    node.stop()
+    assert len(node.chunks()) == 3
+    assert node.retrieve("/file") == NEW + OLD[len(NEW) :]
+
+
+def test_attributes_include_buffered_content(folder):
+    """`tar --sparse` takes a file without blocks for one hole, and backup programs compare the time of the last change."""
+    node = create_node(folder).start()
+    with open(folder / "own/file", "wb", 0) as file:
+        created = os.fstat(file.fileno())
+        file.write(OLD)
+        written = os.fstat(file.fileno())
+    assert written.st_blocks * 512 >= len(OLD)
+    assert written.st_ctime_ns == written.st_mtime_ns > created.st_ctime_ns
+    node.verify_and_stop()
+
+
+@pytest.mark.long
+def test_many_large_stripes_take_bounded_memory(folder):
+    """Each step needs a stripe of 64 MiB for a few bytes, in 24 files at once: 1.5 GiB without limits, plus copies."""
+    stripe, files = 64 << 20, 24
+    node = create_node(folder, 5, {"files.stripe": stripe, "files.checkpoint_interval": "5s"}).start()
+
+    def peak():
+        return int(read(f"/proc/{node.process.pid}/status").split(b"VmHWM:")[1].split()[0]) << 10
+
+    def create(descriptor):
+        os.pwrite(descriptor, b"end", stripe - 4)
+
+    def change(descriptor):
+        os.pwrite(descriptor, b"start", 0)
+
+    def cut(descriptor):
+        os.ftruncate(descriptor, stripe - 2)
+
+    def compare(descriptor):
+        assert (os.pread(descriptor, 5, 0), os.pread(descriptor, 9, stripe - 4)) == (b"start", b"en")
+
+    def perform(step, number):
+        descriptor = os.open(folder / f"own/{number}", os.O_RDWR | os.O_CREAT)
+        try:
+            step(descriptor)
+        finally:
+            os.close(descriptor)
+
+    with ThreadPoolExecutor(files) as threads:
+        for step in (create, change, cut, compare):
+            list(threads.map(perform, [step] * files, range(files)))
+            assert peak() < 1280 << 20, step.__name__
+    node.stop()
