@@ -96,7 +96,7 @@ extension ChunkStore {
   }
 
   /// Checks the marker and the space of a disk, and after errors also whether it stores a file.
-  private func check(_ number: DiskNumber) async {
+  func check(_ number: DiskNumber) async {
     let (info, disk) = state.withLock { ($0.monitor[number], $0.disks[number]) }
     guard let info, let disk else { return }
     let change: DiskChange?

@@ -121,14 +121,21 @@ extension ChunkStore {
     try await write(inspection.encoded, chunks, of: &repaired, description)
     let written = Set(chunks.filter { repaired.disks[$0] != nil })
     // Without a replacement, the chunk is needed when its disk comes back.
-    for damage in found where damage.mayBeIntact && !written.contains(damage.chunk) {
-      if !repaired.disks.contains(damage.disk) { repaired.disks[damage.chunk] = damage.disk }
+    for damage in found where !written.contains(damage.chunk) && !repaired.disks.contains(damage.disk) {
+      if await mayComeBack(damage) { repaired.disks[damage.chunk] = damage.disk }
     }
     if written.isEmpty { return repaired }
     try await sync()
     let damage = try await check(repaired, .shallow).filter { written.contains($0.chunk) }
     guard damage.isEmpty else { throw .notRepaired(damage) }
     return repaired
+  }
+
+  private func mayComeBack(_ damage: ChunkDamage) async -> Bool {
+    guard damage.kind == .missing, let disk = damage.disk else { return damage.mayBeIntact }
+    // All chunks seem to be missing from a disk that was unmounted since its last check.
+    await check(disk)
+    return state.withLock { $0.monitor[disk]?.state != .online }
   }
 
   /// The description in an intact chunk of a stripe.

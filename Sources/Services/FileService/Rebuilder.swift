@@ -99,7 +99,8 @@ public struct Rebuilder: Sendable {
     func urgency(_ layout: StripeLayout, _ rules: RedundancyRules) -> Int? {
       rules.remedy(for: layout).flatMap { $0 == .widen ? nil : rules.spareDisks(of: layout) }
     }
-    let conditions = monitor.conditions
+    // A disk that was found emptied later may have stripes that the groups lack.
+    let conditions = monitor.refreshedConditions
     let emptied = conditions.emptied.filter { conditions.states[$0] == .online }
     let rules = monitor.rules
     for spare in Set(monitor.groups.compactMap { urgency($0.layout, rules) }).sorted() {

@@ -67,6 +67,9 @@ public struct RedundancyMonitor: Sendable {
 
   var stripes: Int { state.withLock { $0.stripes } }
 
+  /// The conditions at the last `refresh`.
+  var refreshedConditions: Conditions { state.withLock { $0.conditions } }
+
   var conditions: Conditions {
     Conditions(
       states: Dictionary(service.chunks.disks.map { ($0.number, $0.state) }) { first, _ in first },

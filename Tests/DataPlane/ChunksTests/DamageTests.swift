@@ -215,6 +215,14 @@ struct DamageTests {
     for stripe in [before, repaired] { #expect(try await fixture.store.check(stripe, .deep).isEmpty) }
   }
 
+  @Test func `a repair does not give up the chunk of a disk that was just unmounted`() async throws {
+    let fixture = try await StoreFixture(disks: 6)
+    let stripe = try await fixture.write(content(100), .fourPlusTwo)
+    try fixture.files.rename("/disks/2", to: "/away")
+    try fixture.files.createDirectories("/disks/2")
+    #expect(try await fixture.store.repair(stripe, replacesOffline: false) == stripe)
+  }
+
   @Test func `a stripe is refused if not even one data chunk fits with its parity`() async throws {
     let fixture = try await StoreFixture(disks: 2)
     await #expect(throws: ChunkError.placement(.tooFewDisks(needed: 3, available: 2))) {
