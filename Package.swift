@@ -506,10 +506,10 @@ let suites: [Target] = [
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
     "Canal", "Catalogue", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
-    "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP", "Images", "JSON", "KafkaProtocol", "Log", "MySQL",
-    "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis",
-    "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket",
-    "XML",
+    "FileService", "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP", "Images", "JSON", "KafkaProtocol",
+    "Log", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections",
+    "Protobuf", "Redis", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS",
+    "VolumeGateway", "WebSocket", "XML",
   ]),
 ]
 

@@ -146,7 +146,7 @@ package struct NodeDependencies: Sendable {
       isRequired: configuration.bangumi.isRequired, on: group, metrics: metrics, health: health,
       logger: logs.logger("catalogue"), time: time)
     files = try FilesNodeService(
-      configuration.files, data: FilePath(configuration.data), projections: projections, on: group,
+      configuration.files, data: FilePath(configuration.data), log: log, projections: projections, on: group,
       metrics: metrics, health: health, logger: logs.logger("files"),
       time: time)
     filesHTTP = FilesHTTPService(
@@ -209,20 +209,27 @@ package struct NodeDependencies: Sendable {
   }
 
   /// Starts only the file system, for a command while no node runs, and stops it after `body`.
+  ///
+  /// - Parameter prepare: called when the log is open, before the projections are.
   package func withFiles<Result: Sendable>(
+    preparing prepare: (FilesNodeService) async throws -> Void = { _ in },
     _ body: (FilesNodeService) async throws -> Result
   ) async throws -> Result {
-    let services: [any Service] = [loops, log, projections, files]
     var started: [any Service] = []
+    func start(_ services: [any Service]) async throws {
+      for service in services {
+        try await service.start()
+        started.append(service)
+      }
+    }
     func stop() async {
       let deadline = SystemTime().monotonic.advanced(by: .seconds(30))
       for service in started.reversed() { await service.stop(deadline: deadline) }
     }
     do {
-      for service in services {
-        try await service.start()
-        started.append(service)
-      }
+      try await start([loops, log])
+      try await prepare(files)
+      try await start([projections, files])
       let result = try await body(files)
       await stop()
       return result

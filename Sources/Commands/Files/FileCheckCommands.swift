@@ -54,11 +54,11 @@ struct FileRepairCommand: DataCommand {
 
 struct FileRecoverCommand: DataCommand {
   static let about = CommandDescription(
-    "recover", "Rebuild the names and attributes of files from their chunks.",
+    "recover", "Rebuild the names and attributes of files from their disks.",
     purpose: """
-      For disks whose data directory is lost, or was restored from an older backup. The disks in files.disks are taken \
-      over, and their files get the path, owner and mode that they had when they were last written. Files without a \
-      usable path are put in /lost+found. Needs the data directory's lock; can be repeated.
+      For disks whose data directory is lost, or was restored from an older backup. The log is continued from its \
+      copies on the disks in files.disks. Files that are newer get the path, owner and mode that their chunks name, or \
+      are put in /lost+found. Needs the data directory's lock; can be repeated.
       """,
     examples: [CommandExample("varve files recover -c varve.yaml", "Recover the files of a node's disks.")],
     exitCodes: [.lost] + ExitCodes.projections)
@@ -71,7 +71,9 @@ struct FileRecoverCommand: DataCommand {
     var node = try configuration.load(console).value
     (node.files.addresses, node.files.mounts, node.files.adoptsDisks) = ([], [], true)
     node.log.level = LogLevels(.warning)
-    let report = try await NodeDependencies(node).withFiles { files in
+    let report = try await NodeDependencies(node).withFiles(preparing: {
+      try print(try await $0.recoverLog(), console)
+    }) { files in
       guard let service = files.service else {
         throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks")
       }
@@ -79,13 +81,25 @@ struct FileRecoverCommand: DataCommand {
         ProgressState("recovering", unit: .items("directories"), total: MetadataRecovery.directories),
         console: console)
       defer { progress.stop() }
-      return try await MetadataRecovery(service).run { progress.advance(to: $0) }
+      let report = try await MetadataRecovery(service).run { progress.advance(to: $0) }
+      try files.finishRecovery()
+      return report
     }
     try console.print("\(report.files) files recovered, \(report.unnamedFiles) of them in /lost+found")
     if report.lostStripes > 0 {
       throw CommandFailure(
         .lost, "\(report.lostStripes) stripes have too few chunks", hint: "varve files verify names the files"
       )
+    }
+  }
+
+  private func print(_ report: LogRecovery.Report, _ console: Console) throws {
+    if let last = report.last {
+      try console.print("\(report.events) events restored from the copies of the log, the last of \(last)")
+    }
+    if report.endsAtDamage {
+      try console.print(
+        "the copies end with bytes that are torn or damaged; later changes are taken from the chunks")
     }
   }
 }

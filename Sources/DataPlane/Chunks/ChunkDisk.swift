@@ -12,6 +12,7 @@ protocol ChunkDisk: Sendable {
   var isBusy: Bool { get }
   /// Equal for disks that one `sync` makes durable together. Nil before the first check, and after `close`.
   var syncGroup: UInt64? { get }
+  var logCopy: DiskLogCopy { get }
 
   /// Prepares a new disk, see `DiskMarker.initialize`.
   func initialize() async throws(ChunkError)

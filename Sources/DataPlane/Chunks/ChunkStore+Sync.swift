@@ -31,6 +31,8 @@ final class SyncRounds: Sendable {
     /// Stalled disks that a round went around. Each round tries them again.
     var skipped: Set<DiskNumber> = []
     var unsyncedStripes: [StoredStripe] = []
+    /// Disks that have failed or stalled in a round, until `takeSyncFailure`.
+    var unsyncedDisks: Set<DiskNumber> = []
   }
 
   /// The most stripes that are remembered for a repair. The scrubber finds the damage of further ones.
@@ -82,6 +84,16 @@ extension ChunkStore {
     syncs.add(present)
   }
 
+  /// Has the next `sync` include a disk, without failing if that disk does.
+  public func includeInNextSync(disk: DiskNumber) {
+    _ = syncs.state.withLock { $0.next.requested.insert(disk) }
+  }
+
+  /// Returns whether a `sync` has left out a disk since the last call.
+  public func takeSyncFailure(of disk: DiskNumber) -> Bool {
+    syncs.state.withLock { $0.unsyncedDisks.remove(disk) != nil }
+  }
+
   /// Returns when everything that was written before is on stable storage. Concurrent calls share the work.
   ///
   /// A disk that fails is suspect, and its new chunks may be lost. That is an error only if content would be lost. A disk that
@@ -89,7 +101,7 @@ extension ChunkStore {
   public func sync() async throws(ChunkError) {
     let round = syncs.state.withLock { state in
       // A running round includes all that was written before.
-      state.next.disks.isEmpty
+      state.next.disks.isEmpty && state.next.requested.isEmpty
         ? state.running ?? (state.skipped.isEmpty ? nil : state.next.outcome) : state.next.outcome
     }
     guard let round, case let outcome = await finish(round), !outcome.isDurable else { return }
@@ -147,6 +159,7 @@ extension ChunkStore {
     syncs.state.withLock { state in
       (state.running, state.failedBefore, state.skipped) = (nil, failed, stalled)
       if !outcome.isDurable { state.failures += 1 }
+      state.unsyncedDisks.formUnion(stalled.union(failed.keys))
       state.unsyncedStripes += unsynced.prefix(SyncRounds.stripesMaximum - state.unsyncedStripes.count)
     }
     pending.withLock { $0 = outcome }

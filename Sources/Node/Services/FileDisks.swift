@@ -6,6 +6,7 @@ import Database
 import FileService
 package import Files
 import Glibc
+import Log
 import Namespace
 import Observability
 import Projections
@@ -16,11 +17,14 @@ struct FileDisks {
   let configuration: FilesConfiguration
   let cluster: DomainService<ClusterDomain>
   let namespace: DomainService<NamespaceDomain>
+  let log: EventLog
   let pool: BlockingPool
+  let time: any TimeSource
   let logger: Logger
 
   /// Returns all disks of the node, also those that were added by a command.
   func register() async throws -> (registry: DiskRegistry, disks: [DiskConfiguration]) {
+    try await examineDisks()
     if try await summary() == nil {
       let coding = try configuration.coding()
       let policy = ErasureCoding(
@@ -33,12 +37,7 @@ struct FileDisks {
     let registry = DiskRegistry(
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id, pool: pool)
     let known = try await registry.disks(includingRetired: true)
-    let sorted = configuration.disks.sorted { $0.key < $1.key }
-    // All are examined before the first is taken over.
-    for (name, disk) in sorted where !Self.areRetired(known.filter { $0.name == name.text }) {
-      try await checkUnused(name.text, at: try FilePath(absolute: disk.path))
-    }
-    for (name, disk) in sorted {
+    for (name, disk) in configuration.disks.sorted(by: { $0.key < $1.key }) {
       try await register(name.text, disk, known.filter { $0.name == name.text }, in: registry)
     }
     var disks: [DiskConfiguration] = []
@@ -57,6 +56,23 @@ struct FileDisks {
           "add one with another name there; then `varve files disk add NAME PATH` brings a retired one back")
     }
     return (registry, disks)
+  }
+
+  /// Refuses disks that belong to another data directory, before one is taken over and before any event is appended.
+  private func examineDisks() async throws {
+    let known = try await cluster.read { tables throws(DatabaseError) in
+      try await ClusterQueries(tables).disks(includingRetired: true)
+    }
+    var paths = try configuration.diskPaths().filter { name, _ in
+      !Self.areRetired(known.filter { $0.name == name })
+    }
+    try await Self.checkUnused(paths)
+    // A recovery has taken all from the copies that it can.
+    if configuration.adoptsDisks { return }
+    for disk in known where disk.state != .retired && paths[disk.name] == nil {
+      paths[disk.name] = FilePath(disk.path)
+    }
+    try await FileLogCopies(of: log, on: paths, time: time, logger: logger).requireCurrentLog()
   }
 
   private func summary() async throws -> ClusterSummary? {
@@ -85,8 +101,12 @@ struct FileDisks {
     !disks.isEmpty && disks.allSatisfy { $0.state == .retired }
   }
 
-  /// Refuses a disk whose directory the chunk store of another process has locked.
-  private func checkUnused(_ name: String, at path: FilePath) async throws {
+  /// Refuses disks whose directory the chunk store of another process has locked.
+  static func checkUnused(_ paths: [String: FilePath]) async throws {
+    for (name, path) in paths.sorted(by: { $0.key < $1.key }) { try await checkUnused(name, at: path) }
+  }
+
+  private static func checkUnused(_ name: String, at path: FilePath) async throws {
     let isLocked = try await readUnlessStalled {
       do throws(FileError) {
         let root = try LocalFileSystem().open(path, [.read, .directory])
@@ -147,6 +167,13 @@ struct FileDisks {
       $0.isASCII && ($0.isLetter || $0.isNumber || "-_.".contains($0)) ? $0 : "-"
     }
     return valid.isEmpty ? "node" : String(valid)
+  }
+}
+
+extension FilesConfiguration {
+  /// Returns the absolute paths of the disks, by their names.
+  func diskPaths() throws -> [String: FilePath] {
+    Dictionary(uniqueKeysWithValues: try disks.map { ($0.key.text, try FilePath(absolute: $0.value.path)) })
   }
 }
 

@@ -6,6 +6,7 @@ import FileInterface
 package import FileService
 package import Files
 import FilesGateway
+import Log
 import Mount
 import Namespace
 package import Observability
@@ -26,6 +27,7 @@ package final class FilesNodeService: Service {
   private let configuration: FilesConfiguration
   private let data: FilePath
   private let metrics: MetricRegistry
+  private let log: EventLogService
   private let projections: ProjectionService
   private let group: EventLoopGroup
   private let pool: BlockingPool?
@@ -36,11 +38,12 @@ package final class FilesNodeService: Service {
 
   /// - Parameter projections: must be open when this service starts.
   package init(
-    _ configuration: FilesConfiguration, data: FilePath, projections: ProjectionService,
+    _ configuration: FilesConfiguration, data: FilePath, log: EventLogService, projections: ProjectionService,
     on group: EventLoopGroup, metrics: MetricRegistry, health: Health, logger: Logger, time: some TimeSource
   ) throws {
     self.configuration = configuration
     self.data = data
+    self.log = log
     self.projections = projections
     self.group = group
     self.metrics = metrics
@@ -55,13 +58,36 @@ package final class FilesNodeService: Service {
   /// Nil before the start, and without disks.
   package var service: FileService? { running.withLock { $0?.service } }
 
+  /// Continues the log from its copies on the disks. Call it when the log is open, and the projections are not.
+  package func recoverLog() async throws -> LogRecovery.Report {
+    guard configuration.isEnabled, let log = log.log else { return LogRecovery.Report() }
+    let paths = try configuration.diskPaths()
+    try await FileDisks.checkUnused(paths)
+    let report = try await FileLogCopies(of: log, on: paths, time: time, logger: logger)
+      .recover(into: try FilePath(absolute: data.string))
+    try LocalFileSystem().replace(atomically: recoveryMarker, with: ByteBuffer())
+    return report
+  }
+
+  /// Call it when the chunks have added what the copies of the log lack.
+  package func finishRecovery() throws { try LocalFileSystem().removeDurably(recoveryMarker) }
+
+  /// Until a recovery has read the chunks, a node would remove the newest ones as leaks of a crash.
+  private var recoveryMarker: FilePath { data / "files-recovery" }
+
   package func start() async throws {
     guard let pool else { return }
-    guard let namespace = projections.files, let cluster = projections.cluster else {
+    guard let log = log.log, let namespace = projections.files, let cluster = projections.cluster else {
       throw projections.failure(of: .cluster) ?? projections.failure(of: .files) ?? EngineError.closed
     }
+    if !configuration.adoptsDisks, try LocalFileSystem().exists(recoveryMarker) {
+      throw CommandFailure(
+        .configuration, "the recovery of the file system was interrupted",
+        hint: "run again: varve files recover")
+    }
     let (registry, disks) = try await FileDisks(
-      configuration: configuration, cluster: cluster, namespace: namespace, pool: pool, logger: logger
+      configuration: configuration, cluster: cluster, namespace: namespace, log: log, pool: pool, time: time,
+      logger: logger
     ).register()
     var settings = ChunkStoreConfiguration(
       nodeID: "\(registry.node.uuid)", clusterID: "\(registry.clusterID.uuid)", disks: disks)
@@ -75,8 +101,12 @@ package final class FilesNodeService: Service {
     for disk in chunks.disks where !disk.isStalled { logger.warnIfExposed(disk.configuration.path) }
     let user = Caller.process
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
+    let logCopies = try LogCopies(
+      of: log, data: try FilePath(absolute: data.string), on: chunks, group: group, time: time, logger: logger
+    )
     let service = FileService(
-      try configuration.service(), namespace: namespace, cluster: cluster, chunks: chunks, on: group,
+      try configuration.service(), namespace: namespace, cluster: cluster, chunks: chunks,
+      logCopies: logCopies, on: group,
       time: time, logger: logger
     )
     let administrator = FileAdministrator(

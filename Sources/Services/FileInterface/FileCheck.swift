@@ -54,6 +54,8 @@ public struct FileIssue: Hashable, Sendable {
     case unrecoverableStripe = "UnrecoverableStripe"
     case offlineDisk = "OfflineDisk"
     case orphanedChunk = "OrphanedChunk"
+    case missingLogCopy = "MissingLogCopy"
+    case corruptedLogCopy = "CorruptedLogCopy"
   }
 
   public enum Severity: String, Hashable, Sendable, CaseIterable {

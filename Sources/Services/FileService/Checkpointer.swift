@@ -11,16 +11,18 @@ import Runtime
 /// Makes committed changes survive a power failure, and removes the chunks that they have replaced.
 ///
 /// The log and the disks reach stable storage apart, so the log may have events whose chunks were lost. A sync closes that gap
-/// in three steps: it syncs the disks, records that in a `ChunksSynced`, and syncs the log. The next start may undo only what
-/// follows the last such record (see `RollbackPlan`), so replaced chunks are kept until the record is durable.
+/// in these steps: it syncs the log, appends its events to the `LogCopies`, syncs the disks, and records that in a
+/// `ChunksSynced`. The next start may undo only what follows the last such record (see `RollbackPlan`), so replaced chunks are
+/// kept until the record is durable.
 final class Checkpointer: Sendable {
   private struct State {
     /// The offset in the last record.
     var verified: Int64 = 0
     /// The first offset of this run.
     var start: Int64 = 0
-    /// The disks were synced after all events before this offset.
-    var synced: Int64 = 0
+    /// The numbers of the last sync that has begun, and of the last that has succeeded.
+    var begun = 0
+    var succeeded = 0
     /// A sync needs no new record unless there are events from this offset on.
     var recorded: Int64 = 0
     var hasUnverifiedWrites = false
@@ -34,16 +36,21 @@ final class Checkpointer: Sendable {
 
   private let namespace: DomainService<NamespaceDomain>
   private let chunks: ChunkStore
+  private let logCopies: LogCopies?
   private let garbage: GarbageQueue
   private let logger: Logger
   private let state = LockedValue(State())
-  /// Keeps the records in the order of their offsets, and lets concurrent syncs share one.
-  private let recording = AsyncMutex()
+  /// Held during a sync, so that the copies get its record before any later write. The callers that wait share the next one.
+  private let syncing = AsyncMutex()
   private let running = AsyncMutex()
 
-  init(namespace: DomainService<NamespaceDomain>, chunks: ChunkStore, garbage: GarbageQueue, logger: Logger) {
+  init(
+    namespace: DomainService<NamespaceDomain>, chunks: ChunkStore, logCopies: LogCopies?,
+    garbage: GarbageQueue, logger: Logger
+  ) {
     self.namespace = namespace
     self.chunks = chunks
+    self.logCopies = logCopies
     self.garbage = garbage
     self.logger = logger
   }
@@ -89,10 +96,17 @@ final class Checkpointer: Sendable {
 
   /// Makes everything that was committed survive a power failure.
   func sync() async throws(FileOperationError) {
+    let running = state.withLock { $0.begun }
+    await syncing.lock()
+    defer { syncing.unlock() }
+    if state.withLock({ $0.succeeded > running }) { return }
+    state.withLock { $0.begun += 1 }
     let end = end
+    try await syncLog()
+    await logCopies?.append()
     do throws(ChunkError) { try await chunks.sync() } catch { throw FileOperationError(error) }
     try await record(syncedUpTo: end)
-    try await syncLog()
+    state.withLock { $0.succeeded = $0.begun }
   }
 
   func syncLog() async throws(FileOperationError) {
@@ -106,8 +120,15 @@ final class Checkpointer: Sendable {
     await running.lock()
     defer { running.unlock() }
     let (entries, end) = (garbage.takeAll(), end)
-    if entries.isEmpty && !chunks.hasUnsyncedChunks && state.withLock({ $0.recorded >= end }) { return }
-    do throws(FileOperationError) { try await sync() } catch {
+    if entries.isEmpty && !chunks.hasUnsyncedChunks && state.withLock({ $0.recorded >= end }) {
+      // The copies may still lack the last record, or a change of the cluster.
+      await logCopies?.flush()
+      return
+    }
+    do throws(FileOperationError) {
+      try await sync()
+      try await syncLog()
+    } catch {
       if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
       return garbage.putBack(entries)
     }
@@ -118,20 +139,19 @@ final class Checkpointer: Sendable {
   }
 
   private func record(syncedUpTo end: Int64) async throws(FileOperationError) {
-    state.withLock { $0.synced = max($0.synced, end) }
-    await recording.lock()
-    defer { recording.unlock() }
     let known = state.withLock { $0 }
     if known.recorded >= end { return }
-    var record = SyncRecord(
-      offset: known.synced, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
+    var record = SyncRecord(offset: end, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
     // After a sync that failed or left out a stalled disk too, the next start examines all that was written since.
     if known.hasUnverifiedWrites || chunks.syncFailures > 0 || chunks.hasUnsyncedChunks {
-      (record.offset, record.kept) = (known.verified, known.start..<max(known.start, known.synced))
+      (record.offset, record.kept) = (known.verified, known.start..<max(known.start, end))
     }
     let (verified, next) = (record.offset, try await submit(record).next.value)
+    // If nothing lies between the synced events and their record, any write that a power failure can tear follows the record
+    // in the log. Then the record is durable whenever it matters, and `fsync` need not wait for the log a second time.
+    if next != end + 1 || verified != end { try await syncLog() }
     // The record itself needs no other, or an idle node would never stop writing them.
-    let recorded = next == known.synced + 1 ? next : known.synced
+    let recorded = next == end + 1 ? next : end
     state.withLock { ($0.verified, $0.recorded) = (verified, recorded) }
   }
 

@@ -166,6 +166,7 @@ public struct FileAdministrator: FileAdministration {
       guard error.number == .noSpace else { throw error }
       throw FileOperationError(.noSpace, "no other disk can take the chunks of \(name): add one first")
     }
+    await service.logCopies?.catchUp()
     try await disks.cluster.change(
       .retireDisk(node, id, reason: isForced ? "given up" : DiskRegistry.drainedReason))
     do throws(ChunkError) { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }

@@ -88,6 +88,12 @@ extension FileService {
       "varve_files_repair_queue_stripes", help: "Stripes that wait for repair.",
       read: value { $0.repairs.queue.count })
     registry.gauge(
+      "varve_files_log_copies", help: "Current copies of the log on the disks.",
+      read: value { $0.logCopies?.current ?? 0 })
+    registry.gauge(
+      "varve_files_log_copies_wanted", help: "Copies of the log that the policies need.",
+      read: value { $0.logCopies?.wanted ?? 0 })
+    registry.gauge(
       "varve_files_open", help: "Open files.", read: value { $0.state.withLock { $0.files.count } })
     registry.gauge(
       "varve_files_buffered_bytes", help: "Written content in memory.",

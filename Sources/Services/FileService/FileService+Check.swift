@@ -40,6 +40,11 @@ extension FileService {
       (last, only) = (StripeID(inode: InodeNumber(inode.rawValue - 1), index: .max), inode)
     }
     for issue in try await diskIssues(repairs: options.repairs) { await add(issue) }
+    if let logCopies, only == nil {
+      for issue in try await logCopies.check(reads: options.depth != .quick, repairs: options.repairs) {
+        await add(issue)
+      }
+    }
     while report.stopped == nil {
       let batch = try await batch(after: last).filter { only == nil || $0.id.inode == only }
       if batch.isEmpty { break }

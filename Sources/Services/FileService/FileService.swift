@@ -66,6 +66,7 @@ public final class FileService: Sendable {
   let content: ContentCache
   let garbage = GarbageQueue()
   let checkpointer: Checkpointer
+  let logCopies: LogCopies?
   let repairs = RepairState()
   let counters = FileCounters()
   /// The bytes in the buffers of all files.
@@ -88,24 +89,28 @@ public final class FileService: Sendable {
   /// - Parameter namespace: its root directory exists.
   public init(
     _ configuration: Configuration, namespace: DomainService<NamespaceDomain>,
-    cluster: DomainService<ClusterDomain>? = nil, chunks: ChunkStore,
+    cluster: DomainService<ClusterDomain>? = nil, chunks: ChunkStore, logCopies: LogCopies? = nil,
     on group: EventLoopGroup, time: any TimeSource, logger: Logger
   ) {
     self.configuration = configuration
     self.namespace = namespace
     self.cluster = cluster
     self.chunks = chunks
+    self.logCopies = logCopies
     self.group = group
     self.time = time
     self.logger = logger
     state = LockedValue(State(policies: StoragePolicies(standard: configuration.coding)))
     content = ContentCache(bytesMaximum: configuration.cachedBytesMaximum)
-    checkpointer = Checkpointer(namespace: namespace, chunks: chunks, garbage: garbage, logger: logger)
+    checkpointer = Checkpointer(
+      namespace: namespace, chunks: chunks, logCopies: logCopies, garbage: garbage, logger: logger)
     encoding = AsyncSemaphore(permits: configuration.encodedStripesMaximum)
   }
 
   /// Takes over from the node's last run. Call it before clients connect.
   public func start() async throws(FileOperationError) {
+    logCopies?.follow(policies)
+    await logCopies?.update()
     try await CrashRecovery(self).run()
     state.withLock { $0.started = time.wall }
     gracePeriod.begin(
@@ -296,7 +301,10 @@ public final class FileService: Sendable {
   /// The policies for new stripes.
   public var policies: StoragePolicies {
     get { state.withLock { $0.policies } }
-    set { state.withLock { $0.policies = newValue } }
+    set {
+      state.withLock { $0.policies = newValue }
+      logCopies?.follow(newValue)
+    }
   }
 
   /// Commits what was written, and forgets the file after its last handle.

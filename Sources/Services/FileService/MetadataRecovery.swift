@@ -3,7 +3,9 @@ import Core
 import Database
 import FileInterface
 import Files
+import Log
 public import Namespace
+import Projections
 import Runtime
 import Synchronization
 
@@ -33,17 +35,35 @@ public struct MetadataRecovery {
   /// - Parameter progress: called with the number of `directories` that are done.
   public func run(progress: (Int) -> Void) async throws(FileOperationError) -> Report {
     var report = Report()
+    let removed = try await removedFiles()
     for number in 1...Self.directories {
       let found: [RecoveredFile]
       do throws(ChunkError) { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
         throw FileOperationError(error)
       }
-      for file in found { try await recover(file, &report) }
+      for file in found where !removed.contains(file.fileID) { try await recover(file, &report) }
       progress(number)
     }
     await service.checkpoint()
     try await service.checkpointer.sync()
     return report
+  }
+
+  /// Returns the files that the log has removed for good. A crash, or a disk that was away, may have left their chunks.
+  private func removedFiles() async throws(FileOperationError) -> Set<UUID> {
+    var (existing, removed) = ([UInt64: UUID](), Set<UUID>())
+    // The last event is the record of a sync, or of the start.
+    let last = (service.namespace.positions.first?.next.value ?? 1) - 1
+    try await service.readEvents(0..<last) { event, _ in
+      switch event {
+      case .created(let event) where event.kind == .file:
+        existing[event.inode] = UUID(bytes: event.fileID.readable)
+      case .removed(let event):
+        removed.formUnion(event.inodes.compactMap { existing.removeValue(forKey: $0) })
+      default: break
+      }
+    }
+    return removed
   }
 
   private func recover(_ file: RecoveredFile, _ report: inout Report) async throws(FileOperationError) {

@@ -105,6 +105,9 @@ public struct RedundancyMonitor: Sendable {
     if width == nil {
       problems.append("too few disks have space for new files with their parity, see `varve files disk list`")
     }
+    if let shortage = service.logCopies?.shortage {
+      problems.append("\(shortage), see `varve files verify --quick`")
+    }
     return problems
   }
 

@@ -93,6 +93,9 @@ public struct Scrubber: Sendable {
       (cursor.last, stored) = (last, time.monotonic)
       _ = try await service.submit(.recordScrub(cursor))
     }
+    for issue in try await service.logCopies?.check(reads: true, repairs: true) ?? [] where issue.isRepaired {
+      service.logger.warning("log copy repaired", ["damage": .string(issue.description)])
+    }
     var (removed, kept) = (0, 0)
     try await service.findOrphans(removing: RedundancyMonitor(service).foundLost == 0 ? .superseded : .none) {
       issue in

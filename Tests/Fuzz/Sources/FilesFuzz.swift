@@ -1,7 +1,9 @@
 import Chunks
 import Configuration
 import Core
+import FileService
 import FilesProtocol
+import Log
 import Namespace
 import Node
 
@@ -55,5 +57,23 @@ let wormFSConfigurationFuzz = FuzzTarget(name: "wormfs-configuration") { bytes i
     law(try NodeConfiguration.schema.load(file: translation.file).value.files.isEnabled, "there is a disk")
   } catch {
     law(false, "the translation is invalid: \(error)")
+  }
+}
+
+/// The two halves of the input are copies of one segment.
+let logCopyFuzz = FuzzTarget(name: "log-copy") { bytes in
+  let (input, half) = (ByteBuffer(copying: bytes), bytes.count / 2)
+  let copies = [input.slice(from: 0, count: half), input.slice(from: half, count: input.count - half)]
+  var merger = CopyMerger(segments: [[0], [0]], logEnd: 0)
+  for index in merger.due { merger.load(copies[index], ofCopy: index) }
+  var (position, next) = (0, Int64(0))
+  while let batch = merger.nextBatch() {
+    law(batch.header.baseOffset == next, "batches follow each other without gaps")
+    law((try? RecordBatch(validating: batch.bytes)) != nil, "a batch is intact")
+    let end = position + batch.bytes.count
+    law(
+      copies.contains { end <= $0.count && $0.slice(from: position, count: end - position) == batch.bytes },
+      "a batch begins where the one before it ends")
+    (position, next) = (end, batch.header.nextOffset)
   }
 }

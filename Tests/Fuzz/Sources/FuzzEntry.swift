@@ -52,6 +52,7 @@ let allTargets: [FuzzTarget] = [
   kafkaRecordFuzz,
   kafkaRequestFuzz,
   lockHolderFuzz,
+  logCopyFuzz,
   logSideFilesFuzz,
   multipartFuzz,
   needleFuzz,

@@ -28,6 +28,7 @@ def restore_backup_from_before_retiring(folder, count):
     node.stop()
     shutil.rmtree(folder / "data")
     os.rename(folder / "backup", folder / "data")
+    node.remove_log_copies()
     for chunk in node.chunks():
         os.utime(chunk, (1, 1))
     return node, file, content

@@ -89,6 +89,7 @@ def test_a_shortened_log_stops_its_domain_until_the_operator_accepts_the_loss(fo
     replace_folder(node.data / "log", folder / "short")
     node.store("/lost", "lost")
     replace_folder(folder / "short", node.data / "log")
+    node.remove_log_copies()
     with node:
         Node.start(node)
         wait_until_not_ready(node, "varve replay --projection files --accept-loss")

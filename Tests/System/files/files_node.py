@@ -4,6 +4,7 @@ import glob
 import json
 import os
 import re
+import shutil
 
 from ..harness import Node, free_port
 
@@ -94,6 +95,11 @@ class FilesNode(Node):
 
     def chunks(self, disk="d*"):
         return sorted(path for pattern in ("*", "*/*") for path in glob.glob(f"{self.folder}/{disk}/*/{pattern}.dat"))
+
+    def remove_log_copies(self):
+        """Leaves the disks with nothing but chunks, as if those with the copies of the log had been lost."""
+        for copy in self.folder.glob("*/log-copy"):
+            shutil.rmtree(copy)
 
     def verify_and_stop(self):
         """Checks that all chunks are intact, and that replaying the log gives the same tables."""

@@ -252,6 +252,7 @@ def test_recovery_without_enough_disks_can_be_completed_later(folder):
         files = {"file": read(write(f"{folder}/mnt/file", randbytes(3 * STRIPE)))}
         node.stop()
         shutil.rmtree(f"{folder}/data")
+        node.remove_log_copies()
         for disk in ("d0", "d1"):
             os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
         assert "3 stripes" in node.files("recover", code=DATA_LOST)
@@ -290,6 +291,7 @@ def test_recovery_adds_what_is_newer_than_a_backup(folder):
         node.stop()
         shutil.rmtree(f"{folder}/data")
         os.rename(f"{folder}/backup", f"{folder}/data")
+        node.remove_log_copies()
         assert "3 files recovered" in node.files("recover")
         assert "0 files recovered" in node.files("recover")
         node.files("repair", "--orphans")
@@ -315,6 +317,7 @@ def test_recovery_rebuilds_a_lost_data_directory(folder):
         node.stop()
         shutil.rmtree(f"{folder}/data")
         shutil.rmtree(f"{folder}/d2")
+        node.remove_log_copies()
         assert "varve files recover" in node.files("list", code=BAD_CONFIGURATION)
         assert node.files("recover") == f"{len(files) + 1} files recovered, 1 of them in /lost+found\n"
         node.files("recover")

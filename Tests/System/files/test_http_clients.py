@@ -527,6 +527,7 @@ def test_recovery_finds_uploads_at_their_final_path(node, client, folder):
     node.stop()
     os.rename(node.data, folder / "lost")
     shutil.copytree(folder / "lost/identities", node.data / "identities")
+    node.remove_log_copies()
     node.files("recover")
     node.start()
     assert (client.get("/whole", "ann"), client.get("/parts", "ann"), staged(node)) == (b"whole", b"pp", [])

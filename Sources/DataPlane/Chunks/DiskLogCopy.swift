@@ -1,0 +1,204 @@
+public import Core
+public import Files
+import Observability
+public import Runtime
+
+/// A topic of which disks keep copies.
+public enum CopiedTopic: String, CaseIterable, Sendable {
+  case cluster, files
+}
+
+/// Bytes for a segment of a topic's copy.
+public struct SegmentWrite: Equatable, Sendable {
+  /// The offset of the segment's first event.
+  public var base: Int64
+  /// The position in the segment. At 0 the segment is created, or replaced.
+  public var position: Int
+  public var bytes = ByteBuffer()
+  /// The segment that ends where a new one begins, if it may not be durable yet.
+  public var previous: Int64?
+
+  public init(base: Int64, position: Int, previous: Int64? = nil) {
+    self.base = base
+    self.position = position
+    self.previous = previous
+  }
+}
+
+/// The copy of the log on one disk. Its calls run on the disk's queue and have its deadlines.
+public struct DiskLogCopy: Sendable {
+  /// The name of its directory, at the root of the disk.
+  public static let directoryName = "log-copy"
+
+  private let disk: LocalChunkDisk
+  private var directory: LogCopyDirectory { LogCopyDirectory(onDisk: disk.root, in: disk.files) }
+
+  init(_ disk: LocalChunkDisk) { self.disk = disk }
+
+  /// Opens the copy on a disk that no store has yet, whichever cluster its marker names.
+  public init(onDisk root: FilePath, time: any TimeSource) throws(ChunkError) {
+    disk = try LocalChunkDisk(
+      DiskConfiguration(number: DiskNumber(1), id: root.string, path: root),
+      of: ChunkStoreConfiguration(nodeID: "", clusterID: "", disks: []), files: LocalFileSystem(), time: time,
+      random: SystemRandom(), log: .disabled, onStall: { _ in })
+  }
+
+  /// Returns the base offsets of the segments, in order.
+  public func segments(of topic: CopiedTopic) async throws(ChunkError) -> [Int64] {
+    try await disk.run(.read) { _ throws(FileError) in try directory.segments(of: topic) }
+  }
+
+  public func read(_ base: Int64, of topic: CopiedTopic) async throws(ChunkError) -> ByteBuffer {
+    try await disk.run(.read) { _ throws(FileError) in try directory.read(base, of: topic) }
+  }
+
+  /// Writes to a segment. Bytes that are appended to an existing one are durable after the next sync of the disk.
+  ///
+  /// - Parameter segmentBytes: the space to allocate for a new segment, and again for the one after it.
+  public func write(_ write: SegmentWrite, to topic: CopiedTopic, segmentBytes: Int) async throws(ChunkError)
+  {
+    try await disk.run(write.position == 0 ? .sync : .change, bytes: write.bytes.count) {
+      _ throws(FileError) in
+      try directory.write(write, to: topic, segmentBytes: segmentBytes)
+    }
+  }
+
+  /// Renames the copy of a topic, so that it is kept but no longer used.
+  public func setAside(_ topic: CopiedTopic, as name: String) async throws(ChunkError) {
+    try await disk.run(.sync) { _ throws(FileError) in try directory.setAside(topic, as: name) }
+  }
+
+  public func remove(_ topic: CopiedTopic) async throws(ChunkError) {
+    try await disk.run(.change) { progress throws(FileError) in
+      try directory.remove(topic) { progress.record() }
+    }
+  }
+
+  /// Returns the data directory of the node that wrote the copy last.
+  public func dataDirectory() async throws(ChunkError) -> FilePath? {
+    try await disk.run(.read) { _ throws(FileError) in try directory.dataDirectory() }
+  }
+
+  public func setDataDirectory(_ data: FilePath) async throws(ChunkError) {
+    if try await dataDirectory() == data { return }
+    try await disk.run(.sync) { _ throws(FileError) in try directory.setDataDirectory(data) }
+  }
+}
+
+extension LocalChunkDisk {
+  var logCopy: DiskLogCopy { DiskLogCopy(self) }
+}
+
+extension ChunkStore {
+  public func logCopy(on number: DiskNumber) throws(ChunkError) -> DiskLogCopy { try disk(number).logCopy }
+}
+
+/// The files of the log's copy on one disk, as docs/formats/log-copy.md describes them. All calls block.
+public struct LogCopyDirectory: Sendable {
+  /// Allocated space that becomes the next segment.
+  private static let reserveName = "reserve"
+  private static let dataDirectoryName = "data-directory"
+  private static let (digits, suffix) = (20, ".log")
+  /// A segment exceeds its usual size only if it is a single batch, and no batch is larger than this.
+  private static let segmentBytesMaximum = 256 << 20
+
+  private let root: FilePath
+  private let files: any FileSystem
+  private var path: FilePath { root / DiskLogCopy.directoryName }
+
+  public init(onDisk root: FilePath, in files: any FileSystem) {
+    self.root = root
+    self.files = files
+  }
+
+  private func path(_ base: Int64, of topic: CopiedTopic) -> FilePath {
+    let number = String(base)
+    return path / topic.rawValue
+      / (String(repeating: "0", count: Self.digits - number.count) + number + Self.suffix)
+  }
+
+  // MARK: Segments
+
+  public func segments(of topic: CopiedTopic) throws(FileError) -> [Int64] {
+    let entries = try FileError.nilIfNotFound { () throws(FileError) in try files.list(path / topic.rawValue)
+    }
+    return (entries ?? []).compactMap { entry in
+      guard let base = Int64(entry.name.prefix(Self.digits)), base >= 0 else { return nil }
+      return path(base, of: topic).name == entry.name ? base : nil
+    }
+  }
+
+  public func read(_ base: Int64, of topic: CopiedTopic) throws(FileError) -> ByteBuffer {
+    try files.contents(of: path(base, of: topic), bytesMaximum: Self.segmentBytesMaximum)
+  }
+
+  public func write(_ write: SegmentWrite, to topic: CopiedTopic, segmentBytes: Int) throws(FileError) {
+    if write.position == 0 { return try create(write, in: topic, segmentBytes: segmentBytes) }
+    let file = try files.open(path(write.base, of: topic), .write)
+    try file.write(write.bytes, at: write.position)
+    try file.close()
+  }
+
+  /// A segment gets its name only when its first batches and all earlier ones are durable. So a power failure can tear
+  /// nothing but the end of the last segment.
+  private func create(_ write: SegmentWrite, in topic: CopiedTopic, segmentBytes: Int) throws(FileError) {
+    if let previous = write.previous {
+      let file = try files.open(path(previous, of: topic), .write)
+      try file.syncData()
+      try file.close()
+    }
+    let directory = path / topic.rawValue
+    // Without its marker the disk is not mounted, and the copy would go to the disk below it.
+    _ = try files.status(of: root / DiskMarker.fileName)
+    try files.createDirectories(directory)
+    let reserve = directory / Self.reserveName
+    let file = try files.open(reserve, [.write, .create])
+    try file.write(write.bytes, at: 0)
+    // An interrupted attempt may have left more bytes.
+    if try file.status().bytes > write.bytes.count { try file.truncate(to: write.bytes.count) }
+    try allocate(segmentBytes, in: reserve)
+    try file.syncData()
+    try file.close()
+    try files.renameDurably(reserve, to: path(write.base, of: topic))
+    try allocate(segmentBytes, in: reserve)
+  }
+
+  /// Sets space aside where that is possible, so that the copy can go on when chunks have filled the disk.
+  private func allocate(_ bytes: Int, in path: FilePath) throws(FileError) {
+    do throws(FileError) {
+      let file = try files.open(path, [.write, .create])
+      try file.allocate(.reserveKeepingSize, at: 0, length: bytes)
+      try file.close()
+    } catch {
+      guard error.isOutOfSpace || error.number == .notSupported else { throw error }
+    }
+  }
+
+  public func setAside(_ topic: CopiedTopic, as name: String) throws(FileError) {
+    try files.renameDurably(path / topic.rawValue, to: path / name)
+  }
+
+  /// Removes the copy of a topic, from its end, so that an interruption leaves a shorter copy.
+  public func remove(_ topic: CopiedTopic, progress: () -> Void) throws(FileError) {
+    for base in try segments(of: topic).reversed() {
+      try files.remove(path(base, of: topic))
+      progress()
+    }
+    _ = try FileError.nilIfNotFound { () throws(FileError) in try files.removeTree(path / topic.rawValue) }
+  }
+
+  // MARK: The data directory
+
+  public func dataDirectory() throws(FileError) -> FilePath? {
+    let bytes = try FileError.nilIfNotFound { () throws(FileError) in
+      try files.contents(of: path / Self.dataDirectoryName, bytesMaximum: FilePath.bytesMaximum)
+    }
+    guard let text = bytes.flatMap({ String(validating: $0) }), text.hasPrefix("/"), !text.utf8.contains(0)
+    else { return nil }
+    return FilePath(text)
+  }
+
+  public func setDataDirectory(_ data: FilePath) throws(FileError) {
+    try files.replace(atomically: path / Self.dataDirectoryName, with: ByteBuffer(data.string))
+  }
+}

@@ -1,0 +1,107 @@
+import Chunks
+import Cluster
+import CommandLine
+import FileService
+import Files
+import Log
+import Namespace
+import Observability
+import Runtime
+
+/// The copies of the log on a node's disks, before the file system uses these.
+struct FileLogCopies {
+  private let log: EventLog
+  private let paths: [String: FilePath]
+  private let copies: [String: DiskLogCopy]
+  private let logger: Logger
+
+  /// - Parameter paths: the directories of the disks, by their names.
+  init(of log: EventLog, on paths: [String: FilePath], time: any TimeSource, logger: Logger) throws {
+    self.log = log
+    self.paths = paths
+    self.logger = logger
+    copies = try paths.mapValues { try DiskLogCopy(onDisk: $0, time: time) }
+  }
+
+  private var recovery: LogRecovery { LogRecovery(of: log, from: copies, logger: logger) }
+
+  /// Refuses a log that lacks the last events of a copy.
+  func requireCurrentLog() async throws {
+    let ahead = try await recovery.disksAhead()
+    if ahead.isEmpty { return }
+    throw CommandFailure(
+      .configuration,
+      "the disks \(ahead.joined(separator: ", ")) have newer changes of the file system than the data directory",
+      hint:
+        "is --data the directory that belongs to these disks? If that was lost, damaged or restored from a backup, "
+        + "run `varve files recover`")
+  }
+
+  /// Continues the log from the copies.
+  ///
+  /// - Parameter data: the absolute path of the log's data directory.
+  func recover(into data: FilePath) async throws -> LogRecovery.Report {
+    try await requireOwnDisks(of: data)
+    try await TopicBootstrap.ensure(try ClusterDomain(), in: log)
+    try await TopicBootstrap.ensure(try NamespaceDomain(), in: log)
+    do throws(LogRecovery.Failure) { return try await recovery.run() } catch {
+      switch error {
+      case .log(let cause): throw cause
+      case .otherLog(let disks):
+        throw CommandFailure(
+          .configuration,
+          "the log in \(data) has other events than its copies on the disks \(disks.joined(separator: ", "))",
+          hint:
+            "for the names in the copies, move the data directory away and run this again; for those in the data "
+            + "directory, rename \(DiskLogCopy.directoryName) on these disks")
+      case .differentLogs(let first, let others):
+        throw CommandFailure(
+          .configuration,
+          "the disks \(first) and \(others.joined(separator: ", ")) have the logs of different file systems",
+          hint: "remove the disks of the other file system from files.disks")
+      }
+    }
+  }
+
+  /// Refuses disks whose own data directory still exists, and names that the recovered log would not know.
+  private func requireOwnDisks(of data: FilePath) async throws {
+    let files = LocalFileSystem()
+    var hasCopy = false
+    for (name, copy) in copies.sorted(by: { $0.key < $1.key }) {
+      let owner: FilePath?
+      do throws(ChunkError) {
+        if try await copy.segments(of: .files).isEmpty { continue }
+        owner = try await copy.dataDirectory()
+      } catch {
+        logger.warning("reading a log copy failed", ["disk": .string(name), "cause": .error(error)])
+        continue
+      }
+      hasCopy = true
+      guard let owner, isOtherLog(in: owner, than: data) else { continue }
+      throw CommandFailure(
+        .configuration, "files.disks.\(name) belongs to the data directory \(owner), which still has its log",
+        hint: "name that directory with --data; if it is beyond repair, move it away first")
+    }
+    for (name, path) in paths.sorted(by: { $0.key < $1.key }) where hasCopy {
+      let marker: DiskMarker
+      // The disk is lost, and the file system reports that.
+      do throws(DiskMarkerError) { marker = try DiskMarker(at: path, in: files) } catch { continue }
+      if marker.diskID == name { continue }
+      throw CommandFailure(
+        .configuration, "files.disks.\(name): \(path) is the disk \(marker.diskID)",
+        hint: "give the disks the names that they had")
+    }
+  }
+
+  private func isOtherLog(in owner: FilePath, than data: FilePath) -> Bool {
+    let files = LocalFileSystem()
+    do throws(FileError) {
+      let (other, own) = (try files.status(of: owner), try files.status(of: data))
+      if other.device == own.device && other.inode == own.inode { return false }
+      return try files.exists(LogDirectories(anyEngineIn: owner).log / "\(NamespaceDomain.topicText)-0")
+    } catch {
+      // It is gone, or its disk has failed.
+      return false
+    }
+  }
+}

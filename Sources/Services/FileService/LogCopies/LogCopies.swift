@@ -1,0 +1,358 @@
+public import Chunks
+import Core
+import FileInterface
+public import Files
+public import Log
+import Namespace
+public import Observability
+public import Runtime
+
+/// Keeps copies of the topics `files` and `cluster` on the disks of the chunks, so that names survive the loss of the data
+/// directory and of as many disks as content does.
+///
+/// A copy is current once it has caught up: from then on each sync of the file system appends to it. A copy that fails is
+/// left out at once, and another disk catches up in the background. No operation fails because of a copy.
+public final class LogCopies: Sendable {
+  /// The copies of all topics on a disk.
+  private typealias Copy = [TopicCopy]
+
+  private struct Failure {
+    let cause: String
+    var retry: MonotonicInstant
+  }
+
+  private struct State {
+    var parity = 0
+    /// Changed only under `appending`.
+    var current: [DiskNumber: Copy] = [:]
+    /// The other disks that were compared with the log, with or without events. Changed only under `updating`.
+    var behind: [DiskNumber: Copy] = [:]
+    /// The disks whose copy has failed, and has not been current since.
+    var failures: [DiskNumber: Failure] = [:]
+  }
+
+  private static let updateInterval = Duration.seconds(1)
+  private static let retryInterval = Duration.seconds(5)
+
+  private let partitions: [(topic: CopiedTopic, partition: Partition)]
+  private let chunks: ChunkStore
+  private let data: FilePath
+  private let group: EventLoopGroup
+  private let time: any TimeSource
+  private let logger: Logger
+  private let state = LockedValue(State())
+  private let appending = AsyncMutex()
+  /// Taken before `appending`.
+  private let updating = AsyncMutex()
+
+  /// - Parameter data: the absolute path of the data directory.
+  public init(
+    of log: EventLog, data: FilePath, on chunks: ChunkStore, group: EventLoopGroup,
+    time: any TimeSource, logger: Logger
+  ) throws(LogError) {
+    partitions = try CopiedTopic.allCases.map { topic throws(LogError) in
+      (topic, try log.partition(of: topic))
+    }
+    self.chunks = chunks
+    self.data = data
+    self.group = group
+    self.time = time
+    self.logger = logger
+  }
+
+  /// Lets the names survive the loss of as many disks as content does under any of the policies.
+  func follow(_ policies: StoragePolicies) {
+    let parity = policies.scopes.values.reduce(policies.standard.parityChunks) { max($0, $1.parityChunks) }
+    state.withLock { $0.parity = parity }
+  }
+
+  /// The number of copies that there should be.
+  var wanted: Int { min(state.withLock { $0.parity } + 1, max(1, chunks.disks.count { !$0.isDraining })) }
+
+  /// The number of copies that have all synced events.
+  var current: Int {
+    let online = onlineDisks
+    return state.withLock { state in online.count { state.current[$0.number] != nil } }
+  }
+
+  /// A description for operators if there are too few current copies.
+  var shortage: String? {
+    let (current, wanted) = (current, wanted)
+    return current < wanted ? "\(current) of \(wanted) copies of the log are current" : nil
+  }
+
+  private var onlineDisks: [DiskInfo] { chunks.disks.filter { $0.state == .online } }
+
+  private func name(of disk: DiskNumber) -> String {
+    chunks.disks.first { $0.number == disk }?.id ?? "\(disk)"
+  }
+
+  // MARK: Current copies
+
+  /// Appends the log's durable events to the current copies. They are durable there after the next sync of the chunks.
+  func append() async {
+    await changeCurrent(where: Self.lags) { [chunks] disk, copy in
+      for index in copy.indices {
+        let end = copy[index].logEnd
+        while copy[index].end.next < end { try await copy[index].appendBlock(before: end) }
+      }
+      chunks.includeInNextSync(disk: disk)
+    }
+  }
+
+  private static func lags(_ copy: Copy) -> Bool { copy.contains { $0.end.next < $0.logEnd } }
+
+  /// Makes all events durable in the current copies, when no content has to be synced, and notices copies that are gone.
+  func flush() async {
+    await changeCurrent(where: { _ in true }) { _, copy in
+      for topic in copy { try await topic.probe() }
+    }
+    do throws(LogError) {
+      for (_, partition) in partitions { try await partition.sync() }
+    } catch {
+      // The projections report the failure of the log, and the events that are durable are still copied.
+      logger.debug("syncing the log failed", ["cause": .error(error)])
+    }
+    guard state.withLock({ $0.current }).values.contains(where: Self.lags) else { return }
+    await append()
+    _ = await syncDisks()
+  }
+
+  private func syncDisks() async -> Bool {
+    do throws(ChunkError) { try await chunks.sync() } catch {
+      if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
+      return false
+    }
+    return true
+  }
+
+  /// Runs work on current copies, and leaves out those that fail or whose disk has.
+  private func changeCurrent(
+    where isDue: (Copy) -> Bool,
+    _ work: @escaping @Sendable (DiskNumber, inout Copy) async throws -> Void
+  ) async {
+    await appending.lock()
+    defer { appending.unlock() }
+    let online = onlineDisks.map(\.number)
+    var due: [DiskNumber: Copy] = [:]
+    for (disk, copy) in state.withLock({ $0.current }) {
+      if online.contains(disk) && !chunks.takeSyncFailure(of: disk) {
+        if isDue(copy) { due[disk] = copy }
+      } else {
+        state.withLock { $0.current[disk] = nil }
+        recordFailure(of: disk, "the disk has failed, or was retired", retryAfter: .zero)
+      }
+    }
+    for (disk, copy) in await change(due, work) { state.withLock { $0.current[disk] = copy } }
+  }
+
+  /// Runs work on several disks at once, and returns the changed copies, or nil where it has failed. The work has tasks of
+  /// its own, since the cancellation of one caller must not cost all others a copy.
+  private func change(
+    _ copies: [DiskNumber: Copy],
+    _ work: @escaping @Sendable (DiskNumber, inout Copy) async throws -> Void
+  ) async -> [DiskNumber: Copy?] {
+    let changed = LockedValue<[DiskNumber: Copy?]>(copies.mapValues { _ in nil })
+    let tasks = copies.map { disk, copy in
+      group.next().spawn { [self] in
+        var copy = copy
+        do {
+          try await work(disk, &copy)
+          changed.withLock { [copy] in $0[disk] = copy }
+        } catch {
+          recordFailure(of: disk, "\(error)", retryAfter: Self.retryInterval)
+        }
+      }
+    }
+    for task in tasks { await task.value }
+    return changed.withLock { $0 }
+  }
+
+  private func recordFailure(of disk: DiskNumber, _ cause: String, retryAfter delay: Duration) {
+    let failure = Failure(cause: cause, retry: time.monotonic.advanced(by: delay))
+    guard state.withLock({ $0.failures.updateValue(failure, forKey: disk) }) == nil else { return }
+    logger.warning("log copy left out", ["disk": .string(name(of: disk)), "cause": .string(cause)])
+  }
+
+  // MARK: Catching up
+
+  /// Replaces failed copies and follows changes of disks and policies, until the task is cancelled.
+  func maintain() async {
+    while true {
+      await catchUp()
+      do throws(CancellationError) { try await time.sleep(for: Self.updateInterval) } catch { return }
+    }
+  }
+
+  /// Returns when there are as many current copies as the disks allow.
+  func catchUp() async {
+    while !Task.isCancelled, await update() {}
+  }
+
+  /// Chooses the disks for the copies, and appends a block to those that are behind.
+  ///
+  /// - Returns: true if there is more to do.
+  @discardableResult
+  func update() async -> Bool {
+    await updating.lock()
+    defer { updating.unlock() }
+    await changeCurrent(where: { _ in false }) { _, _ in }
+    let online = onlineDisks
+    await compareNewDisks(online)
+    let (current, behind) = state.withLock { ($0.current, $0.behind) }
+    let candidates = online.filter { !$0.isDraining }.compactMap { disk in
+      (current[disk.number] ?? behind[disk.number]).map { copy in
+        CopyCandidate(
+          disk: disk.number, isCurrent: current[disk.number] != nil,
+          events: copy.reduce(0) { $0 + $1.end.next },
+          isFull: disk.isFull, totalBytes: disk.totalBytes)
+      }
+    }
+    let wanted = wanted
+    let chosen = CopyCandidate.choose(wanted, of: candidates)
+    let lagging = behind.filter { chosen.contains($0.key) }
+    if !lagging.isEmpty {
+      await advance(lagging)
+      return true
+    }
+    if chosen.count == wanted { await removeCopies(except: chosen) }
+    return false
+  }
+
+  /// Finds out how much of the log the disks have that have come online, or whose copy has failed.
+  private func compareNewDisks(_ online: [DiskInfo]) async {
+    let now = time.monotonic
+    let (unknown, failed) = state.withLock { state in
+      state.behind = state.behind.filter { entry in online.contains { $0.number == entry.key } }
+      let unknown = online.map(\.number).filter {
+        state.current[$0] == nil && state.behind[$0] == nil && state.failures[$0]?.retry ?? now <= now
+      }
+      return (unknown, Set(state.failures.keys))
+    }
+    let found = await change(Dictionary(uniqueKeysWithValues: unknown.map { ($0, []) })) {
+      [self] disk, copy in
+      let isDoubtful = chunks.takeSyncFailure(of: disk) || failed.contains(disk)
+      let (files, bytes) = (try chunks.logCopy(on: disk), online.first { $0.number == disk }?.totalBytes ?? 0)
+      for (topic, partition) in partitions {
+        var end = try await end(of: topic, partition, on: disk)
+        // After a failed write or sync, the page cache may show bytes that the disk does not have.
+        if isDoubtful { end = CopyEnd(segment: end.segment) }
+        copy.append(TopicCopy(topic, of: partition, in: files, diskBytes: bytes, end: end))
+      }
+    }
+    for (disk, copy) in found { state.withLock { $0.behind[disk] = copy } }
+  }
+
+  /// Returns where a copy goes on. One with events that the log lacks is never overwritten: a new one begins beside it.
+  private func end(of topic: CopiedTopic, _ partition: Partition, on disk: DiskNumber)
+    async throws -> CopyEnd
+  {
+    let files = try chunks.logCopy(on: disk)
+    if case .contained(let end) = try await partition.compare(withCopy: files, of: topic) { return end }
+    let aside = "\(topic.rawValue).aside-\(time.wall.milliseconds)"
+    try await files.setAside(topic, as: aside)
+    logger.error(
+      "log copy set aside, since it has events that the log lacks",
+      [
+        "disk": .string(name(of: disk)), "directory": .string("\(DiskLogCopy.directoryName)/\(aside)"),
+        "hint": .string("if files are missing, see \"If the log is lost\" in docs/file-system.md"),
+      ])
+    return CopyEnd(segment: 0)
+  }
+
+  /// Appends a block to copies that are behind, and makes those current that have reached the end of the log.
+  private func advance(_ copies: [DiskNumber: Copy]) async {
+    let ends = partitions.map { $0.partition.extent().end.value }
+    @Sendable func isComplete(_ copy: Copy) -> Bool { zip(copy, ends).allSatisfy { $0.end.next >= $1 } }
+    let advanced = await change(copies) { [chunks, data] disk, copy in
+      for index in copy.indices { try await copy[index].appendBlock(before: ends[index]) }
+      guard isComplete(copy) else { return }
+      try await chunks.logCopy(on: disk).setDataDirectory(data)
+    }
+    let complete = advanced.compactMapValues(\.self).filter { isComplete($0.value) }
+    for (disk, copy) in advanced { state.withLock { $0.behind[disk] = complete[disk] == nil ? copy : nil } }
+    if complete.isEmpty { return }
+    await appending.lock()
+    for (disk, copy) in complete {
+      state.withLock { ($0.current[disk], $0.failures[disk]) = (copy, nil) }
+      chunks.includeInNextSync(disk: disk)
+      logger.info("log copy current", ["disk": .string(name(of: disk))])
+    }
+    appending.unlock()
+    await append()
+    _ = await syncDisks()
+  }
+
+  /// Removes the copies that are no longer needed, if the chosen ones are still current once they are durable.
+  private func removeCopies(except chosen: [DiskNumber]) async {
+    let surplus = state.withLock { state in
+      state.current.merging(state.behind) { first, _ in first }
+        .filter { disk, copy in !chosen.contains(disk) && copy.contains { $0.end.next > 0 } }
+    }
+    guard !surplus.isEmpty, await syncDisks() else { return }
+    await changeCurrent(where: { _ in false }) { _, _ in }
+    guard state.withLock({ state in chosen.allSatisfy { state.current[$0] != nil } }) else { return }
+    await forget(Array(surplus.keys))
+    _ = await change(surplus) { [chunks] disk, _ in
+      for topic in CopiedTopic.allCases {
+        try await chunks.logCopy(on: disk).remove(topic)
+      }
+    }
+  }
+
+  /// Stops appending to copies until the next update has compared them with the log. The caller holds `updating`.
+  private func forget(_ disks: [DiskNumber]) async {
+    await appending.lock()
+    defer { appending.unlock() }
+    for disk in disks { state.withLock { ($0.current[disk], $0.behind[disk]) = (nil, nil) } }
+  }
+
+  // MARK: Checks
+
+  /// Examines the copies.
+  ///
+  /// - Parameter reads: also compares all of their segments with the log.
+  func check(reads: Bool, repairs: Bool) async throws(FileOperationError) -> [FileIssue] {
+    var issues: [FileIssue] = []
+    await flush()
+    for (disk, copy) in state.withLock({ $0.current }).sorted(by: { $0.key < $1.key }) where reads {
+      for topic in copy {
+        let damaged: [Range<Int64>]
+        do { damaged = try await topic.damagedSegments() } catch {
+          throw FileOperationError(
+            .inputOutput, "checking the log copy on disk \(name(of: disk)) failed: \(error)")
+        }
+        guard let first = damaged.first else { continue }
+        var issue = FileIssue(
+          kind: .corruptedLogCopy, severity: .major,
+          description:
+            "disk \(name(of: disk)): \(damaged.count) segments of \(DiskLogCopy.directoryName)/\(topic.topic.rawValue) "
+            + "are damaged, from offset \(first.lowerBound) on")
+        if repairs { issue.isRepaired = await rewrite(damaged, of: topic, on: disk) }
+        issues.append(issue)
+      }
+    }
+    let now = time.monotonic
+    state.withLock { state in for disk in state.failures.keys { state.failures[disk]?.retry = now } }
+    if repairs { await catchUp() } else { await update() }
+    if let shortage {
+      let failures = state.withLock { $0.failures }
+      let causes = chunks.disks.compactMap { disk in
+        failures[disk.number].map { "; disk \(disk.id): \($0.cause)" }
+      }
+      issues.append(
+        FileIssue(kind: .missingLogCopy, severity: .major, description: shortage + causes.joined()))
+    }
+    return issues
+  }
+
+  private func rewrite(_ segments: [Range<Int64>], of topic: TopicCopy, on disk: DiskNumber) async -> Bool {
+    await updating.lock()
+    defer { updating.unlock() }
+    await forget([disk])
+    let rewritten = await change([disk: []]) { _, _ in
+      for segment in segments { try await topic.rewrite(segment) }
+    }
+    return rewritten.values.allSatisfy { $0 != nil }
+  }
+}

@@ -1,0 +1,148 @@
+import Chunks
+import Core
+import Log
+
+/// A reader of a topic's durable batches, without gaps between their offsets.
+///
+/// Only durable events are copied. So no power failure leaves a copy ahead of the log, and one that is ahead has the only
+/// record of its last events.
+struct TopicReader: Sendable {
+  /// An event that changes no table. It takes the place of those that `varve log repair` has given up, so that a restored log
+  /// has all others at their offsets.
+  private static let filler = Record(
+    value: ByteBuffer(),
+    headers: [RecordHeader(key: "ce_type", value: ByteBuffer("varve.projections.CommandAnswered.v1"))])
+  private static let fillersPerBatch: Int64 = 1000
+
+  let partition: Partition
+  private(set) var next: Int64
+  private var subscription: LogSubscription?
+  /// The batch after a gap.
+  private var pending: RecordBatch?
+
+  init(_ partition: Partition, from next: Int64) {
+    self.partition = partition
+    self.next = next
+  }
+
+  /// The end of the durable events.
+  var end: Int64 { partition.extent().end.value }
+
+  mutating func nextBatch() async throws(LogError) -> RecordBatch? {
+    let end = end
+    if next >= end { return nil }
+    if subscription == nil { subscription = try partition.subscription(from: LogOffset(next)) }
+    if pending == nil { pending = try await subscription?.nextIfAny() }
+    let batch: RecordBatch
+    if let found = pending, found.header.baseOffset <= next {
+      (batch, pending) = (found, nil)
+    } else {
+      let gap = next..<min(pending?.header.baseOffset ?? end, next + Self.fillersPerBatch)
+      batch = try RecordBatch(
+        read: gap.map { StoredRecord(offset: $0, timestamp: 0, record: Self.filler) }, before: gap.upperBound)
+    }
+    next = batch.header.nextOffset
+    return batch
+  }
+
+  /// Reads until the batches have `bytes`, or reach `limit` or the end of the log.
+  mutating func nextBatches(bytes: Int, before limit: Int64 = .max) async throws(LogError)
+    -> [RecordBatch]
+  {
+    var (batches, count) = ([RecordBatch](), 0)
+    while count < bytes, next < limit, let batch = try await nextBatch() {
+      batches.append(batch)
+      count += batch.bytes.count
+    }
+    return batches
+  }
+}
+
+extension EventLog {
+  func partition(of topic: CopiedTopic) throws(LogError) -> Partition {
+    try partition(PartitionID(try TopicName(topic.rawValue), 0))
+  }
+}
+
+/// The copy of one topic on one disk.
+struct TopicCopy: Sendable {
+  /// The bytes that are read from the log at a time. A segment is not larger, so that it is replaced by a single write.
+  static let blockBytes = 2 << 20
+  private static let segmentBytesMinimum = 16 << 10
+
+  let topic: CopiedTopic
+  private let files: DiskLogCopy
+  private let segmentBytes: Int
+  private var reader: TopicReader
+  private(set) var end: CopyEnd
+
+  /// - Parameter diskBytes: the size of the disk, of which the reserved space is to be a small part.
+  init(_ topic: CopiedTopic, of partition: Partition, in files: DiskLogCopy, diskBytes: UInt64, end: CopyEnd)
+  {
+    self.topic = topic
+    self.files = files
+    self.end = end
+    let share = topic == .files ? Int(clamping: diskBytes / 1024) : 0
+    segmentBytes = min(max(share, Self.segmentBytesMinimum), Self.blockBytes)
+    reader = TopicReader(partition, from: end.next)
+  }
+
+  /// The end of the log's durable events.
+  var logEnd: Int64 { reader.end }
+
+  /// Appends a block of the events before `limit`.
+  mutating func appendBlock(before limit: Int64) async throws {
+    let batches = try await reader.nextBatches(bytes: Self.blockBytes, before: limit)
+    for write in end.append(batches, segmentBytes: segmentBytes) {
+      try await files.write(write, to: topic, segmentBytes: segmentBytes)
+    }
+  }
+
+  /// Throws if the last segment is gone, as it is after the disk was replaced.
+  func probe() async throws {
+    if end.position == 0 { return }
+    let nothing = SegmentWrite(base: end.segment, position: end.position)
+    try await files.write(nothing, to: topic, segmentBytes: segmentBytes)
+  }
+
+  /// Reads all segments, and returns the offsets of those that differ from the log.
+  func damagedSegments() async throws -> [Range<Int64>] {
+    let bases = [0] + (try await files.segments(of: topic)).filter { $0 > 0 && $0 < end.next }
+    var damaged: [Range<Int64>] = []
+    for (base, next) in zip(bases, bases.dropFirst() + [end.next]) where base < next && !Task.isCancelled {
+      let bytes: ByteBuffer
+      // A segment that cannot be read is written again like any other that lacks its events.
+      do throws(ChunkError) { bytes = try await files.read(base, of: topic) } catch { bytes = ByteBuffer() }
+      let comparison = try await reader.partition.compare(bytes, base: base)
+      if case .contained(let intact) = comparison, intact.next >= next { continue }
+      damaged.append(base..<next)
+    }
+    return Task.isCancelled ? [] : damaged
+  }
+
+  /// Writes a damaged segment again.
+  func rewrite(_ segment: Range<Int64>) async throws {
+    var copy = self
+    copy.end = CopyEnd(segment: segment.lowerBound)
+    copy.reader = TopicReader(reader.partition, from: segment.lowerBound)
+    while copy.end.next < segment.upperBound { try await copy.appendBlock(before: segment.upperBound) }
+  }
+}
+
+extension Partition {
+  fileprivate func compare(_ segment: ByteBuffer, base: Int64) async throws -> CopyComparison {
+    var reader = TopicReader(self, from: base)
+    return CopyComparison(
+      segment: segment, base: base, logged: try await reader.nextBatches(bytes: segment.count))
+  }
+
+  /// Compares the end of a copy with the log. That takes one segment, whatever the length of the copy.
+  func compare(withCopy files: DiskLogCopy, of topic: CopiedTopic) async throws -> CopyComparison {
+    let bases = try await files.segments(of: topic)
+    guard let base = bases.last(where: { $0 <= extent().end.value }) else {
+      return bases.isEmpty ? .contained(CopyEnd(segment: 0)) : .ahead
+    }
+    let comparison = try await compare(try await files.read(base, of: topic), base: base)
+    return comparison == .diverged || base == bases.last ? comparison : .ahead
+  }
+}

@@ -1,0 +1,316 @@
+"""The copies of the log on the disks: names survive the loss of the data directory, and of as many disks as content does."""
+
+import os
+import shutil
+import stat
+from random import randbytes
+
+import pytest
+
+from ..harness import get, run
+from ..harness.disks import LoopDisk, cut_power
+from .files_node import BAD_CONFIGURATION, ISSUES_FOUND, FilesNode, read, write
+
+pytestmark = pytest.mark.needs("root", "fuse")
+
+UNAVAILABLE = 69
+STRIPE = 16 << 10
+SETTINGS = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.stripe": STRIPE, "files.mounts": ["mnt"]}
+NO_CHECKPOINTS = {"files.checkpoint_interval": "1h"}
+
+
+@pytest.fixture
+def mount(folder):
+    (folder / "mnt").mkdir()
+    return folder / "mnt"
+
+
+def start(folder, disks, settings=None):
+    return FilesNode.with_disks(folder, disks, SETTINGS | (settings or {})).start()
+
+
+def tree(root):
+    """All that a recovery is to bring back, by path."""
+    nodes, first_names = {}, {}
+    for path in sorted(root.rglob("*")):
+        status = path.lstat()
+        content = read(path) if stat.S_ISREG(status.st_mode) else os.readlink(path) if path.is_symlink() else status.st_rdev
+        attributes = {name: os.getxattr(path, name, follow_symlinks=False) for name in os.listxattr(path, follow_symlinks=False)}
+        name = str(path.relative_to(root))
+        link = first_names.setdefault(status.st_ino, name)
+        nodes[name] = (status.st_mode, status.st_uid, status.st_gid, status.st_mtime_ns, link, content, attributes)
+    return nodes
+
+
+def fsync(path):
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def segments(disk):
+    return sorted([*disk.glob("log-copy/files/*.log"), *disk.glob("chunks/log-copy/files/*.log")])
+
+
+def holders(folder):
+    """The disks that have a copy."""
+    return [disk.name for disk in sorted(folder.glob("d?")) if segments(disk)]
+
+
+def copied_bytes(folder):
+    return {path: read(path) for disk in folder.glob("d?") for path in segments(disk)}
+
+
+def wait_for_copies(node, *disks):
+    def are_current():
+        return holders(node.folder) == list(disks) and node.metrics()["varve_files_log_copies"] == len(disks)
+
+    node.wait_until(f"copies on {disks}", are_current, ignoring=OSError)
+
+
+def lose(folder, *names):
+    for name in names:
+        shutil.rmtree(folder / name)
+
+
+def replace(node, disk):
+    node.files("disk", "add", disk.path.name, disk.path / "chunks", "--min-free=0")
+    node.files("repair")
+
+
+def test_a_tree_survives_the_loss_of_the_data_directory_and_of_two_disks(folder, mount):
+    source = folder / "source"
+    for name, size in (("photos/2025/IMG_1.jpg", 3 * STRIPE + 1), ("photos/文件", 1), ("empty", 0), ("program", 100)):
+        write(source / name, randbytes(size))
+    (source / "empty directory").mkdir(0o750)
+    os.link(source / "program", source / "photos/hard link")
+    os.symlink("photos/nowhere", source / "symbolic link")
+    os.mkfifo(source / "pipe")
+    os.mknod(source / "device", stat.S_IFCHR | 0o620, os.makedev(1, 3))
+    os.mknod(source / "socket", stat.S_IFSOCK | 0o600)
+    os.chown(source / "program", 7, 8)
+    os.chmod(source / "program", 0o4711)
+    for number, path in enumerate(source.rglob("*")):
+        os.utime(path, ns=(0, 1_500_000_000_123_456_789 + number), follow_symlinks=False)
+    settings = {"files.parity_chunks": 2, "files.checkpoint_interval": "100ms", "files.keep_deleted": "0s", "files.lease": "1s"}
+    with start(folder, 4, settings) as node:
+        # A crash or an absent disk can leave the chunks of a file that was removed for good.
+        write(mount / "deleted", b"deleted")
+        leftovers = {path: read(path) for path in node.chunks()}
+        os.unlink(mount / "deleted")
+        node.wait_until("the removal of the chunks", lambda: node.chunks() == [])
+        run(["rsync", "-aH", f"{source}/", mount / "copy"])
+        assert tree(mount / "copy") == tree(source)
+        os.setxattr(mount / "copy/photos", "user.wormfs.policy", b"1+2/4096")
+        os.setxattr(mount / "copy/empty", "user.last", b"the last change")
+        before = tree(mount)
+        node.wait_until("a checkpoint", lambda: all(b"the last change" in read(segments(folder / f"d{n}")[-1]) for n in range(3)))
+        node.kill()
+        assert holders(folder) == ["d0", "d1", "d2"]
+        assert {stat.S_IMODE(path.stat().st_mode) for path in copied_bytes(folder)} == {0o600}
+        for path, chunk in leftovers.items():
+            write(path, chunk)
+        lose(folder, "data", "d0", "d1")
+        assert "varve files recover" in node.files("list", code=BAD_CONFIGURATION)
+        assert "events restored" in node.files("recover")
+        assert node.files("recover") == "0 files recovered, 0 of them in /lost+found\n"
+        node.start()
+        assert tree(mount) == before
+        assert os.getxattr(mount / "copy/photos", "user.wormfs.policy") == b"1+2/4096"
+        for path in leftovers:
+            if os.path.exists(path):
+                os.unlink(path)
+        node.files("repair")
+        assert len(holders(folder)) == 3
+        node.verify_and_stop()
+
+
+@pytest.mark.needs("root", "fuse", "loop")
+def test_what_was_synced_survives_a_power_cut_that_destroys_the_data_directory(folder, mount):
+    disks = [LoopDisk(folder / f"d{number}", 32 << 20) for number in range(3)]
+    with FilesNode.on_disks(folder, disks, SETTINGS | NO_CHECKPOINTS).start() as node:
+        fsync(write(mount / "directory/.temporary", randbytes(2 * STRIPE)))
+        # No chunk is written from here on, so only the copies make the disks sync.
+        os.rename(mount / "directory/.temporary", mount / "directory/saved")
+        os.chmod(mount / "directory/saved", 0o604)
+        fsync(mount / "directory")
+        before = tree(mount)
+        cut_power(disks, [node])
+        for disk in disks:
+            disk.remount()
+        lose(folder, "data", "d0/chunks")
+        node.files("recover")
+        replace(node.start(), disks[0])
+        assert tree(mount) == before
+        node.verify_and_stop()
+
+
+def test_chunks_add_what_was_written_after_the_last_sync(folder, mount):
+    with start(folder, 3, NO_CHECKPOINTS) as node:
+        files = {"renamed": read(write(mount / "first name", b"renamed")), "later": b"later"}
+        write(mount / "deleted", b"deleted")
+        os.rename(mount / "first name", mount / "renamed")
+        os.unlink(mount / "deleted")
+        fsync(mount)
+        write(mount / "later", files["later"])
+        node.kill()
+        lose(folder, "data")
+        assert node.files("recover").endswith("\n1 files recovered, 0 of them in /lost+found\n")
+        node.start()
+        assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == files
+        node.verify_and_stop()
+
+
+def test_a_restored_backup_is_refused_and_then_continued(folder, mount):
+    with start(folder, 3) as node:
+        write(mount / "old", b"content")
+        node.stop()
+        shutil.copytree(folder / "data", folder / "backup")
+        node.start()
+        os.rename(mount / "old", mount / "new")
+        before = tree(mount)
+        node.stop()
+        lose(folder, "data")
+        os.rename(folder / "backup", folder / "data")
+        copies = copied_bytes(folder)
+        errors = node.command("serve", code=UNAVAILABLE).stderr
+        assert "d0, d1 have newer changes" in errors and "varve files recover" in errors
+        assert copied_bytes(folder) == copies
+        node.files("recover")
+        node.start()
+        assert tree(mount) == before
+        assert list(folder.glob("d?/log-copy/*aside*")) == []
+        node.verify_and_stop()
+
+
+def test_a_copy_with_other_events_is_kept(folder, mount):
+    """The node has run on a backup while it could not see the copies."""
+    with start(folder, 3) as node:
+        node.stop()
+        shutil.copytree(folder / "data", folder / "backup")
+        node.start()
+        (mount / "only in the copy").mkdir()
+        node.stop()
+        os.rename(folder / "d0/log-copy", folder / "hidden")
+        # Reports of free space come at any time, so the copy of `cluster` might continue the backup and stop the start.
+        lose(folder, "data", "hidden/cluster")
+        node.remove_log_copies()
+        os.rename(folder / "backup", folder / "data")
+        node.start().stop()
+        node.remove_log_copies()
+        os.rename(folder / "hidden", folder / "d0/log-copy")
+        [copy] = copied_bytes(folder).values()
+        assert "other events than its copies on the disks d0" in node.files("recover", code=BAD_CONFIGURATION)
+        node.start().wait_for_lines("log copy set aside, since it has events that the log lacks", disk="d0")
+        assert [read(path) for path in folder.glob("d0/log-copy/files.aside-*/*.log")] == [copy]
+        node.verify_and_stop()
+
+
+def test_recover_refuses_the_disks_of_another_data_directory(folder):
+    node, other = FilesNode.with_disks(folder, 3, SETTINGS), FilesNode.with_disks(folder / "other", 3, SETTINGS)
+    other.folder.mkdir(exist_ok=True)
+    node.store("/file", b"content")
+    other.files("list")
+    copies, disks = copied_bytes(folder), node.settings["files.disks"]
+    mistyped = FilesNode(folder, node.settings, ["--data", "mistyped"])
+    assert f"belongs to the data directory {folder}/data" in mistyped.files("recover", code=BAD_CONFIGURATION)
+    lose(folder, "data", "other/data")
+    node.settings["files.disks"] = disks | {"d1": {"path": "other/d1"}}
+    assert "logs of different file systems" in node.files("recover", code=BAD_CONFIGURATION)
+    node.settings["files.disks"] = disks | {"d1": disks["d2"], "d2": disks["d1"]}
+    assert "is the disk d2" in node.files("recover", code=BAD_CONFIGURATION)
+    assert copied_bytes(folder) == copies
+    node.settings["files.disks"] = disks
+    node.files("recover")
+    assert node.retrieve("/file") == b"content"
+
+
+def test_flipped_bits_are_found_repaired_and_bridged(folder, mount):
+    def flip_bits():
+        for disk, name in (("d0", b"first"), ("d1", b"second")):
+            [path] = segments(folder / disk)
+            with open(path, "r+b") as file:
+                file.seek(read(path).index(name))
+                file.write(name.upper())
+
+    with start(folder, 3) as node:
+        for name in ("first", "second", "third"):
+            (mount / name).mkdir()
+        fsync(mount)
+        before = tree(mount)
+        flip_bits()
+        assert node.command("files", "verify", code=ISSUES_FOUND).stdout.count("CorruptedLogCopy") == 2
+        assert "2 issues, 2 repaired" in node.files("repair")
+        node.verify_and_stop()
+        flip_bits()
+        lose(folder, "data")
+        node.files("recover")
+        node.start()
+        assert tree(mount) == before
+        node.verify_and_stop()
+
+
+def test_copies_follow_the_disks_and_the_policies(folder, mount):
+    with start(folder, 5, {"files.disk_check_interval": "100ms"}) as node:
+        write(mount / "file", b"content")
+        node.stop()
+        # As in a data directory of an earlier version.
+        node.remove_log_copies()
+        wait_for_copies(node.start(), "d0", "d1")
+        os.rename(folder / "d0", folder / "away")
+        wait_for_copies(node, "d1", "d2")
+        node.stop()
+        os.rename(folder / "away", folder / "d0")
+        wait_for_copies(node.start(), "d1", "d2")
+        node.files("disk", "retire", "d1")
+        assert holders(folder) == ["d0", "d2"]
+        os.setxattr(mount, "user.wormfs.policy", f"1+3/{STRIPE}".encode())
+        wait_for_copies(node, "d0", "d2", "d3", "d4")
+
+        os.rename(folder / "d4", folder / "away")
+        shortage = "3 of 4 copies of the log are current"
+        node.wait_until("the health", lambda: shortage in get(node.admin_port, "/readyz").decode())
+        assert (node.metrics()["varve_files_log_copies"], node.metrics()["varve_files_log_copies_wanted"]) == (3, 4)
+        assert shortage in node.command("files", "verify", code=ISSUES_FOUND).stdout
+        os.rename(folder / "away", folder / "d4")
+        wait_for_copies(node, "d0", "d2", "d3", "d4")
+        node.files("repair")
+        node.verify_and_stop()
+
+
+@pytest.mark.needs("root", "fuse", "loop")
+def test_neither_a_full_nor_a_frozen_disk_stops_the_copies(folder, mount):
+    disks = [LoopDisk(folder / f"d{number}", 32 << 20) for number in range(3)]
+    with FilesNode.on_disks(folder, disks, SETTINGS | NO_CHECKPOINTS).start() as node:
+        write(mount / "deleted", b"deleted")
+        for disk in disks:
+            # The second round takes the blocks that ext4 had set aside for the first.
+            for _ in range(2):
+                with open(disk.path / "filler", "ab", buffering=0) as file, pytest.raises(OSError, match="No space"):
+                    while True:
+                        file.write(bytes(4096))
+                disk.sync()
+        os.unlink(mount / "deleted")
+        # This is more than a segment of these disks.
+        for number in range(30):
+            os.symlink("x/" * 500, mount / f"link {number}")
+        fsync(mount)
+        assert node.lines("log copy left out") == [] and len(segments(folder / "d0")) == 2
+        for disk in disks:
+            os.unlink(disk.path / "filler")
+
+        with disks[0].frozen():
+            (mount / "while frozen").mkdir()
+            fsync(mount)
+            node.wait_for_lines("log copy current", disk="d2")
+        (mount / "last").mkdir()
+        fsync(mount)
+        before = tree(mount)
+        node.kill()
+        lose(folder, "data", "d1/chunks")
+        node.files("recover")
+        replace(node.start(), disks[1])
+        assert tree(mount) == before
+        node.verify_and_stop()
