@@ -1,6 +1,7 @@
 """Disks that hang instead of failing."""
 
 import concurrent.futures
+import contextlib
 import os
 import time
 from random import randbytes
@@ -82,23 +83,34 @@ def test_a_node_starts_and_stops_with_a_frozen_disk(folder):
     node.stop()
 
 
-def test_a_disk_whose_reads_hang_is_read_around(folder):
-    node = start(folder, 3, FAST_CHECKS)
-    files = fill(node)
-    # Opening a FIFO blocks until it has a writer.
-    chunks = {path: read(path) for path in node.chunks("d1")}
-    for path in chunks:
+@contextlib.contextmanager
+def hanging(paths):
+    """Puts FIFOs in the place of files, since opening one blocks until it has a writer."""
+    contents = {path: read(path) for path in paths}
+    for path in contents:
         os.mkfifo(f"{path}.fifo")
         os.link(f"{path}.fifo", f"{path}.new")
         os.replace(f"{path}.new", path)
-    completes("reads", lambda: compare(node, files))
-    completes("further reads", lambda: compare(node, files))
-    node.wait_for_lines("disk suspect", disk="d1", reason="does not respond")
-    completes("write and fsync", lambda: save(node, files, "during"))
-    for path, content in chunks.items():
+    yield
+    for path, content in contents.items():
         os.replace(write(f"{path}.new", content), path)
         os.close(os.open(f"{path}.fifo", os.O_RDWR))
         os.remove(f"{path}.fifo")
+
+
+def test_a_disk_whose_reads_hang_is_read_around_also_at_the_start(folder):
+    node = start(folder, 3, FAST_CHECKS)
+    files = fill(node)
+    with hanging(node.chunks("d1")):
+        completes("reads", lambda: compare(node, files))
+        completes("further reads", lambda: compare(node, files))
+        node.wait_for_lines("disk suspect", disk="d1", reason="does not respond")
+        completes("write and fsync", lambda: save(node, files, "during"))
+        node.stop()
+    with hanging([f"{folder}/d1/.wormfs_disk.json"]):
+        node.start()
+        assert states(node)["d1"] == "offline"
+        completes("reads after the start", lambda: compare(node, files))
     wait_until_online(node, "d1")
     node.wait_until("all chunks to be intact", lambda: is_clean(node))
     finish(node, files)
