@@ -17,6 +17,9 @@ struct CrashRecovery {
   private let service: FileService
   private var checkpointer: Checkpointer { service.checkpointer }
 
+  /// False if the log may be a backup. Chunks that it does not need may then be all that is left of later writes.
+  private var isLogCurrent: Bool { service.logCopies?.confirmsLog ?? false }
+
   init(_ service: FileService) { self.service = service }
 
   func run() async throws(FileOperationError) {
@@ -26,7 +29,7 @@ struct CrashRecovery {
     let end = try await checkpointer.recordStart(after: verified)
     var events = UnsyncedEvents()
     try await service.readEvents(min(verified, end)..<end) { events.add($0, at: $1.offset) }
-    checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end }
+    if isLogCurrent { checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end } }
 
     let conditions = try await examine(events)
     let plan = RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
@@ -135,7 +138,7 @@ struct CrashRecovery {
       _ = try await service.submit(.write(change))
       (stripes, removed) = (stripes.dropFirst(part), removed.dropFirst(part))
     } while !stripes.isEmpty || !removed.isEmpty
-    service.garbage.add(rollback.discarded.map { service.location(of: $0, in: file) })
+    if isLogCurrent { service.garbage.add(rollback.discarded.map { service.location(of: $0, in: file) }) }
   }
 }
 

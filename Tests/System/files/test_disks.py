@@ -226,7 +226,8 @@ def test_torn_writes_are_rolled_back(folder):
                 file.write(content)
         write(f"{folder}/mnt/new", new)
         node.kill()
-        for chunk in set(node.chunks()) - durable:
+        written = set(node.chunks())
+        for chunk in written - durable:
             # The first stripe of each file reached the disks.
             if "chunk_0_" not in chunk:
                 os.truncate(chunk, 0)
@@ -239,8 +240,7 @@ def test_torn_writes_are_rolled_back(folder):
             os.rename(f"{folder}/away-{disk}", f"{folder}/{disk}")
         assert [line["path"] for line in node.start().lines("torn write rolled back")] == ["/file", "/new"]
         # The rollback writes no chunks that a second failure could tear.
-        node.wait_for_lines("leaked chunks removed")
-        assert set(node.chunks()) == durable
+        assert set(node.chunks()) <= written
         node.kill()
         assert node.start().lines("torn write rolled back") == []
         finish(node, {"file": old, "new": b""})

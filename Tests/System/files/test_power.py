@@ -280,6 +280,28 @@ def test_chunks_that_a_crash_has_leaked_are_removed(folder):
         assert contents(node) == files
 
 
+def test_chunks_that_are_newer_than_a_backup_are_not_taken_for_leaks(folder):
+    """A backup of a running node looks like a crash. Here the disks have no copy of the log that would refuse it."""
+    with start(folder) as node:
+        path, content = f"{folder}/mnt/file", randbytes(2 * STRIPE)
+        with_fsync(path, b"")
+        node.kill()
+        shutil.copytree(node.data, folder / "backup")
+        node.start()
+        with_fsync(path, content)
+        node.stop()
+        shutil.rmtree(node.data)
+        os.rename(folder / "backup", node.data)
+        node.remove_log_copies()
+        node.start().stop()
+        # This crash starts a collection, whose end the test can wait for.
+        node.start().kill()
+        node.start().wait_for_lines("leaked chunks removed")
+        node.stop()
+        node.files("recover")
+        assert node.retrieve("/file") == content
+
+
 # Random operations
 
 

@@ -29,6 +29,9 @@ public final class LogCopies: Sendable {
     var behind: [DiskNumber: Copy] = [:]
     /// The disks whose copy has failed, and has not been current since.
     var failures: [DiskNumber: Failure] = [:]
+    /// True after a comparison has found a copy of `files` that the log contains, or any copy that it does not contain.
+    var hasMatched = false
+    var hasDiffered = false
   }
 
   private static let updateInterval = Duration.seconds(1)
@@ -80,6 +83,9 @@ public final class LogCopies: Sendable {
     let (current, wanted) = (current, wanted)
     return current < wanted ? "\(current) of \(wanted) copies of the log are current" : nil
   }
+
+  /// True if the copies that were found show that the log has lost no synced events.
+  var confirmsLog: Bool { state.withLock { $0.hasMatched && !$0.hasDiffered } }
 
   private var onlineDisks: [DiskInfo] { chunks.disks.filter { $0.state == .online } }
 
@@ -248,7 +254,11 @@ public final class LogCopies: Sendable {
     async throws -> CopyEnd
   {
     let files = try chunks.logCopy(on: disk)
-    if case .contained(let end) = try await partition.compare(withCopy: files, of: topic) { return end }
+    if case .contained(let end) = try await partition.compare(withCopy: files, of: topic) {
+      if topic == .files && end.next > 0 { state.withLock { $0.hasMatched = true } }
+      return end
+    }
+    state.withLock { $0.hasDiffered = true }
     let aside = "\(topic.rawValue).aside-\(time.wall.milliseconds)"
     try await files.setAside(topic, as: aside)
     logger.error(
