@@ -220,6 +220,12 @@ struct FileRestorer: Sendable {
         try await files.setExtendedAttribute(name, to: value, .createOrReplace, of: copy.inode, as: .root)
       }
     }
+    // Also without an ACL of its own, since the copy may have inherited one.
+    for kind in AccessControlList.Kind.allCases where original.acl(kind) != copy.acl(kind) {
+      try await files.setExtendedAttribute(
+        kind.attribute, to: original.acl(kind)?.encoded ?? ByteBuffer(), .createOrReplace, of: copy.inode,
+        as: .root)
+    }
     let access = AttributeChange(mode: original.mode, user: original.user, group: original.group)
     return try await files.setAttributes(access, of: copy.inode, through: nil, as: .root).inode
   }
