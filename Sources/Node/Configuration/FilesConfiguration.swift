@@ -2,6 +2,7 @@ import Chunks
 package import Configuration
 import FileService
 package import FilesGateway
+import Namespace
 import Runtime
 
 /// The file system: erasure-coded files over the disks of this node.
@@ -126,6 +127,8 @@ package struct FilesConfiguration: ConfigurationSection {
     service.cachedBytesMaximum = cachedBytesMaximum
     service.deletedFilesKept = deletedFilesKept
     service.recordsAccessTimes = recordsAccessTimes
+    service.owner = .process
+    service.owner.needsCheck = false
     (service.checkpointInterval, service.gracePeriod) = (checkpointInterval, lease)
     (service.scrub.interval, service.scrub.quickInterval) = (scrub.interval, scrub.quickInterval)
     (service.scrub.bytesPerSecond, service.scrub.stripesPerSecond) = (scrub.rate, scrub.stripesPerSecond)

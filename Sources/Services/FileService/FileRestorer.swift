@@ -173,7 +173,7 @@ struct FileRestorer: Sendable {
 
   // MARK: Single names
 
-  private var resolver: PathResolver { PathResolver(files: files, caller: .root) }
+  private var resolver: PathResolver { PathResolver(files: files, caller: service.configuration.owner) }
 
   /// Returns the inode that has the name afterwards. A directory that has it already takes the place of a deleted one.
   private func restore(

@@ -29,7 +29,8 @@ public struct MetadataRecovery {
 
   public init(_ service: FileService) {
     self.service = service
-    resolver = PathResolver(files: service.connect(as: UUID(high: 0, low: 0)), caller: .root)
+    resolver = PathResolver(
+      files: service.connect(as: UUID(high: 0, low: 0)), caller: service.configuration.owner)
   }
 
   /// - Parameter progress: called with the number of `directories` that are done.
