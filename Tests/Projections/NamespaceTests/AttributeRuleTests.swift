@@ -51,7 +51,7 @@ import Testing
 
   @Test func extendedAttributes() async throws {
     try await NamespaceFixture.with { tree in
-      let rest = String(repeating: "v", count: (64 << 10) - "user.a".count)
+      let half = String(repeating: "v", count: (64 << 10) - "user.a".count)
       try await tree.run(.create("/f"), .create("/full"), .symlink("/link", to: "f"), as: .alice)
       try await tree.check(
         Rule(.alice, .setAttribute("/f", name: "user.a", .mustExist), .noData),
@@ -67,10 +67,12 @@ import Testing
         Rule(.root, .setAttribute("/f", name: "user." + String(repeating: "n", count: 251)), .outOfRange),
         Rule(.alice, .removeAttribute("/f", name: "user.a")),
         Rule(.alice, .removeAttribute("/f", name: "user.a"), .noData),
-        Rule(.alice, .setAttribute("/full", name: "user.a", value: rest)),
+        Rule(.alice, .setAttribute("/full", name: "user.a", value: half + "1234567"), .noSpace),
+        Rule(.alice, .setAttribute("/full", name: "user.a", value: half)),
+        Rule(.alice, .setAttribute("/full", name: "user.b", value: half)),
         // The value that is replaced does not count.
-        Rule(.alice, .setAttribute("/full", name: "user.a", value: rest)),
-        Rule(.alice, .setAttribute("/full", name: "user.b", value: rest), .noSpace))
+        Rule(.alice, .setAttribute("/full", name: "user.b", value: half)),
+        Rule(.alice, .setAttribute("/full", name: "user.c", value: ""), .noSpace))
     }
   }
 

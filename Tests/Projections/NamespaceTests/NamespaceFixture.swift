@@ -64,13 +64,18 @@ struct NamespaceFixture {
     #expect(verification.holds, "\(verification)")
   }
 
+  /// Moves only the wall clock, since the timeouts of the database's connections would expire with the monotonic one.
+  func advanceClock(by duration: Duration) {
+    time.setWall(Timestamp(nanoseconds: time.wall.nanoseconds + Int64(duration.wholeNanoseconds)))
+  }
+
   // MARK: Commands
 
   /// Runs the rules in order, so that each finds the effects of those before it.
   func check(_ rules: Rule...) async throws {
     for rule in rules {
       let error = try await refusal(of: rule.step, as: rule.caller)
-      #expect(error == rule.error, "\(rule.step)", sourceLocation: rule.location)
+      #expect(error == rule.error, sourceLocation: rule.location)
     }
   }
 

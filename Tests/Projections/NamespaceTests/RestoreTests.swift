@@ -56,16 +56,16 @@ import Testing
         .mkdir("/p"), .mkdir("/p/q"), .create("/p/old"), .create("/p/q/f"), .create("/p/q/new"),
         .create("/p/g"),
         .link("/p/g", as: "/p/q/link"), .create("/other"), .unlink("/p/old"))
-      tree.time.advance(by: .seconds(11))
+      tree.advanceClock(by: .seconds(11))
       try await tree.run(.rename("/p/q/new", to: "/p/q/f"))
       let newest = try await tree.inode("/p/q/f")
       for step in [
         Step.unlink("/p/q/link"), .unlink("/p/q/f"), .rmdir("/p/q"), .unlink("/p/g"), .rmdir("/p"),
       ] {
-        tree.time.advance(by: .seconds(9))
+        tree.advanceClock(by: .seconds(9))
         try await tree.run(step)
       }
-      tree.time.advance(by: .seconds(60))
+      tree.advanceClock(by: .seconds(60))
       try await tree.run(.unlink("/other"))
       let rows: [(path: String, names: [String], older: Int)] = [
         ("/p", ["/p", "/p/g", "/p/q", "/p/q/f", "/p/q/link"], 2),
@@ -92,9 +92,9 @@ import Testing
     try await NamespaceFixture.with { tree in
       try await tree.run(.mkdir("/p"), .create("/p/old"), .create("/p/a"), .create("/p/b"), .unlink("/p/old"))
       let modified = try await tree.attributes("/p").modified
-      tree.time.advance(by: .seconds(5))
+      tree.advanceClock(by: .seconds(5))
       for step in [Step.unlink("/p/a"), .unlink("/p/b"), .rmdir("/p")] {
-        tree.time.advance(by: .seconds(9))
+        tree.advanceClock(by: .seconds(9))
         try await tree.run(step)
       }
       for (done, rest) in [["/p", "/p/a", "/p/b"], ["/p/a", "/p/b"], ["/p/b"], []].enumerated() {
@@ -119,7 +119,7 @@ import Testing
         .create("/before"), .create("/doc"), .create("/moved"), .create("/written"), .unlink("/before"))
       let (time, original) = (tree.service.domain.clock.now(), try await tree.inode("/doc"))
       for _ in 0..<2 {
-        tree.time.advance(by: .seconds(60))
+        tree.advanceClock(by: .seconds(60))
         try await tree.run(.create("/new"), .rename("/new", to: "/doc"))
       }
       try await tree.run(
@@ -143,7 +143,7 @@ import Testing
       let files = [try await tree.inode("/p/old"), try await tree.inode("/p/q/a")]
       let start = tree.service.domain.clock.now()
       try await tree.run(.unlink("/p/old"))
-      tree.time.advance(by: .seconds(60))
+      tree.advanceClock(by: .seconds(60))
       try await tree.run(.unlink("/p/q/a"))
       let expired = try await tree.attributes("/p/q").modified
       try await tree.run(
