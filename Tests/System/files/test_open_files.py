@@ -45,7 +45,9 @@ def start_saving(node, path):
 
 def test_crash_after_a_redirection_leaves_the_old_file(folder):
     node = create_node(folder).start()
-    path = write(folder / "own/file", OLD)
+    # The kernel releases a file some time after it was closed, which could commit the shell's truncation.
+    node.store("/file", OLD)
+    path = folder / "own/file"
     shell = start_saving(node, path)
     assert os.stat(path).st_size == 0
     assert read(path) == b""
@@ -98,8 +100,7 @@ def test_commit_is_repeated_after_a_failure_that_left_its_event_in_the_log(folde
         assert failure.value.errno in (errno.EIO, errno.ENOSPC)
         node.wait_for_lines("read model recovery failed")
         resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, limits)
-        wait("the tables to take the event", node.is_ready)
-        os.fsync(file.fileno())
+        wait("fsync to succeed", lambda: os.fsync(file.fileno()) is None, ignoring=(OSError,))
     node.stop()
     assert len(node.chunks()) == 3
     assert node.retrieve("/file") == NEW + OLD[len(NEW) :]
