@@ -103,7 +103,9 @@ struct DiskSchedule<Work> {
   mutating func advance(by step: Duration) -> [Work] {
     for index in running.indices { running[index].sinceProgress += step }
     hasLateRead = running.contains(where: isLateRead)
-    isStalled = lateChanges > 0 || running.contains(where: isOverdue)
+    // Calls of the sync lane may change files too, so the disk returns only when they have ended.
+    isStalled =
+      lateChanges > 0 || running.contains { isOverdue($0) || $0.lane == .sync && $0.patience == nil }
     guard isStalled || hasLateRead else { return [] }
     var expired: [Work] = []
     for index in running.indices where running[index].patience != nil {

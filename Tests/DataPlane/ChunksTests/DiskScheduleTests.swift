@@ -115,6 +115,20 @@ struct DiskScheduleTests {
     #expect(!disk.schedule.isStalled)
   }
 
+  @Test func `a disk does not return before a sync that was given up has ended`() {
+    var disk = Disk()
+    disk.submit(1, .sync)
+    disk.submit(2, .change)
+    #expect([disk.start(.sync), disk.start(.change)] == [1, 2])
+    #expect(disk.wait(6) == [1, 2])
+    disk.finish(2)
+    disk.wait(1)
+    #expect(disk.schedule.isStalled)
+    disk.finish(1)
+    disk.wait(1)
+    #expect(disk.schedule.isIdle)
+  }
+
   @Test func `a stalled disk keeps a limited number of removals`() {
     var disk = Disk(deferredCallsMaximum: 3)
     disk.submit(1, .read)
