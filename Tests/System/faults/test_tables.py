@@ -227,6 +227,7 @@ def test_a_follower_that_has_seen_a_shorter_log_stays_stopped_when_it_grows(fold
         set_policies("/lost")
         leader.start()
         follower.start()
+        follower.wait_until("the policy", lambda: policies() == ["/lost"])
         if not is_running:
             follower.stop()
         leader.stop()

@@ -1,11 +1,13 @@
 """A sync server with a clock that tests can move, and waiting for asynchronous tests."""
 
 import asyncio
+import email.utils
 import time
 
 from ..harness import PATIENCE, Node, free_port
 from ..harness.clock import Clock
 from ..harness.waiting import POLL_SECONDS
+from ..harness.web import WITHOUT_PROXIES
 
 
 async def eventually(what, condition):
@@ -29,7 +31,13 @@ class Server(Node):
         self.start(env=self.clock.environment)
         self.is_up.set()
 
+    def now(self):
+        with WITHOUT_PROXIES.open(f"http://127.0.0.1:{self.admin_port}/healthz", timeout=PATIENCE) as response:
+            return email.utils.parsedate_to_datetime(response.headers["Date"]).timestamp()
+
     async def close(self):
+        # A jump of the clock that the server notices only while it stops would use up its time for stopping.
+        await eventually("the server to follow its clock", lambda: self.now() > self.clock.now() - 600)
         self.is_up.clear()
         self.process.terminate()
         # The server waits for the devices to answer its close frames.
