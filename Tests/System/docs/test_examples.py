@@ -197,3 +197,10 @@ def test_commands_succeed(page, desk):
     output = Process([*namespaces, "bash", "page.sh"], desk / "page.log", cwd=desk).finish(seconds=4 * PATIENCE)
     # The exit code of a pipeline is that of its last command.
     assert not re.findall(r"(?m)^varve: error.*", output)
+
+
+def test_each_row_of_what_survives_what_names_a_test():
+    table = (ROOT / "docs/file-system.md").read_text().split("## What survives what")[1].split("\n## ")[0]
+    named = [row.split("`")[-2] for row in re.findall(r"(?m)^\|.*", table)[2:]]
+    tests = "".join(path.read_text() for path in (ROOT / "Tests/System/files").glob("test_*.py"))
+    assert named and [name for name in named if f"def {name}(" not in tests] == []
