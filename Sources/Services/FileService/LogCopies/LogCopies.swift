@@ -296,17 +296,20 @@ public final class LogCopies: Sendable {
   /// Removes the copies that are no longer needed, if the chosen ones are still current once they are durable.
   private func removeCopies(except chosen: [DiskNumber]) async {
     let surplus = state.withLock { state in
-      state.current.merging(state.behind) { first, _ in first }
-        .filter { disk, copy in !chosen.contains(disk) && copy.contains { $0.end.next > 0 } }
+      state.current.merging(state.behind) { first, _ in first }.filter { disk, copy in
+        // After a failure, the end leaves out the last segment, which may be the only one.
+        !chosen.contains(disk) && (state.failures[disk] != nil || copy.contains { $0.end.next > 0 })
+      }
     }
     guard !surplus.isEmpty, await syncDisks() else { return }
     await changeCurrent(where: { _ in false }) { _, _ in }
     guard state.withLock({ state in chosen.allSatisfy { state.current[$0] != nil } }) else { return }
     await forget(Array(surplus.keys))
-    _ = await change(surplus) { [chunks] disk, _ in
+    _ = await change(surplus) { [chunks, state] disk, _ in
       for topic in CopiedTopic.allCases {
         try await chunks.logCopy(on: disk).remove(topic)
       }
+      state.withLock { $0.failures[disk] = nil }
     }
   }
 
