@@ -148,12 +148,18 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   // MARK: Running
 
   /// Catches up with the log, then processes commands until the processor is closed. Call it on the store's
-  /// event loop.
+  /// event loop. On return the log has synced all accepted commands, unless it has failed: a swap of the tables and
+  /// the next processor read only durable events, and would take the others for lost.
   func run() async {
     let observing =
       partition.isShared ? follower.value.store.loop.spawn { await self.observeRemoteEnd() } : nil
     await decide()
-    _ = await pendingAppends.value.batch?.awaitOutcome()
+    do throws(EngineError) {
+      try await awaitSync()
+    } catch {
+      // The log reports its own failure.
+      logger.debug("syncing log failed", ["cause": .error(error)])
+    }
     observing?.cancel()
     await observing?.value
   }
