@@ -1,7 +1,7 @@
 import Core
-import Dispatch
 import Files
 import FilesTesting
+import Foundation
 import Runtime
 import TestKit
 import Testing

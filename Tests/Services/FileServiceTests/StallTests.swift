@@ -1,10 +1,10 @@
 import Core
 import Database
-import Dispatch
 import FileInterface
 import Files
 import FilesTestKit
 import FilesTesting
+import Foundation
 import Namespace
 import Runtime
 import TestKit
