@@ -125,15 +125,19 @@ struct ContentHistory {
       content.undo(event)
       remaining.removeLast()
     }
-    // If the old content is damaged too, the readable stripes of the new one are worth keeping.
-    if content.stripes.values.contains(where: { current.stripes[$0.index] != $0 && condition($0) == .torn }) {
-      (content, remaining) = (current, writes[...])
+    // If the old content is damaged too, a stripe of the new one may be all that can be read.
+    let isNewNeeded = stripes.contains { new in
+      guard condition(new) != .torn, let old = content.stripes[new.index], old != new else { return false }
+      return condition(old) == .torn
     }
+    if isNewNeeded { (content, remaining) = (current, writes[...]) }
     var isUndecided = false
     let written = Set(remaining.flatMap { $0.event.stripes.map(\.index) })
     // In descending order, since a torn stripe at the end shortens the file.
     for index in written.sorted(by: >) {
-      if !content.replaceIfTorn(index, after: remaining, condition: condition) { isUndecided = true }
+      if !content.replaceIfTorn(index, after: remaining, isKept: isKept, condition: condition) {
+        isUndecided = true
+      }
     }
     let isUndone = remaining.count < writes.count
     if content == current { return (nil, isUndone, isUndecided) }
@@ -151,22 +155,28 @@ extension ContentHistory.Content {
     if event.former.stripeBytes > 0 { stripeBytes = event.former.stripeBytes }
   }
 
-  /// Replaces a torn stripe by its newest readable version, or else by a hole. This is for writes that cannot be undone as a
-  /// whole, say because the file was synced again while its disks were away. Returns false if disks are needed to decide.
+  /// Replaces a torn stripe by its newest readable version. This is for writes that cannot be undone as a whole, say because the
+  /// file was synced again while its disks were away. Returns false if disks are needed to decide.
+  ///
+  /// Without a readable version, the stripe gets the last one that was synced. It then counts as lost until its disks return,
+  /// whereas a hole would pass for content.
   fileprivate mutating func replaceIfTorn(
-    _ index: UInt64, after writes: ArraySlice<ContentHistory.Write>,
+    _ index: UInt64, after writes: ArraySlice<ContentHistory.Write>, isKept: (Int64) -> Bool,
     condition: (FileStripe) -> StripeCondition
   ) -> Bool {
     guard let listed = stripes[index] else { return true }
     guard condition(listed) == .torn else { return condition(listed) == .readable }
     var (version, formerSize) = (FileStripe?.some(listed), size)
-    for (_, event) in writes.reversed() where event.stripes.contains(where: { $0.index == index }) {
+    var kept: FileStripe?
+    for (offset, event) in writes.reversed() where event.stripes.contains(where: { $0.index == index }) {
       guard let torn = version, condition(torn) == .torn else { break }
-      version = event.replaced.first { $0.index == index }.map { FileStripe(stored: $0) }
+      if kept == nil && isKept(offset) { kept = torn }
+      version = event.formerStripes.first { $0.index == index }
       formerSize = event.formerSize
     }
     if version.map(condition) == .unknown { return false }
-    stripes[index] = version.map(condition) == .readable ? version : nil
+    stripes[index] = version.map(condition) == .readable ? version : kept ?? version
+    if stripes[index] == listed { return true }
     let start = index * stripeBytes
     if size <= start + stripeBytes {
       let end = stripes[index].map { start + UInt64($0.contentBytes) } ?? 0

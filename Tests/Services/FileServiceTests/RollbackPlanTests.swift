@@ -190,6 +190,10 @@ private struct Script {
       "a later run has synced the file", [.write("f", [0]), .write("f", [1]), .keep(from: 1)], torn: [3],
       ["f": [1, 4]]),
     Case("the old content is gone too", [.write("f", [0, 1])], torn: [1, 4], ["f": [3, 2]]),
+    Case("neither version can be read", [.write("f", [0])], torn: [1, 3]),
+    Case("neither can be read after a truncation", [.truncate("f", 0), .write("f", [0])], torn: [1, 2, 3]),
+    Case("one stripe has only its new version", [.write("f", [0, 1])], torn: [1, 2, 4], ["f": [3, 2]]),
+    Case("a kept write cannot be read", [.write("f", [2]), .keep(from: 0)], torn: [3], ["f": [1, 2, 3]]),
     Case(
       "an event of an earlier release", [.unlisted, .write("f", [0, 1, 2])], torn: [4, 5], ["f": [3, 2]]),
   ]
