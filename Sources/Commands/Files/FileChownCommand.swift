@@ -31,9 +31,6 @@ struct FileChownCommand: DataCommand {
     arguments.argument("PATH", \.file, .string(bytes: 1...4095), "Path or id of the file or directory.")
   }
 
-  /// The directory in which HTTP uploads wait. The node uses it only while it belongs to root.
-  private static let stagingName = ByteBuffer(".uploads")
-
   func execute(_ console: Console) async throws {
     // 2^32 - 1 means "unchanged" in chown(2).
     let numbers = owner.split(separator: ":", omittingEmptySubsequences: false).map { UInt32($0) ?? .max }
@@ -72,7 +69,12 @@ struct FileChownCommand: DataCommand {
     let isRoot = directory == InodeNumber.root.rawValue
     var members: [Wormfs_Attr] = []
     for try await response in try await client.readDir(request) {
-      members += response.entries.filter { !isRoot || $0.name != stagingName }.map(\.attr)
+      for entry in response.entries where !isRoot || entry.name != FileName.staging {
+        var lookup = Wormfs_GetAttrRequest()
+        lookup.ref.ino = entry.ino
+        // If the node withholds the attributes, its refusal says why.
+        members.append(entry.hasAttr ? entry.attr : try await client.getAttr(lookup).attr)
+      }
     }
     return members
   }

@@ -4,6 +4,7 @@ import Files
 public import FilesProtocol
 import GRPC
 public import Namespace
+import Protobuf
 import Runtime
 
 extension RemoteFileSystem.Attempt {
@@ -269,6 +270,10 @@ extension RemoteFileSystem {
       return try response.entries.map { entry throws(CallError) in
         guard let cookie = DirectoryCursor.cookie(entry.cursor) else {
           throw .failed(FileOperationError(.inputOutput, "the node sent an invalid cursor"))
+        }
+        if !entry.hasAttr, let kind = InodeKind(rawValue: entry.kind.rawValue) {
+          return FileInterface.DirectoryEntry(
+            name: entry.name, cookie: cookie, inode: InodeNumber(entry.ino), kind: kind)
         }
         return FileInterface.DirectoryEntry(
           name: entry.name, cookie: cookie, attributes: try FileAttributes(received: entry.attr))

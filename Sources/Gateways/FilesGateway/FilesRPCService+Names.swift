@@ -215,6 +215,14 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
           of: try await self.inode(request.ino, client), after: cookie, maximum: maximum,
           keepsAccessTime: request.keepsAtime, as: caller)
       }
+      var showsAttributes = request.withAttrs
+      if showsAttributes && caller.needsCheck && !found.isEmpty {
+        // As for a lookup, attributes need the permission to search the directory.
+        let directory = try await attempt(call) { () throws(FileOperationError) in
+          try await client.files.attributes(of: InodeNumber(request.ino))
+        }
+        showsAttributes = Permissions.allow(.execute, of: directory, for: caller)
+      }
       var aclBytes = 0
       let entries = found.prefix { entry in
         aclBytes += entry.attributes.accessACL?.encodedBytes ?? 0
@@ -222,7 +230,7 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
         return aclBytes <= Self.aclBytesMaximum
       }
       var response = Wormfs_ReadDirResponse()
-      response.entries = entries.map { Wormfs_ReadDirResponse.Entry($0, withAttributes: request.withAttrs) }
+      response.entries = entries.map { Wormfs_ReadDirResponse.Entry($0, withAttributes: showsAttributes) }
       response.end = entries.isEmpty
       try await responses.send(response)
       cookie = entries.last?.cookie ?? cookie

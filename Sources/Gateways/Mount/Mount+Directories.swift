@@ -172,12 +172,16 @@ private struct DirectoryPage {
 
   /// Returns false if there is no space left.
   mutating func append(_ entry: FileInterface.DirectoryEntry, _ timeouts: KernelCache.Timeouts) -> Bool {
-    entry.name.withReadableBytes { name in
+    // Without a number of its own, the kernel takes only the name, the inode and the kind from an entry.
+    var parameters = fuse_entry_param()
+    parameters.attr = stat(entry.attributes)
+    if entry.hasAttributes { parameters = request.entry(entry.attributes, timeouts) }
+    return entry.name.withReadableBytes { name in
       withUnsafeTemporaryAllocation(byteCount: name.count + 1, alignment: 1) { text in
         text.copyMemory(from: name)
         text[name.count] = 0
         return append(
-          text.baseAddress?.assumingMemoryBound(to: CChar.self), request.entry(entry.attributes, timeouts),
+          text.baseAddress?.assumingMemoryBound(to: CChar.self), parameters,
           off_t(entry.cookie + 1))
       }
     }

@@ -6,6 +6,7 @@ public import Runtime
 public struct DeletionHistory: Sendable {
   /// An entry that exists.
   struct Entry: Sendable {
+    let directory: InodeNumber
     let name: ByteBuffer
     let file: FileAttributes
   }
@@ -83,14 +84,14 @@ public struct DeletionHistory: Sendable {
   private mutating func readTarget(_ queries: NamespaceQueries) async throws(DatabaseError) {
     guard let name = path.last else {
       if let root = try await queries.inode(.root) {
-        target.entries = [Entry(name: ByteBuffer(), file: root.attributes)]
+        target.entries = [Entry(directory: .root, name: ByteBuffer(), file: root.attributes)]
       }
       return
     }
     for parent in parents.keys { target.deleted += try await queries.deletedNames(name, in: parent) }
     target.deleted.sort { ($0.deleted, $0.file.inode) < ($1.deleted, $1.file.inode) }
     if let currentParent, let current = try await queries.lookUp(name, in: currentParent) {
-      target.entries = [Entry(name: name, file: current.attributes)]
+      target.entries = [Entry(directory: currentParent, name: name, file: current.attributes)]
     }
   }
 
@@ -107,7 +108,7 @@ public struct DeletionHistory: Sendable {
       for entry in page {
         let file = entry.inode.attributes
         if file.kind == .directory ? file.inode != destination : isOverwritten(file) {
-          directory.entries.append(Entry(name: entry.name, file: file))
+          directory.entries.append(Entry(directory: inode, name: entry.name, file: file))
         }
       }
     } while page.count == Self.entriesPerQuery

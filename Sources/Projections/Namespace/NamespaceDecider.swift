@@ -125,7 +125,18 @@ struct NamespaceDecider {
     try check { () throws(FileOperationError) in
       try Permissions.checkRemoval(of: attributes, from: directory, by: caller)
     }
+    try checkNotStaging(name, in: directory.inode, removing: attributes, caller)
     return attributes
+  }
+
+  /// Keeps the name of the staging directory for root, since all uploads fail while another user has it. The kernel of a mount
+  /// does not know this rule. What another user has there already may be removed.
+  private func checkNotStaging(
+    _ name: ByteBuffer, in directory: InodeNumber, removing removed: FileAttributes? = nil, _ caller: Caller
+  ) throws(DecisionFailure) {
+    if directory == .root && caller.user != 0 && name == FileName.staging && (removed?.user ?? 0) == 0 {
+      throw refuse(.notPermitted, "/.uploads is reserved for uploads")
+    }
   }
 
   /// Refuses to make a file look like an unfinished upload, which the next start would remove for good.
@@ -168,6 +179,7 @@ struct NamespaceDecider {
       try Permissions.check(.changeNames, of: directory, for: caller)
     }
     if directory.links == 0 { throw refuse(.notFound) }
+    try checkNotStaging(name, in: number, caller)
     if node.kind == .symbolicLink && node.target.isEmpty { throw refuse(.notFound, "the target is empty") }
     if node.target.count > NamespaceLimits.targetBytesMaximum { throw refuse(.nameTooLong) }
     if let id = node.fileID,
@@ -192,8 +204,9 @@ struct NamespaceDecider {
       event.group = directory.group
       if node.kind == .directory {
         event.mode |= 0o2000
-      } else if node.mode & 0o10 != 0 && caller.isRestricted && !caller.isMember(of: event.group) {
-        event.mode &= ~0o2000
+      } else if caller.isRestricted && !caller.isMember(of: event.group) {
+        // A default ACL can give back the execute bit that the umask has removed.
+        if (node.mode | node.maskedBits) & 0o10 != 0 { event.mode &= ~0o2000 }
       }
     }
     if node.kind == .characterDevice || node.kind == .blockDevice { event.device = node.device }
@@ -230,6 +243,7 @@ struct NamespaceDecider {
     if attributes.links == 0 || directory.links == 0 { throw refuse(.notFound) }
     if attributes.links >= NamespaceLimits.linksMaximum { throw refuse(.tooManyLinks) }
     try checkNotUpload(name, of: attributes)
+    try checkNotStaging(name, in: number, caller)
     var event = Varve_Files_V1_Linked()
     (event.inode, event.directory, event.name) = (inode.rawValue, number.rawValue, name)
     event.cookie = try await nextNumber().rawValue
@@ -311,6 +325,9 @@ struct NamespaceDecider {
     }
     if target.links == 0 { throw refuse(.notFound) }
     try checkNotUpload(rename.newName, of: inode)
+    try checkNotStaging(
+      rename.name, in: source.inode, removing: rename.mode == .exchange ? nil : inode, caller)
+    try checkNotStaging(rename.newName, in: target.inode, caller)
     if let replaced, rename.mode == .exchange {
       try checkNotUpload(rename.name, of: replaced)
       return exchanged(rename, inode, replaced)

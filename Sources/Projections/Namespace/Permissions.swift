@@ -18,9 +18,13 @@ public struct Permissions: OptionSet, Sendable {
   public static func check(
     _ permissions: Permissions, of attributes: FileAttributes, for caller: Caller
   ) throws(FileOperationError) {
-    if caller.isRestricted && !permissions.areGranted(by: attributes, to: caller) {
-      throw FileOperationError(.accessDenied)
-    }
+    if !allow(permissions, of: attributes, for: caller) { throw FileOperationError(.accessDenied) }
+  }
+
+  public static func allow(_ permissions: Permissions, of attributes: FileAttributes, for caller: Caller)
+    -> Bool
+  {
+    !caller.isRestricted || permissions.areGranted(by: attributes, to: caller)
   }
 
   fileprivate func areGranted(by attributes: FileAttributes, to caller: Caller) -> Bool {
@@ -69,12 +73,24 @@ extension FileAttributes {
     mode &= ~0o4000
     if mode & 0o10 != 0 { mode &= ~0o2000 }
   }
+
+  /// True if this directory has the owner of another one, and certainly permits nobody else more than that one does.
+  public func protects(asWellAs other: FileAttributes) -> Bool {
+    let losesStickyBit = other.mode & ~mode & 0o1000 != 0 && mode & 0o022 != 0
+    if user != other.user || losesStickyBit { return false }
+    if group == other.group && acl(.access) == other.acl(.access) { return mode & ~other.mode & 0o077 == 0 }
+    // The bits apply to different users, so only what the other directory permits to everybody is safe.
+    let common = other.accessACL == nil ? (other.mode >> 3) & other.mode : 0
+    return (mode >> 3 | mode) & ~common & 0o7 == 0
+  }
 }
 
 /// The rules for names in directories.
 public enum FileName {
   /// The name of the parent directory, which can only be looked up.
   public static let parent = ByteBuffer("..")
+  /// The directory in the root in which HTTP uploads wait. The node uses it only while it belongs to root.
+  public static let staging = ByteBuffer(".uploads")
 
   /// Throws ENAMETOOLONG or EINVAL.
   public static func check(_ name: ByteBuffer) throws(FileOperationError) {

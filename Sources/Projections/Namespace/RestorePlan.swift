@@ -9,6 +9,8 @@ public struct RestorePlan: Sendable {
   public struct Step: Sendable {
     /// The index of the directory's step.
     public let parent: Int
+    /// The directory that has, or had, the name.
+    public let origin: InodeNumber
     public let name: ByteBuffer
     public let inode: InodeNumber
     /// The name to restore; nil for a directory that only leads to others.
@@ -32,7 +34,7 @@ public struct RestorePlan: Sendable {
 
   /// Parents come before their children. The first step is the root, and the others down to `target` are the path.
   public private(set) var steps = [
-    Step(parent: 0, name: ByteBuffer(), inode: .root, deleted: nil, isNeeded: false)
+    Step(parent: 0, origin: .root, name: ByteBuffer(), inode: .root, deleted: nil, isNeeded: false)
   ]
   /// The index of the path's step.
   public let target: Int
@@ -57,7 +59,8 @@ public struct RestorePlan: Sendable {
     for ancestor in ancestors {
       steps.append(
         Step(
-          parent: steps.count - 1, name: ancestor.name, inode: ancestor.inode, deleted: ancestor.deleted,
+          parent: steps.count - 1, origin: steps[steps.count - 1].inode, name: ancestor.name,
+          inode: ancestor.inode, deleted: ancestor.deleted,
           isNeeded: false))
     }
     if history.path.isEmpty {
@@ -127,11 +130,12 @@ public struct RestorePlan: Sendable {
   private mutating func add(
     _ deleted: DeletedName?, _ entries: [DeletionHistory.Entry], to parent: Int, _ walk: inout Walk
   ) {
-    guard let name = deleted?.name ?? entries.first?.name, let file = deleted?.file ?? entries.first?.file
+    let pending = deleted?.isRestored == false ? deleted : nil
+    guard let name = deleted?.name ?? entries.first?.name, let file = deleted?.file ?? entries.first?.file,
+      let origin = pending?.directory ?? entries.first?.directory ?? deleted?.directory
     else {
       return
     }
-    let pending = deleted?.isRestored == false ? deleted : nil
     if deleted?.isRestored == true { restoredBefore += 1 }
     if walk.history.isOverwritten(file) { losses.append((steps.count, .overwritten(file.modified))) }
     var directories = entries.filter { $0.file.kind == .directory }.map(\.file.inode)
@@ -144,7 +148,8 @@ public struct RestorePlan: Sendable {
     let existed = walk.history.asOf.map { file.created < $0 } ?? true
     let inode = pending?.file.inode ?? directories.first ?? file.inode
     var step = Step(
-      parent: parent, name: name, inode: inode, deleted: pending, isNeeded: pending != nil && existed)
+      parent: parent, origin: origin, name: name, inode: inode, deleted: pending,
+      isNeeded: pending != nil && existed)
     if let since, deleted?.file.inode == inode {
       // Each deletion has changed the time, so the first one knows the original.
       step.modified =

@@ -1,5 +1,6 @@
 public import Core
 public import Namespace
+import Runtime
 
 /// The operations of the file system, as gateways and mounts use them: on the node itself, or through its gRPC service.
 ///
@@ -194,11 +195,23 @@ public struct DirectoryEntry: Hashable, Sendable {
   /// The position of the entry, which it keeps; 2 or more.
   public var cookie: UInt64
   public var attributes: FileAttributes
+  /// False if only the inode and the kind are known, since a node has withheld the other attributes.
+  public private(set) var hasAttributes = true
 
   public init(name: ByteBuffer, cookie: UInt64, attributes: FileAttributes) {
     self.name = name
     self.cookie = cookie
     self.attributes = attributes
+  }
+
+  /// An entry of a directory that the caller may read, but not search.
+  public init(name: ByteBuffer, cookie: UInt64, inode: InodeNumber, kind: InodeKind) {
+    let never = Timestamp(nanoseconds: 0)
+    let attributes = FileAttributes(
+      inode: inode, fileID: UUID(high: 0, low: 0), kind: kind, mode: 0, links: 0, user: 0, group: 0, size: 0,
+      storedBytes: 0, accessed: never, modified: never, changed: never, created: never, generation: 0)
+    self.init(name: name, cookie: cookie, attributes: attributes)
+    hasAttributes = false
   }
 }
 

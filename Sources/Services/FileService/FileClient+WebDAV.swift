@@ -99,7 +99,8 @@ extension FileService {
   /// Throws EBUSY if a lock of another client forbids a change.
   func checkPathLocks(against change: FileSystemChange, by client: UUID) async throws(FileOperationError) {
     guard let lock = try await pathLock(against: change, by: client) else { return }
-    throw FileOperationError(.busy, "\(lock.user) has locked the path through WebDAV")
+    let root = FileName.path(lock.root, below: "/")
+    throw FileOperationError(.busy, "\(lock.user) has locked \(root) through WebDAV")
   }
 
   func checkPathLocks(for command: NamespaceCommand, by client: UUID) async throws(FileOperationError) {

@@ -16,6 +16,8 @@ struct FileRestorer: Sendable {
 
   /// Commands at once. They share the writes of the log, and are too few to hold up other clients.
   private static let stepsAtOnce = 128
+  private static let foreignDirectory = FileOperationError(
+    .exists, "a directory with another owner or wider permissions is in the place of the original one")
 
   private let service: FileService
   private let files: FileClient
@@ -97,7 +99,7 @@ struct FileRestorer: Sendable {
         let step = plan.steps[index]
         entries[index] = (index == plan.target ? start : nil) ?? placed[step.parent].map { ($0, step.name) }
       }
-      let outcomes = await run(entries, of: plan)
+      let outcomes = await run(entries, of: plan, hasDestination: start != nil)
       report.problems = []
       for index in indices {
         let count = plan.steps[index].deleted == nil ? 0 : 1
@@ -129,13 +131,15 @@ struct FileRestorer: Sendable {
   }
 
   /// Runs steps at the same time. They are not cancelled, since mounts must be notified of each name that has returned.
-  private func run(_ entries: [Int: PathResolver.Entry], of plan: RestorePlan) async -> [Int: Outcome] {
+  private func run(_ entries: [Int: PathResolver.Entry], of plan: RestorePlan, hasDestination: Bool) async
+    -> [Int: Outcome]
+  {
     await (EventLoop.current ?? service.group.next()).runUncancelled {
       await withTaskGroup(of: (Int, Outcome).self) { group in
         for (index, entry) in entries {
           group.addTask {
             do throws(FileOperationError) {
-              let inode = try await place(index, of: plan, at: entry)
+              let inode = try await place(index, of: plan, at: entry, hasDestination: hasDestination)
               return (index, .placed(inode))
             } catch {
               return (index, .refused(error))
@@ -150,9 +154,15 @@ struct FileRestorer: Sendable {
   }
 
   private func place(
-    _ index: Int, of plan: RestorePlan, at entry: PathResolver.Entry
+    _ index: Int, of plan: RestorePlan, at entry: PathResolver.Entry, hasDestination: Bool
   ) async throws(FileOperationError) -> InodeNumber {
     let (step, parent) = (plan.steps[index], plan.steps[plan.steps[index].parent])
+    // Unless the request has chosen its place, a name goes only into a directory that protects it as its own did.
+    if entry.directory != step.origin && !(index == plan.target && hasDestination) {
+      let origin = try await service.inode(step.origin).attributes
+      let directory = try await service.inode(entry.directory).attributes
+      if !directory.protects(asWellAs: origin) { throw Self.foreignDirectory }
+    }
     guard let deleted = step.deleted else { return try await copyDirectory(step.inode, to: entry) }
     return try await restore(
       deleted, as: entry.name, in: entry.directory,
@@ -164,6 +174,7 @@ struct FileRestorer: Sendable {
     _ error: FileOperationError, at path: String
   ) throws(FileOperationError) -> RestoreReport.Problem {
     switch error.number {
+    case .exists where error == foreignDirectory: .init(.exists, path, error.reason ?? "")
     case .exists: .init(.exists, path, "another file has this path, and is left as it is")
     case .stale: .init(.expired, path, "it was removed for good during the restoration")
     case .notFound, .tooManyLinks, .notDirectory, .nameTooLong: .init(.failed, path, "\(error)")
@@ -175,7 +186,8 @@ struct FileRestorer: Sendable {
 
   private var resolver: PathResolver { PathResolver(files: files, caller: service.configuration.owner) }
 
-  /// Returns the inode that has the name afterwards. A directory that has it already takes the place of a deleted one.
+  /// Returns the inode that has the name afterwards. A directory that has it already takes the place of a deleted one, if it
+  /// protects the content as well.
   private func restore(
     _ deleted: DeletedName, as name: ByteBuffer, in directory: InodeNumber,
     directoryModified: Timestamp? = nil
@@ -188,6 +200,9 @@ struct FileRestorer: Sendable {
       guard error.number == .exists, let other = try await existing((directory, name)),
         other.inode == deleted.file.inode || (other.kind == .directory && deleted.file.kind == .directory)
       else { throw error }
+      if other.inode != deleted.file.inode && !other.protects(asWellAs: deleted.file) {
+        throw Self.foreignDirectory
+      }
       return other.inode
     }
   }
@@ -210,8 +225,10 @@ struct FileRestorer: Sendable {
       return other.inode
     }
     let original = try await service.inode(source).attributes
+    // It has its owner from the start, so that a second run accepts a copy that a crash has left unfinished.
+    let owner = Caller(user: original.user, group: original.group, needsCheck: false)
     let copy = try await files.create(
-      NewNode(.directory, mode: 0o700), as: entry.name, in: entry.directory, as: .root)
+      NewNode(.directory, mode: 0o700), as: entry.name, in: entry.directory, as: owner)
     for name in try await files.extendedAttributes(of: source) {
       let value = try await service.read { queries throws(DatabaseError) in
         try await queries.extendedAttribute(name, of: source)

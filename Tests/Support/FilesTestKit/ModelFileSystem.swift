@@ -668,9 +668,8 @@ private struct ModelState {
       group = directory.attributes.group
       if node.kind == .directory {
         node.mode |= 0o2000
-      } else if node.mode & 0o10 != 0 && caller.needsCheck && caller.user != 0 && !caller.isMember(of: group)
-      {
-        node.mode &= ~0o2000
+      } else if caller.needsCheck && caller.user != 0 && !caller.isMember(of: group) {
+        if (node.mode | node.maskedBits) & 0o10 != 0 { node.mode &= ~0o2000 }
       }
     }
     serial += 1

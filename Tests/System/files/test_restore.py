@@ -122,6 +122,7 @@ def test_nothing_that_exists_is_replaced(node, mnt):
     shutil.rmtree(mnt / "p")
     write(mnt / "p/kept", "new")
     write(mnt / "p/directory", "new")
+    os.chmod(mnt / "p", 0o750)
     problems = {"/p/kept": "exists", "/p/directory": "exists"}
     assert restore(node, "/p", "--as-of", time, code=ISSUES_FOUND) == (problems, {"restored": 2, "skipped": 3})
     assert "--path" in node.files("restore", "/p", "--as-of", time, code=ISSUES_FOUND)

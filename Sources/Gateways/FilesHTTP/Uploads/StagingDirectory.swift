@@ -11,7 +11,7 @@ import Runtime
 /// its `Upload` in an extended attribute. That is created second and removed first, so that it stands alone only for a
 /// finished upload.
 struct StagingDirectory: Sendable {
-  static let name = ByteBuffer(".uploads")
+  static let name = FileName.staging
   static let policyAttribute = ByteBuffer("user.wormfs.policy")
 
   let files: any FileOperations

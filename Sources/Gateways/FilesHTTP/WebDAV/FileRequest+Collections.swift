@@ -163,6 +163,8 @@ extension FileRequest {
       if resource.isDirectory && source.directory.inode != target.directory.inode {
         try Permissions.check(.write, of: resource, for: caller)
       }
+      // The source comes under the locks of its destination.
+      if locks(on: destination).contains(where: \.isDeep) { try await checkLockable(resource, isDeep: true) }
       var failures = Failures()
       try await clear(target, for: resource, in: source.directory.inode, &failures)
       if let response = failures.response { return response }

@@ -30,6 +30,7 @@ extension FileRequest {
       if let existing {
         guard existing.isServed else { throw HTTPError.forbidden("neither a file nor a directory") }
         try Permissions.check(.write, of: existing, for: caller)
+        try await checkLockable(existing, isDeep: isDeep)
         try await checkConditions(existing)
       } else {
         unmapped = try await writableEntry()
@@ -55,6 +56,31 @@ extension FileRequest {
         unmapped == nil ? 200 : 201, xml: .dav("prop", [discovery([lock], at: now)]))
       response.fields.append("Lock-Token", "<\(lock.token)>")
       return response
+    }
+  }
+
+  /// Throws 403 if a lock of the user would bind something that the user cannot change. The lock then keeps others from adding
+  /// such a thing.
+  func checkLockable(_ resource: FileAttributes, isDeep: Bool) async throws {
+    if caller.user == 0 { return }
+    var directories: [InodeNumber] = []
+    func check(_ file: FileAttributes) throws {
+      // An owner can change the mode. The sticky bit protects the names of others.
+      if file.user != caller.user {
+        try Permissions.check(file.isDirectory ? .changeNames : .write, of: file, for: caller)
+        if file.isDirectory && file.mode & 0o1000 != 0 { throw FileOperationError(.accessDenied) }
+      }
+      if isDeep && file.isDirectory { directories.append(file.inode) }
+    }
+    do {
+      try check(resource)
+      while let directory = directories.popLast() {
+        try await files.forEachEntry(of: directory, as: .root) { member in
+          if directory != .root || member.name != StagingDirectory.name { try check(member.attributes) }
+        }
+      }
+    } catch let error as FileOperationError where error.number == .accessDenied {
+      throw HTTPError.forbidden("a lock must not cover files or directories that its user cannot change")
     }
   }
 
