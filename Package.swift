@@ -304,10 +304,10 @@ let programs: [Target] = [
     "Commands", .off,
     [
       "AdminGateway", "Canal", "CatalogueGateway", "Chunks", "Cluster", "CommandLine", "Configuration",
-      "Core", "Crypto", "Database", "Files", "FileService", "FilesProtocol", "GRPC", "HTTP", "HTTPServer",
-      "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace", "Node",
-      "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync", "SyncGateway", "TLS",
-      "Volumes",
+      "Core", "Crypto", "Database", "FileInterface", "Files", "FileService", "FilesProtocol", "GRPC", "HTTP",
+      "HTTPServer", "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace",
+      "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync", "SyncGateway",
+      "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(

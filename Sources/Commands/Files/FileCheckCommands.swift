@@ -1,6 +1,7 @@
 import CommandLine
 import Configuration
 import Core
+import FileInterface
 import FileService
 import FilesProtocol
 import GRPC
@@ -64,15 +65,19 @@ struct FileRecoverCommand: DataCommand {
     exitCodes: [.lost] + ExitCodes.projections)
 
   var configuration = ConfigurationOptions()
+  var isForced = false
 
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.configuration) }
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.configuration)
+    arguments.flag("force", \.isForced, "Go on without a copy of the log, although disks are missing.")
+  }
 
   func execute(_ console: Console) async throws {
     var node = try configuration.load(console).value
     (node.files.addresses, node.files.mounts, node.files.adoptsDisks) = ([], [], true)
     node.log.level = LogLevels(.warning)
     let report = try await NodeDependencies(node).withFiles(preparing: {
-      try print(try await $0.recoverLog(), console)
+      try print(try await $0.recoverLog(isForced: isForced), console)
     }) { files in
       guard let service = files.service else {
         throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks")
@@ -130,13 +135,14 @@ struct FileCheckRun: ArgumentGroup {
     }
     let progress = ProgressReporter(
       ProgressState("checking", unit: .items("files"), total: nil), console: console)
-    var (found, unrepaired) = (0, 0)
+    var (found, unrepaired, isLogUnreadable) = (0, 0, false)
     let last = try await options.connect(console) { [request] client in
       var last = Wormfs_CheckFilesResponse()
       for try await response in try await client.checkFiles(request) {
         for issue in response.issues {
           found += 1
           if !issue.isRepaired { unrepaired += 1 }
+          if issue.kind == FileIssue.Kind.unreadableLog.rawValue { isLogUnreadable = true }
           try print(issue, console)
         }
         progress.advance(to: Int(response.files))
@@ -171,9 +177,11 @@ struct FileCheckRun: ArgumentGroup {
       )
     }
     if unrepaired == 0 { return }
-    throw CommandFailure(
-      .found, "\(unrepaired) issues\(repairs ? " remain" : "")",
-      hint: repairs ? "add a disk or retire the failed one: varve files disk" : "run: varve files repair")
+    let hint =
+      isLogUnreadable
+      ? "the log in the data directory cannot be read: see \"If the log is lost\" in docs/file-system.md"
+      : repairs ? "add a disk or retire the failed one: varve files disk" : "run: varve files repair"
+    throw CommandFailure(.found, "\(unrepaired) issues\(repairs ? " remain" : "")", hint: hint)
   }
 
   private func print(_ issue: Wormfs_CheckFilesResponse.Issue, _ console: Console) throws {

@@ -39,32 +39,47 @@ struct FileLogCopies {
 
   /// Continues the log from the copies.
   ///
-  /// - Parameter data: the absolute path of the log's data directory.
-  func recover(into data: FilePath) async throws -> LogRecovery.Report {
-    try await requireOwnDisks(of: data)
+  /// - Parameters:
+  ///   - data: the absolute path of the log's data directory.
+  ///   - isForced: goes on without a copy, although disks are missing that may have one.
+  func recover(into data: FilePath, isForced: Bool) async throws -> LogRecovery.Report {
+    try await requireOwnDisks(of: data, isForced: isForced)
     try await TopicBootstrap.ensure(try ClusterDomain(), in: log)
     try await TopicBootstrap.ensure(try NamespaceDomain(), in: log)
     do throws(LogRecovery.Failure) { return try await recovery.run() } catch {
       switch error {
       case .log(let cause): throw cause
-      case .otherLog(let disks):
+      case .otherLog(let disks, let agreeing):
+        let rename =
+          agreeing.isEmpty
+          ? "" : ", rename \(DiskLogCopy.directoryName) on \(agreeing.joined(separator: ", "))"
         throw CommandFailure(
           .configuration,
           "the log in \(data) has other events than its copies on the disks \(disks.joined(separator: ", "))",
           hint:
-            "for the names in the copies, move the data directory away and run this again; for those in the data "
-            + "directory, rename \(DiskLogCopy.directoryName) on these disks")
-      case .differentLogs(let first, let others):
+            "for the names in these copies, as after a recovery without their disks, move the data directory away\(rename) "
+            + "and run this again; for those in the data directory, rename \(DiskLogCopy.directoryName) on "
+            + disks.joined(separator: ", "))
+      case .differentLogs(let first, let others, let offset):
+        let disks =
+          "the disks \(first.joined(separator: ", ")) and the disks \(others.joined(separator: ", "))"
+        let choice =
+          "if a recovery or the node has run with only one of these groups, rename \(DiskLogCopy.directoryName) on the "
+          + "disks of that group and run this again"
         throw CommandFailure(
           .configuration,
-          "the disks \(first) and \(others.joined(separator: ", ")) have the logs of different file systems",
-          hint: "remove the disks of the other file system from files.disks")
+          offset == 0
+            ? "\(disks) have the logs of different file systems"
+            : "\(disks) have different events from offset \(offset) on",
+          hint: choice
+            + (offset == 0 ? "; otherwise remove the disks of the other file system from files.disks" : ""))
       }
     }
   }
 
-  /// Refuses disks whose own data directory still exists, and names that the recovered log would not know.
-  private func requireOwnDisks(of data: FilePath) async throws {
+  /// Refuses disks whose own data directory still exists, names that the recovered log would not know, and a new log while the
+  /// copies of the old one may be on missing disks.
+  private func requireOwnDisks(of data: FilePath, isForced: Bool) async throws {
     let files = LocalFileSystem()
     var hasCopy = false
     for (name, copy) in copies.sorted(by: { $0.key < $1.key }) {
@@ -82,11 +97,16 @@ struct FileLogCopies {
         .configuration, "files.disks.\(name) belongs to the data directory \(owner), which still has its log",
         hint: "name that directory with --data; if it is beyond repair, move it away first")
     }
-    for (name, path) in paths.sorted(by: { $0.key < $1.key }) where hasCopy {
+    for (name, path) in paths.sorted(by: { $0.key < $1.key }) where hasCopy || !isForced {
       let marker: DiskMarker
-      // The disk is lost, and the file system reports that.
-      do throws(DiskMarkerError) { marker = try DiskMarker(at: path, in: files) } catch { continue }
-      if marker.diskID == name { continue }
+      do throws(DiskMarkerError) { marker = try DiskMarker(at: path, in: files) } catch {
+        // The disk is lost, and the file system reports that.
+        if hasCopy { continue }
+        throw CommandFailure(
+          .configuration, "no copy of the log was found, and files.disks.\(name) is missing: \(error)",
+          hint: "mount all disks; if those that are missing are lost, --force recovers from the chunks alone")
+      }
+      if !hasCopy || marker.diskID == name { continue }
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(path) is the disk \(marker.diskID)",
         hint: "give the disks the names that they had")

@@ -59,12 +59,12 @@ package final class FilesNodeService: Service {
   package var service: FileService? { running.withLock { $0?.service } }
 
   /// Continues the log from its copies on the disks. Call it when the log is open, and the projections are not.
-  package func recoverLog() async throws -> LogRecovery.Report {
+  package func recoverLog(isForced: Bool) async throws -> LogRecovery.Report {
     guard configuration.isEnabled, let log = log.log else { return LogRecovery.Report() }
     let paths = try configuration.diskPaths()
     try await FileDisks.checkUnused(paths)
     let report = try await FileLogCopies(of: log, on: paths, time: time, logger: logger)
-      .recover(into: try FilePath(absolute: data.string))
+      .recover(into: try FilePath(absolute: data.string), isForced: isForced)
     try LocalFileSystem().replace(atomically: recoveryMarker, with: ByteBuffer())
     return report
   }

@@ -56,6 +56,7 @@ public struct FileIssue: Hashable, Sendable {
     case orphanedChunk = "OrphanedChunk"
     case missingLogCopy = "MissingLogCopy"
     case corruptedLogCopy = "CorruptedLogCopy"
+    case unreadableLog = "UnreadableLog"
   }
 
   public enum Severity: String, Hashable, Sendable, CaseIterable {

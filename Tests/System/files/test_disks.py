@@ -255,7 +255,7 @@ def test_recovery_without_enough_disks_can_be_completed_later(folder):
         node.remove_log_copies()
         for disk in ("d0", "d1"):
             os.rename(f"{folder}/{disk}", f"{folder}/away-{disk}")
-        assert "3 stripes" in node.files("recover", code=DATA_LOST)
+        assert "3 stripes" in node.files("recover", "--force", code=DATA_LOST)
         node.start().files("verify", code=DATA_LOST)
         node.stop()
         for disk in ("d0", "d1"):
@@ -319,7 +319,7 @@ def test_recovery_rebuilds_a_lost_data_directory(folder):
         shutil.rmtree(f"{folder}/d2")
         node.remove_log_copies()
         assert "varve files recover" in node.files("list", code=BAD_CONFIGURATION)
-        assert node.files("recover") == f"{len(files) + 1} files recovered, 1 of them in /lost+found\n"
+        assert node.files("recover", "--force") == f"{len(files) + 1} files recovered, 1 of them in /lost+found\n"
         node.files("recover")
         node.files("repair")
         node.start()

@@ -9,7 +9,7 @@ import pytest
 
 from ..harness import get, run
 from ..harness.disks import LoopDisk, cut_power
-from .files_node import BAD_CONFIGURATION, ISSUES_FOUND, FilesNode, read, write
+from .files_node import BAD_CONFIGURATION, DATA_LOST, ISSUES_FOUND, FilesNode, read, write
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -205,6 +205,96 @@ def test_a_copy_with_other_events_is_kept(folder, mount):
         assert "other events than its copies on the disks d0" in node.files("recover", code=BAD_CONFIGURATION)
         node.start().wait_for_lines("log copy set aside, since it has events that the log lacks", disk="d0")
         assert [read(path) for path in folder.glob("d0/log-copy/files.aside-*/*.log")] == [copy]
+        node.verify_and_stop()
+
+
+def move(folder, source, target, *disks):
+    for disk in disks:
+        shutil.rmtree(folder / target.format(disk), ignore_errors=True)
+        os.rename(folder / source.format(disk), folder / target.format(disk))
+
+
+def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
+    with start(folder, 3) as node:
+        write(mount / "old", b"content")
+        write(mount / "deleted", b"deleted")
+        node.stop()
+        shutil.copytree(folder / "d0/log-copy", folder / "outdated")
+        node.start()
+        os.rename(mount / "old", mount / "new")
+        os.unlink(mount / "deleted")
+        node.stop()
+        lose(folder, "data", "d0/log-copy")
+        os.rename(folder / "outdated", folder / "d0/log-copy")
+        move(folder, "{}", "away-{}", "d1")
+        node.files("recover")
+        node.start()
+        write(mount / "meanwhile", b"meanwhile")
+        node.stop()
+        move(folder, "away-{}", "{}", "d1")
+        copies = copied_bytes(folder)
+        errors = node.files("recover", code=BAD_CONFIGURATION)
+        assert "copies on the disks d1" in errors and "rename log-copy on d0, d2 and run this again" in errors
+        lose(folder, "data")
+        assert "the disks d0, d2 and the disks d1 have different events" in node.files("recover", code=BAD_CONFIGURATION)
+        assert copied_bytes(folder) == copies
+        move(folder, "{}/log-copy", "{}/renamed", "d0", "d2")
+        node.files("recover")
+        node.start()
+        assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == {
+            "new": b"content",
+            "meanwhile": b"meanwhile",
+        }
+        node.files("repair")
+        node.verify_and_stop()
+
+
+def test_recover_takes_no_disk_over_while_those_with_the_copies_are_away(folder, mount):
+    with start(folder, 3) as node:
+        os.rename(write(mount / "old", randbytes(STRIPE)), mount / "new")
+        before = tree(mount)
+        node.stop()
+        lose(folder, "data")
+        move(folder, "{}", "away-{}", "d0", "d1")
+        marker = read(folder / "d2/.wormfs_disk.json")
+        assert "files.disks.d0 is missing" in node.files("recover", code=BAD_CONFIGURATION)
+        assert read(folder / "d2/.wormfs_disk.json") == marker and not (folder / "d0").exists()
+
+        # The hints also lead back from a recovery that was forced.
+        node.files("recover", "--force", code=DATA_LOST)
+        wait_for_copies(node.start(), "d0", "d1")
+        node.stop()
+        move(folder, "d0/log-copy", "{}/log-copy", "d2")
+        move(folder, "away-{}", "{}", "d0", "d1")
+        assert "move the data directory away, rename log-copy on d2 and" in node.files("recover", code=BAD_CONFIGURATION)
+        lose(folder, "data")
+        move(folder, "{}/log-copy", "{}/renamed", "d2")
+        node.files("recover")
+        node.start()
+        assert tree(mount) == before
+        node.verify_and_stop()
+
+
+def test_names_are_copied_while_the_topic_cluster_is_damaged(folder, mount):
+    with start(folder, 3) as node:
+        write(mount / "old", b"content")
+        node.stop()
+        [path] = folder.glob("data/log/cluster-0/*.log")
+        with open(path, "r+b") as file:
+            file.seek(read(path).index(b"/d0"))
+            file.write(b"/D0")
+        node.start()
+        os.rename(mount / "old", mount / "new")
+        result = node.command("files", "repair", code=ISSUES_FOUND)
+        assert "UnreadableLog" in result.stdout and "cluster-0 is damaged" in result.stdout
+        assert "the log in the data directory cannot be read" in result.stderr
+        fsync(mount)
+        before = tree(mount)
+        node.kill()
+        lose(folder, "data")
+        node.files("recover")
+        node.start()
+        assert tree(mount) == before
         node.verify_and_stop()
 
 

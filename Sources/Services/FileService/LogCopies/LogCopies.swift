@@ -18,6 +18,8 @@ public final class LogCopies: Sendable {
 
   private struct Failure {
     let cause: String
+    /// True if the log could not be read, which is no fault of the disk.
+    let isOfLog: Bool
     var retry: MonotonicInstant
   }
 
@@ -29,6 +31,8 @@ public final class LogCopies: Sendable {
     var behind: [DiskNumber: Copy] = [:]
     /// The disks whose copy has failed, and has not been current since.
     var failures: [DiskNumber: Failure] = [:]
+    /// The time at which copies that have stopped at an unreadable topic try it again.
+    var logRetry: MonotonicInstant?
     /// True after a comparison has found a copy of `files` that the log contains, or any copy that it does not contain.
     var hasMatched = false
     var hasDiffered = false
@@ -78,10 +82,16 @@ public final class LogCopies: Sendable {
     return state.withLock { state in online.count { state.current[$0.number] != nil } }
   }
 
-  /// A description for operators if there are too few current copies.
+  /// A description for operators if there are too few current copies, or if these lack a topic.
   var shortage: String? {
     let (current, wanted) = (current, wanted)
-    return current < wanted ? "\(current) of \(wanted) copies of the log are current" : nil
+    if current < wanted { return "\(current) of \(wanted) copies of the log are current" }
+    return logFailure == nil
+      ? nil : "only the topic files is copied to the disks, since cluster cannot be read"
+  }
+
+  private var logFailure: LogError? {
+    state.withLock { $0.current }.values.joined().compactMap(\.logFailure).first
   }
 
   /// True if the copies that were found show that the log has lost no synced events.
@@ -98,10 +108,7 @@ public final class LogCopies: Sendable {
   /// Appends the log's durable events to the current copies. They are durable there after the next sync of the chunks.
   func append() async {
     await changeCurrent(where: Self.lags) { [chunks] disk, copy in
-      for index in copy.indices {
-        let end = copy[index].logEnd
-        while copy[index].end.next < end { try await copy[index].appendBlock(before: end) }
-      }
+      for index in copy.indices { try await copy[index].appendAll() }
       chunks.includeInNextSync(disk: disk)
     }
   }
@@ -166,7 +173,7 @@ public final class LogCopies: Sendable {
           try await work(disk, &copy)
           changed.withLock { [copy] in $0[disk] = copy }
         } catch {
-          recordFailure(of: disk, "\(error)", retryAfter: Self.retryInterval)
+          recordFailure(of: disk, "\(error)", isOfLog: error is LogError, retryAfter: Self.retryInterval)
         }
       }
     }
@@ -174,8 +181,10 @@ public final class LogCopies: Sendable {
     return changed.withLock { $0 }
   }
 
-  private func recordFailure(of disk: DiskNumber, _ cause: String, retryAfter delay: Duration) {
-    let failure = Failure(cause: cause, retry: time.monotonic.advanced(by: delay))
+  private func recordFailure(
+    of disk: DiskNumber, _ cause: String, isOfLog: Bool = false, retryAfter delay: Duration
+  ) {
+    let failure = Failure(cause: cause, isOfLog: isOfLog, retry: time.monotonic.advanced(by: delay))
     guard state.withLock({ $0.failures.updateValue(failure, forKey: disk) }) == nil else { return }
     logger.warning("log copy left out", ["disk": .string(name(of: disk)), "cause": .string(cause)])
   }
@@ -205,6 +214,7 @@ public final class LogCopies: Sendable {
     await changeCurrent(where: { _ in false }) { _, _ in }
     let online = onlineDisks
     await compareNewDisks(online)
+    await retryStoppedTopics(online)
     let (current, behind) = state.withLock { ($0.current, $0.behind) }
     let candidates = online.filter { !$0.isDraining }.compactMap { disk in
       (current[disk.number] ?? behind[disk.number]).map { copy in
@@ -221,7 +231,8 @@ public final class LogCopies: Sendable {
       await advance(lagging)
       return true
     }
-    if chosen.count == wanted { await removeCopies(except: chosen) }
+    // While a topic cannot be read, a surplus copy may be the only one that has it.
+    if chosen.count == wanted && logFailure == nil { await removeCopies(except: chosen) }
     return false
   }
 
@@ -238,15 +249,45 @@ public final class LogCopies: Sendable {
     let found = await change(Dictionary(uniqueKeysWithValues: unknown.map { ($0, []) })) {
       [self] disk, copy in
       let isDoubtful = chunks.takeSyncFailure(of: disk) || failed.contains(disk)
-      let (files, bytes) = (try chunks.logCopy(on: disk), online.first { $0.number == disk }?.totalBytes ?? 0)
-      for (topic, partition) in partitions {
-        var end = try await end(of: topic, partition, on: disk)
-        // After a failed write or sync, the page cache may show bytes that the disk does not have.
-        if isDoubtful { end = CopyEnd(segment: end.segment) }
-        copy.append(TopicCopy(topic, of: partition, in: files, diskBytes: bytes, end: end))
+      for index in partitions.indices {
+        copy.append(try await openTopic(index, on: disk, of: online, isDoubtful: isDoubtful))
       }
     }
     for (disk, copy) in found { state.withLock { $0.behind[disk] = copy } }
+  }
+
+  /// Continues the topics of current copies that could not be read from the log.
+  private func retryStoppedTopics(_ online: [DiskInfo]) async {
+    let now = time.monotonic
+    guard logFailure != nil, state.withLock({ $0.logRetry ?? now }) <= now else { return }
+    state.withLock { $0.logRetry = now.advanced(by: Self.retryInterval) }
+    await changeCurrent(where: { $0.contains { $0.logFailure != nil } }) { [self] disk, copy in
+      for index in copy.indices where copy[index].logFailure != nil {
+        copy[index] = try await openTopic(index, on: disk, of: online, isDoubtful: true)
+        try await copy[index].appendAll()
+      }
+      chunks.includeInNextSync(disk: disk)
+    }
+  }
+
+  /// Compares the copy of one of the `partitions` with the log.
+  ///
+  /// - Parameter isDoubtful: after a failed write or sync, the page cache may show bytes that the disk does not have.
+  private func openTopic(_ index: Int, on disk: DiskNumber, of online: [DiskInfo], isDoubtful: Bool)
+    async throws -> TopicCopy
+  {
+    let (topic, partition) = partitions[index]
+    let (files, bytes) = (try chunks.logCopy(on: disk), online.first { $0.number == disk }?.totalBytes ?? 0)
+    do {
+      let end = try await end(of: topic, partition, on: disk)
+      return TopicCopy(
+        topic, of: partition, in: files, diskBytes: bytes,
+        end: isDoubtful ? CopyEnd(segment: end.segment) : end)
+    } catch let failure as LogError {
+      var copy = TopicCopy(topic, of: partition, in: files, diskBytes: bytes, end: CopyEnd(segment: 0))
+      try copy.stop(after: failure)
+      return copy
+    }
   }
 
   /// Returns where a copy goes on. One with events that the log lacks is never overwritten: a new one begins beside it.
@@ -273,7 +314,9 @@ public final class LogCopies: Sendable {
   /// Appends a block to copies that are behind, and makes those current that have reached the end of the log.
   private func advance(_ copies: [DiskNumber: Copy]) async {
     let ends = partitions.map { $0.partition.extent().end.value }
-    @Sendable func isComplete(_ copy: Copy) -> Bool { zip(copy, ends).allSatisfy { $0.end.next >= $1 } }
+    @Sendable func isComplete(_ copy: Copy) -> Bool {
+      zip(copy, ends).allSatisfy { $0.end.next >= min($1, $0.logEnd) }
+    }
     let advanced = await change(copies) { [chunks, data] disk, copy in
       for index in copy.indices { try await copy[index].appendBlock(before: ends[index]) }
       guard isComplete(copy) else { return }
@@ -353,8 +396,12 @@ public final class LogCopies: Sendable {
       let causes = chunks.disks.compactMap { disk in
         failures[disk.number].map { "; disk \(disk.id): \($0.cause)" }
       }
+      let logCause = logFailure.map { "; \($0)" }
+      let isOfLog = logCause != nil || failures.values.contains(where: \.isOfLog)
       issues.append(
-        FileIssue(kind: .missingLogCopy, severity: .major, description: shortage + causes.joined()))
+        FileIssue(
+          kind: isOfLog ? .unreadableLog : .missingLogCopy, severity: .major,
+          description: shortage + causes.joined() + (logCause ?? "")))
     }
     return issues
   }

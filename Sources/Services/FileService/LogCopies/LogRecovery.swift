@@ -20,10 +20,10 @@ public struct LogRecovery {
   }
 
   public enum Failure: Error, Sendable {
-    /// No copy has the events of the log.
-    case otherLog(disks: [String])
-    /// The copies on these disks begin with other events than the copy on the first disk.
-    case differentLogs(String, [String])
+    /// The copies on `disks` have other events than the log, and those on `agreeing` do not.
+    case otherLog(disks: [String], agreeing: [String])
+    /// The copies on two groups of disks have different events at an offset that the log does not have yet.
+    case differentLogs([String], [String], offset: Int64)
     case log(LogError)
   }
 
@@ -83,21 +83,32 @@ public struct LogRecovery {
       do throws(LogError) { if merger.next < logEnd { logged = try await reader.nextBatch() } } catch {
         throw .log(error)
       }
+      // The disks can be taken over into another cluster, but names cannot be merged, and only the operator knows which
+      // ones count: the latest events may be those of a recovery that had nothing but an outdated copy.
+      if topic == .files && logged == nil && !merger.diverged.isEmpty {
+        let (agreeing, diverged) = Self.disks(of: sources, in: merger)
+        throw .otherLog(disks: diverged, agreeing: agreeing)
+      }
       guard let batch = merger.nextBatch(logged: logged) else { break }
       if logged != nil { continue }
-      if batch.header.baseOffset == 0 && !merger.diverged.isEmpty {
-        throw .differentLogs(sources[0].disk, merger.diverged.map { sources[$0].disk })
+      if (topic == .files || batch.header.baseOffset == 0) && !merger.diverged.isEmpty {
+        try await Self.logged { () async throws(LogError) in try await appender.finish() }
+        let (agreeing, diverged) = Self.disks(of: sources, in: merger)
+        throw .differentLogs(agreeing, diverged, offset: batch.header.baseOffset)
       }
       try await Self.logged { () async throws(LogError) in try await appender.append(batch) }
       report.last = Timestamp(nanoseconds: batch.header.maxTimestamp &* 1_000_000)
     }
     try await Self.logged { () async throws(LogError) in try await appender.finish() }
-    // The disks can be taken over into another cluster, but names cannot be merged.
-    if topic == .files && merger.diverged.count == sources.count {
-      throw .otherLog(disks: sources.map(\.disk).sorted())
-    }
     (report.events, report.endsAtDamage) = (merger.next - logEnd, merger.hasUnreadBytes)
     return report
+  }
+
+  private static func disks(of sources: [Source], in merger: CopyMerger)
+    -> (agreeing: [String], diverged: [String])
+  {
+    let diverged = merger.diverged.map { sources[$0].disk }
+    return (sources.map(\.disk).filter { !diverged.contains($0) }.sorted(), diverged.sorted())
   }
 
   private static func logged<Output>(_ body: () async throws(LogError) -> Output) async throws(Failure)

@@ -75,6 +75,8 @@ struct TopicCopy: Sendable {
   private let segmentBytes: Int
   private var reader: TopicReader
   private(set) var end: CopyEnd
+  /// Set if the topic could not be read from the log. The copy then stays as it is.
+  private(set) var logFailure: LogError?
 
   /// - Parameter diskBytes: the size of the disk, of which the reserved space is to be a small part.
   init(_ topic: CopiedTopic, of partition: Partition, in files: DiskLogCopy, diskBytes: UInt64, end: CopyEnd)
@@ -87,15 +89,33 @@ struct TopicCopy: Sendable {
     reader = TopicReader(partition, from: end.next)
   }
 
-  /// The end of the log's durable events.
-  var logEnd: Int64 { reader.end }
+  /// The end of the log's durable events, as far as they can be copied.
+  var logEnd: Int64 { logFailure == nil ? reader.end : end.next }
+
+  /// Stops the copy of `cluster`, so that the names are still copied. Without those a copy is of no use, and this throws.
+  mutating func stop(after failure: LogError) throws(LogError) {
+    if topic == .files { throw failure }
+    logFailure = failure
+  }
 
   /// Appends a block of the events before `limit`.
   mutating func appendBlock(before limit: Int64) async throws {
-    let batches = try await reader.nextBatches(bytes: Self.blockBytes, before: limit)
+    if logFailure != nil { return }
+    let batches: [RecordBatch]
+    do throws(LogError) {
+      batches = try await reader.nextBatches(bytes: Self.blockBytes, before: limit)
+    } catch {
+      return try stop(after: error)
+    }
     for write in end.append(batches, segmentBytes: segmentBytes) {
       try await files.write(write, to: topic, segmentBytes: segmentBytes)
     }
+  }
+
+  /// Appends the events that are durable now.
+  mutating func appendAll() async throws {
+    let limit = logEnd
+    while end.next < limit && logFailure == nil { try await appendBlock(before: limit) }
   }
 
   /// Throws if the last segment is gone, as it is after the disk was replaced.
@@ -107,6 +127,7 @@ struct TopicCopy: Sendable {
 
   /// Reads all segments, and returns the offsets of those that differ from the log.
   func damagedSegments() async throws -> [Range<Int64>] {
+    if logFailure != nil { return [] }
     let bases = [0] + (try await files.segments(of: topic)).filter { $0 > 0 && $0 < end.next }
     var damaged: [Range<Int64>] = []
     for (base, next) in zip(bases, bases.dropFirst() + [end.next]) where base < next && !Task.isCancelled {
@@ -125,7 +146,10 @@ struct TopicCopy: Sendable {
     var copy = self
     copy.end = CopyEnd(segment: segment.lowerBound)
     copy.reader = TopicReader(reader.partition, from: segment.lowerBound)
-    while copy.end.next < segment.upperBound { try await copy.appendBlock(before: segment.upperBound) }
+    while copy.end.next < segment.upperBound {
+      try await copy.appendBlock(before: segment.upperBound)
+      if let failure = copy.logFailure { throw failure }
+    }
   }
 }
 
