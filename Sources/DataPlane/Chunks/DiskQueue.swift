@@ -217,9 +217,22 @@ final class DiskQueue: Sendable {
 public func readUnlessStalled<Output: Sendable>(
   time: any TimeSource = SystemTime(), _ work: @escaping @Sendable () -> Output
 ) async throws(ChunkError) -> Output? {
+  try await runUnlessStalled(.read, time: time, work)
+}
+
+/// Like `readUnlessStalled`, for work that writes and syncs. It has the deadline of a sync.
+public func writeUnlessStalled<Output: Sendable>(
+  time: any TimeSource = SystemTime(), _ work: @escaping @Sendable () -> Output
+) async throws(ChunkError) -> Output? {
+  try await runUnlessStalled(.sync, time: time, work)
+}
+
+private func runUnlessStalled<Output: Sendable>(
+  _ lane: DiskQueue.Schedule.Lane, time: any TimeSource, _ work: @escaping @Sendable () -> Output
+) async throws(ChunkError) -> Output? {
   let queue = try DiskQueue(DiskNumber(0), threads: 1, policy: DiskMonitoringPolicy(), time: time)
   defer { queue.stop() }
-  do throws(ChunkError) { return try await queue.run(.read) { _ in work() } } catch {
+  do throws(ChunkError) { return try await queue.run(lane) { _ in work() } } catch {
     if error.isStall { return nil }
     throw error
   }

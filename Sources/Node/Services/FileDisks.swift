@@ -18,7 +18,6 @@ struct FileDisks {
   let cluster: DomainService<ClusterDomain>
   let namespace: DomainService<NamespaceDomain>
   let log: EventLog
-  let pool: BlockingPool
   let time: any TimeSource
   let logger: Logger
 
@@ -35,7 +34,7 @@ struct FileDisks {
       throw CommandFailure(.internalError, "the cluster was not created")
     }
     let registry = DiskRegistry(
-      cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id, pool: pool)
+      cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id)
     let known = try await registry.disks(includingRetired: true)
     for (name, disk) in configuration.disks.sorted(by: { $0.key < $1.key }) {
       try await register(name.text, disk, known.filter { $0.name == name.text }, in: registry)

@@ -86,7 +86,7 @@ package final class FilesNodeService: Service {
         hint: "run again: varve files recover")
     }
     let (registry, disks) = try await FileDisks(
-      configuration: configuration, cluster: cluster, namespace: namespace, log: log, pool: pool, time: time,
+      configuration: configuration, cluster: cluster, namespace: namespace, log: log, time: time,
       logger: logger
     ).register()
     var settings = ChunkStoreConfiguration(

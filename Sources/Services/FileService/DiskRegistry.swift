@@ -6,7 +6,7 @@ import FileInterface
 import Files
 public import Namespace
 public import Projections
-public import Runtime
+import Runtime
 
 /// The disks of a node as the cluster knows them, with the numbers by which stripes refer to them.
 public struct DiskRegistry: Sendable {
@@ -14,17 +14,15 @@ public struct DiskRegistry: Sendable {
   private let namespace: DomainService<NamespaceDomain>
   public let node: NodeID
   public let clusterID: ClusterID
-  private let pool: BlockingPool
 
   public init(
     cluster: DomainService<ClusterDomain>, namespace: DomainService<NamespaceDomain>, node: NodeID,
-    clusterID: ClusterID, pool: BlockingPool
+    clusterID: ClusterID
   ) {
     self.cluster = cluster
     self.namespace = namespace
     self.node = node
     self.clusterID = clusterID
-    self.pool = pool
   }
 
   public func disks(includingRetired: Bool = false) async throws(FileOperationError) -> [ClusterDisk] {
@@ -40,27 +38,42 @@ public struct DiskRegistry: Sendable {
   public func add(_ disk: NewDisk, adopts: Bool = false) async throws(FileOperationError) -> ClusterDisk {
     let marker = DiskMarker(diskID: disk.name, nodeID: "\(node.uuid)", clusterID: "\(clusterID.uuid)")
     do throws(InvalidValue) { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
-    try await pool.perform(whenFull: .wait, refusal: { FileOperationError(.interrupted, "\($0)") }) {
-      () throws(FileOperationError) in
-      // On a disk they would be orphans, which are removed.
-      let isInUse: Bool
-      do throws(FileError) { isInUse = try WormFSDirectory(FilePath(disk.path)).isInUse() } catch {
-        throw FileOperationError(.inputOutput, "\(error)")
+    let prepared: Result<Void, FileOperationError>?
+    do throws(ChunkError) {
+      prepared = try await writeUnlessStalled {
+        Result { () throws(FileOperationError) in try Self.prepare(disk, with: marker, adopts: adopts) }
       }
-      if isInUse {
-        throw FileOperationError(
-          .notEmpty, "\(disk.path) has chunks of WormFS: choose another directory, and import them")
-      }
-      do throws(DiskMarkerError) {
-        try marker.initialize(FilePath(disk.path), adopts: adopts, in: LocalFileSystem())
-      } catch {
-        guard case .foreign = error else { throw FileOperationError(.inputOutput, "\(error)") }
-        throw FileOperationError(.exists, "\(disk.path): \(error)")
-      }
+    } catch {
+      throw FileOperationError(error)
     }
+    guard let prepared else {
+      throw FileOperationError(.inputOutput, "\(disk.path) does not respond, and was not added")
+    }
+    try prepared.get()
     while true {
       if let known = try await disks().first(where: { $0.name == disk.name }) { return known }
       try await cluster.change(.addDisk(node, disk))
+    }
+  }
+
+  /// Blocks.
+  private static func prepare(_ disk: NewDisk, with marker: DiskMarker, adopts: Bool)
+    throws(FileOperationError)
+  {
+    // On a disk they would be orphans, which are removed.
+    let isInUse: Bool
+    do throws(FileError) { isInUse = try WormFSDirectory(FilePath(disk.path)).isInUse() } catch {
+      throw FileOperationError(.inputOutput, "\(error)")
+    }
+    if isInUse {
+      throw FileOperationError(
+        .notEmpty, "\(disk.path) has chunks of WormFS: choose another directory, and import them")
+    }
+    do throws(DiskMarkerError) {
+      try marker.initialize(FilePath(disk.path), adopts: adopts, in: LocalFileSystem())
+    } catch {
+      guard case .foreign = error else { throw FileOperationError(.inputOutput, "\(error)") }
+      throw FileOperationError(.exists, "\(disk.path): \(error)")
     }
   }
 

@@ -114,3 +114,18 @@ def test_a_disk_whose_reads_hang_is_read_around_also_at_the_start(folder):
     wait_until_online(node, "d1")
     node.wait_until("all chunks to be intact", lambda: is_clean(node))
     finish(node, files)
+
+
+@pytest.mark.long
+@pytest.mark.needs("loop")
+def test_a_new_disk_that_hangs_is_not_added(folder):
+    disk = LoopDisk(folder / "new", 32 << 20)
+    with start(folder, 3) as node:
+        add = ["files", "disk", "add", "new", disk.path / "chunks", "--min-free=0"]
+        with disk.frozen():
+            result = node.run(*add, *node.arguments(), code=None, seconds=120 + PATIENCE)
+            assert result.returncode != 0 and "does not respond, and was not added" in result.stderr
+            assert "new" not in states(node)
+        node.command(*add)
+        wait_until_online(node, "new")
+        node.verify_and_stop()
