@@ -277,6 +277,25 @@ def test_changes_fail_with_enospc_while_the_data_directory_is_full(folder):
     site.node.verify_and_stop()
 
 
+def test_closed_files_survive_a_log_that_runs_out_of_space(folder):
+    LoopDisk(folder / "log", 32 << 20)
+    (folder / "log/log").mkdir()
+    (folder / "data").mkdir()
+    (folder / "data/log").symlink_to(folder / "log/log")
+    site = Site(folder, {"event_log.maintenance_interval": "1s"})
+    with open(f"{folder}/log/filler", "wb", 0) as filler:
+        for size in (1 << 20, 1 << 10):
+            while not error_of(filler.write, bytes(size)):
+                pass
+    closed = next(number for number in range(10_000) if error_of(write, f"{site.own}/{number}", "content"))
+    os.unlink(filler.name)
+    wait("a change", lambda: not error_of(write, f"{site.own}/after", "content"))
+    site.node.stop()
+    site.node.start()
+    assert closed and {read(f"{site.own}/{number}") for number in range(closed)} == {b"content"}
+    site.node.verify_and_stop()
+
+
 # WebDAV
 
 

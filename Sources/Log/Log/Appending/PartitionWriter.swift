@@ -202,7 +202,13 @@ final class PartitionWriter {
     let bytes = sealed.bytes(of: run)
     if segmentSince == nil { segmentSince = shared.time.wall.milliseconds }
     let preallocationBytes = preallocating ? preallocationBytes(segment, adding: bytes.count) : 0
-    try segment.write(headers, bytes, preallocationBytes: preallocationBytes)
+    do throws(FileError) {
+      try segment.write(headers, bytes, preallocationBytes: preallocationBytes)
+    } catch {
+      // Reopening drops what is not durable. The earlier records are intact, and their callers may have been answered.
+      if error.isOutOfResources { try sync() }
+      throw error
+    }
     unsyncedBytes += bytes.count
     var position = 0
     for header in headers {
