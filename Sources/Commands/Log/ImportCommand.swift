@@ -13,7 +13,7 @@ struct ImportCommand: DataCommand {
       Records keep their keys, headers, timestamps and partitions, and get new offsets. To resume an \
       interrupted import, repeat it with the same file and options: records that were already imported are \
       skipped, as long as the topic still tracks the import as a producer. An export can be imported into a \
-      topic once. Needs the log's lock.
+      topic once. A topic that only the node writes must be empty. Needs the log's lock.
       """,
     examples: [
       CommandExample("varve log import jobs.jsonl", "Import into the topic of the same name."),
@@ -62,6 +62,7 @@ struct ImportCommand: DataCommand {
     do {
       summary = try await WritableLog.with(location.directories(console), mayCreate: creates) { log in
         if creates { try await Self.create(name, header, in: log) }
+        try Self.requireNoEventsOfNode(in: name, of: log)
         var logImport = try LogImport(
           of: header, into: try log.topic(name), placement: isByKey ? .byKey : .samePartition)
         try await Self.add(&lines, to: &logImport, progress)
@@ -73,6 +74,16 @@ struct ImportCommand: DataCommand {
     }
     progress.stop()
     try report(summary, into: name, console)
+  }
+
+  /// The events of a node depend on those before them. Only the maps of volume servers are made to be merged.
+  private static func requireNoEventsOfNode(in name: TopicName, of log: EventLog) throws {
+    guard NodeConfiguration().reservedNames.contains(topic: name.text), name.text != "volumes",
+      try log.topic(name).partitions.contains(where: { $0.nextOffset.value > 0 })
+    else { return }
+    throw CommandFailure(
+      .usage, "only the node writes the topic \(name): records after the events that it has would stop it",
+      hint: "import into a new data directory, or into another topic with --topic")
   }
 
   /// Imports all lines and validates the last one. Incomplete batches are appended only then: with other batch
