@@ -57,7 +57,7 @@ struct FileRecoverCommand: DataCommand {
   static let about = CommandDescription(
     "recover", "Rebuild the names and attributes of files from their disks.",
     purpose: """
-      For disks whose data directory is lost, or was restored from an older backup. The log is continued from its \
+      For disks whose data directory is lost or damaged, or was restored from an older backup. The log is completed from its \
       copies on the disks in files.disks. Files that are newer get the path, owner and mode that their chunks name, or \
       are put in /lost+found. Needs the data directory's lock; can be repeated.
       """,
@@ -76,8 +76,18 @@ struct FileRecoverCommand: DataCommand {
     var node = try configuration.load(console).value
     (node.files.addresses, node.files.mounts, node.files.adoptsDisks) = ([], [], true)
     node.log.level = LogLevels(.warning)
-    let report = try await NodeDependencies(node).withFiles(preparing: {
-      try print(try await $0.recoverLog(isForced: isForced), console)
+    let dependencies = try NodeDependencies(node)
+    try await dependencies.files.replaceDamagedPartitions(isForced: isForced)
+    var givenUp: Int64 = 0
+    let report = try await dependencies.withFiles(preparing: { files in
+      for copy in try files.logCopiesSetAside() {
+        try console.note(
+          "\(copy) was set aside and is not read, but may have events that the log lacks: "
+            + "see \"If the log is lost\" in docs/file-system.md")
+      }
+      let restored = try await files.recoverLog(isForced: isForced)
+      try print(restored, console)
+      givenUp = restored.givenUp
     }) { files in
       guard let service = files.service else {
         throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks")
@@ -95,6 +105,11 @@ struct FileRecoverCommand: DataCommand {
       throw CommandFailure(
         .lost, "\(report.lostStripes) stripes have too few chunks", hint: "varve files verify names the files"
       )
+    }
+    if givenUp > 0 {
+      throw CommandFailure(
+        .lost, "the recovery is finished, but the log lacks \(givenUp) events that an earlier repair gave up",
+        hint: "files may be missing, empty or outdated: compare them with a backup")
     }
   }
 

@@ -13,7 +13,8 @@ struct RepairCommand: DataCommand {
       the command shows their offsets and changes nothing until it is repeated with --yes. The original of each \
       changed segment stays in the directory `aside` of the partition. A missing partition is created without \
       records. The repair of __varve also rebuilds the topic list from the partitions, \
-      including a deleted topic whose directories were restored. Needs the log's lock.
+      including a deleted topic whose directories were restored. Records of the topics files and cluster have \
+      copies on the disks of a file system, and `varve files recover` repairs them. Needs the log's lock.
       """,
     examples: [
       CommandExample("varve log repair jobs -p 0 --dry-run", "Show the repair without changes."),
@@ -28,6 +29,7 @@ struct RepairCommand: DataCommand {
   var isConfirmed = false
   var salvages = false
   var truncates = false
+  var ignoresCopies = false
   var isJSON = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -39,6 +41,9 @@ struct RepairCommand: DataCommand {
     arguments.flag(
       "truncate", \.truncates,
       "Also drop all intact batches after the damage, so that the offsets have no gap.")
+    arguments.flag(
+      "ignore-copies", \.ignoresCopies,
+      "Allow the loss of records of files or cluster, which `varve files recover` cannot restore.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per step and per partition.")
     arguments.rule("--salvage and --truncate exclude each other") { !$0.salvages || !$0.truncates }
   }
@@ -53,18 +58,31 @@ struct RepairCommand: DataCommand {
     }
     var options = PartitionRepair.Options()
     options.salvage = !truncates
-    options.allowsLoss = allowsLoss
     var isComplete = true
     for partition in try selection.inspectors(console) {
+      let mayHaveCopies = try !ignoresCopies && Self.belongsToFileSystem(partition)
+      options.allowsLoss = allowsLoss && !mayHaveCopies
       let repair = PartitionRepair(partition, options: options)
       let plan = try ProgressTask.run("repair \(partition.id)", console) { progress in
         try isDryRun ? repair.plan(progress: progress) : repair.run(progress: progress)
       }
       if isJSON { try write(plan, console) } else { try show(plan, console) }
+      if mayHaveCopies && !plan.lost.isEmpty && !isDryRun {
+        throw CommandFailure(
+          .data, "the disks of the file system may have these records, so the repair has not been made",
+          hint:
+            "run `varve files recover` with the node's configuration; only if that fails, add --ignore-copies"
+        )
+      }
       if let log, partition.id.topic.isInternal { try await repairTopicList(of: log, after: plan, console) }
       isComplete = isComplete && plan.isExecuted
     }
     if !isComplete { try requireConfirmation() }
+  }
+
+  private static func belongsToFileSystem(_ partition: PartitionInspector) throws -> Bool {
+    guard ["files", "cluster"].contains(partition.id.topic.text) else { return false }
+    return try LocalFileSystem().exists(partition.directory.path.parent / "files-0")
   }
 
   private func requireConfirmation() throws(CommandFailure) {

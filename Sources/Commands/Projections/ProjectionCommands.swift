@@ -97,18 +97,7 @@ struct ProjectionListCommand: ProjectionCommand {
   static func status(
     of projection: some Projection, _ generation: Generation, _ context: ProjectionContext
   ) async throws -> ProjectionStatus {
-    let store = try await context.readModels.openForReading(
-      generation, on: context.loop, allowsLongQueries: false)
-    let outcome: Result<ProjectionStatus, EngineError>
-    do throws(EngineError) {
-      outcome = .success(
-        try await ProjectionStatus(
-          of: projection, generation, in: store, of: context.readModels, log: context.source))
-    } catch {
-      outcome = .failure(error)
-    }
-    try await store.close()
-    return try outcome.get()
+    try await context.readModels.status(of: projection, generation, log: context.source, on: context.loop)
   }
 
   private static func state(_ part: ProjectionStatus.Part, _ status: ProjectionStatus) -> String {

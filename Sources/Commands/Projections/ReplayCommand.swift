@@ -67,6 +67,11 @@ struct ReplayCommand: ProjectionCommand {
         isValid = try await replay(projection, context, progress, console) && isValid
       } catch {
         progress.stop()
+        if case .lost(let name, _) = error as? EngineError, context.configuration.files.isEnabled,
+          ["files", "cluster"].contains(name.text)
+        {
+          try console.note(FilesNodeService.recoveryAdvice)
+        }
         throw error
       }
     }

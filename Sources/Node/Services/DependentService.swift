@@ -41,7 +41,9 @@ final class DependentService: Service {
     if let predecessor, !predecessor.hasStarted { return "waiting for \(predecessor.name)" }
     let isStrict = hasFailed.withLock { $0 }
     for part in needs where isStrict || !projections.isOpen(part) {
-      if let error = projections.failure(of: part) { return "waiting for the tables of \(part): \(error)" }
+      if let error = projections.failure(of: part) {
+        return "waiting for the tables of \(part): \(projections.describe(error, of: part))"
+      }
     }
     return nil
   }

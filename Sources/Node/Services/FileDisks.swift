@@ -71,7 +71,7 @@ struct FileDisks {
     for disk in known where disk.state != .retired && paths[disk.name] == nil {
       paths[disk.name] = FilePath(disk.path)
     }
-    try await FileLogCopies(of: log, on: paths, time: time, logger: logger).requireCurrentLog()
+    try await FileLogCopies(on: paths, time: time, logger: logger).requireCurrent(log)
   }
 
   private func summary() async throws -> ClusterSummary? {

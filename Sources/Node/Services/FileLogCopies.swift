@@ -10,24 +10,24 @@ import Runtime
 
 /// The copies of the log on a node's disks, before the file system uses these.
 struct FileLogCopies {
-  private let log: EventLog
+  private let time: any TimeSource
   private let paths: [String: FilePath]
   private let copies: [String: DiskLogCopy]
   private let logger: Logger
 
   /// - Parameter paths: the directories of the disks, by their names.
-  init(of log: EventLog, on paths: [String: FilePath], time: any TimeSource, logger: Logger) throws {
-    self.log = log
+  init(on paths: [String: FilePath], time: any TimeSource, logger: Logger) throws {
+    self.time = time
     self.paths = paths
     self.logger = logger
     copies = try paths.mapValues { try DiskLogCopy(onDisk: $0, time: time) }
   }
 
-  private var recovery: LogRecovery { LogRecovery(of: log, from: copies, logger: logger) }
+  private var recovery: LogRecovery { LogRecovery(from: copies, logger: logger) }
 
   /// Refuses a log that lacks the last events of a copy.
-  func requireCurrentLog() async throws {
-    let ahead = try await recovery.disksAhead()
+  func requireCurrent(_ log: EventLog) async throws {
+    let ahead = try await recovery.disksAhead(of: log)
     if ahead.isEmpty { return }
     throw CommandFailure(
       .configuration,
@@ -37,16 +37,64 @@ struct FileLogCopies {
         + "run `varve files recover`")
   }
 
+  /// Replaces partitions that have lost events by empty ones, for `recover` to fill. The log must not be open.
+  func replaceDamagedPartitions(in data: FilePath, isForced: Bool) async throws {
+    let path = LogDirectories(anyEngineIn: data).log
+    guard try LocalFileSystem().exists(path / PartitionID(.metadata, 0).directoryName) else { return }
+    try await requireOwnDisks(of: data, isForced: isForced)
+    for topic in CopiedTopic.allCases {
+      let partition = try DamagedPartition(topic, in: path, time: time)
+      let lost = try partition.lostOffsets()
+      for offsets in lost where await !recovery.has(offsets, of: topic) {
+        throw CommandFailure(
+          .data,
+          "the offsets \(offsets.first) to \(offsets.end.value - 1) of \(partition.id) are damaged, and the copies on "
+            + "the disks do not have all of them",
+          hint:
+            "mount all disks and list them in files.disks, or restore the partition from a backup; otherwise "
+            + "`varve log repair \(partition.id.topic) --ignore-copies` shows what is to be given up")
+      }
+      if !lost.isEmpty { try partition.moveAway() }
+      try partition.createReplacement()
+    }
+  }
+
+  /// The directories of the copies that a node has set aside, and that `recover` does not read.
+  var setAside: [FilePath] {
+    paths.values.sorted().flatMap { disk in
+      let directory = disk / DiskLogCopy.directoryName
+      // A disk that cannot be read is reported when its copy is.
+      let entries = (try? LocalFileSystem().list(directory)) ?? []
+      return entries.filter { entry in
+        CopiedTopic.allCases.contains { entry.name.hasPrefix("\($0.rawValue).aside-") }
+      }.map { directory / $0.name }
+    }
+  }
+
   /// Continues the log from the copies.
   ///
   /// - Parameters:
   ///   - data: the absolute path of the log's data directory.
   ///   - isForced: goes on without a copy, although disks are missing that may have one.
-  func recover(into data: FilePath, isForced: Bool) async throws -> LogRecovery.Report {
+  func recover(_ log: EventLog, in data: FilePath, isForced: Bool) async throws -> LogRecovery.Report {
     try await requireOwnDisks(of: data, isForced: isForced)
     try await TopicBootstrap.ensure(try ClusterDomain(), in: log)
     try await TopicBootstrap.ensure(try NamespaceDomain(), in: log)
-    do throws(LogRecovery.Failure) { return try await recovery.run() } catch {
+    var (damaged, salvaged) = ([DamagedPartition](), [CopiedTopic: PartitionInspector]())
+    for topic in CopiedTopic.allCases {
+      let partition = try DamagedPartition(topic, in: log.path, time: time)
+      salvaged[topic] = try partition.salvage()
+      damaged.append(partition)
+    }
+    let report = try await restore(log, in: data, salvaged: salvaged)
+    for partition in damaged { try partition.finish(replacedIn: log) }
+    return report
+  }
+
+  private func restore(_ log: EventLog, in data: FilePath, salvaged: [CopiedTopic: PartitionInspector])
+    async throws -> LogRecovery.Report
+  {
+    do throws(LogRecovery.Failure) { return try await recovery.run(into: log, salvaged: salvaged) } catch {
       switch error {
       case .log(let cause): throw cause
       case .otherLog(let disks, let agreeing):

@@ -23,6 +23,10 @@ package final class FilesNodeService: Service {
     var tasks: [Task<Void, Never>]
   }
 
+  /// Precedes advice that would give up events of which the disks have copies.
+  package static let recoveryAdvice =
+    "first stop the node and run `varve files recover`, which takes lost events from the copies on the disks"
+
   package let name = "files"
   private let configuration: FilesConfiguration
   private let data: FilePath
@@ -58,14 +62,31 @@ package final class FilesNodeService: Service {
   /// Nil before the start, and without disks.
   package var service: FileService? { running.withLock { $0?.service } }
 
+  /// Prepares `recoverLog` for partitions that are damaged. Call it before the log is opened.
+  package func replaceDamagedPartitions(isForced: Bool) async throws {
+    guard configuration.isEnabled else { return }
+    try await unusedLogCopies().replaceDamagedPartitions(
+      in: try FilePath(absolute: data.string), isForced: isForced)
+  }
+
+  /// The directories of the copies that a node has set aside.
+  package func logCopiesSetAside() throws -> [FilePath] {
+    try FileLogCopies(on: try configuration.diskPaths(), time: time, logger: logger).setAside
+  }
+
+  private func unusedLogCopies() async throws -> FileLogCopies {
+    let paths = try configuration.diskPaths()
+    try await FileDisks.checkUnused(paths)
+    return try FileLogCopies(on: paths, time: time, logger: logger)
+  }
+
   /// Continues the log from its copies on the disks. Call it when the log is open, and the projections are not.
   package func recoverLog(isForced: Bool) async throws -> LogRecovery.Report {
     guard configuration.isEnabled, let log = log.log else { return LogRecovery.Report() }
-    let paths = try configuration.diskPaths()
-    try await FileDisks.checkUnused(paths)
-    let report = try await FileLogCopies(of: log, on: paths, time: time, logger: logger)
-      .recover(into: try FilePath(absolute: data.string), isForced: isForced)
+    let report = try await unusedLogCopies().recover(
+      log, in: try FilePath(absolute: data.string), isForced: isForced)
     try LocalFileSystem().replace(atomically: recoveryMarker, with: ByteBuffer())
+    try await projections.followRestoredTopics(in: log)
     return report
   }
 
@@ -80,7 +101,10 @@ package final class FilesNodeService: Service {
     guard let log = log.log, let namespace = projections.files, let cluster = projections.cluster else {
       throw projections.failure(of: .cluster) ?? projections.failure(of: .files) ?? EngineError.closed
     }
-    if !configuration.adoptsDisks, try LocalFileSystem().exists(recoveryMarker) {
+    let isMending = try CopiedTopic.allCases.contains {
+      try DamagedPartition($0, in: log.path, time: time).isBeingReplaced
+    }
+    if !configuration.adoptsDisks, try isMending || LocalFileSystem().exists(recoveryMarker) {
       throw CommandFailure(
         .configuration, "the recovery of the file system was interrupted",
         hint: "run again: varve files recover")

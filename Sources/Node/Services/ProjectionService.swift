@@ -153,6 +153,25 @@ package final class ProjectionService: Service {
     for dependent in dependents.withLock({ $0 }) { dependent.yield() }
   }
 
+  /// Rebuilds the tables of the file system if their topics were lost, and are complete again. Call it before the start.
+  func followRestoredTopics(in log: EventLog) async throws {
+    try await TemporaryEventLoop.with { loop in
+      try await storage.with(.full, on: loop) { models in
+        try await models.followRestoredTopic(of: try ClusterDomain(), in: log, on: loop)
+        try await models.followRestoredTopic(of: try NamespaceDomain(time: time), in: log, on: loop)
+      }
+    }
+  }
+
+  /// Describes the error of a part. The engine's advice for lost events does not know that disks have copies of them.
+  func describe(_ error: any Error, of part: Part) -> String {
+    guard parts.contains(.files), part == .files || part == .cluster else { return "\(error)" }
+    switch error as? EngineError {
+    case .lost, .ahead: return "\(FilesNodeService.recoveryAdvice): \(error)"
+    default: return "\(error)"
+    }
+  }
+
   // MARK: Service
 
   package func start() async throws {
@@ -282,7 +301,8 @@ package final class ProjectionService: Service {
       let before = state.withLock { $0.failures.updateValue(error, forKey: part) }
       if before.map({ "\($0)" }) == "\(error)" || Task.isCancelled { return }
       logger.error(
-        "opening projection failed, retrying", ["projection": .string(part.rawValue), "cause": .error(error)])
+        "opening projection failed, retrying",
+        ["projection": .string(part.rawValue), "cause": .string(describe(error, of: part))])
     }
   }
 
@@ -334,7 +354,8 @@ package final class ProjectionService: Service {
     var reasons = state.unavailability.map { ["the log or the read models are unavailable: \($0)"] } ?? []
     for part in parts where state.opened != nil && !state.openParts.contains(part) {
       let origin = state.opened?.leader.map { " from the followed node \($0.at)" } ?? ""
-      reasons.append("opening \(part)\(origin): \(state.failures[part].map { "\($0)" } ?? "in progress")")
+      reasons.append(
+        "opening \(part)\(origin): \(state.failures[part].map { describe($0, of: part) } ?? "in progress")")
     }
     if state.opened == nil && reasons.isEmpty { reasons = ["opening the read models"] }
     for status in state.opened?.engine.statuses ?? [] {

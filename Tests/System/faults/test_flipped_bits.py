@@ -178,7 +178,9 @@ class FilledNode(FilesNode):
                 self.stop()
             words = re.search("`varve ([^`]+)`", message)[1].split()
             result = self.command(*words, code=None)
-            if result.returncode:
+            if "run `varve files recover`" in result.stderr:
+                self.files("recover")
+            elif result.returncode:
                 assert result.returncode == BAD_DATA and "repeat the command with --yes" in result.stderr, result.stderr
                 losses += re.findall("offsets? (.*) (?:is|are) lost", result.stdout)
                 self.command(*words, "--yes")
@@ -234,7 +236,7 @@ BASE_OFFSET, LENGTH, RECORD = 6, 10, 70
 )
 def test_a_bit_in_a_segment_costs_at_most_its_batch(node, topic, segment_index, batch_index, position):
     offsets = flip_batch(segment(node, topic, segment_index), batch_index, position)
-    lost = [] if position == BASE_OFFSET else offsets
+    lost = [] if position == BASE_OFFSET or topic in ("files", "cluster") else offsets
     announced = [f"{lost[0]} to {lost[-1]}" if len(lost) > 1 else str(lost[0])] if lost else []
     assert node.follow_advice() == announced
     records = {offset: batch for offset, batch in node.intact["records"].items() if topic != "orders" or offset not in lost}

@@ -15,6 +15,8 @@ public struct LogRecovery {
     public var last: Timestamp?
     /// True if all copies that go on after it are torn or damaged there.
     public var endsAtDamage = false
+    /// The offsets of all topics that got a filler, because a repair had given up their events.
+    public var givenUp: Int64 = 0
 
     public init() {}
   }
@@ -33,19 +35,17 @@ public struct LogRecovery {
     let bases: [Int64]
   }
 
-  private let log: EventLog
   private let copies: [(disk: String, files: DiskLogCopy)]
   private let logger: Logger
 
   /// - Parameter copies: by the names of their disks.
-  public init(of log: EventLog, from copies: [String: DiskLogCopy], logger: Logger) {
-    self.log = log
+  public init(from copies: [String: DiskLogCopy], logger: Logger) {
     self.copies = copies.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     self.logger = logger
   }
 
   /// Returns the disks whose copies continue the log. An event that is appended to it now would make that impossible.
-  public func disksAhead() async throws(LogError) -> [String] {
+  public func disksAhead(of log: EventLog) async throws(LogError) -> [String] {
     var ahead = Set<String>()
     for topic in CopiedTopic.allCases {
       let partition = try log.partition(of: topic)
@@ -60,14 +60,34 @@ public struct LogRecovery {
     return ahead.sorted()
   }
 
+  /// Returns true if the copies have all events in a range.
+  public func has(_ offsets: OffsetRange, of topic: CopiedTopic) async -> Bool {
+    let sources = await sources(of: topic)
+    var merger = CopyMerger(segments: sources.map(\.bases), logEnd: offsets.first.value + 1)
+    while merger.next < offsets.end.value {
+      for index in merger.due {
+        merger.load(await read(merger.next, of: topic, sources[index]), ofCopy: index)
+      }
+      if merger.nextBatch() == nil { return false }
+    }
+    return true
+  }
+
   /// Returns the report of the topic `files`.
-  public func run() async throws(Failure) -> Report {
-    let report = try await restore(.files)
-    _ = try await restore(.cluster)
+  ///
+  /// - Parameter salvaged: the intact batches of damaged partitions, which the log's have replaced. They overrule the
+  ///   copies, and may go on after them.
+  public func run(into log: EventLog, salvaged: [CopiedTopic: PartitionInspector]) async throws(Failure)
+    -> Report
+  {
+    var report = try await restore(.files, into: log, salvaged: salvaged[.files])
+    report.givenUp += try await restore(.cluster, into: log, salvaged: salvaged[.cluster]).givenUp
     return report
   }
 
-  private func restore(_ topic: CopiedTopic) async throws(Failure) -> Report {
+  private func restore(_ topic: CopiedTopic, into log: EventLog, salvaged: PartitionInspector?)
+    async throws(Failure) -> Report
+  {
     let partition = try await Self.logged { () throws(LogError) in try log.partition(of: topic) }
     let sources = await sources(of: topic)
     if sources.isEmpty { return Report() }
@@ -75,29 +95,41 @@ public struct LogRecovery {
     var merger = CopyMerger(segments: sources.map(\.bases), logEnd: logEnd)
     var (reader, report) = (TopicReader(partition, from: merger.next), Report())
     let appender = BatchAppender(partition)
+    var intact = try await Self.logged { () throws(LogError) in try salvaged.map(SalvagedBatches.init) }
     while true {
       for index in merger.due {
         merger.load(await read(merger.next, of: topic, sources[index]), ofCopy: index)
       }
-      var logged: RecordBatch?
-      do throws(LogError) { if merger.next < logEnd { logged = try await reader.nextBatch() } } catch {
-        throw .log(error)
-      }
+      let offset = merger.next
       // The disks can be taken over into another cluster, but names cannot be merged, and only the operator knows which
       // ones count: the latest events may be those of a recovery that had nothing but an outdated copy.
-      if topic == .files && logged == nil && !merger.diverged.isEmpty {
+      if topic == .files && offset >= logEnd && !merger.diverged.isEmpty {
         let (agreeing, diverged) = Self.disks(of: sources, in: merger)
         throw .otherLog(disks: diverged, agreeing: agreeing)
       }
-      guard let batch = merger.nextBatch(logged: logged) else { break }
-      if logged != nil { continue }
-      if (topic == .files || batch.header.baseOffset == 0) && !merger.diverged.isEmpty {
+      var found: RecordBatch?
+      do throws(LogError) {
+        let own = offset < logEnd ? try await reader.nextBatch() : try intact?.batch(at: offset)
+        found = merger.nextBatch(logged: own)
+        if found == nil, let fillers = try intact?.fillers(at: offset) {
+          found = merger.nextBatch(logged: fillers)
+        }
+      } catch {
+        throw .log(error)
+      }
+      guard let batch = found else { break }
+      if offset < logEnd { continue }
+      if (topic == .files || (offset == 0 && salvaged == nil)) && !merger.diverged.isEmpty {
         try await Self.logged { () async throws(LogError) in try await appender.finish() }
         let (agreeing, diverged) = Self.disks(of: sources, in: merger)
-        throw .differentLogs(agreeing, diverged, offset: batch.header.baseOffset)
+        throw .differentLogs(agreeing, diverged, offset: offset)
       }
       try await Self.logged { () async throws(LogError) in try await appender.append(batch) }
-      report.last = Timestamp(nanoseconds: batch.header.maxTimestamp &* 1_000_000)
+      if TopicReader.isFillers(batch) {
+        report.givenUp += merger.next - offset
+      } else {
+        report.last = Timestamp(nanoseconds: batch.header.maxTimestamp &* 1_000_000)
+      }
     }
     try await Self.logged { () async throws(LogError) in try await appender.finish() }
     (report.events, report.endsAtDamage) = (merger.next - logEnd, merger.hasUnreadBytes)
@@ -149,6 +181,33 @@ public struct LogRecovery {
 
   private func warn(of disk: String, _ error: any Error) {
     logger.warning("reading a log copy failed", ["disk": .string(disk), "cause": .error(error)])
+  }
+}
+
+/// The batches that a repair has kept, for offsets that are asked for in ascending order.
+private struct SalvagedBatches {
+  private var reader: BatchReader
+  private let end: Int64
+  private var pending: RecordBatch?
+
+  init(_ partition: PartitionInspector) throws(LogError) {
+    reader = try partition.reader(from: .beginning)
+    end = try partition.extent().end.value
+    pending = try reader.next()
+  }
+
+  mutating func batch(at offset: Int64) throws(LogError) -> RecordBatch? {
+    // A repair marks a lost end with a batch that has no records.
+    while let header = pending?.header, header.baseOffset < offset || header.recordCount == 0 {
+      pending = try reader.next()
+    }
+    return pending?.header.baseOffset == offset ? pending : nil
+  }
+
+  /// Bridges the gap in which `batch(at:)` has found nothing; nil at the end.
+  func fillers(at offset: Int64) throws(LogError) -> RecordBatch? {
+    if offset >= end { return nil }
+    return try TopicReader.fillers(from: offset, before: pending?.header.baseOffset ?? end)
   }
 }
 

@@ -37,12 +37,21 @@ struct TopicReader: Sendable {
     if let found = pending, found.header.baseOffset <= next {
       (batch, pending) = (found, nil)
     } else {
-      let gap = next..<min(pending?.header.baseOffset ?? end, next + Self.fillersPerBatch)
-      batch = try RecordBatch(
-        read: gap.map { StoredRecord(offset: $0, timestamp: 0, record: Self.filler) }, before: gap.upperBound)
+      batch = try Self.fillers(from: next, before: pending?.header.baseOffset ?? end)
     }
     next = batch.header.nextOffset
     return batch
+  }
+
+  /// Returns the first batch that takes the place of a gap.
+  static func fillers(from start: Int64, before end: Int64) throws(LogError) -> RecordBatch {
+    let gap = start..<min(end, start + fillersPerBatch)
+    return try RecordBatch(
+      read: gap.map { StoredRecord(offset: $0, timestamp: 0, record: filler) }, before: gap.upperBound)
+  }
+
+  static func isFillers(_ batch: RecordBatch) -> Bool {
+    batch.header.maxTimestamp == 0 && (try? batch.records())?.first?.record.headers == filler.headers
   }
 
   /// Reads until the batches have `bytes`, or reach `limit` or the end of the log.
