@@ -33,6 +33,8 @@ struct TopicReader: Sendable {
     if next >= end { return nil }
     if subscription == nil { subscription = try partition.subscription(from: LogOffset(next)) }
     if pending == nil { pending = try await subscription?.nextIfAny() }
+    // A repair marks a lost end with a batch that has no records. It is part of the gap, since no log would accept it.
+    while pending?.header.recordCount == 0 { pending = try await subscription?.nextIfAny() }
     let batch: RecordBatch
     if let found = pending, found.header.baseOffset <= next {
       (batch, pending) = (found, nil)
