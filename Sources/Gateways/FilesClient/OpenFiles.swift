@@ -20,9 +20,13 @@ final class OpenFiles: Sendable {
 
   let kept: KeptBytes
   let locks = HeldLocks()
+  let logger: Logger
   private let state = LockedValue(State())
 
-  init(_ kept: KeptBytes) { self.kept = kept }
+  init(_ kept: KeptBytes, logger: Logger) {
+    self.kept = kept
+    self.logger = logger
+  }
 
   var all: [RemoteFile] { state.withLock { Array($0.files.values) } }
 
@@ -58,20 +62,30 @@ final class OpenFiles: Sendable {
     kept.count == 0 ? [] : files(of: inode).filter(\.hasWrites)
   }
 
-  /// Notes the size of a file for the handles that append to it.
+  /// Notes the size of a file for its handles.
   func resize(_ inode: InodeNumber, to size: UInt64) {
-    for file in files(of: inode) where file.mode.contains(.append) { file.end = size }
+    for file in files(of: inode) { file.end = size }
+  }
+
+  /// The size that a file would have again if a truncation were lost, together with an unflushed one before it.
+  func sizeBeforeTruncation(of inode: InodeNumber, in session: NodeSession) async throws(CallError) -> UInt64
+  {
+    let size = try await session.size(of: inode)
+    return size > 0
+      ? size : writers(of: inode).flatMap(\.writes).first(where: \.isTruncation)?.formerSize ?? 0
   }
 
   /// Notes that a file was emptied through a handle. The node commits that with the handle's next flush.
-  func noteTruncation(through file: RemoteFile, at time: Timestamp) {
+  func noteTruncation(through file: RemoteFile, formerSize: UInt64, generation: UInt64) {
     // Earlier writes must not be repeated.
     for writer in writers(of: file.inode) {
       let writes = writer.doneWrites
       writer.drop { writes.contains($0) }
     }
     resize(file.inode, to: 0)
-    if file.mode.contains(.write) { file.keep(ByteBuffer(), at: 0, truncatedAt: time, isDone: true) }
+    if file.mode.contains(.write) {
+      file.keep(ByteBuffer(), at: 0, formerSize: formerSize, doneIn: generation)
+    }
   }
 
   /// The handle of a file in a session. It is opened there if the response to its first opening came too late for `restore`.
@@ -82,7 +96,7 @@ final class OpenFiles: Sendable {
     if let handle = try file.handle(in: session) { return handle }
     if session.isAbandoned { throw .sessionEnded }
     let handle = try await open(file, file.mode, in: session)
-    try await `repeat`(file.writes.filter { $0.truncatedAt != nil }, of: file, through: handle, in: session)
+    try await repeatChanges(of: file, through: handle, in: session)
     try file.attach(handle, in: session)
     return handle
   }
@@ -90,7 +104,7 @@ final class OpenFiles: Sendable {
   // MARK: Restoring
 
   /// Opens all files in a new session, reclaims their locks, and repeats the writes that the node may have lost.
-  func restore(in session: NodeSession, _ logger: Logger) async throws(CallError) {
+  func restore(in session: NodeSession) async throws(CallError) {
     let (files, held) = (all.filter { !$0.hasFailed }, locks.all)
     if files.isEmpty { return }
     let unopened = try await failures(of: files) { file throws(CallError) in
@@ -112,7 +126,8 @@ final class OpenFiles: Sendable {
         files.filter { $0.mode.contains(.write) || locked.contains($0.inode) }, in: session)
     }
     let unwritten = try await failures(of: files.filter(\.hasWrites)) { file throws(CallError) in
-      try await self.repeatWrites(of: file, in: session)
+      try await self.repeatChanges(
+        of: file, through: try await self.handle(of: file, in: session), in: session)
     }
     for (file, cause) in unwritten { file.lose(cause) }
     logger.info("restored open files", ["count": .int(files.count)])
@@ -156,76 +171,13 @@ final class OpenFiles: Sendable {
     return failures
   }
 
-  private func repeatWrites(of file: RemoteFile, in session: NodeSession) async throws(CallError) {
-    guard file.mode.contains(.append) else {
-      return try await `repeat`(
-        file.writes, of: file, through: try await handle(of: file, in: session), in: session)
-    }
-    // Through a handle for appending, they would be written to the end.
-    let handle = try await open(file, file.mode.subtracting(.append), in: session)
-    let result = await Result { () async throws(CallError) in
-      try await `repeat`(file.writes, of: file, through: handle, in: session)
-    }
-    try await session.release(handle)
-    try result.get()
-  }
-
-  private func open(
+  func open(
     _ file: RemoteFile, _ mode: OpenMode, in session: NodeSession
   ) async throws(CallError) -> ByteBuffer {
     var request = Wormfs_OpenRequest(mode, of: file.inode)
     request.reopens = true
     if session.isAdmin { request.caller = Wormfs_Caller(file.caller) }
     return try await session.call(Wormfs_WormFSService.Methods.open, request).handle
-  }
-
-  /// Repeats a truncation that the node has lost. One that it has recorded must not be repeated, since other clients may have
-  /// written and synced the file since.
-  private func repeatTruncation(
-    of file: RemoteFile, at time: Timestamp, through handle: ByteBuffer, in session: NodeSession
-  ) async throws(CallError) {
-    var query = Wormfs_GetAttrRequest()
-    query.ref.handle = handle
-    let found = try FileAttributes(
-      received: try await session.call(Wormfs_WormFSService.Methods.getAttr, query).attr)
-    // A modification time after the last change is one that a program has set to the future.
-    if time <= found.modified && found.modified <= found.changed { return }
-    var request = Wormfs_TruncateRequest()
-    request.ref.handle = handle
-    if session.isAdmin { request.caller = Wormfs_Caller(file.caller) }
-    _ = try await session.call(Wormfs_WormFSService.Methods.truncate, request)
-  }
-
-  /// Writes what follows each other in one call.
-  private func `repeat`(
-    _ writes: [RemoteFile.Write], of file: RemoteFile, through handle: ByteBuffer, in session: NodeSession
-  ) async throws(CallError) {
-    var index = 0
-    while index < writes.count {
-      let start = index
-      index += 1
-      if let time = writes[start].truncatedAt {
-        try await repeatTruncation(of: file, at: time, through: handle, in: session)
-        continue
-      }
-      while index < writes.count && writes[index].offset == writes[index - 1].end { index += 1 }
-      let run = writes[start..<index]
-      let call = try await session.start(Wormfs_WormFSService.Methods.write)
-      _ = try await call.call { () throws(GRPCStatus) in
-        for write in run {
-          var request = Wormfs_WriteRequest()
-          if write.number == writes[start].number {
-            request.handle = handle
-            request.offset = write.offset
-            request.brief = true
-          }
-          request.data = write.bytes
-          try await call.requests.send(request)
-        }
-        try await call.requests.finish()
-        return try await call.only()
-      }
-    }
   }
 }
 
@@ -234,6 +186,25 @@ extension NodeSession {
     var request = Wormfs_GetAttrRequest()
     request.ref.ino = inode.rawValue
     return try await call(Wormfs_WormFSService.Methods.getAttr, request).attr.size
+  }
+
+  func read(_ handle: ByteBuffer, at offset: UInt64, count: Int) async throws(CallError) -> ByteBuffer {
+    var request = Wormfs_ReadRequest()
+    request.handle = handle
+    request.offset = offset
+    request.length = UInt32(clamping: count)
+    let call = try await start(Wormfs_WormFSService.Methods.read)
+    return try await call.call { [request] () throws(GRPCStatus) in
+      try await call.requests.send(request)
+      try await call.requests.finish()
+      // Most reads have one part, which is not copied.
+      var content = try await call.responses.next()?.data ?? ByteBuffer()
+      while let part = try await call.responses.next() {
+        content.reserve(count - min(count, content.count))
+        content.append(part.data)
+      }
+      return content
+    }
   }
 
   /// Closes a file.

@@ -13,10 +13,13 @@ final class RemoteFile: Sendable {
     let number: UInt64
     let offset: UInt64
     let bytes: ByteBuffer
-    /// For a truncation, which has no bytes, the modification time that it gave the file.
-    let truncatedAt: Timestamp?
+    /// The size of the file before, as far as the client knows; `max` if a truncation did not learn it.
+    var formerSize: UInt64
+    /// The generation that the file had when the change was done, or an earlier one.
+    var generation: UInt64
     var isDone: Bool
 
+    var isTruncation: Bool { bytes.isEmpty }
     var keptBytes: Int { max(bytes.count, 1) }
     var end: UInt64 { offset + UInt64(bytes.count) }
   }
@@ -31,10 +34,14 @@ final class RemoteFile: Sendable {
     var failure: FileOperationError?
     /// The error of lost writes, for the next flush.
     var loss: FileOperationError?
+    /// The error of all further changes and flushes, after changes could not be repeated.
+    var refusal: FileOperationError?
     /// The node's boot id at the first flush of writes that are not synced.
     var unsyncedBoot: String?
-    /// The end of a file that is open for appending, as far as this client knows.
+    /// The end of the file, as far as this client knows.
     var end: UInt64
+    /// The last generation that the node has reported.
+    var generation: UInt64
   }
 
   let inode: InodeNumber
@@ -55,7 +62,8 @@ final class RemoteFile: Sendable {
     self.mode = mode.subtracting([.truncate, .exclusive])
     self.caller = caller
     self.kept = kept
-    state = LockedValue(State(session: session, handle: handle, end: attributes.size))
+    state = LockedValue(
+      State(session: session, handle: handle, end: attributes.size, generation: attributes.generation))
   }
 
   deinit { drop { _ in true } }
@@ -92,7 +100,7 @@ final class RemoteFile: Sendable {
 
   var hasWrites: Bool { state.withLock { !$0.writes.isEmpty } }
 
-  var hasOnlyTruncation: Bool { state.withLock { $0.writes.values.allSatisfy { $0.truncatedAt != nil } } }
+  var hasOnlyTruncation: Bool { state.withLock { $0.writes.values.allSatisfy(\.isTruncation) } }
 
   /// The writes in their order.
   var writes: [Write] { state.withLock { $0.writes.values.sorted { $0.number < $1.number } } }
@@ -102,13 +110,18 @@ final class RemoteFile: Sendable {
     set { state.withLock { $0.end = newValue } }
   }
 
-  /// Keeps a write until the file is flushed.
+  /// Keeps a write, or without bytes a truncation, until the file is flushed.
+  ///
+  /// - Parameter generation: that of the node's response; nil if the write is not done yet.
   @discardableResult
-  func keep(_ bytes: ByteBuffer, at offset: UInt64, truncatedAt: Timestamp? = nil, isDone: Bool) -> UInt64 {
+  func keep(_ bytes: ByteBuffer, at offset: UInt64, formerSize: UInt64, doneIn generation: UInt64?) -> UInt64
+  {
     state.withLock { state in
       state.lastWrite += 1
+      state.generation = generation ?? state.generation
       let write = Write(
-        number: state.lastWrite, offset: offset, bytes: bytes, truncatedAt: truncatedAt, isDone: isDone)
+        number: state.lastWrite, offset: offset, bytes: bytes, formerSize: formerSize,
+        generation: state.generation, isDone: generation != nil)
       kept.add(write.keptBytes)
       state.writes[write.number] = write
       return write.number
@@ -119,12 +132,36 @@ final class RemoteFile: Sendable {
   /// replaced. The flush might fall just after the truncation, and make an empty or partial file durable.
   func postponeFlush() -> Bool {
     state.withLock { state in
-      state.isPostponed = !state.isPostponed && state.writes.values.contains { $0.truncatedAt != nil }
+      state.isPostponed = !state.isPostponed && state.writes.values.contains(where: \.isTruncation)
       return state.isPostponed
     }
   }
 
-  func finish(_ write: UInt64) { state.withLock { $0.writes[write]?.isDone = true } }
+  /// - Parameter attributes: those of the node's response, if it has any.
+  func finish(_ number: UInt64, _ attributes: Wormfs_Attr?) {
+    state.withLock { state in
+      guard var write = state.writes[number] else { return }
+      state.end = attributes?.size ?? max(state.end, write.end)
+      if let attributes {
+        (write.generation, state.generation) = (attributes.generation, attributes.generation)
+      }
+      (write.formerSize, write.isDone) = (min(write.formerSize, state.end), true)
+      state.writes[number] = write
+    }
+  }
+
+  /// Notes that a write is sent again.
+  func resume(_ number: UInt64) { state.withLock { $0.writes[number]?.isDone = false } }
+
+  /// Notes that the generation has risen by one because of a change that left the content alone.
+  func advance(to generation: UInt64) {
+    state.withLock { state in
+      for number in Array(state.writes.keys) where state.writes[number]?.generation == generation &- 1 {
+        state.writes[number]?.generation = generation
+      }
+      state.generation = generation
+    }
+  }
 
   /// The numbers of writes that a flush stores which begins now.
   var doneWrites: Set<UInt64> {
@@ -154,9 +191,19 @@ final class RemoteFile: Sendable {
     state.withLock { $0.loss = $0.loss ?? error }
   }
 
-  /// Throws the error of lost writes, once.
+  /// Forgets all writes, and has all further ones and all flushes fail. The file keeps its locks.
+  func discard(_ error: FileOperationError) {
+    state.withLock { $0.refusal = error }
+    drop { _ in true }
+  }
+
+  func checkWritable() throws(CallError) {
+    if let refusal = state.withLock({ $0.refusal }) { throw .failed(refusal) }
+  }
+
+  /// Throws the error of lost writes, once, or that of discarded ones.
   func reportLoss() throws(FileOperationError) {
-    if let loss = state.withLock({ $0.loss.take() }) { throw loss }
+    if let loss = state.withLock({ $0.loss.take() ?? $0.refusal }) { throw loss }
   }
 }
 

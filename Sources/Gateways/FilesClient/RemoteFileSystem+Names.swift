@@ -95,16 +95,24 @@ extension RemoteFileSystem {
       request.ref.ino = inode.rawValue
       request.set(caller, attempt)
       if let file { request.lockID = try await self.files.handle(of: file, in: attempt.session) }
+      if change.size != nil { try file?.checkWritable() }
+      let formerSize =
+        file != nil && change.size == 0
+        ? try await self.files.sizeBeforeTruncation(of: inode, in: attempt.session) : 0
       let attributes = try FileAttributes(
         received: try await attempt.session.call(Methods.setAttr, request).attr)
       if let file, change.size == 0 {
-        self.files.noteTruncation(through: file, at: attributes.modified)
+        self.files.noteTruncation(through: file, formerSize: formerSize, generation: attributes.generation)
         // The files may have been restored without it.
         if attempt.session.isAbandoned { throw .sessionEnded }
       }
       return attributes
     }
-    if let size = change.size { files.resize(inode, to: size) }
+    if let size = change.size {
+      files.resize(inode, to: size)
+    } else if change != AttributeChange() {
+      for writer in files.writers(of: inode) { writer.advance(to: attributes.generation) }
+    }
     return attributes
   }
 

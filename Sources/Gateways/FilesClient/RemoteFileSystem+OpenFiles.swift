@@ -31,10 +31,13 @@ extension RemoteFileSystem {
       request.request = attempt.request
       if let caller = attempt.caller(caller) { request.caller = caller }
       let response = try await attempt.session.call(Methods.create, request)
+      let attributes = try FileAttributes(received: response.attr)
+      let isNew = attributes.fileID == attempt.session.fileID(of: attempt.request)
       // A new file has nothing to truncate.
       return self.opened(
-        try FileAttributes(received: response.attr), request.exclusive ? mode.subtracting(.truncate) : mode,
-        caller, response.handle, attempt.session)
+        attributes, request.exclusive ? mode.subtracting(.truncate) : mode, formerSize: isNew ? 0 : .max,
+        caller,
+        response.handle, attempt.session)
     }
   }
 
@@ -54,16 +57,24 @@ extension RemoteFileSystem {
     request.reopens = reopens
     request.request = attempt.request
     if let caller = attempt.caller(caller) { request.caller = caller }
+    let formerSize =
+      mode.contains(.truncate) ? try await files.sizeBeforeTruncation(of: inode, in: attempt.session) : 0
     let response = try await attempt.session.call(Methods.open, request)
-    return opened(try FileAttributes(received: response.attr), mode, caller, response.handle, attempt.session)
+    return opened(
+      try FileAttributes(received: response.attr), mode, formerSize: formerSize, caller, response.handle,
+      attempt.session)
   }
 
+  /// - Parameter formerSize: the size before a truncation.
   private func opened(
-    _ attributes: FileAttributes, _ mode: OpenMode, _ caller: Caller, _ handle: ByteBuffer,
+    _ attributes: FileAttributes, _ mode: OpenMode, formerSize: UInt64, _ caller: Caller,
+    _ handle: ByteBuffer,
     _ session: NodeSession
   ) -> OpenedFile {
     let file = RemoteFile(attributes, mode, caller, handle: handle, in: session, files.kept)
-    if mode.contains(.truncate) { files.noteTruncation(through: file, at: attributes.modified) }
+    if mode.contains(.truncate) {
+      files.noteTruncation(through: file, formerSize: formerSize, generation: attributes.generation)
+    }
     return OpenedFile(handle: files.add(file), attributes: attributes)
   }
 
@@ -75,28 +86,7 @@ extension RemoteFileSystem {
     let file = try files.file(handle)
     return try await perform { attempt throws(CallError) in
       let remote = try await self.files.handle(of: file, in: attempt.session)
-      return try await self.read(remote: remote, at: offset, count: count, attempt)
-    }
-  }
-
-  private func read(
-    remote handle: ByteBuffer, at offset: UInt64, count: Int, _ attempt: Attempt
-  ) async throws(CallError) -> ByteBuffer {
-    var request = Wormfs_ReadRequest()
-    request.handle = handle
-    request.offset = offset
-    request.length = UInt32(clamping: count)
-    let call = try await attempt.session.start(Methods.read)
-    return try await call.call { [request] () throws(GRPCStatus) in
-      try await call.requests.send(request)
-      try await call.requests.finish()
-      // Most reads have one part, which is not copied.
-      var content = try await call.responses.next()?.data ?? ByteBuffer()
-      while let part = try await call.responses.next() {
-        content.reserve(count - min(count, content.count))
-        content.append(part.data)
-      }
-      return content
+      return try await attempt.session.read(remote, at: offset, count: count)
     }
   }
 
@@ -125,22 +115,31 @@ extension RemoteFileSystem {
   private func write(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64)
     async throws(FileOperationError)
   {
-    // Kept before the node has it: the node may be lost between its response and this task.
-    let write = file.keep(bytes, at: offset, isDone: false)
+    let end = file.end
+    // Writes that only continue the file can be repeated without their generation, which costs the node a query.
+    let continues = offset == end && file.hasWrites
+    // Kept before the node has it, so that it is not taken for the content of another client.
+    let write = file.keep(bytes, at: offset, formerSize: end, doneIn: nil)
     do throws(FileOperationError) {
       try await perform { attempt throws(CallError) in
         var request = Wormfs_WriteRequest()
         request.handle = try await self.files.handle(of: file, in: attempt.session)
         request.offset = offset
         request.data = bytes
-        request.brief = true
-        _ = try await attempt.session.call(Methods.write, request)
+        request.brief = continues
+        try file.checkWritable()
+        let response = try await attempt.session.call(Methods.write, request)
+        file.finish(write, continues ? nil : response.attr)
+        // The files may have been restored without it.
+        if attempt.session.isAbandoned {
+          file.resume(write)
+          throw .sessionEnded
+        }
       }
     } catch {
       file.drop { $0 == write }
       throw error
     }
-    file.finish(write)
   }
 
   private func append(_ bytes: ByteBuffer, to file: RemoteFile) async throws(FileOperationError) {
@@ -149,13 +148,17 @@ extension RemoteFileSystem {
       var request = Wormfs_WriteRequest()
       request.handle = try await self.files.handle(of: file, in: attempt.session)
       request.data = bytes
-      request.brief = true
       request.request = attempt.request
+      try file.checkWritable()
       let earlier =
         attempt.doubtful.isEmpty ? nil : try await self.appended(bytes, to: file, after: end, attempt)
-      let offset =
-        if let earlier { earlier } else { try await attempt.session.call(Methods.write, request).offset }
-      let write = file.keep(bytes, at: offset, isDone: true)
+      // No file has the generation 0.
+      var (offset, generation) = (earlier ?? 0, UInt64(0))
+      if earlier == nil {
+        let response = try await attempt.session.call(Methods.write, request)
+        (offset, generation) = (response.offset, response.attr.generation)
+      }
+      let write = file.keep(bytes, at: offset, formerSize: offset, doneIn: generation)
       if attempt.session.isAbandoned {
         file.drop { $0 == write }
         throw .disconnected(GRPCStatus(.unavailable, "the session has ended"), mayBeDone: true)
@@ -171,23 +174,13 @@ extension RemoteFileSystem {
     _ bytes: ByteBuffer, to file: RemoteFile, after end: UInt64, _ attempt: Attempt
   ) async throws(CallError) -> UInt64? {
     if try await attempt.session.size(of: file.inode) <= end { return nil }
-    let found = try await content(of: file, at: end, count: bytes.count, attempt)
+    // The file may be open for writing only.
+    let found = try await files.withHandle(of: file, .read, in: attempt.session) { reader throws(CallError) in
+      try await attempt.session.read(reader, at: end, count: bytes.count)
+    }
     if found == bytes { return end }
     throw .failed(
       FileOperationError(.inputOutput, "the node was lost, and the data may have been appended"))
-  }
-
-  private func content(
-    of file: RemoteFile, at offset: UInt64, count: Int, _ attempt: Attempt
-  ) async throws(CallError) -> ByteBuffer {
-    // The file may be open for writing only.
-    var open = Wormfs_OpenRequest(.read, of: file.inode)
-    open.reopens = true
-    if let caller = attempt.caller(file.caller) { open.caller = caller }
-    let handle = try await attempt.session.call(Methods.open, open).handle
-    let content = try await read(remote: handle, at: offset, count: count, attempt)
-    try await attempt.session.release(handle)
-    return content
   }
 
   /// Waits while too many written bytes are kept, after flushing them.
@@ -212,6 +205,7 @@ extension RemoteFileSystem {
     try await perform { attempt throws(CallError) in
       var request = Wormfs_FallocateRequest()
       request.ref.handle = try await self.files.handle(of: file, in: attempt.session)
+      try file.checkWritable()
       request.offset = range.lowerBound
       request.size = range.upperBound - range.lowerBound
       request.mode = UInt32(bitPattern: mode)
@@ -255,7 +249,7 @@ extension RemoteFileSystem {
     return boot
   }
 
-  /// Stores kept writes until the task is cancelled. Repeated much later, they would overwrite what others have written since.
+  /// Stores kept writes until the task is cancelled. The longer they wait, the likelier others change the file.
   func storeRegularly(on loop: EventLoop) async {
     while true {
       do throws(CancellationError) { try await loop.sleep(for: configuration.keptTime) } catch { return }

@@ -13,8 +13,8 @@ public import TLS
 /// The file system of other nodes, over their gRPC service.
 ///
 /// While no node can be reached, operations wait. Open files and locks survive that, and the restart of a node: writes that the
-/// node may have had only in memory are kept until the next flush and repeated. The error of lost writes is thrown by the next
-/// `flush`, `sync` or `close`.
+/// node may have had only in memory are kept until the next flush and repeated if `Repetition` finds that safe. The error of
+/// lost writes is thrown by the next `flush`, `sync` or `close`.
 public final class RemoteFileSystem: FileOperations {
   public struct Configuration: Sendable {
     /// Nodes, of which the first that can be reached is used.
@@ -84,12 +84,12 @@ public final class RemoteFileSystem: FileOperations {
     let context = try TLSClientContext(tls)
     let nodes = configuration.nodes.map { Self.channel(to: $0, context, configuration) }
     channels = NodeChannels(nodes, on: group) { GRPCChannel($0, on: $1, logger: logger) }
-    let files = OpenFiles(KeptBytes(maximum: configuration.keptBytesMaximum))
+    let files = OpenFiles(KeptBytes(maximum: configuration.keptBytesMaximum), logger: logger)
     self.files = files
     connector = NodeConnector(
       channels, nodes: configuration.nodes.map(\.description), on: group.next(), logger: logger
     ) { session throws(CallError) in
-      try await files.restore(in: session, logger)
+      try await files.restore(in: session)
     }
     let loop = group.next()
     let task = loop.spawn { await self.storeRegularly(on: loop) }

@@ -68,6 +68,7 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
       let inode = try await inode(of: request.ref, client, as: caller)
       var open: FileSession.OpenHandle?
       if case .handle(let bytes) = request.ref.target { open = try handle(bytes, of: client) }
+      try await checkGeneration(request.expectedGeneration, of: inode, client)
       return Wormfs_AttrResponse(
         try await client.files.setAttributes(
           AttributeChange(size: request.size), of: inode, through: open?.handle, as: caller))

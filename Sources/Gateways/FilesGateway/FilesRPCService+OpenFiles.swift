@@ -151,12 +151,7 @@ extension FilesRPCService {
     }
     let open = try await attempt(call) { () throws(FileOperationError) in
       let open = try handle(first.handle, of: client)
-      if first.expectedGeneration != 0 {
-        let generation = try await client.files.attributes(of: open.inode).generation
-        guard generation == first.expectedGeneration else {
-          throw FileOperationError(.wouldBlock, "the file has the generation \(generation)")
-        }
-      }
+      try await checkGeneration(first.expectedGeneration, of: open.inode, client)
       return open
     }
     if first.request != 0 { return try await writeOnce(first, to: open, client, call, &iterator) }
@@ -178,6 +173,17 @@ extension FilesRPCService {
     response.offset = first.offset
     if !first.brief { response.attr = try await attributes(of: open.inode, client, call) }
     return response
+  }
+
+  /// Throws EAGAIN if a file has another generation, unless 0 is expected.
+  func checkGeneration(_ expected: UInt64, of inode: InodeNumber, _ client: Client)
+    async throws(FileOperationError)
+  {
+    if expected == 0 { return }
+    let generation = try await client.files.attributes(of: inode).generation
+    if generation != expected {
+      throw FileOperationError(.wouldBlock, "the file has the generation \(generation)")
+    }
   }
 
   /// Writes to a file that was opened for appending, where a repetition would append the data again.

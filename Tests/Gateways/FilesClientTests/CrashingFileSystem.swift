@@ -25,18 +25,22 @@ final class CrashingFileSystem: FileOperations {
 
   let model: ModelFileSystem
   private let state: LockedValue<State>
+  /// The commits and changes of attributes of each file. The generations of the model also count unflushed writes.
+  private let generations: LockedValue<[InodeNumber: UInt64]>
   /// Held during writes, so that what they replace is known.
   private let writing: AsyncMutex
 
   init() {
     model = ModelFileSystem()
     state = LockedValue(State())
+    generations = LockedValue([:])
     writing = AsyncMutex()
   }
 
   private init(sharing other: CrashingFileSystem) {
     model = other.model.anotherClient()
     state = other.state
+    generations = other.generations
     writing = other.writing
   }
 
@@ -77,12 +81,25 @@ final class CrashingFileSystem: FileOperations {
   }
 
   private func store(_ inode: InodeNumber?) {
-    state.withLock { if !$0.isCrashing { $0.undo.removeAll { $0.inode == inode } } }
+    let commits = state.withLock { state in
+      if state.isCrashing || !state.undo.contains(where: { $0.inode == inode }) { return false }
+      state.undo.removeAll { $0.inode == inode }
+      return true
+    }
+    if let inode, commits { raiseGeneration(of: inode) }
+  }
+
+  private func raiseGeneration(of inode: InodeNumber) { generations.withLock { $0[inode, default: 1] += 1 } }
+
+  private func reported(_ attributes: FileAttributes) -> FileAttributes {
+    var result = attributes
+    result.generation = generations.withLock { $0[attributes.inode, default: 1] }
+    return result
   }
 
   private func opened(_ file: OpenedFile) -> OpenedFile {
     state.withLock { $0.inodes[file.handle] = file.attributes.inode }
-    return file
+    return OpenedFile(handle: file.handle, attributes: reported(file.attributes))
   }
 
   // MARK: Content
@@ -147,11 +164,13 @@ final class CrashingFileSystem: FileOperations {
   ) async throws(FileOperationError) -> FileAttributes {
     if change.size == 0 && handle != nil {
       return try await emptying(inode) { () throws(FileOperationError) in
-        try await model.setAttributes(change, of: inode, through: handle, as: caller)
+        reported(try await model.setAttributes(change, of: inode, through: handle, as: caller))
       }
     }
     if change.size != nil { store(inode) }
-    return try await model.setAttributes(change, of: inode, through: handle, as: caller)
+    let attributes = try await model.setAttributes(change, of: inode, through: handle, as: caller)
+    if change != AttributeChange() { raiseGeneration(of: inode) }
+    return reported(attributes)
   }
 
   func createAndOpen(
@@ -178,7 +197,7 @@ final class CrashingFileSystem: FileOperations {
   { try await model.lookUp(name, in: directory, as: caller) }
 
   func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
-    try await model.attributes(of: inode)
+    reported(try await model.attributes(of: inode))
   }
 
   func target(ofLink inode: InodeNumber) async throws(FileOperationError) -> ByteBuffer {

@@ -192,6 +192,88 @@ import Testing
     }
   }
 
+  // MARK: Changes of other clients
+
+  /// The content is "the old content" before. A write with the offset nil is a flush by another client, like a checkpoint.
+  struct Case: Sendable {
+    var mode: OpenMode
+    var writes: [(UInt64?, String)]
+    /// The write of another client after the restart. If it has no bytes, only the time is set.
+    var other: (mode: OpenMode, offset: UInt64, bytes: String)?
+    var result: String
+    var fails = false
+  }
+
+  private static let cases = [
+    Case(
+      mode: .truncate, writes: [], other: (.truncate, 0, "a longer, new content"),
+      result: "a longer, new content",
+      fails: true),
+    Case(mode: .truncate, writes: [(0, "mine")], other: (.truncate, 0, "new"), result: "new", fails: true),
+    Case(mode: .truncate, writes: [(0, "mine")], other: ([], 0, ""), result: "the old content", fails: true),
+    Case(mode: .truncate, writes: [(20, "mine")], other: ([], 0, ""), result: "the old content", fails: true),
+    Case(
+      mode: .append, writes: [(0, "mine")], other: (.append, 0, "!"), result: "the old content!", fails: true),
+    Case(mode: .append, writes: [(0, "mine")], other: (.truncate, 0, "new"), result: "new", fails: true),
+    Case(mode: [], writes: [(4, "own")], other: ([], 4, "new"), result: "the new content", fails: true),
+    Case(mode: .append, writes: [(0, "!")], other: ([], 4, "new"), result: "the new content!"),
+    Case(mode: [], writes: [(15, "1")], other: ([], 16, "2"), result: "the old content12"),
+    Case(mode: [], writes: [(0, "THE"), (nil, ""), (2, "Y OLD")], result: "THY OLD content"),
+    Case(mode: .append, writes: [(0, "1"), (nil, ""), (0, "2")], result: "the old content12"),
+    Case(
+      mode: .truncate, writes: [(0, "a longer, new text"), (nil, ""), (18, "!"), (0, "A")],
+      result: "A longer, new text!"),
+  ]
+
+  @Test(arguments: cases) func repeatsOnlyWhatHarmsNobody(_ row: Case) async throws {
+    try await Scene.with { scene in
+      try await prepareOld(scene)
+      let handle = try await scene.open(row.mode.union(.write))
+      let other = scene.node.model.anotherClient()
+      for (offset, bytes) in row.writes {
+        if let offset {
+          try await scene.client.write(ByteBuffer(bytes), to: handle, at: offset)
+        } else {
+          try await other.close(try await other.open(scene.inode, .write, as: .root).handle)
+        }
+      }
+      try await scene.restart()
+      if let (mode, offset, bytes) = row.other {
+        let opened = try await other.open(scene.inode, mode.union(.write), as: .root).handle
+        if !bytes.isEmpty { try await other.write(ByteBuffer(bytes), to: opened, at: offset) }
+        try await other.close(opened)
+        _ = try await other.setAttributes(
+          AttributeChange(modified: .now), of: scene.inode, through: nil, as: .root)
+      }
+      let expected: ErrorNumber? = row.fails ? .inputOutput : nil
+      if row.fails {
+        let error = await errorNumber { () throws(FileOperationError) in
+          try await scene.client.write(ByteBuffer("late"), to: handle, at: 50)
+        }
+        #expect(error == expected)
+      }
+      #expect(
+        await errorNumber { () throws(FileOperationError) in try await scene.client.sync(handle) } == expected
+      )
+      #expect(
+        await errorNumber { () throws(FileOperationError) in try await scene.client.close(handle) }
+          == expected)
+      #expect(try await scene.content(of: scene.inode) == ByteBuffer(row.result))
+    }
+  }
+
+  @Test func repeatsATruncationAfterItsOwnChangeOfTheMode() async throws {
+    try await Scene.with { scene in
+      try await prepareOld(scene)
+      let handle = try await scene.open([.write, .truncate])
+      _ = try await scene.client.setAttributes(
+        AttributeChange(mode: 0o600), of: scene.inode, through: nil, as: .root)
+      try await scene.restart()
+      try await scene.client.close(handle)
+      #expect(try await scene.content(of: scene.inode).isEmpty)
+    }
+  }
+
   // MARK: Locks and appends
 
   @Test func acquiresAgainAfterALateGrant() async throws {

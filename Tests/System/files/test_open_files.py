@@ -3,7 +3,9 @@
 import errno
 import os
 import resource
+import signal
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -72,6 +74,49 @@ def test_remote_mount_repeats_a_truncation_after_a_crash(folder):
     shell.stdin.close()
     shell.finish()
     assert read(folder / "own/file") == NEW
+    client.stop()
+    node.verify_and_stop()
+
+
+# Opens a file with flags, writes to it, and prints the errors of fsync and close after its input has ended.
+HOLDER = """
+import os, sys
+file = os.open(sys.argv[1], os.O_WRONLY | int(sys.argv[2]))
+os.write(file, sys.argv[3].encode())
+print("holding", flush=True)
+sys.stdin.read()
+for call in (os.fsync, os.close):
+    try:
+        call(file)
+    except OSError as error:
+        print(error.errno)
+"""
+
+
+@pytest.mark.parametrize("flags, written", [(os.O_TRUNC, ""), (os.O_APPEND, "mine")], ids=["truncation", "append"])
+def test_remote_mount_repeats_nothing_over_what_another_has_synced(folder, flags, written):
+    node = create_node(folder).start()
+    node.store("/file", NEW)
+    client = mount_remotely(node)
+    command = [sys.executable, "-c", HOLDER, folder / "remote/file", str(flags), written]
+    holder = Process(command, folder / "holder.log", stdin=subprocess.PIPE)
+    holder.wait_until("the change", lambda: "holding" in holder.output())
+    os.kill(client.pid, signal.SIGSTOP)
+    try:
+        node.kill()
+        node.start()
+        with open(folder / "own/file", "wb", 0) as file:
+            file.write(OLD)
+            os.utime(file.fileno(), (0, 0))
+            os.fsync(file.fileno())
+    finally:
+        os.kill(client.pid, signal.SIGCONT)
+    holder.stdin.close()
+    errors = holder.finish().split()[1:]
+    assert node.retrieve("/file") == OLD
+    # There is no error if the mount's periodic flush came before the crash. A close flushes only after writes.
+    failures = (2 if written else 1) if "unflushed changes were dropped" in client.output() else 0
+    assert errors == [str(errno.EIO)] * failures
     client.stop()
     node.verify_and_stop()
 
