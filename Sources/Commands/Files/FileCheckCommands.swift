@@ -194,7 +194,7 @@ struct FileCheckRun: ArgumentGroup {
     if unrepaired == 0 { return }
     let hint =
       isLogUnreadable
-      ? "the log in the data directory cannot be read: see \"If the log is lost\" in docs/file-system.md"
+      ? "the log in the data directory cannot be read: stop the node and run: varve files recover"
       : repairs ? "add a disk or retire the failed one: varve files disk" : "run: varve files repair"
     throw CommandFailure(.found, "\(unrepaired) issues\(repairs ? " remain" : "")", hint: hint)
   }

@@ -228,7 +228,7 @@ def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
         os.rename(folder / "outdated", folder / "d0/log-copy")
         move(folder, "{}", "away-{}", "d1")
         node.files("recover")
-        node.start()
+        wait_for_copies(node.start(), "d0", "d2")
         write(mount / "meanwhile", b"meanwhile")
         node.stop()
         move(folder, "away-{}", "{}", "d1")
