@@ -6,10 +6,10 @@ import pytest
 
 from ..harness import wait
 from ..mount.random_acls import STAFF
-from . import test_users
+from . import test_http_clients, test_users
 from .client import Client
 from .files_node import BAD_DATA, ISSUES_FOUND
-from .test_http_clients import EXCLUSIVE
+from .test_http_clients import EXCLUSIVE, encoded
 from .test_restore import now, restore
 from .test_users import ALICE, BOB, DAVE, remote_mount, request, shell
 
@@ -76,6 +76,19 @@ def test_lock_covers_only_what_its_user_can_change(node, own):
     assert request(node, BOB, "LOCK", "/all/open", EXCLUSIVE, {"Depth": "0"}) == 200
     wait("the lock, after the mount has closed the file", lambda: request(node, BOB, "LOCK", "/all/bob", EXCLUSIVE) == 200)
     assert f"{BOB} has locked /all/bob " in node.files("chown", "5:5", "/all/bob/file", code=BAD_DATA)
+
+
+def test_move_brings_nothing_foreign_under_a_lock(node, own):
+    shell("mkdir -m 777 all all/open", own)
+    shell("mkdir -m 700 all/open/alice", own, ALICE)
+    shell("mkdir all/bob all/own", own, BOB)
+    web = test_http_clients.Client(int(node.settings["files.http.listen"].split(":")[1]))
+    bob = {"Authorization": "Basic " + encoded(f"{BOB}:{node.key(BOB)}")}
+    token = web.request(200, "LOCK", "/all/bob", EXCLUSIVE, bob).headers["Lock-Token"]
+    for status, name in ((403, "open"), (201, "own")):
+        web.request(
+            status, "MOVE", f"/all/{name}", None, bob | {"Destination": f"/all/bob/{name}", "If": f"</all/bob> ({token})"}
+        )
 
 
 def test_directory_that_cannot_be_searched_shows_only_names(node, own):
