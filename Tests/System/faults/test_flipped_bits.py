@@ -178,7 +178,7 @@ class FilledNode(FilesNode):
                 self.stop()
             words = re.search("`varve ([^`]+)`", message)[1].split()
             result = self.command(*words, code=None)
-            if "run `varve files recover`" in result.stderr:
+            if "varve files recover" in result.stderr:
                 self.files("recover")
             elif result.returncode:
                 assert result.returncode == BAD_DATA and "repeat the command with --yes" in result.stderr, result.stderr
