@@ -24,6 +24,25 @@ struct DomainAccess<Decider: Domain> {
   func read<Result: Sendable>(
     _ options: ConfigurationOptions, _ console: Console, _ body: (ReadOnlyModel) async throws -> Result
   ) async throws -> Result {
+    try await open(options, console) { model, lag in
+      if lag > 0 { try console.note("varve: warning: \(describe(lag: lag)); \(updater) updates them") }
+      return try await body(model)
+    }
+  }
+
+  /// Applies the events that the read models of a stopped node lack. Takes the lock only if there are any.
+  func catchUp(_ options: ConfigurationOptions, _ console: Console) async throws {
+    let lag = try await open(options, console) { _, lag in lag }
+    guard lag > 0 else { return }
+    try console.note("varve: \(describe(lag: lag)), and must be updated first")
+    try options.load(console).value.requireOwnEvents(hint: "start this node, or run the command there")
+    try await write(options, console) { _ in }
+  }
+
+  /// Runs `body` with the read models and their lag.
+  private func open<Result: Sendable>(
+    _ options: ConfigurationOptions, _ console: Console, _ body: (ReadOnlyModel, Int) async throws -> Result
+  ) async throws -> Result {
     let configuration = try options.load(console).value
     let models = try ReadModelStorage(configuration)
     return try await TemporaryEventLoop.with { loop in
@@ -34,8 +53,7 @@ struct DomainAccess<Decider: Domain> {
             throw CommandFailure(.data, "\(name) do not exist yet", hint: "\(updater) creates them")
           }
           return try await withCleanup {
-            try await warnOfLag(of: model, behind: source, configuration, console)
-            return try await body(model)
+            try await body(model, lag(of: model, behind: source, configuration))
           } cleanup: {
             try await model.close()
           }
@@ -62,22 +80,20 @@ struct DomainAccess<Decider: Domain> {
     }
   }
 
-  /// Warns of missing events, unless a running process is about to apply them. In a Kafka cluster nobody knows how many offsets are
-  /// events.
-  private func warnOfLag(
-    of model: ReadOnlyModel, behind source: any EventSource, _ configuration: NodeConfiguration,
-    _ console: Console
-  ) async throws {
+  /// The number of missing events; 0 if a running process is about to apply them. In a Kafka cluster nobody knows how many offsets
+  /// are events.
+  private func lag(
+    of model: ReadOnlyModel, behind source: any EventSource, _ configuration: NodeConfiguration
+  ) async throws -> Int {
     guard configuration.eventLog.engine == .segments,
       try LogDirectories(data: FilePath(configuration.data)).openForReading().holder() == nil
-    else { return }
+    else { return 0 }
     let partition = PartitionID(domain.topic, 0)
     let end = try await source.extent(of: partition).end.value
-    let lag = end - (try await model.position(in: partition)).value
-    if lag > 0 {
-      try console.note(
-        "varve: warning: \(name) are \(lag) \(lag == 1 ? "event" : "events") behind the log; \(updater) updates them"
-      )
-    }
+    return Int(end - (try await model.position(in: partition)).value)
+  }
+
+  private func describe(lag: Int) -> String {
+    "\(name) are \(lag) \(lag == 1 ? "event" : "events") behind the log"
   }
 }

@@ -106,9 +106,12 @@ struct CatalogueImportCommand: DataCommand {
     var reader = DumpReader(database: database, now: String(now))
     for name in files {
       let file = try InputFile(path: name)
+      var frame = DumpFrame()
       reader.begin {
         var block = ByteBuffer()
-        return try file.read(into: &block) ? block : nil
+        guard try file.read(into: &block) else { return nil }
+        frame.add(block)
+        return block
       }
       do {
         while let item = try reader.next() {
@@ -117,6 +120,11 @@ struct CatalogueImportCommand: DataCommand {
         }
       } catch let error as DumpError {
         throw CommandFailure(.data, "\(file.name), \(error)", hint: "nothing was imported")
+      }
+      if frame.isOpen {
+        throw CommandFailure(
+          .data, "\(file.name) is cut off: it begins as mysqldump does, but lacks the closing lines",
+          hint: "nothing was imported; dump the database again")
       }
     }
     return try await dumpImport.finish()

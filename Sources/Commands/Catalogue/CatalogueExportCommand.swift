@@ -13,6 +13,7 @@ struct CatalogueExportCommand: DataCommand {
     purpose: """
       Writes statements that replace the rows of the API's tables. The server must have the tables, and nobody should use them \
       meanwhile: some of Bangumi's tables have no transactions. Works beside a running node, on one state of all tables. \
+      Without one, tables that are behind the log are updated first. \
       The server stops with an error at a value that does not fit its column: widen the column, and export again.
       """,
     examples: [
@@ -35,6 +36,7 @@ struct CatalogueExportCommand: DataCommand {
       domain: try CatalogueStore.domain(), name: "the tables of the API", creation: creation,
       updater: "a node at start",
       missing: noTables)
+    try await access.catchUp(options, console)
     let selected = Set(tables)
     let failure = LockedValue<CommandLineError?>(nil)
     let names: [String]

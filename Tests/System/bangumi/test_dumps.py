@@ -1,0 +1,51 @@
+"""Imports and exports are complete, or they fail."""
+
+import shutil
+
+import pytest
+
+from .servers import BangumiNode
+
+TABLE = "CREATE TABLE chii_subjects (subject_id int NOT NULL, subject_name text, PRIMARY KEY (subject_id));\n"
+SAVING = "/*!40101 SET @OLD_SQL_MODE=@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO' */;\n"
+RESTORING = "/*!40101 SET SQL_MODE=@OLD_SQL_MODE */;\n"
+
+
+def rows(name):
+    return f"LOCK TABLES chii_subjects WRITE;\nINSERT INTO chii_subjects VALUES (1,'{name}');\nUNLOCK TABLES;\n"
+
+
+def load(node, dump, code=0):
+    return node.run("catalogue", "import", "-", input=dump, code=code)
+
+
+@pytest.mark.parametrize(
+    ("opening", "closing"),
+    [
+        ("-- MySQL dump 10.13  Distrib 8.0.36\n" + SAVING, RESTORING + "-- Dump completed on 2026-01-01\n"),
+        ("-- MariaDB dump 10.19\n", "-- Dump completed"),
+        (SAVING, RESTORING),
+    ],
+    ids=["mysqldump", "only comments", "no comments"],
+)
+def test_a_dump_that_is_cut_between_statements_is_refused(folder, opening, closing):
+    node = BangumiNode(folder)
+    load(node, TABLE + rows("old"))
+    for cut in (TABLE + "LOCK TABLES chii_subjects WRITE;\n", TABLE + rows("cut")):
+        refusal = load(node, opening + cut, code=65).stderr
+        assert "is cut off" in refusal and "nothing was imported" in refusal
+    assert "'old'" in node.run("catalogue", "export").stdout
+    load(node, opening + TABLE + rows("new") + closing)
+    assert "'new'" in node.run("catalogue", "export").stdout
+
+
+def test_an_export_has_the_events_that_the_tables_lack(folder):
+    node = BangumiNode(folder)
+    load(node, TABLE + rows("old"))
+    tables = node.data / "projections"
+    older = shutil.copytree(tables, node.folder / "older")
+    load(node, TABLE + rows("new"))
+    shutil.rmtree(tables)
+    shutil.copytree(older, tables)
+    export = node.run("catalogue", "export")
+    assert "behind the log" in export.stderr and "'new'" in export.stdout and "'old'" not in export.stdout
