@@ -35,6 +35,7 @@ struct FederationKeygenCommand: SpacesCommand {
   var printsPrivate = false
   var keepsPrimary = false
   var onlyIfMissing = false
+  var mayCreate: Bool { true }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)

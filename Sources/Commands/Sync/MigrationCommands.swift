@@ -25,6 +25,7 @@ struct SyncImportCommand: SpacesCommand {
 
   var options = ConfigurationOptions()
   var source = ""
+  var mayCreate: Bool { true }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)

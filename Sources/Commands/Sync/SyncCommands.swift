@@ -32,12 +32,15 @@ protocol SpacesCommand: DataCommand {
   var options: ConfigurationOptions { get }
   /// Overrides the variable DATABASE_URL.
   var databaseURL: String? { get }
+  /// True if the command creates a missing log and topic; otherwise that is an error.
+  var mayCreate: Bool { get }
 }
 
 extension SpacesCommand {
   var databaseURL: String? { nil }
+  var mayCreate: Bool { false }
 
-  /// Locks the log, opens the spaces, runs `body`, and closes everything. A missing log is created.
+  /// Locks the log, opens the spaces, runs `body`, and closes everything.
   func withSpaces<Result: Sendable>(
     _ console: Console, _ body: (DomainService<SyncDomain>, NodeConfiguration) async throws -> Result
   ) async throws -> Result {
@@ -46,7 +49,14 @@ extension SpacesCommand {
     if let databaseURL { variables["DATABASE_URL"] = databaseURL }
     if options.file == nil { options.defaults = try BetterbaseEnvironment(variables).databaseFlags() }
     let configuration = try options.load(console).value
-    return try await WritableDomain.with(try SyncDomain(configuration.sync.policy), configuration) { domain in
+    let hint = "name the sync server's data directory with --data"
+    try configuration.requireOwnEvents()
+    if !mayCreate && configuration.eventLog.engine == .segments {
+      try LogDirectories(data: FilePath(configuration.data)).requireLog(hint: hint)
+    }
+    let missing = mayCreate ? nil : CommandFailure(.data, "the log has no topic sync", hint: hint)
+    let spaces = try SyncDomain(configuration.sync.policy)
+    return try await WritableDomain.with(spaces, configuration, missing: missing) { domain in
       try await body(domain.service, configuration)
     }
   }
@@ -100,6 +110,7 @@ struct SyncMigrateCommand: SpacesCommand {
     exitCodes: ExitCodes.projections)
 
   var options = ConfigurationOptions()
+  var mayCreate: Bool { true }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
@@ -169,6 +180,7 @@ struct SyncHomeCommand: SpacesCommand {
   var client = "federation"
   var space = ""
   var server: String?
+  var mayCreate: Bool { rootKey != nil }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)

@@ -86,10 +86,12 @@ public struct SyncService: ClientCalls {
 
   /// Authorizes the caller to change a space.
   func open(
-    _ id: SpaceID, toChange ucan: String?, for connection: SyncConnection
+    _ id: SpaceID, toChange ucan: String?, with permission: SpacePermission = .write,
+    for connection: SyncConnection
   ) async throws(RPCError) -> Caller {
     do throws(AuthorizationError) {
-      return try await authorizer.open(id, toChange: credentials(connection, ucan), by: connection.id)
+      return try await authorizer.open(
+        id, toChange: credentials(connection, ucan), with: permission, by: connection.id)
     } catch {
       throw RPCError(error)
     }

@@ -97,6 +97,20 @@ def test_a_ucan_is_revoked_with_both_of_its_signatures(server):
     assert errors() == ["forbidden"] * 3
 
 
+def test_only_an_administrator_revokes(server):
+    alice, eve, space = Client(server, "alice"), Client(server, "eve"), str(uuid.uuid4())
+    alice.call("space.create", id=space, root_public_key=compressed(alice.key))
+    own = alice.gives(alice, "/space/admin", space)
+
+    def push_after_revocation_with(permission):
+        given = alice.gives(eve, permission, space)
+        answer = eve.call("membership.revoke", space=space, ucan=given, ucan_cid=hashlib.sha256(own.encode()).hexdigest())
+        return answer, alice.call("push", space=space, ucan=own, changes=[change(0, b"x")]).get("error")
+
+    assert push_after_revocation_with("/space/write") == ("forbidden", None)
+    assert push_after_revocation_with("/space/admin") == ({}, "forbidden")
+
+
 def test_whatever_is_accepted_can_be_sent(server):
     alice, longest = Client(server, "alice"), bytes(CONTENT_MAXIMUM)
 
@@ -257,6 +271,18 @@ def test_renewed_cursors_are_later_than_those_that_a_restore_has_lost(server):
         assert latest > cursor and alice.pull(since=cursor) == [b"old", b"new"]
         cursor = latest
         server.stop()
+
+
+def test_commands_for_existing_spaces_create_nothing(folder):
+    node = Node(folder)
+    commands = [["renew"], ["federation-keys"], ["federation-retire", "key"], ["home", str(uuid.uuid4())]]
+    for words in [*commands, ["export", "--to", "postgres://sync@127.0.0.1:1/sync"]]:
+        assert "there is no log" in node.run("sync", *words, "--data", "typo", code=65).stderr
+        assert not (node.folder / "typo").exists()
+    node.run("cluster", "init", "lake")
+    assert "no topic sync" in node.run("sync", "renew", code=65).stderr
+    node.run("sync", "migrate")
+    assert node.run("sync", "renew").stdout == "renewed spaces: 0\n"
 
 
 def test_a_personal_space_keeps_its_records_when_its_creation_is_lost(server):

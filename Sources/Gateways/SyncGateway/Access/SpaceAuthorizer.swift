@@ -77,12 +77,13 @@ struct SpaceAuthorizer: Sendable {
   ///
   /// - Parameter connection: the origin of the change, if it is a connection.
   func open(
-    _ id: SpaceID, toChange credentials: Credentials, by connection: UUID? = nil
+    _ id: SpaceID, toChange credentials: Credentials, with permission: SpacePermission = .write,
+    by connection: UUID? = nil
   ) async throws(AuthorizationError) -> Caller {
     if id == credentials.identity.personalSpace {
       return Caller(personalClient: credentials.identity.client, connection: connection)
     }
-    _ = try await open(id, to: credentials, for: .write)
+    _ = try await open(id, to: credentials, for: permission)
     return Caller(connection: connection)
   }
 

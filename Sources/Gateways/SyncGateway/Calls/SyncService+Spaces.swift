@@ -118,7 +118,8 @@ extension SyncService {
   /// Revokes a UCAN, and ends the subscriptions that depend on it.
   func revoke(_ call: RevokeCall, _ connection: SyncConnection) async throws(RPCError) -> EmptyResult {
     let space = try call.checkedSpace()
-    let caller = try await open(space, toChange: call.ucan, for: connection)
+    // The id does not tell whose token it is, so a writer could lock out the owner.
+    let caller = try await open(space, toChange: call.ucan, with: .admin, for: connection)
     guard let token = UCANIdentifier(call.tokenID) else { throw RPCError(.badRequest, "invalid ucan cid") }
     _ = try await submit(.change(space, .revoke(token), by: caller)) { _ in nil }
     return EmptyResult()
