@@ -25,10 +25,13 @@ final class Checkpointer: Sendable {
     var succeeded = 0
     /// A sync needs no new record unless there are events from this offset on.
     var recorded: Int64 = 0
-    var hasUnverifiedWrites = false
+    var hasUndecidedWrites = false
+    var uncheckedStripes: [StripeID] = []
     var earlierLeaks: Range<Int64>?
     /// The ends of the log at the last checkpoints, the oldest first.
     var recentEnds: [Int64] = [0]
+
+    var hasUnverifiedWrites: Bool { hasUndecidedWrites || !uncheckedStripes.isEmpty }
   }
 
   /// Garbage is queued after its event and removed after the next record, and only a later sync makes the removal durable.
@@ -71,9 +74,18 @@ final class Checkpointer: Sendable {
   }
 
   /// True if writes of an earlier run may be torn, but could not be examined. The next start then examines them again.
-  var hasUnverifiedWrites: Bool {
-    get { state.withLock { $0.hasUnverifiedWrites } }
-    set { state.withLock { $0.hasUnverifiedWrites = newValue } }
+  var hasUnverifiedWrites: Bool { state.withLock { $0.hasUnverifiedWrites } }
+
+  /// True if it is unknown whether some of these writes can be read at all.
+  var hasUndecidedWrites: Bool {
+    get { state.withLock { $0.hasUndecidedWrites } }
+    set { state.withLock { $0.hasUndecidedWrites = newValue } }
+  }
+
+  /// Readable stripes of an earlier run that have a chunk on a disk that is away. That chunk may be torn.
+  var uncheckedStripes: [StripeID] {
+    get { state.withLock { $0.uncheckedStripes } }
+    set { state.withLock { $0.uncheckedStripes = newValue } }
   }
 
   /// The events of earlier runs during which chunks may have been leaked; nil when those are collected.

@@ -33,11 +33,13 @@ struct CrashRecovery {
 
     let conditions = try await examine(events)
     let plan = RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
-    checkpointer.hasUnverifiedWrites = !plan.undecided.isEmpty
+    checkpointer.hasUndecidedWrites = !plan.undecided.isEmpty
     try await changeNames(plan.names)
     for (inode, rollback) in plan.files.sorted(by: { $0.key < $1.key }) {
       try await apply(rollback, to: inode)
     }
+    // Once the sync is recorded, nothing remembers that these stripes lack chunks.
+    await Repairer(service).repairQueued()
     await checkpointer.run()
 
     for inode in Set(plan.files.keys).union(plan.names.compactMap(\.to)).sorted() {
@@ -92,7 +94,9 @@ struct CrashRecovery {
     }
     if damage.count(where: { !$0.mayBeIntact }) > stripe.parityChunks { return .torn }
     if damage.count > stripe.parityChunks { return .unknown }
-    if !damage.isEmpty { service.repairs.queue.add(StripeID(inode: inode, index: stripe.index)) }
+    let id = StripeID(inode: inode, index: stripe.index)
+    if damage.contains(where: \.mayBeIntact) { checkpointer.uncheckedStripes.append(id) }
+    if damage.contains(where: { !$0.mayBeIntact }) { service.repairs.queue.add(id) }
     return .readable
   }
 

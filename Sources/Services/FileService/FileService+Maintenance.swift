@@ -21,6 +21,7 @@ extension FileService {
       group.addTask { await self.periodically { await self.checkpoint(mayPostpone: true) } }
       group.addTask { await self.periodically { await Repairer(self).repairQueued() } }
       group.addTask { await self.periodically { await Repairer(self).repairUnsynced() } }
+      group.addTask { await self.periodically { await Repairer(self).repairUnchecked() } }
       group.addTask { await self.logCopies?.maintain() }
     }
   }

@@ -34,6 +34,16 @@ struct Repairer: Sendable {
 
   // MARK: Repair
 
+  /// Repairs the stripes that the start could not check, once all disks are there.
+  func repairUnchecked() async {
+    func canCheck() -> Bool { !Task.isCancelled && chunks.disks.allSatisfy { $0.state == .online } }
+    for id in service.checkpointer.uncheckedStripes {
+      guard canCheck() else { return }
+      _ = await repair(id, replacesOffline: false)
+    }
+    if canCheck() { service.checkpointer.uncheckedStripes = [] }
+  }
+
   /// Repairs the stripes in which reads have found damage.
   func repairQueued() async {
     let queued = state.queue.takeAll()

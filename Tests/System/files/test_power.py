@@ -244,6 +244,22 @@ def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
         node.verify_and_stop()
 
 
+@pytest.mark.parametrize("is_away_at_first", [False, True])
+def test_chunks_that_are_torn_on_one_disk_are_repaired_by_the_start(folder, is_away_at_first):
+    with start(folder) as node:
+        old, new, chunks = save_in_all_ways(node)
+        for chunk in chunks:
+            if "/d0/" in chunk:
+                os.truncate(chunk, 0)
+        if is_away_at_first:
+            os.rename(folder / "d0", folder / "away")
+            node.start().stop()
+            os.rename(folder / "away", folder / "d0")
+        node.start().stop()
+        shutil.rmtree(folder / "d1")
+        assert contents(node.start()) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
+
+
 def test_killed_node_undoes_nothing(folder):
     with start(folder) as node:
         old, new, _ = save_in_all_ways(node)
