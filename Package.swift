@@ -352,7 +352,7 @@ let suites: [Target] = [
     "FilesClientTests", in: "Gateways",
     [
       "Cluster", "Core", "Crypto", "FileInterface", "Files", "FilesClient", "FileService", "FilesGateway",
-      "FilesTestKit", "GRPC", "Namespace", "Observability", "Runtime", "TestKit", "TLS",
+      "FilesProtocol", "FilesTestKit", "GRPC", "Namespace", "Observability", "Runtime", "TestKit", "TLS",
     ]),
   tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime", "XML"]),
   tests("FilesTests", in: "Platform", ["Core", "Files", "FilesTesting", "Runtime", "TestKit"]),

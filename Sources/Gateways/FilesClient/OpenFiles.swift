@@ -13,10 +13,13 @@ final class OpenFiles: Sendable {
     var files: [FileHandle: RemoteFile] = [:]
     var byInode: [InodeNumber: [FileHandle: RemoteFile]] = [:]
     var last: UInt64 = 0
+    var lockLosses = 0
   }
 
   /// Files that are restored at the same time.
   private static let restoringMaximum = 64
+
+  static let lostLock = FileOperationError(.inputOutput, "the client has lost a lock")
 
   let kept: KeptBytes
   let locks = HeldLocks()
@@ -29,6 +32,9 @@ final class OpenFiles: Sendable {
   }
 
   var all: [RemoteFile] { state.withLock { Array($0.files.values) } }
+
+  /// The number of times that locks could not be reclaimed.
+  var lockLosses: Int { state.withLock { $0.lockLosses } }
 
   func add(_ file: RemoteFile) -> FileHandle {
     state.withLock { state in
@@ -118,6 +124,7 @@ final class OpenFiles: Sendable {
       if !response.granted { throw .failed(FileOperationError(.wouldBlock)) }
     }
     if let (entry, _) = lost.first {
+      state.withLock { $0.lockLosses += 1 }
       logger.error(
         "locks were lost; files that are locked or open for writing fail until they are opened again",
         ["locks": .int(lost.count), "inode": .describing(entry.file.inode)])
@@ -138,7 +145,7 @@ final class OpenFiles: Sendable {
     var handles: [ByteBuffer] = []
     for file in files {
       if !file.hasFailed, let handle = try file.handle(in: session) { handles.append(handle) }
-      file.fail(FileOperationError(.inputOutput, "the client has lost a lock"))
+      file.fail(Self.lostLock)
       locks.removeAll(of: file)
     }
     // The node forgets a handle even if it reports an error.

@@ -90,12 +90,15 @@ extension RemoteFileSystem {
     var file: RemoteFile?
     if let handle { file = try files.file(handle) }
     if let size = change.size { try await storeWrites(of: inode, beforeResizingTo: size) }
-    let attributes = try await perform { [file] attempt throws(CallError) in
+    let attributes = try await performChange { [file] attempt throws(CallError) in
       var request = Wormfs_SetAttrRequest(change)
       request.ref.ino = inode.rawValue
       request.set(caller, attempt)
       if let file { request.lockID = try await self.files.handle(of: file, in: attempt.session) }
-      if change.size != nil { try file?.checkWritable() }
+      if change.size != nil {
+        request.request = attempt.request
+        try file?.checkWritable()
+      }
       let formerSize =
         file != nil && change.size == 0
         ? try await self.files.sizeBeforeTruncation(of: inode, in: attempt.session) : 0
@@ -129,7 +132,7 @@ extension RemoteFileSystem {
   public func create(_ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await perform { attempt throws(CallError) in
+    try await performChange { attempt throws(CallError) in
       if let created = try await self.created(name, in: directory, as: caller, attempt) { return created }
       let response: Wormfs_AttrResponse
       switch node.kind {
@@ -176,7 +179,7 @@ extension RemoteFileSystem {
   public func link(_ inode: InodeNumber, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await perform { attempt throws(CallError) in
+    try await performChange { attempt throws(CallError) in
       if !attempt.doubtful.isEmpty, let found = try await self.find(name, in: directory, as: caller, attempt),
         found.inode == inode
       {
@@ -210,7 +213,7 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, in directory: InodeNumber, as caller: Caller,
     _ method: GRPCMethod<Wormfs_UnlinkRequest, Wormfs_Empty>
   ) async throws(FileOperationError) {
-    try await perform { attempt throws(CallError) in
+    try await performChange { attempt throws(CallError) in
       if try await self.isGone(name, in: directory, as: caller, attempt) { return }
       var request = Wormfs_UnlinkRequest()
       request.parent = directory.rawValue
@@ -235,7 +238,7 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
-    try await perform { attempt throws(CallError) in
+    try await performChange { attempt throws(CallError) in
       if !attempt.doubtful.isEmpty {
         if mode == .exchange {
           throw .failed(
@@ -327,7 +330,7 @@ extension RemoteFileSystem {
   ) async throws(FileOperationError) {
     // Earlier writes would remove the capabilities if they were repeated after a restart of the node.
     if name == ExtendedAttributeName.capabilities { try await storeWrites(of: inode) }
-    try await perform { attempt throws(CallError) in
+    try await performChange { attempt throws(CallError) in
       var request = Self.request(name, of: inode)
       request.value = value
       // An earlier try may have created it.
@@ -342,7 +345,7 @@ extension RemoteFileSystem {
   public func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
-    try await perform { attempt throws(CallError) in
+    try await performChange { attempt throws(CallError) in
       var request = Self.request(name, of: inode)
       request.request = attempt.request
       request.set(caller, attempt)

@@ -16,7 +16,7 @@ extension RemoteFileSystem {
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile {
     if node.kind != .file { throw FileOperationError(.invalid) }
-    return try await perform { attempt throws(CallError) in
+    return try await performChange { attempt throws(CallError) in
       if mode.contains(.exclusive),
         let file = try await self.created(name, in: directory, as: caller, attempt)
       {
@@ -45,9 +45,11 @@ extension RemoteFileSystem {
     -> OpenedFile
   {
     if mode.contains(.truncate) { try await storeWrites(of: inode, beforeResizingTo: 0) }
-    return try await perform { attempt throws(CallError) in
+    let body: @Sendable (Attempt) async throws(CallError) -> OpenedFile = { attempt throws(CallError) in
       try await self.open(inode, mode, as: caller, attempt)
     }
+    if mode.isDisjoint(with: [.write, .truncate]) { return try await perform(body) }
+    return try await performChange(body)
   }
 
   private func open(

@@ -123,6 +123,18 @@ public final class RemoteFileSystem: FileOperations {
 
   // MARK: Calls
 
+  /// Like `perform`, for a change by name or inode. It fails if locks are lost meanwhile: they may have protected what it
+  /// changes, and the next holder may have written since.
+  func performChange<Output: Sendable>(
+    _ body: @escaping @Sendable (Attempt) async throws(CallError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    let losses = files.lockLosses
+    return try await perform { attempt throws(CallError) in
+      if self.files.lockLosses != losses { throw .failed(OpenFiles.lostLock) }
+      return try await body(attempt)
+    }
+  }
+
   /// Runs `body` with a session, and again when the node is lost meanwhile.
   func perform<Output: Sendable>(
     _ body: @escaping @Sendable (Attempt) async throws(CallError) -> Output

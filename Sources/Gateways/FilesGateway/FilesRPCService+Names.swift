@@ -48,13 +48,13 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
   public func setAttr(
     _ request: Wormfs_SetAttrRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_AttrResponse {
-    try await respond(to: call, .changing) { client throws(FileOperationError) in
+    try await respondOnce(to: call, request) { client throws(FileOperationError) in
       guard let change = AttributeChange(request) else {
         throw FileOperationError(.invalid, "unknown attributes, or a time out of range")
       }
       let caller = try client.caller(of: request)
-      let inode = try await inode(of: request.ref, client, as: caller)
-      let handle = request.lockID.isEmpty ? nil : try handle(request.lockID, of: client).handle
+      let inode = try await self.inode(of: request.ref, client, as: caller)
+      let handle = request.lockID.isEmpty ? nil : try self.handle(request.lockID, of: client).handle
       return Wormfs_AttrResponse(
         try await client.files.setAttributes(change, of: inode, through: handle, as: caller))
     }

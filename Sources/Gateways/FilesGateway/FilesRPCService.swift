@@ -274,6 +274,7 @@ extension Wormfs_MkdirRequest: NumberedRequest {}
 extension Wormfs_MknodRequest: NumberedRequest {}
 extension Wormfs_OpenRequest: NumberedRequest {}
 extension Wormfs_RenameRequest: NumberedRequest {}
+extension Wormfs_SetAttrRequest: NumberedRequest {}
 extension Wormfs_SymlinkRequest: NumberedRequest {}
 extension Wormfs_UnlinkRequest: NumberedRequest {}
 extension Wormfs_XattrRequest: NumberedRequest {}

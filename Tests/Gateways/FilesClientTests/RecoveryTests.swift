@@ -4,7 +4,9 @@ import FileService
 import Files
 import FilesClient
 import FilesGateway
+import FilesProtocol
 import FilesTestKit
+import GRPC
 import Namespace
 import Runtime
 import TestKit
@@ -189,6 +191,21 @@ import Testing
       let opened = try #require(handle.withLock { $0 })
       try await scene.client.write(ByteBuffer("new"), to: opened, at: 0)
       #expect(try await scene.content(of: scene.inode) == ByteBuffer("new"))
+    }
+  }
+
+  @Test func executesANumberedTruncationOnce() async throws {
+    try await Scene.with { scene in
+      let channel = try scene.node.channel()
+      let other = try await scene.rival.open(scene.inode, .write, as: .root).handle
+      var request = Wormfs_SetAttrRequest(AttributeChange(size: 0))
+      (request.ref.ino, request.request) = (scene.inode.rawValue, 1)
+      for expected in ["", "theirs"] {
+        try await scene.rival.write(ByteBuffer("theirs"), to: other, at: 0)
+        _ = try await channel.unary(Wormfs_WormFSService.Methods.setAttr, request)
+        #expect(try await scene.content(of: scene.inode) == ByteBuffer(expected))
+      }
+      await channel.close(within: .zero)
     }
   }
 
@@ -400,6 +417,40 @@ import Testing
       #expect(try await scene.content(of: scene.inode).isEmpty)
       #expect(try await scene.client.read(reader, at: 0, count: 10).isEmpty)
       try await scene.client.sync(try await scene.open())
+    }
+  }
+
+  enum Change: CaseIterable { case truncate, open, openTruncating, createTruncating, unlink, rename }
+
+  @Test(arguments: Change.allCases) func refusesAChangeDuringWhichLocksAreLost(_ change: Change) async throws
+  {
+    try await Scene.with { scene in
+      let (client, name) = (scene.client, ByteBuffer("data"))
+      let node = NewNode(.file, mode: 0o644)
+      let data = try await scene.rival.createAndOpen(node, as: name, in: .root, .write, as: .root)
+      let inode = data.attributes.inode
+      func call() async throws(FileOperationError) {
+        switch change {
+        case .truncate:
+          _ = try await client.setAttributes(AttributeChange(size: 0), of: inode, through: nil, as: .root)
+        case .open: _ = try await client.open(inode, .write, as: .root)
+        case .openTruncating: _ = try await client.open(inode, [.write, .truncate], as: .root)
+        case .createTruncating:
+          _ = try await client.createAndOpen(node, as: name, in: .root, [.write, .truncate], as: .root)
+        case .unlink: try await client.unlink(name, in: .root, as: .root)
+        case .rename:
+          try await client.rename(ByteBuffer("a"), in: .root, to: name, in: .root, .replace, as: .root)
+        }
+      }
+      try await client.lock(own, of: try await scene.open(), waits: false)
+      try await scene.restart()
+      _ = try await scene.take(Self.lock(of: 2))
+      try await scene.rival.write(ByteBuffer("theirs"), to: data.handle, at: 0)
+      // The first try is made in the session that has ended.
+      #expect(await errorNumber(call) == .inputOutput)
+      #expect(try await client.lookUp(name, in: .root, as: .root).inode == inode)
+      #expect(try await scene.content(of: inode) == ByteBuffer("theirs"))
+      try await call()
     }
   }
 
