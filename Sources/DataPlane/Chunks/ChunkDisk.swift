@@ -2,7 +2,7 @@ import Core
 import Files
 import Runtime
 
-/// A disk as a `ChunkStore` uses it. It stores, reads and removes the chunks that it is told to, and decides nothing.
+/// The interface between a `ChunkStore` and one disk. It writes, reads and removes chunks; placement is left to the store.
 ///
 /// No call waits without end. A disk is *stalled* while one of its calls makes no progress past its deadline, and calls then
 /// throw `DiskError.stalled`. A change that was given up may still take effect, but always before any change that is requested

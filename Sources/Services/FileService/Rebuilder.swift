@@ -41,7 +41,7 @@ public struct Rebuilder: Sendable {
   private static let pageStripes = 256
   /// Balancing leaves the disks to clients after a start, unless a disk arrives.
   private static let balancingDelayMaximum = Duration.seconds(60)
-  /// Each look for work takes time for every group of stripes, so it comes less often if there are very many.
+  /// Looking for work examines all groups of stripes, so it happens less often if there are very many.
   private static let groupsPerSecond = 5000
 
   private let service: FileService

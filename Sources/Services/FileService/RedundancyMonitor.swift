@@ -44,7 +44,7 @@ public struct RedundancyMonitor: Sendable {
     var foundLost = 0
   }
 
-  /// While the disks stay as they are, the groups are read again after a second for every so many stripes. That keeps the query
+  /// While the disks stay as they are, this many stripes add one second to the interval between queries. That keeps their cost
   /// at about a hundredth of a core.
   private static let stripesPerSecond = 10_000
   private static let sample = (places: 8, stripesEach: 32)

@@ -31,7 +31,7 @@ struct IndexAudit {
         content.index, of: content.data, bytes: indexBytes, version: content.superblock.version, width: width
       ).map.rows
     }
-    // A request to the remote storage for every row would take too long.
+    // One request to the remote storage per row would take too long.
     if content.isRemote { return needles }
     if let fault = try NeedleError.wrapFileErrors({ () throws(FileError) in try firstFault(needles) }) {
       throw fault

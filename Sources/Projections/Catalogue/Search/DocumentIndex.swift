@@ -249,7 +249,7 @@ extension UnsafeBufferPointer<UInt8> {
 enum EditDistance {
   /// True if one word becomes the other by at most `limit` inserted, removed or replaced letters.
   ///
-  /// A search calls this for every known word, so it does not allocate. Each allowed edit triples the time in the worst case, so
+  /// A search calls this once per known word, so it does not allocate. Each allowed edit triples the time in the worst case, so
   /// `limit` must be small.
   static func isAtMost(_ limit: Int, _ left: [UInt8], _ right: String) -> Bool {
     var right = right

@@ -52,6 +52,7 @@ struct TopicReader: Sendable {
       read: gap.map { StoredRecord(offset: $0, timestamp: 0, record: filler) }, before: gap.upperBound)
   }
 
+  /// False for a batch that cannot be decoded, since fillers always can be.
   static func isFillers(_ batch: RecordBatch) -> Bool {
     batch.header.maxTimestamp == 0 && (try? batch.records())?.first?.record.headers == filler.headers
   }
