@@ -28,11 +28,11 @@ enum Optimization: String {
 /// The targets that tests import with `@testable`. Tests link the modules of the release build, so that everything is compiled
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
-  "Catalogue", "CatalogueGateway", "Chunks", "Cluster", "Commands", "Crypto", "Database", "FileService",
-  "FilesHTTP",
-  "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "Log", "log-crash-probe", "MySQL",
-  "MySQLCapture", "Needles", "Observability", "Projections", "Protobuf", "protoc-gen-varve", "Redis",
-  "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket", "websocket-probe",
+  "Bangumi", "BangumiGateway", "Chunks", "Cluster", "Commands", "Crypto", "Database", "FileService",
+  "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "Log",
+  "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Observability", "Projections", "Protobuf",
+  "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket",
+  "websocket-probe",
 ]
 
 /// The compiler settings of a target.
@@ -141,7 +141,7 @@ let platform: [Target] = [
   library("Protobuf", in: "Platform", .speed, ["Core", "JSON"]),
   library("Crypto", in: "Platform", .speed, ["COpenSSL", "Core", "JSON"]),
   library("Runtime", in: "Platform", .speed, ["CLinux", "Core"]),
-  library("Files", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
+  library("Disk", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
   library("Configuration", in: "Platform", .off, ["Core", "CYaml"]),
   library("CommandLine", in: "Platform", .off, ["Core", "Runtime"]),
   library("Observability", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
@@ -166,7 +166,7 @@ let log: [Target] = [
   library(
     "Log", in: "Log", .speed,
     [
-      "CLz4", "Core", "Crypto", "CSnappy", "CZlib", "CZstd", "Files", "JSON", "Observability", "Protobuf",
+      "CLz4", "Core", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "JSON", "Observability", "Protobuf",
       "Runtime",
     ]),
   library("LogClient", in: "Log", .size, ["Core", "GRPC", "Log", "Protobuf", "Runtime"]),
@@ -180,9 +180,9 @@ let dataPlane: [Target] = [
   library("ErasureCoding", in: "DataPlane", .speed, ["CIsal", "CMappedCoding", "Core", "Runtime"]),
   library(
     "Chunks", in: "DataPlane", .speed,
-    ["Core", "Crypto", "ErasureCoding", "Files", "JSON", "Observability", "Runtime"]),
+    ["Core", "Crypto", "Disk", "ErasureCoding", "JSON", "Observability", "Runtime"]),
   library(
-    "Needles", in: "DataPlane", .speed, ["Core", "ErasureCoding", "Files", "JSON", "Protobuf", "Runtime"]),
+    "Needles", in: "DataPlane", .speed, ["Core", "Disk", "ErasureCoding", "JSON", "Protobuf", "Runtime"]),
 ]
 
 let projections: [Target] = [
@@ -191,18 +191,18 @@ let projections: [Target] = [
     ["COpenSSL", "Core", "CPostgres", "Crypto", "CSQLite", "JSON", "Observability", "Runtime"]),
   specializable(
     "Projections", in: "Projections",
-    ["Core", "Database", "Files", "Log", "Observability", "Protobuf", "Runtime"]),
+    ["Core", "Database", "Disk", "Log", "Observability", "Protobuf", "Runtime"]),
   library(
-    "Canal", in: "Projections", .speed,
+    "Capture", in: "Projections", .speed,
     [
       "CBOR", "Core", "Crypto", "Database", "JSON", "Log", "Observability", "Projections", "Protobuf",
       "Runtime",
     ]),
-  library("Catalogue", in: "Projections", .size, ["Core", "CUtf8proc", "CZlib", "JSON"]),
+  library("Bangumi", in: "Projections", .size, ["Core", "CUtf8proc", "CZlib", "JSON"]),
   library("Cluster", in: "Projections", .off, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
     "Namespace", in: "Projections", .speed,
-    ["Core", "Database", "Files", "Log", "Projections", "Protobuf", "Runtime"]),
+    ["Core", "Database", "Disk", "Log", "Projections", "Protobuf", "Runtime"]),
   library("Volumes", in: "Projections", .size, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
     "Sync", in: "Projections", .speed,
@@ -210,77 +210,79 @@ let projections: [Target] = [
 ]
 
 let services: [Target] = [
-  library("FileInterface", in: "Services", .speed, ["Cluster", "Core", "Files", "Namespace", "Runtime"]),
+  library("FileInterface", in: "Services", .speed, ["Cluster", "Core", "Disk", "Namespace", "Runtime"]),
   library(
     "FileService", in: "Services", .speed,
     [
-      "Chunks", "Cluster", "Core", "Database", "FileInterface", "Files", "Log", "Namespace", "Observability",
+      "Chunks", "Cluster", "Core", "Database", "Disk", "FileInterface", "Log", "Namespace", "Observability",
       "Projections", "Runtime",
     ]),
+  library(
+    "BangumiWorkers", in: "Services", .size,
+    [
+      "Bangumi", "Capture", "Core", "GRPC", "HTTP", "HTTPClient", "JSON", "KafkaClient", "Log", "MySQL",
+      "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3",
+    ]),
+  library(
+    "MySQLCapture", in: "Services", .speed,
+    ["Capture", "Core", "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Runtime"]),
 ]
 
 let gateways: [Target] = [
   library(
-    "AdminGateway", in: "Gateways", .off, ["Core", "HTTP", "HTTPServer", "JSON", "Observability", "Runtime"]),
+    "AdminGateway", in: "Gateways/Admin", .off,
+    ["Core", "HTTP", "HTTPServer", "JSON", "Observability", "Runtime"]),
   library(
-    "LogGateway", in: "Gateways", .size,
+    "LogGateway", in: "Gateways/Log", .size,
     ["Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
-  library("KafkaProtocol", in: "Gateways", .speed, ["Core"]),
+  library("KafkaProtocol", in: "Gateways/Kafka", .speed, ["Core"]),
   library(
-    "KafkaGateway", in: "Gateways", .speed,
-    ["Core", "CPcre2", "Crypto", "Files", "KafkaProtocol", "Log", "Observability", "Runtime", "TLS"]),
+    "KafkaGateway", in: "Gateways/Kafka", .speed,
+    ["Core", "CPcre2", "Crypto", "Disk", "KafkaProtocol", "Log", "Observability", "Runtime", "TLS"]),
   library(
-    "BangumiWorkers", in: "Gateways", .size,
+    "BangumiGateway", in: "Gateways/Bangumi", .size,
     [
-      "Canal", "Catalogue", "Core", "GRPC", "HTTP", "HTTPClient", "JSON", "KafkaClient", "Log", "MySQL",
-      "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3",
-    ]),
-  library(
-    "CatalogueGateway", in: "Gateways", .size,
-    [
-      "Canal", "Catalogue", "Core", "Database", "HTTP", "HTTPClient", "HTTPServer", "JSON", "KafkaClient",
+      "Bangumi", "Capture", "Core", "Database", "HTTP", "HTTPClient", "HTTPServer", "JSON", "KafkaClient",
       "Log", "MySQL", "Observability", "Projections", "Redis", "Runtime",
     ]),
+  library("VolumeProtocol", in: "Gateways/Volume", .size, ["Core", "GRPC", "Protobuf"]),
   library(
-    "MySQLCapture", in: "Gateways", .speed,
-    ["Canal", "Core", "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Runtime"]),
-  library("VolumeProtocol", in: "Gateways", .size, ["Core", "GRPC", "Protobuf"]),
-  library(
-    "VolumeGateway", in: "Gateways", .speed,
+    "VolumeGateway", in: "Gateways/Volume", .speed,
     [
-      "Core", "Crypto", "CXXHash", "Files", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Images", "JSON",
+      "Core", "Crypto", "CXXHash", "Disk", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Images", "JSON",
       "Needles", "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol",
       "Volumes",
     ]),
   library(
-    "FilesProtocol", in: "Gateways", .speed,
-    ["Core", "Crypto", "FileInterface", "Files", "GRPC", "Namespace", "Protobuf", "Runtime"]),
+    "FilesProtocol", in: "Gateways/Files", .speed,
+    ["Core", "Crypto", "Disk", "FileInterface", "GRPC", "Namespace", "Protobuf", "Runtime"]),
   library(
-    "FilesClient", in: "Gateways", .size,
+    "FilesClient", in: "Gateways/Files", .size,
     [
-      "Core", "Crypto", "FileInterface", "Files", "FilesProtocol", "GRPC", "HTTP", "Namespace",
+      "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "GRPC", "HTTP", "Namespace",
       "Observability", "Protobuf", "Runtime", "TLS",
     ]),
   library(
-    "FilesGateway", in: "Gateways", .speed,
+    "FilesGateway", in: "Gateways/Files", .speed,
     [
-      "Cluster", "Core", "Crypto", "FileInterface", "Files", "FilesProtocol", "GRPC", "HTTP", "HTTPServer",
+      "Cluster", "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "GRPC", "HTTP", "HTTPServer",
       "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
     ]),
   library(
-    "FilesHTTP", in: "Gateways", .size,
+    "FilesHTTP", in: "Gateways/Files", .size,
     [
-      "Core", "Crypto", "FileInterface", "Files", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace",
+      "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "HTTP", "HTTPServer", "JSON", "Namespace",
       "Observability", "Runtime", "XML",
     ]),
   library(
-    "Mount", in: "Gateways", .speed,
-    ["CFuse", "Core", "FileInterface", "Files", "Namespace", "Observability", "Runtime"]),
-  library("SyncProtocol", in: "Gateways", .speed, ["CBOR", "Core", "Crypto", "JSON", "Protobuf", "Sync"]),
+    "Mount", in: "Gateways/Files", .speed,
+    ["CFuse", "Core", "Disk", "FileInterface", "Namespace", "Observability", "Runtime"]),
   library(
-    "SyncGateway", in: "Gateways", .speed,
+    "SyncProtocol", in: "Gateways/Sync", .speed, ["CBOR", "Core", "Crypto", "JSON", "Protobuf", "Sync"]),
+  library(
+    "SyncGateway", in: "Gateways/Sync", .speed,
     [
-      "Core", "Crypto", "Database", "Files", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Observability",
+      "Core", "Crypto", "Database", "Disk", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Observability",
       "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
     ]),
 ]
@@ -289,8 +291,8 @@ let node: [Target] = [
   library(
     "Node", .off,
     [
-      "AdminGateway", "BangumiWorkers", "Canal", "Catalogue", "CatalogueGateway", "Chunks", "Cluster",
-      "CommandLine", "Configuration", "Core", "Crypto", "Database", "FileInterface", "Files", "FilesClient",
+      "AdminGateway", "Bangumi", "BangumiGateway", "BangumiWorkers", "Capture", "Chunks", "Cluster",
+      "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "FileInterface", "FilesClient",
       "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "HTTPServer",
       "KafkaBridge", "KafkaClient", "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway", "Mount",
       "MySQL", "MySQLCapture", "Namespace", "Needles", "Observability", "Projections", "Redis", "Runtime",
@@ -303,8 +305,8 @@ let programs: [Target] = [
   library(
     "Commands", .off,
     [
-      "AdminGateway", "Canal", "CatalogueGateway", "Chunks", "Cluster", "CommandLine", "Configuration",
-      "Core", "Crypto", "Database", "FileInterface", "Files", "FileService", "FilesProtocol", "GRPC", "HTTP",
+      "AdminGateway", "BangumiGateway", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration",
+      "Core", "Crypto", "Database", "Disk", "FileInterface", "FileService", "FilesProtocol", "GRPC", "HTTP",
       "HTTPServer", "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace",
       "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync", "SyncGateway",
       "TLS", "Volumes",
@@ -321,17 +323,17 @@ let programs: [Target] = [
 let suites: [Target] = [
   tests("ArchitectureTests", in: "Program", ["TestKit"]),
   tests(
-    "CanalTests", in: "Projections",
+    "CaptureTests", in: "Projections",
     [
-      "Canal", "CBOR", "Core", "Database", "DomainTestKit", "JSON", "Log", "Observability", "Projections",
+      "Capture", "CBOR", "Core", "Database", "DomainTestKit", "JSON", "Log", "Observability", "Projections",
       "Protobuf", "Runtime",
     ]),
-  tests("CatalogueTests", in: "Projections", ["Catalogue", "Core", "JSON"]),
-  tests("CatalogueGatewayTests", in: "Gateways", ["CatalogueGateway", "Core", "HTTP", "JSON"]),
+  tests("BangumiTests", in: "Projections", ["Bangumi", "Core", "JSON"]),
+  tests("BangumiGatewayTests", in: "Gateways", ["BangumiGateway", "Core", "HTTP", "JSON"]),
   tests("CBORTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
   tests(
     "ChunksTests", in: "DataPlane",
-    ["Chunks", "Core", "ErasureCoding", "Files", "FilesTesting", "JSON", "Runtime", "TestKit"]),
+    ["Chunks", "Core", "Disk", "ErasureCoding", "JSON", "Runtime", "SimulatedDisk", "TestKit"]),
   tests(
     "ClusterTests", in: "Projections",
     ["Cluster", "Core", "Database", "DomainTestKit", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
@@ -345,17 +347,17 @@ let suites: [Target] = [
   tests(
     "FileServiceTests", in: "Services",
     [
-      "Chunks", "Core", "Database", "DomainTestKit", "FileInterface", "Files", "FileService", "FilesTesting",
-      "FilesTestKit", "Log", "Namespace", "Observability", "Projections", "Runtime", "TestKit",
+      "Chunks", "Core", "Database", "Disk", "DomainTestKit", "FileInterface", "FileService", "FilesTestKit",
+      "Log", "Namespace", "Observability", "Projections", "Runtime", "SimulatedDisk", "TestKit",
     ]),
   tests(
     "FilesClientTests", in: "Gateways",
     [
-      "Cluster", "Core", "Crypto", "FileInterface", "Files", "FilesClient", "FileService", "FilesGateway",
+      "Cluster", "Core", "Crypto", "Disk", "FileInterface", "FilesClient", "FileService", "FilesGateway",
       "FilesProtocol", "FilesTestKit", "GRPC", "Namespace", "Observability", "Runtime", "TestKit", "TLS",
     ]),
   tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime", "XML"]),
-  tests("FilesTests", in: "Platform", ["Core", "Files", "FilesTesting", "Runtime", "TestKit"]),
+  tests("DiskTests", in: "Platform", ["Core", "Disk", "Runtime", "SimulatedDisk", "TestKit"]),
   tests(
     "GRPCTests", in: "Platform",
     ["Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "Observability", "Protobuf", "Runtime", "TestKit"]),
@@ -370,59 +372,59 @@ let suites: [Target] = [
   tests("JSONTests", in: "Platform", ["CBOR", "Core", "JSON", "TestKit"]),
   tests(
     "KafkaBridgeTests", in: "Log",
-    ["Core", "CRdkafka", "Files", "KafkaBridge", "KafkaClient", "Log", "Observability", "Runtime", "TestKit"]),
+    ["Core", "CRdkafka", "Disk", "KafkaBridge", "KafkaClient", "Log", "Observability", "Runtime", "TestKit"]),
   tests(
     "KafkaGatewayTests", in: "Gateways",
     [
-      "Core", "Crypto", "Files", "KafkaGateway", "KafkaProtocol", "KafkaTestKit", "Log", "Observability",
+      "Core", "Crypto", "Disk", "KafkaGateway", "KafkaProtocol", "KafkaTestKit", "Log", "Observability",
       "Runtime", "TestKit",
     ]),
   tests(
     "KafkaLogTests", in: "Log",
     [
-      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Files", "KafkaClient",
-      "KafkaLog", "Log", "Node", "Observability", "Projections", "Runtime", "TestKit",
+      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Disk", "KafkaClient", "KafkaLog",
+      "Log", "Node", "Observability", "Projections", "Runtime", "TestKit",
     ]),
   tests("KafkaProtocolTests", in: "Gateways", ["Core", "KafkaProtocol", "KafkaTestKit", "TestKit"]),
   tests(
     "LogGatewayTests", in: "Gateways",
     [
-      "Core", "Files", "GRPC", "HTTPServer", "Log", "LogClient", "LogGateway", "Observability", "Runtime",
+      "Core", "Disk", "GRPC", "HTTPServer", "Log", "LogClient", "LogGateway", "Observability", "Runtime",
       "TestKit",
     ]),
   tests(
     "LogTests", in: "Log",
     [
-      "Core", "Files", "FilesTesting", "Log", "log-crash-probe", "Observability", "Protobuf", "Runtime",
+      "Core", "Disk", "Log", "log-crash-probe", "Observability", "Protobuf", "Runtime", "SimulatedDisk",
       "TestKit",
     ]),
   tests(
     "MountTests", in: "Gateways",
     [
-      "Core", "FileInterface", "Files", "FilesTestKit", "Mount", "mount-probe", "Namespace", "Observability",
+      "Core", "Disk", "FileInterface", "FilesTestKit", "Mount", "mount-probe", "Namespace", "Observability",
       "Runtime", "TestKit",
     ]),
-  tests("MySQLCaptureTests", in: "Gateways", ["MySQLCapture"]),
+  tests("MySQLCaptureTests", in: "Services", ["MySQLCapture"]),
   tests("MySQLTests", in: "Platform", ["CBOR", "Core", "Crypto", "MySQL", "Runtime", "TestKit", "TLS"]),
   tests(
     "NamespaceTests", in: "Projections",
     [
-      "Core", "Database", "DomainTestKit", "Files", "Log", "Namespace", "Projections", "Protobuf", "Runtime",
+      "Core", "Database", "Disk", "DomainTestKit", "Log", "Namespace", "Projections", "Protobuf", "Runtime",
       "TestKit",
     ]),
   tests(
     "NeedlesTests", in: "DataPlane",
     [
-      "Core", "ErasureCoding", "Files", "FilesTesting", "GRPC", "needle-crash-probe", "Needles",
-      "Observability", "Runtime", "TestKit", "VolumeProtocol",
+      "Core", "Disk", "ErasureCoding", "GRPC", "needle-crash-probe", "Needles", "Observability", "Runtime",
+      "SimulatedDisk", "TestKit", "VolumeProtocol",
     ]),
   tests(
     "ObservabilityTests", in: "Platform", ["Core", "lifecycle-probe", "Observability", "Runtime", "TestKit"]),
   tests(
     "ProjectionsTests", in: "Projections",
     [
-      "AccountsDomain", "Core", "Database", "Files", "FilesTesting", "Log", "Observability",
-      "projection-crash-probe", "Projections", "Protobuf", "Runtime", "TestKit",
+      "AccountsDomain", "Core", "Database", "Disk", "Log", "Observability", "projection-crash-probe",
+      "Projections", "Protobuf", "Runtime", "SimulatedDisk", "TestKit",
     ]),
   tests("ProtobufTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
   tests(
@@ -438,9 +440,9 @@ let suites: [Target] = [
   tests(
     "SyncGatewayTests", in: "Gateways",
     [
-      "BucketTestKit", "Core", "Crypto", "Database", "DomainTestKit", "Files", "FilesTesting", "HTTP",
-      "HTTPClient", "HTTPServer", "JSON", "Observability", "Projections", "Runtime", "S3", "Sync",
-      "SyncGateway", "SyncProtocol", "TLS", "TestKit", "TokenTestKit", "WebSocket",
+      "BucketTestKit", "Core", "Crypto", "Database", "Disk", "DomainTestKit", "HTTP", "HTTPClient",
+      "HTTPServer", "JSON", "Observability", "Projections", "Runtime", "S3", "SimulatedDisk", "Sync",
+      "SyncGateway", "SyncProtocol", "TestKit", "TLS", "TokenTestKit", "WebSocket",
     ]),
   tests("SyncProtocolTests", in: "Gateways", ["CBOR", "Core", "Crypto", "Protobuf", "SyncProtocol"]),
   tests(
@@ -450,21 +452,21 @@ let suites: [Target] = [
   tests(
     "VarveTests", in: "Program",
     [
-      "CommandLine", "Commands", "Configuration", "DomainTestKit", "Files", "Log", "Node", "Projections",
+      "CommandLine", "Commands", "Configuration", "Disk", "DomainTestKit", "Log", "Node", "Projections",
       "Runtime", "Sync", "SyncGateway", "TestKit",
     ]),
   tests(
     "VolumeGatewayTests", in: "Gateways",
     [
-      "Core", "Crypto", "Database", "DomainTestKit", "Files", "FilesTesting", "HTTP", "Images", "JSON", "Log",
-      "Needles", "Observability", "Projections", "Runtime", "S3", "TestKit", "VolumeGateway",
+      "Core", "Crypto", "Database", "Disk", "DomainTestKit", "HTTP", "Images", "JSON", "Log", "Needles",
+      "Observability", "Projections", "Runtime", "S3", "SimulatedDisk", "TestKit", "VolumeGateway",
       "VolumeProtocol", "Volumes",
     ]),
   tests(
     "VolumeScenarioTests", in: "Program",
     [
-      "CommandLine", "Commands", "Configuration", "Core", "Crypto", "Files", "GRPC", "JSON", "Needles",
-      "Node", "Observability", "Runtime", "TestKit", "TLS", "VolumeGateway", "VolumeProtocol",
+      "CommandLine", "Commands", "Configuration", "Core", "Crypto", "Disk", "GRPC", "JSON", "Needles", "Node",
+      "Observability", "Runtime", "TestKit", "TLS", "VolumeGateway", "VolumeProtocol",
     ]),
   tests(
     "VolumesTests", in: "Projections",
@@ -472,15 +474,15 @@ let suites: [Target] = [
   tests(
     "WebSocketTests", in: "Platform",
     ["Core", "HTTPServer", "Runtime", "TestKit", "TLS", "WebSocket", "websocket-probe"]),
-  support("TestKit", .off, ["Core", "Files", "Log", "Observability", "Runtime"]),
+  support("TestKit", .off, ["Core", "Disk", "Log", "Observability", "Runtime"]),
   support("EchoService", .speed, ["Core", "GRPC", "Protobuf", "Runtime"]),
   support(
     "AccountsDomain", .off, ["Core", "Database", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
   support("BucketTestKit", .off, ["HTTPClient", "Runtime", "S3", "TestKit"]),
   support(
-    "DomainTestKit", .off, ["Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
-  support("FilesTesting", .size, ["CLinux", "Core", "Files", "Runtime", "TestKit"]),
-  support("FilesTestKit", .speed, ["Core", "FileInterface", "Files", "Namespace", "Runtime", "TestKit"]),
+    "DomainTestKit", .off, ["Core", "Database", "Disk", "Log", "Projections", "Runtime", "TestKit"]),
+  support("SimulatedDisk", .size, ["CLinux", "Core", "Disk", "Runtime", "TestKit"]),
+  support("FilesTestKit", .speed, ["Core", "Disk", "FileInterface", "Namespace", "Runtime", "TestKit"]),
   support("IdleClients", .speed, ["Core", "Runtime", "TestKit", "TLS"]),
   support("KafkaTestKit", .off, ["Core", "KafkaProtocol", "Log", "Runtime"]),
   support("TokenTestKit", .speed, ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
@@ -489,26 +491,26 @@ let suites: [Target] = [
   probe(
     "dos-probe", "DoSProbe", .off,
     [
-      "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime", "TLS",
-      "TestKit", "WebSocket",
+      "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime",
+      "TestKit", "TLS", "WebSocket",
     ]),
   probe("lifecycle-probe", "LifecycleProbe", .off, ["Observability", "Runtime"]),
   probe(
-    "log-crash-probe", "LogCrashProbe", .off, ["Core", "Files", "FilesTesting", "Log", "Runtime", "TestKit"]),
+    "log-crash-probe", "LogCrashProbe", .off, ["Core", "Disk", "Log", "Runtime", "SimulatedDisk", "TestKit"]),
   probe(
     "mount-probe", "MountProbe", .off, ["FileInterface", "FilesTestKit", "Mount", "Observability", "Runtime"]),
-  probe("needle-crash-probe", "NeedleCrashProbe", .off, ["Core", "Files", "Needles", "Runtime"]),
+  probe("needle-crash-probe", "NeedleCrashProbe", .off, ["Core", "Disk", "Needles", "Runtime"]),
   probe(
     "projection-crash-probe", "ProjectionCrashProbe", .off,
-    ["AccountsDomain", "Core", "Database", "Files", "Log", "Projections", "Runtime", "TestKit"]),
+    ["AccountsDomain", "Core", "Database", "Disk", "Log", "Projections", "Runtime", "TestKit"]),
   probe(
     "websocket-probe", "WebSocketProbe", .off,
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
-    "Canal", "Catalogue", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Files",
-    "FileService", "FilesHTTP", "FilesProtocol", "FilesTesting", "HTTP", "Images", "JSON", "KafkaProtocol",
-    "Log", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections",
-    "Protobuf", "Redis", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS",
+    "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Disk",
+    "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Images", "JSON", "KafkaProtocol", "Log", "MySQL",
+    "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis",
+    "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS",
     "VolumeGateway", "WebSocket", "XML",
   ]),
 ]

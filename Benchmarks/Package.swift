@@ -35,24 +35,24 @@ let package = Package(
     benchmark("bench-crypto", of: ["Core", "Crypto"], peers: ["CCryptoPeer"]),
     benchmark("bench-encodings", of: ["Core", "JSON"]),
     benchmark(
-      "bench-erasure", of: ["Core", "ErasureCoding", "Files", "Needles", "Runtime", "TestKit"],
+      "bench-erasure", of: ["Core", "Disk", "ErasureCoding", "Needles", "Runtime", "TestKit"],
       peers: ["CErasurePeer"]),
-    benchmark("bench-file-io", of: ["Files"]),
+    benchmark("bench-file-io", of: ["Disk"]),
     benchmark(
-      "bench-log", of: ["CommandLine", "Core", "Files", "Log", "Observability", "Runtime"],
+      "bench-log", of: ["CommandLine", "Core", "Disk", "Log", "Observability", "Runtime"],
       peers: ["CLogPeer"]),
     benchmark(
       "bench-net",
       of: [
-        "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "TestKit",
-        "Observability", "Runtime", "TLS", "WebSocket",
+        "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime",
+        "TestKit", "TLS", "WebSocket",
       ],
       peers: ["CEchoPeer"]),
     benchmark(
       "bench-projections",
       of: [
-        "CommandLine", "Core", "Database", "Files", "TestKit", "Log", "Observability", "Projections",
-        "Protobuf", "Runtime", "Sync",
+        "CommandLine", "Core", "Database", "Disk", "Log", "Observability", "Projections", "Protobuf",
+        "Runtime", "Sync", "TestKit",
       ],
       peers: ["CProjectionPeer"]),
     benchmark("bench-protobuf", of: ["Core", "Protobuf"], peers: ["CProtobufPeer"]),
@@ -60,8 +60,8 @@ let package = Package(
     benchmark(
       "bench-sync",
       of: [
-        "Core", "Crypto", "HTTP", "HTTPServer", "IdleClients", "TestKit", "Observability", "Runtime",
-        "Sync", "SyncGateway", "SyncProtocol", "TokenTestKit", "WebSocket",
+        "Core", "Crypto", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime", "Sync",
+        "SyncGateway", "SyncProtocol", "TestKit", "TokenTestKit", "WebSocket",
       ],
       peers: ["CCryptoPeer", "CEchoPeer", "CProjectionPeer"]),
     benchmark("bench-telemetry", of: ["Observability", "Runtime"], peers: ["CTelemetryPeer"]),

@@ -1,6 +1,6 @@
 import CommandLine
 import Core
-import Files
+import Disk
 import Node
 import Runtime
 

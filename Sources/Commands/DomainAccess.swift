@@ -1,6 +1,6 @@
 import CommandLine
 import Configuration
-import Files
+import Disk
 import Log
 import Node
 import Projections

@@ -1,6 +1,6 @@
 import CommandLine
 import Core
-import Files
+import Disk
 
 struct ManCommand: Command {
   static let about = CommandDescription(

@@ -1,5 +1,5 @@
 import CommandLine
-import Files
+import Disk
 import Glibc
 
 /// The path of the running program.

@@ -1,7 +1,7 @@
 import AdminGateway
 import CommandLine
 import Configuration
-import Files
+import Disk
 import HTTPServer
 import Node
 import Observability

@@ -42,7 +42,7 @@ package enum Varve {
       .command(VolumeCommand.self),
       LogCommands.node,
       BridgeCommands.node,
-      CanalCommands.node,
+      CaptureCommands.node,
       CatalogueCommands.node,
       WorkerCommands.node,
       .command(ServerCommand.self),

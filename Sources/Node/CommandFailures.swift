@@ -1,7 +1,7 @@
 import Cluster
 package import CommandLine
 import Database
-import Files
+import Disk
 import KafkaBridge
 import KafkaClient
 import Log

@@ -1,8 +1,8 @@
 import AdminGateway
-import Canal
+import Capture
 import CommandLine
 import Configuration
-import Files
+import Disk
 import GRPC
 package import HTTPServer
 import KafkaGateway
@@ -26,7 +26,7 @@ package struct NodeDependencies: Sendable {
   package let kafka: KafkaNodeService
   package let bridges: KafkaBridgeService
   package let sync: SyncNodeService
-  package let canal: CanalNodeService
+  package let canal: CaptureNodeService
   package let workers: [BangumiWorkerService]
   package let catalogue: CatalogueNodeService
   package let files: FilesNodeService
@@ -101,7 +101,7 @@ package struct NodeDependencies: Sendable {
     var logService = LogRPCService.Configuration()
     logService.access = access.rules
     if configuration.canal.isEnabled {
-      logService.readOnlyForGateways[CanalProjection.topicText] =
+      logService.readOnlyForGateways[CaptureProjection.topicText] =
         "the node with the log captures these tables from another database, so changes must go through that node"
     }
     if !configuration.grpc.addresses.isEmpty && logService.access.isClosed {
@@ -130,7 +130,7 @@ package struct NodeDependencies: Sendable {
       configuration.bridges, reserved: configuration.reservedNames, log: log, health: health,
       metrics: metrics,
       logger: logs.logger("bridge"), time: time)
-    canal = CanalNodeService(
+    canal = CaptureNodeService(
       configuration.canal, log: log, projections: projections, on: group, metrics: metrics, health: health,
       logger: logs.logger("canal"), time: time)
     workers = try configuration.bangumi.workers(

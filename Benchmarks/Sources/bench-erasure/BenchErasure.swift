@@ -2,8 +2,8 @@
 // disk in the same run.
 
 import CErasurePeer
+import Disk
 import ErasureCoding
-import Files
 import Glibc
 import Measure
 

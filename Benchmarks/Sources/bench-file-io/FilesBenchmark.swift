@@ -2,7 +2,7 @@
 // count, dynamic dispatch and the retry loop. It is largest for small cached reads and writes, and negligible for a
 // sync or a megabyte. The first argument is the directory for test files; the default is the temporary directory.
 
-import Files
+import Disk
 import Glibc
 import Measure
 

@@ -1,5 +1,5 @@
 import CLogPeer
-import Files
+import Disk
 import Glibc
 
 /// A server that durable appends are compared with, and its client.

@@ -2,7 +2,7 @@
 // with other servers, in the same run and on the same disk.
 
 import CLogPeer
-import Files
+import Disk
 import Glibc
 import Measure
 

@@ -1,6 +1,6 @@
 import CLogPeer
 import CommandLine
-import Files
+import Disk
 import Glibc
 import Log
 import Measure

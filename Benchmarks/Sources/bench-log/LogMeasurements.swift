@@ -1,5 +1,5 @@
 import CLogPeer
-import Files
+import Disk
 import Log
 import Measure
 import Runtime

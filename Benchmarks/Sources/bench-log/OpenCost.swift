@@ -1,6 +1,6 @@
 import CLogPeer
 import CommandLine
-import Files
+import Disk
 import Measure
 
 /// Measures the time and memory for opening a large log that was closed cleanly, each time in a new process.

@@ -1,6 +1,6 @@
 import CLogPeer
 import CommandLine
-import Files
+import Disk
 import Measure
 
 /// Measures reading a sealed log from the page cache with all checksums verified, compared with read(2) of the same

@@ -1,7 +1,7 @@
 // Projection engine: rebuilds, commands, and reads during writes, each compared with the database or the log alone in
 // the same run on the same disk.
 
-import Files
+import Disk
 import Glibc
 import Measure
 

@@ -2,7 +2,7 @@ import CProjectionPeer
 import CommandLine
 import Core
 import Database
-import Files
+import Disk
 import Log
 import Measure
 import Projections

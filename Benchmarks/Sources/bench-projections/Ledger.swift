@@ -1,7 +1,7 @@
 import CProjectionPeer
 import Core
 import Database
-import Files
+import Disk
 import Log
 import Observability
 import Projections

@@ -1,6 +1,6 @@
 import CommandLine
 import Database
-import Files
+import Disk
 import Log
 import Measure
 import Projections

@@ -1,7 +1,7 @@
 import CProjectionPeer
 import CommandLine
 import Database
-import Files
+import Disk
 import Glibc
 import Log
 import Measure

@@ -3,7 +3,7 @@ import Cluster
 import CommandLine
 import Configuration
 import Database
-import Files
+import Disk
 
 struct NodeJoinCommand: DataCommand {
   static let about = CommandDescription(

@@ -1,7 +1,7 @@
 import Cluster
 import CommandLine
 import Configuration
-import Files
+import Disk
 import FilesProtocol
 import GRPC
 import JSON

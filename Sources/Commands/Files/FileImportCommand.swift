@@ -2,7 +2,7 @@ import Chunks
 import CommandLine
 import Configuration
 import Core
-import Files
+import Disk
 import FilesProtocol
 import GRPC
 import JSON

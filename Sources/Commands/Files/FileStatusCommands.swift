@@ -2,7 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import Database
-import Files
+import Disk
 import FilesProtocol
 import GRPC
 import JSON

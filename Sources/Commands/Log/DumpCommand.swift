@@ -1,7 +1,7 @@
 import CommandLine
 import Configuration
 import Core
-import Files
+import Disk
 import JSON
 import Log
 import Node

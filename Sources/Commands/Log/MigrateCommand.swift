@@ -1,7 +1,7 @@
-import Canal
+import Capture
 import CommandLine
 import Configuration
-import Files
+import Disk
 import Log
 import Namespace
 import Node
@@ -44,7 +44,7 @@ struct MigrateCommand: DataCommand {
       var afterwards = configuration
       afterwards.eventLog.engine = .kafka
       try afterwards.checkCombinations()
-      let unsupported = [CanalProjection.topicText, NamespaceDomain.topicText]
+      let unsupported = [CaptureProjection.topicText, NamespaceDomain.topicText]
       domains.removeAll { unsupported.contains($0.topic.text) }
       let log = try LogDirectories(anyEngineIn: FilePath(configuration.data)).openForReading()
       for topic in try log.topics() where unsupported.contains(topic.name.text) {

@@ -1,10 +1,10 @@
-import Canal
-import CatalogueGateway
+import BangumiGateway
+import Capture
 import Cluster
 import CommandLine
 import Configuration
 import Database
-import Files
+import Disk
 import JSON
 import Log
 import Namespace
@@ -234,7 +234,7 @@ enum ProjectionCatalogue {
   /// Sorted by name.
   static func all() throws(LogError) -> [any Projection] {
     [
-      try CanalProjection(), try CatalogueStore.domain(), try ClusterDomain(), try NamespaceDomain(),
+      try CaptureProjection(), try CatalogueStore.domain(), try ClusterDomain(), try NamespaceDomain(),
       try SyncDomain(), try VolumesDomain(),
     ]
   }

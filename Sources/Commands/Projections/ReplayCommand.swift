@@ -1,9 +1,9 @@
-import Canal
+import Capture
 import CommandLine
 import Configuration
 import Core
 import Database
-import Files
+import Disk
 import JSON
 import Log
 import Node
@@ -149,7 +149,7 @@ struct ReplayCommand: ProjectionCommand {
         "generation \(old.number) is kept: `varve projections drop \(projection.name) \(old.number)` deletes it"
       )
     }
-    if acceptsLoss && projection is CanalProjection {
+    if acceptsLoss && projection is CaptureProjection {
       try console.note(
         "the tables may lack the lost changes; if they are captured from a MySQL server, "
           + "`varve canal snapshot` reads them again")

@@ -3,7 +3,7 @@ import Configuration
 import Core
 import Crypto
 import Database
-import Files
+import Disk
 import Node
 import Projections
 import Runtime

@@ -1,7 +1,7 @@
 import CommandLine
 import Configuration
 import Database
-import Files
+import Disk
 import Node
 import Projections
 import Runtime

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Runtime
 
 /// The interface between a `ChunkStore` and one disk. It writes, reads and removes chunks; placement is left to the store.

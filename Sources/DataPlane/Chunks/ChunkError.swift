@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 public import Runtime
 
 /// An error of a `ChunkStore`.

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Blocking operations on chunk files and their folders.
 extension FileSystem {

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 public import Runtime
 
 /// A chunk file that a scan found.

@@ -1,6 +1,6 @@
 import Core
+import Disk
 import ErasureCoding
-import Files
 import Runtime
 
 /// The depth of a check.

@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Runtime
 
 /// Concurrent calls of `ChunkStore.sync` in rounds, each of which syncs every disk with new chunks once.

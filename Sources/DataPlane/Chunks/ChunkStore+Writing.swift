@@ -1,6 +1,6 @@
 public import Core
 import Crypto
-import Files
+import Disk
 import Observability
 import Runtime
 

@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 import Observability
 public import Runtime
 

@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 import JSON
 
 /// The marker file at the root of a disk. A root without it, or with another one, is not used: a missing mount would

@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 public import Runtime
 
 /// A directory for chunks, usually the root of a disk's file system.

@@ -1,6 +1,6 @@
 public import Core
 import Crypto
-import Files
+import Disk
 
 /// The version of the function that maps the path of a file to the folder of its chunks.
 public enum FolderLayout: Int, Hashable, Sendable {

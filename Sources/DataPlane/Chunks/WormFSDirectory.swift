@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 
 /// The `storage_root` of WormFS, which is only read. All calls block.
 ///

@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 public import Runtime
 
 /// An error of a volume or a needle. SeaweedFS's clients, masters and shells look for some of the texts.

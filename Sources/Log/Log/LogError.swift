@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 public import Runtime
 
 /// An error of the event log. Each case carries what a caller needs to act on it.

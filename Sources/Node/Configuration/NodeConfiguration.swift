@@ -25,7 +25,7 @@ package struct NodeConfiguration: ConfigurationSection {
   package var access = AccessConfiguration()
   package var follow = LeaderNodeConfiguration()
   package var sync = SyncConfiguration()
-  package var canal = CanalConfiguration()
+  package var canal = CaptureConfiguration()
   package var bangumi = BangumiConfiguration()
   package var files = FilesConfiguration()
   package var shutdown = ShutdownConfiguration()

@@ -1,6 +1,6 @@
 import CommandLine
 import Configuration
-import Files
+import Disk
 
 extension TOMLDocument {
   /// Reads the configuration file of another program.

@@ -1,6 +1,6 @@
 public import Core
 public import Database
-import Files
+import Disk
 
 /// A POSIX access control list (ACL): permissions for further users and groups than those that the mode has bits for.
 ///

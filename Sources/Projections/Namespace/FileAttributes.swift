@@ -1,6 +1,6 @@
 public import Core
 public import Database
-public import Files
+public import Disk
 public import Runtime
 
 /// The number of an inode. It is unique in a file system and never used again.

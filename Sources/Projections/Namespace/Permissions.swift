@@ -1,5 +1,5 @@
 public import Core
-import Files
+import Disk
 
 /// The permission checks of POSIX, for callers whose permissions the kernel has not checked.
 public struct Permissions: OptionSet, Sendable {

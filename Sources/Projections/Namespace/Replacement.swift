@@ -1,6 +1,6 @@
 public import Core
 import Database
-import Files
+import Disk
 import Projections
 
 /// The removal of a tree that another file or tree is going to replace, as for WebDAV's MOVE and COPY.

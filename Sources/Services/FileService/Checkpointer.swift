@@ -1,7 +1,7 @@
 import Chunks
 import Core
+import Disk
 import FileInterface
-import Files
 import Log
 import Namespace
 import Observability

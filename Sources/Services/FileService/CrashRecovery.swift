@@ -1,8 +1,8 @@
 import Chunks
 import Core
 import Database
+import Disk
 import FileInterface
-import Files
 import Log
 import Namespace
 import Observability

@@ -2,8 +2,8 @@ public import Chunks
 public import Cluster
 import Core
 import Database
+import Disk
 import FileInterface
-import Files
 public import Namespace
 public import Projections
 import Runtime

@@ -2,8 +2,8 @@ import Chunks
 public import Cluster
 public import Core
 import Database
+import Disk
 public import FileInterface
-import Files
 import Log
 public import Namespace
 import Projections

@@ -1,7 +1,7 @@
 import Core
 import Database
+import Disk
 import FileInterface
-import Files
 import Namespace
 import Runtime
 
@@ -20,7 +20,7 @@ struct FileRestorer: Sendable {
     .exists, "a directory with another owner or wider permissions is in the place of the original one")
 
   private let service: FileService
-  private let files: FileClient
+  private let files: LocalFileOperations
 
   init(_ service: FileService, as client: UUID) {
     self.service = service

@@ -2,8 +2,8 @@ import Chunks
 import Cluster
 import Core
 import Database
+import Disk
 import FileInterface
-import Files
 public import Namespace
 import Observability
 import Projections

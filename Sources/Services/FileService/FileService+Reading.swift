@@ -1,7 +1,7 @@
 import Chunks
 import Core
 import Database
-import Files
+import Disk
 import Namespace
 import Observability
 import Runtime

@@ -2,8 +2,8 @@ public import Chunks
 public import Cluster
 public import Core
 import Database
+import Disk
 import FileInterface
-import Files
 import Log
 public import Namespace
 public import Observability
@@ -13,7 +13,7 @@ import Synchronization
 
 /// The file system of a node: names and attributes from the namespace, contents from the chunk store.
 ///
-/// Clients use it through a `FileClient` each. Content that was written is in memory until a stripe is full, or until the file
+/// Clients use it through a `LocalFileOperations` each. Content that was written is in memory until a stripe is full, or until the file
 /// is flushed or closed; then its chunks are written, and one event makes them the file's content.
 public final class FileService: Sendable {
   public struct Configuration: Sendable {
@@ -122,7 +122,7 @@ public final class FileService: Sendable {
   /// Returns a client with handles and locks of its own.
   ///
   /// - Parameter id: identifies the client in locks and in `watch`.
-  public func connect(as id: UUID) -> FileClient { FileClient(id, of: self) }
+  public func connect(as id: UUID) -> LocalFileOperations { LocalFileOperations(id, of: self) }
 
   // MARK: The namespace
 

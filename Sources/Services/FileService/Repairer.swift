@@ -1,8 +1,8 @@
 import Chunks
 import Core
 import Database
+import Disk
 import FileInterface
-import Files
 import Namespace
 import Observability
 import Runtime

@@ -1,6 +1,6 @@
 import Chunks
 import Core
-import Files
+import Disk
 import Namespace
 import Runtime
 

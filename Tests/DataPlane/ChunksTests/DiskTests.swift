@@ -1,8 +1,8 @@
 import Chunks
 import Core
-import Files
-import FilesTesting
+import Disk
 import Runtime
+import SimulatedDisk
 import Testing
 
 /// Disk monitoring.

@@ -1,9 +1,9 @@
 import Chunks
 import Core
-import Files
-import FilesTesting
+import Disk
 import JSON
 import Runtime
+import SimulatedDisk
 import Testing
 
 /// Folder hashes, folders and index files.

@@ -1,7 +1,7 @@
 import Chunks
 import Core
-import Files
-import FilesTesting
+import Disk
+import SimulatedDisk
 import Testing
 
 @Suite("The files of a log's copy") struct LogCopyCrashTests {

@@ -1,5 +1,5 @@
 import Chunks
-import Files
+import Disk
 import Runtime
 import Testing
 

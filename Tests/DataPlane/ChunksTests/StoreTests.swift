@@ -1,9 +1,9 @@
 import Chunks
 import Core
+import Disk
 import ErasureCoding
-import Files
-import FilesTesting
 import Runtime
+import SimulatedDisk
 import Testing
 
 /// Writing, reading, moving and removing stripes.

@@ -1,8 +1,8 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Needles
 import Runtime
+import SimulatedDisk
 import Testing
 
 /// Volumes after crashes, with a full disk or changed by hand. The cases were compared with SeaweedFS 4.48;

@@ -1,9 +1,9 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Foundation
 import Needles
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

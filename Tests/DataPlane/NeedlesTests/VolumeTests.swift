@@ -1,8 +1,8 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Needles
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

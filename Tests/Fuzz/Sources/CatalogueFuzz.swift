@@ -1,4 +1,4 @@
-import Catalogue
+import Bangumi
 import Core
 import Redis
 

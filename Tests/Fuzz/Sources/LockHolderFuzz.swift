@@ -1,6 +1,6 @@
 import Core
-import Files
-import FilesTesting
+import Disk
+import SimulatedDisk
 
 /// The text of a lock file: whatever names a holder names the same one when it is written again.
 let lockHolderFuzz = FuzzTarget(name: "lock-holder") { bytes in

@@ -1,4 +1,4 @@
-import Canal
+import Capture
 import Core
 import MySQL
 import MySQLCapture

@@ -1,8 +1,8 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Needles
 import Runtime
+import SimulatedDisk
 import TestKit
 
 /// Any bytes as a record of each version. What is taken must come out the same when it is written and read

@@ -1,9 +1,9 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Glibc
 import Log
 import Runtime
+import SimulatedDisk
 import Synchronization
 import TestKit
 

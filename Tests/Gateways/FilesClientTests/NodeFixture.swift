@@ -1,8 +1,8 @@
 import Cluster
 import Core
 import Crypto
+import Disk
 import FileInterface
-import Files
 import FilesClient
 import FilesGateway
 import FilesTestKit

@@ -1,7 +1,7 @@
 import Core
+import Disk
 import FileInterface
 import FileService
-import Files
 import FilesClient
 import FilesGateway
 import FilesProtocol

@@ -1,9 +1,9 @@
 import BucketTestKit
 import Core
-import Files
-import FilesTesting
+import Disk
 import Runtime
 import S3
+import SimulatedDisk
 import TestKit
 import Testing
 

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Foundation
 import Glibc
 import KafkaClient

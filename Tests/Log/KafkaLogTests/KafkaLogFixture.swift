@@ -1,7 +1,7 @@
 import AccountsDomain
 import Core
 import Database
-import Files
+import Disk
 import KafkaClient
 import KafkaLog
 import Log

@@ -2,7 +2,7 @@ import AccountsDomain
 import CommandLine
 import Configuration
 import Core
-import Files
+import Disk
 import Log
 import Node
 import Projections

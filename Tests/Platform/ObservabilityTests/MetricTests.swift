@@ -231,7 +231,7 @@ func exposition(_ registry: MetricRegistry, _ format: ExpositionFormat = .promet
 
 // docs/metrics.md must list every metric registered in the sources, with the same name, kind and labels.
 
-@Suite("Metrics catalogue") struct CatalogueTests {
+@Suite("Metrics catalogue") struct BangumiTests {
   struct Entry: Hashable {
     let name: String
     let kind: String

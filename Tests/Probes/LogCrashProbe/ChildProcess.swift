@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Glibc
 import Log
 import Runtime

@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Foundation
 import Log
 import Runtime

@@ -1,8 +1,8 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Log
 import Runtime
+import SimulatedDisk
 import TestKit
 
 /// The crash test on a simulated disk: the power fails at a random call, the disk keeps a random part of the

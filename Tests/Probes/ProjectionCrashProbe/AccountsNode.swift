@@ -1,6 +1,6 @@
 import AccountsDomain
 import Database
-import Files
+import Disk
 import Log
 import Projections
 import Runtime

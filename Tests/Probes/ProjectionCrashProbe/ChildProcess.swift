@@ -1,6 +1,6 @@
 import AccountsDomain
 import Core
-import Files
+import Disk
 import Glibc
 import Log
 import Projections

@@ -1,5 +1,5 @@
 import AccountsDomain
-import Files
+import Disk
 import Foundation
 import Log
 import Projections

@@ -44,13 +44,13 @@ import Testing
       ("Log", "Log/Log", "Projections", "Projections/Projections"),
       ("Needles", "DataPlane/Needles", "Log", "Log/Log"),
       ("Sync", "Projections/Sync", "HTTPServer", "Platform/HTTPServer"),
-      ("Sync", "Projections/Sync", "SyncGateway", "Gateways/SyncGateway"),
-      ("SyncGateway", "Gateways/SyncGateway", "VolumeGateway", "Gateways/VolumeGateway"),
-      ("VolumeGateway", "Gateways/VolumeGateway", "SyncProtocol", "Gateways/SyncProtocol"),
+      ("Sync", "Projections/Sync", "SyncGateway", "Gateways/Sync/SyncGateway"),
+      ("SyncGateway", "Gateways/Sync/SyncGateway", "VolumeGateway", "Gateways/Volume/VolumeGateway"),
+      ("VolumeGateway", "Gateways/Volume/VolumeGateway", "SyncProtocol", "Gateways/Sync/SyncProtocol"),
       ("JSON", "Platform/JSON", "Runtime", "Platform/Runtime"),
       ("Runtime", "Platform/Runtime", "HTTPServer", "Platform/HTTPServer"),
-      ("AdminGateway", "Gateways/AdminGateway", "Node", "Node"),
-      ("FileService", "Services/FileService", "FilesProtocol", "Gateways/FilesProtocol"),
+      ("AdminGateway", "Gateways/Admin/AdminGateway", "Node", "Node"),
+      ("FileService", "Services/FileService", "FilesProtocol", "Gateways/Files/FilesProtocol"),
       ("FileService", "Services/FileService", "GRPC", "Platform/GRPC"),
       ("Namespace", "Projections/Namespace", "FileService", "Services/FileService"),
       ("Node", "Node", "varve", "varve"),
@@ -65,7 +65,7 @@ import Testing
   @Test func rejectsImportsOfTestSupport() {
     let source = PackageTarget(name: "Log", path: "Sources/Log/Log", dependencies: [])
     let destination = PackageTarget(
-      name: "FilesTesting", path: "Tests/Support/FilesTesting", dependencies: [])
+      name: "SimulatedDisk", path: "Tests/Support/SimulatedDisk", dependencies: [])
     #expect(ImportRules.objection(to: source, importing: destination) != nil)
   }
 
@@ -73,14 +73,14 @@ import Testing
     arguments: [
       ("varve", "varve", "Commands", "Commands"),
       ("Commands", "Commands", "Node", "Node"),
-      ("Node", "Node", "AdminGateway", "Gateways/AdminGateway"),
-      ("SyncGateway", "Gateways/SyncGateway", "Sync", "Projections/Sync"),
-      ("SyncGateway", "Gateways/SyncGateway", "HTTPServer", "Platform/HTTPServer"),
+      ("Node", "Node", "AdminGateway", "Gateways/Admin/AdminGateway"),
+      ("SyncGateway", "Gateways/Sync/SyncGateway", "Sync", "Projections/Sync"),
+      ("SyncGateway", "Gateways/Sync/SyncGateway", "HTTPServer", "Platform/HTTPServer"),
       ("Sync", "Projections/Sync", "Log", "Log/Log"),
-      ("Log", "Log/Log", "Files", "Platform/Files"),
+      ("Log", "Log/Log", "Disk", "Platform/Disk"),
       ("LogClient", "Log/LogClient", "GRPC", "Platform/GRPC"),
-      ("VolumeGateway", "Gateways/VolumeGateway", "Needles", "DataPlane/Needles"),
-      ("VolumeGateway", "Gateways/VolumeGateway", "VolumeProtocol", "Gateways/VolumeProtocol"),
+      ("VolumeGateway", "Gateways/Volume/VolumeGateway", "Needles", "DataPlane/Needles"),
+      ("VolumeGateway", "Gateways/Volume/VolumeGateway", "VolumeProtocol", "Gateways/Volume/VolumeProtocol"),
       ("HTTPServer", "Platform/HTTPServer", "Runtime", "Platform/Runtime"),
     ])
   func acceptsAllowedImports(from: String, fromPath: String, to: String, toPath: String) {

@@ -32,6 +32,9 @@ struct PackageTarget {
     }
   }
 
+  /// The folder of a gateway's protocol family, such as `Sources/Gateways/Kafka`.
+  var family: [Substring] { path.split(separator: "/").dropLast() }
+
   func swiftFiles(in root: URL) throws -> [URL] {
     let folder = root.appendingPathComponent(path)
     guard let walk = FileManager.default.enumerator(at: folder, includingPropertiesForKeys: nil) else {
@@ -94,22 +97,16 @@ enum ImportRules {
   static let platformLevels: [[String]] = [
     ["Core"],
     ["JSON", "CBOR", "XML", "Configuration", "Runtime", "Images"],
-    ["Crypto", "Protobuf", "Files", "CommandLine", "Observability", "HTTP"],
+    ["Crypto", "Protobuf", "Disk", "CommandLine", "Observability", "HTTP"],
     ["TLS"],
     ["HTTPServer", "HTTPClient", "MySQL", "Redis"],
     ["WebSocket", "GRPC", "S3"],
   ]
 
-  /// Targets with sockets. Below the gateways only LogClient imports them.
-  static let networkTargets: Set<String> = [
-    "TLS", "HTTPServer", "HTTPClient", "WebSocket", "GRPC", "MySQL", "Redis", "S3",
-  ]
-
-  /// The gateways that may import each protocol's messages.
-  static let protocolUsers: [String: Set<String>] = [
-    "KafkaProtocol": ["KafkaGateway"], "VolumeProtocol": ["VolumeGateway"], "SyncProtocol": ["SyncGateway"],
-    "FilesProtocol": ["FilesGateway", "FilesClient", "FilesHTTP"],
-  ]
+  /// Targets that serve clients. Below the gateways only LogClient imports them.
+  static let serverTargets: Set<String> = ["HTTPServer", "WebSocket", "GRPC"]
+  /// Clients of other servers. Services may import them too.
+  static let clientTargets: Set<String> = ["TLS", "HTTPClient", "MySQL", "Redis", "S3"]
 
   /// The reason why an import is forbidden; nil when it is allowed.
   static func objection(to source: PackageTarget, importing destination: PackageTarget) -> String? {
@@ -138,8 +135,8 @@ enum ImportRules {
     case .gateways:
       if destination.layer == .node { return "gateways import only lower layers" }
       guard destination.layer == .gateways else { return nil }
-      let isUser = protocolUsers[destination.name]?.contains(source.name) ?? false
-      return isUser ? nil : "gateways do not import each other"
+      let isOwnProtocol = source.family == destination.family && destination.name.hasSuffix("Protocol")
+      return isOwnProtocol ? nil : "gateways import their protocol module, never another gateway"
     }
   }
 
@@ -150,8 +147,11 @@ enum ImportRules {
   private static func objection(
     to source: PackageTarget, importing destination: PackageTarget, from allowed: [Layer]
   ) -> String? {
-    if networkTargets.contains(destination.name) && source.name != "LogClient" {
-      return "layers below the gateways do not import network targets"
+    if serverTargets.contains(destination.name) && source.name != "LogClient" {
+      return "layers below the gateways do not serve clients"
+    }
+    if clientTargets.contains(destination.name) && source.layer != .services {
+      return "layers below the services do not use the network"
     }
     return allowed.contains(destination.layer) ? nil : "imports go to lower layers"
   }

@@ -1,5 +1,5 @@
 import CommandLine
-import Files
+import Disk
 import Runtime
 import TestKit
 import Testing

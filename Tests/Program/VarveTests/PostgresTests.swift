@@ -1,6 +1,6 @@
 // Read models in PostgreSQL, as an operator meets them: by configuration alone, with every command that knows the files.
 
-import Files
+import Disk
 import Foundation
 import Log
 import Node

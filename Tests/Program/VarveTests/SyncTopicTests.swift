@@ -1,8 +1,8 @@
 // The topic of the sync server's domain as a node makes it, and its tables as commands know them.
 
 import CommandLine
+import Disk
 import DomainTestKit
-import Files
 import Log
 import Node
 import Projections

@@ -1,5 +1,5 @@
 import CommandLine
-import Files
+import Disk
 import Needles
 import Node
 import Runtime

@@ -1,6 +1,6 @@
 import CommandLine
 import Configuration
-import Files
+import Disk
 import Foundation
 import Needles
 import Node

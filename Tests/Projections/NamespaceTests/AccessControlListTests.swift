@@ -1,6 +1,6 @@
 import Core
 import Database
-import Files
+import Disk
 import Namespace
 import Testing
 

@@ -1,7 +1,7 @@
 import Core
 import Database
+import Disk
 import DomainTestKit
-import Files
 import Log
 import Namespace
 import Projections

@@ -1,11 +1,11 @@
 import AccountsDomain
 import Core
 import Database
-import Files
-import FilesTesting
+import Disk
 import Log
 import Observability
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

@@ -1,8 +1,8 @@
 import Core
+import Disk
 import DomainTestKit
 import FileInterface
 import FileService
-import Files
 import Foundation
 import Namespace
 import Projections

@@ -1,12 +1,12 @@
 import Chunks
 import Core
+import Disk
 import FileInterface
 import FileService
-import Files
-import FilesTesting
 import Foundation
 import Namespace
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 
@@ -186,7 +186,7 @@ import Testing
   }
 }
 
-extension FileClient {
+extension LocalFileOperations {
   /// Opens a file in the root directory, which is created if it is missing.
   fileprivate func open(_ name: String) async throws -> FileInterface.FileHandle {
     try await createAndOpen(NewNode(.file, mode: 0o600), as: ByteBuffer(name), in: .root, .write, as: .root)

@@ -1,16 +1,16 @@
 import Chunks
 import Core
+import Disk
 import DomainTestKit
 import FileInterface
 import FileService
-import Files
-import FilesTesting
 import Foundation
 import Log
 import Namespace
 import Observability
 import Projections
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

@@ -1,10 +1,10 @@
 import Chunks
 import Core
 import Database
+import Disk
 import DomainTestKit
 import FileInterface
 import FileService
-import Files
 import FilesTestKit
 import Foundation
 import Namespace
@@ -126,7 +126,7 @@ import Testing
       let inode = try await first.lookUp(ByteBuffer("file"), in: .root, as: .root).inode
       let held = try await first.open(inode, [.read, .write], as: .root).handle
       let wanted = try await second.open(inode, [.read, .write], as: .root).handle
-      func lock(_ client: FileClient) -> RangeLock {
+      func lock(_ client: LocalFileOperations) -> RangeLock {
         RangeLock(
           owner: LockOwner(client: client.id, number: 1, isWholeFile: false), isExclusive: true,
           range: 0..<10,
@@ -155,7 +155,7 @@ import Testing
   }
 }
 
-extension FileClient {
+extension LocalFileOperations {
   /// Creates or replaces a file in the root directory.
   func write(_ content: ByteBuffer, as name: String) async throws {
     let opened = try await createAndOpen(

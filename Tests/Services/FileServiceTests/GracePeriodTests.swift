@@ -1,6 +1,6 @@
 import Core
+import Disk
 import FileInterface
-import Files
 import Namespace
 import Runtime
 import Testing
@@ -66,7 +66,7 @@ import Testing
 
 @Suite("Locks of clients that come and go") struct GracePeriodTests {
   private struct Client {
-    let files: FileClient
+    let files: LocalFileOperations
     let handle: FileInterface.FileHandle
 
     init(_ service: FileService) async throws {

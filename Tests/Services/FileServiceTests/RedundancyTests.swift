@@ -1,12 +1,12 @@
 import Chunks
 import Core
 import Database
+import Disk
 import FileInterface
-import Files
-import FilesTesting
 import Foundation
 import Namespace
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

@@ -1,12 +1,12 @@
 import Core
 import Database
+import Disk
 import FileInterface
-import Files
 import FilesTestKit
-import FilesTesting
 import Foundation
 import Namespace
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

@@ -1,10 +1,10 @@
 import Core
+import Disk
 import FileInterface
 import FileService
-import Files
-import FilesTesting
 import Namespace
 import Runtime
+import SimulatedDisk
 import Testing
 
 @Suite("A truncation is committed with the content that follows it") struct TruncationTests {
@@ -13,7 +13,7 @@ import Testing
 
   /// A file with the old content that a client has emptied through a handle.
   private struct Emptied {
-    let client: FileClient
+    let client: LocalFileOperations
     let before: FileAttributes
     let handle: FileHandle
 

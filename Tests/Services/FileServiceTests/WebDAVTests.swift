@@ -1,7 +1,7 @@
 import Core
+import Disk
 import FileInterface
 import FileService
-import Files
 import Namespace
 import Runtime
 import Testing
@@ -119,7 +119,7 @@ private func pathLock(
   }
 }
 
-extension FileClient {
+extension LocalFileOperations {
   fileprivate func make(_ kind: InodeKind, _ path: String) async throws -> InodeNumber {
     let entry = try await PathResolver(files: self, caller: .root).entry(at: path)
     return try await create(NewNode(kind, mode: 0o755), as: entry.name, in: entry.directory, as: .root).inode

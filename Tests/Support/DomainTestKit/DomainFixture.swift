@@ -1,6 +1,6 @@
 import Core
 import Database
-import Files
+import Disk
 import Foundation
 public import Log
 public import Projections

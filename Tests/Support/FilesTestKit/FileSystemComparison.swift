@@ -1,6 +1,6 @@
 import Core
+import Disk
 public import FileInterface
-import Files
 import Glibc
 import Namespace
 import Runtime

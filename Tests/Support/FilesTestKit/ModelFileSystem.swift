@@ -1,6 +1,6 @@
 public import Core
+import Disk
 public import FileInterface
-import Files
 import Glibc
 public import Namespace
 public import Runtime

@@ -1,7 +1,7 @@
 // Loops, pools and logs that exist while a closure runs, and are shut down whether it returns or throws.
 
 import Core
-import Files
+import Disk
 public import Log
 public import Runtime
 

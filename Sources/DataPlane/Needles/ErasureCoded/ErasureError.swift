@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 public import Runtime
 
 /// An error of an erasure-coded volume. SeaweedFS's shells and servers look for some of the texts.

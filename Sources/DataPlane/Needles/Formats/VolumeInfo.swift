@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 import JSON
 
 /// The description of a volume (`.vif`), a protobuf message in JSON. Numbers may be strings, since several

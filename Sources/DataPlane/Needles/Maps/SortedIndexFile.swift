@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 import Synchronization
 
 /// A sorted index (`.sdx`, `.ecx`) in a mapped file, with binary search. Pages that are not used take no

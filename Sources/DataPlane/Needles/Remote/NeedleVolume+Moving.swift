@@ -3,7 +3,7 @@
 // records remote objects that no description names yet, or names any more.
 
 import Core
-import Files
+import Disk
 import Runtime
 
 extension NeedleVolume {

@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Runtime
 
 /// A remote object that no volume needs, as far as is known.

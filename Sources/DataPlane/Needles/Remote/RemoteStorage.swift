@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 public import Runtime
 
 /// Name of a remote storage, such as `s3.default`.

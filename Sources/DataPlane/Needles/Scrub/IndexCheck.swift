@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 
 /// A record as an index describes it.
 public struct IndexedRecord: Hashable, Sendable {

@@ -1,5 +1,5 @@
 import Core
-public import Files
+public import Disk
 public import Runtime
 
 /// Scope of a scrub.

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Verifies every record that an index names, slice by slice, so that no thread of the pool is occupied for
 /// long. This includes needles that were deleted or replaced later: they are readable until a vacuum.

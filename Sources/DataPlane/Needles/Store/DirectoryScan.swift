@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Runtime
 
 /// Finds the volumes in a directory, and cleans up after interrupted vacuums, copies and encodings. Files

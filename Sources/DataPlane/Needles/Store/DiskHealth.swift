@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 public import Runtime
 
 /// Settings of disk probes: small durable writes, whose failures and latencies show that a disk is failing.

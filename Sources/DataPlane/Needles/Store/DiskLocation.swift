@@ -1,5 +1,5 @@
 import Core
-public import Files
+public import Disk
 import Runtime
 
 /// A directory of volumes, and the state of its disk.

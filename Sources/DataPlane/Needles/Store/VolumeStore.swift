@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 import Runtime
 
 /// The volumes of a server, in several directories. Every request looks up a volume by ID, which takes one

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Runtime
 
 /// A batch of changes. All records go to the data file in one write, and all rows to the index in another.

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Runtime
 
 /// Writes the copy of a vacuum: live needles in order of IDs. It works in slices, so that no thread of the

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Checks that an index accounts for the data, before a vacuum or an encoding discards whatever the index
 /// does not name. Rows have no checksums, so they are compared with the headers of their records.

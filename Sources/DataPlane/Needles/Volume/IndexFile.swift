@@ -1,5 +1,5 @@
 import Core
-public import Files
+public import Disk
 
 /// Writes an index under a temporary name, and renames it when it is complete and durable.
 public struct IndexFile: ~Copyable {

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// The needle map and the totals that result from all rows of an index, by which a volume is checked when it
 /// is opened.

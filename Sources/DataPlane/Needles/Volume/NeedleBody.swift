@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 public import Runtime
 
 /// A needle whose data remains in the data file, to be sent in parts or by the kernel.

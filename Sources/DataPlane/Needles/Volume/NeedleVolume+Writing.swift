@@ -2,7 +2,7 @@
 // small needles are written on the caller's event loop; whatever may block runs on a thread of the pool.
 
 public import Core
-import Files
+import Disk
 import Runtime
 import Synchronization
 

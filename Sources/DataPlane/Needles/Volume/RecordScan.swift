@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Reads and verifies the records of a data file that may be damaged anywhere. A header has no checksum, so
 /// the size of an invalid record cannot be trusted: the scan searches for the next intact one. Blocks.

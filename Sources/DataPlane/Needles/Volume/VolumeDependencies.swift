@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 public import Runtime
 import Synchronization
 

@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Runtime
 import Synchronization
 

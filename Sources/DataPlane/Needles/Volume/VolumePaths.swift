@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 
 /// A file of a volume. Raw values are extensions.
 public enum VolumeFile: String, Hashable, Sendable, CaseIterable {

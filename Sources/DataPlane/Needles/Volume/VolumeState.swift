@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 /// The mutable state of an open volume, under a lock that is never held during I/O.
 struct VolumeState: ~Copyable {

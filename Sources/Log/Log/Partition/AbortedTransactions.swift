@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// An aborted transaction of a partition. Readers skip its records.
 public struct AbortedTransaction: Hashable, Sendable {

@@ -1,5 +1,5 @@
 public import Core
-import Files
+import Disk
 import Runtime
 
 /// The file `manifest`: what a partition's directory must contain, as far as its other files cannot show that they

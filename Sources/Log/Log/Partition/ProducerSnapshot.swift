@@ -1,5 +1,5 @@
 public import Core
-import Files
+import Disk
 
 /// The idempotent producers of a partition at one offset: an `<offset>.snapshot` file in Kafka's layout,
 /// version 1. Recovery reads the log only from there.

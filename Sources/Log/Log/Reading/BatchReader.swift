@@ -1,5 +1,5 @@
 public import Core
-import Files
+import Disk
 
 /// Reads a partition forwards, batch by batch. Batches share the memory of the blocks that were read, so
 /// records are not copied; memory is bounded by one block and the batches that the caller keeps. Reading may

@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 /// The isolation level of a reader.
 public enum ReadIsolation: Hashable, Sendable {

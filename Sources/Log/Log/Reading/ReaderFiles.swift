@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Observability
 import Runtime
 

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// The format of files that hold one offset: a magic number, the offset in 64 bits, and the CRC-32C of both,
 /// big-endian.

@@ -1,5 +1,5 @@
 import Core
-public import Files
+public import Disk
 
 /// The marker file of a clean shutdown, which lets the next start skip the scan of records. It is removed
 /// before the next write, and ignored unless it matches the segments. Lines of text, the last of which is the

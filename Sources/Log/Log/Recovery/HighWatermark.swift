@@ -1,5 +1,5 @@
 import Core
-public import Files
+public import Disk
 
 /// The file `durable-end` with a partition's high watermark: all records before that offset are durable.
 ///

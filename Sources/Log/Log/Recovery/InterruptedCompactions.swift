@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 
 /// Finishes compactions and deletions of segments that a crash interrupted, by Kafka's file names:
 ///

@@ -1,5 +1,5 @@
 import Core
-public import Files
+public import Disk
 
 /// Offset ranges that are known to be missing, so that recovery and verification do not report them as
 /// corruption. A repair that keeps records after a corrupt batch leaves such a gap.

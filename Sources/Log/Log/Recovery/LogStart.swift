@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 /// The file `log-start` with the first offset that readers see, if it is after the first segment's: earlier
 /// records were deleted by a request. It exists only in partitions with such requests, and is replaced durably

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Reads the aborted transactions of a partition from its segments.
 ///

@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 /// Confirms the outcome of the transactions in the segments of a compaction pass by their end markers. If an
 /// aborted transaction were missing from the `.txnindex` files, its records would replace committed ones for good.

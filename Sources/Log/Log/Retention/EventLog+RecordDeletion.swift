@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 extension EventLog {
   /// Deletes the records of a partition before an offset, regardless of its topic's retention and of

@@ -1,6 +1,6 @@
 import Core
 import Crypto
-import Files
+import Disk
 
 /// A compaction pass over one partition. It reads the latest offset of each key from the new records, and
 /// then rewrites all segments up to there that contain outdated records. It runs on the caller's thread, so

@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Runtime
 
 /// A retention run over one partition, which deletes expired segments. It runs on the caller's thread, so

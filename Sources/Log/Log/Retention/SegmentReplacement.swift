@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 /// Replaces adjacent sealed segments by their compacted segment, with the file names that
 /// `InterruptedCompactions` finishes after a crash.

@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 import Runtime
 
 /// Builds the offset index and the time index of a segment while batches are appended or scanned, without

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// The two index files of a segment. They are caches: readers validate every lookup against the batch that it
 /// leads to.

@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 
 /// The directory of a partition and the names of its files.
 public struct SegmentDirectory: Sendable {

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Scans a segment's file batch by batch in bounded memory, up to the first invalid one.
 struct SegmentScanner {

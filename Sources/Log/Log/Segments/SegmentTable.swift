@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Runtime
 
 /// The segments of a partition that this process has open, and the readers that wait at its end. The writer

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Writes the active segment: its file, preallocated space in it, and its index. Confined to one thread at a
 /// time, the writer thread or the one that opens the partition.

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Checks both index files of a segment against its batches. Every entry must lead to a batch, and a lookup
 /// must not skip a batch that it searches for.

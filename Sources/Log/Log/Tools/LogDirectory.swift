@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 import Runtime
 
 /// Read-only access to a log's directory, without a lock. Works beside the process that owns the log, and on

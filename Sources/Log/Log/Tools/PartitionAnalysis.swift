@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 /// The content of a partition, on which verification and repair are based. Beside a writer it covers what was
 /// durable at the start, and segments that are replaced meanwhile are read again.

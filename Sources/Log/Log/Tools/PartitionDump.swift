@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 
 /// Prints the files of a partition as they are, including invalid data. It takes no lock: beside a writer the
 /// last batch may be incomplete.

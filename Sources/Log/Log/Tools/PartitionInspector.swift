@@ -1,5 +1,5 @@
 public import Core
-public import Files
+public import Disk
 import Runtime
 
 /// Read-only access to a partition of a log, or to any directory with the segments of one partition.

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Record counts of a partition, by segment and in total.
 public struct PartitionStatistics: Sendable {

@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 
 /// Verifies a partition: header, checksum and records of each batch, offsets within and between segments,
 /// both indexes, and all other files. It is read-only, takes no lock and can run beside the process that

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Runtime
 
 /// Executes a repair plan, in an order in which a crash at any point loses nothing:

@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 
 /// The steps by which a repair changes a partition.
 public struct RepairPlan: Sendable {

@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 /// Decides which segments of a corrupt partition are kept, rewritten or removed. It is free of I/O.
 ///

@@ -1,4 +1,4 @@
-import Files
+import Disk
 
 /// The content of one segment: runs of valid batches, and the regions between them.
 struct SegmentAnalysis {

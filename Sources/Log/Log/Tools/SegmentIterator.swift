@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Glibc
 
 /// Iterates over all regions of a segment's file. After invalid bytes it continues with the next valid batch,

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Checks the files beside the segments: whether their content is valid and matches the records.
 struct SideFileCheck {

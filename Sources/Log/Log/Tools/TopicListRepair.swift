@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 public import Runtime
 
 /// Rebuilds the topic list from the partitions, after records of the internal topic were lost or a deleted topic was

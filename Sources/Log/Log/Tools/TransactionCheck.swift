@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// Checks the `.txnindex` files of a partition against its end markers. A wrong
 /// entry would show aborted records to consumers, or hide committed ones.

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// The errors for directories that disagree with the topic list. Each names a step that resolves it.
 extension TopicDirectories {

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Observability
 
 /// Opens the partitions of a log: first the internal topic, then the topics that it lists.

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 
 /// The partition directories of a log, and their agreement with the topic list.
 ///

@@ -1,6 +1,6 @@
 import Core
 import Database
-import Files
+import Disk
 public import Log
 
 /// Events that a projection has applied, or needs, and that its log does not have any more. The tables may be the

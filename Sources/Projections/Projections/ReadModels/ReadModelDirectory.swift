@@ -1,6 +1,6 @@
 import Core
 public import Database
-public import Files
+public import Disk
 public import Runtime
 
 /// Read model storage in SQLite files: one directory per projection, one file per generation, and a

@@ -1,5 +1,5 @@
 public import Database
-public import Files
+public import Disk
 public import Log
 public import Runtime
 

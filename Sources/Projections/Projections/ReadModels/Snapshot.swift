@@ -1,6 +1,6 @@
 import Core
 public import Database
-public import Files
+public import Disk
 import Log
 import Observability
 public import Runtime

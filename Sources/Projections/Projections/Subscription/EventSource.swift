@@ -1,5 +1,5 @@
 public import Core
-import Files
+import Disk
 public import Log
 import Runtime
 

@@ -1,7 +1,7 @@
 public import Chunks
 import Core
+public import Disk
 import FileInterface
-public import Files
 public import Log
 import Namespace
 public import Observability

@@ -1,8 +1,8 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Needles
 import Runtime
+import SimulatedDisk
 import Testing
 
 /// Power cuts at every call that changes the disk, in every operation on shards. Afterwards all needles must

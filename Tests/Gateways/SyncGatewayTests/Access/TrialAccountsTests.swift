@@ -1,11 +1,11 @@
 import Core
 import Crypto
-import Files
-import FilesTesting
+import Disk
 import HTTP
 import HTTPServer
 import JSON
 import Runtime
+import SimulatedDisk
 import SyncProtocol
 import Testing
 

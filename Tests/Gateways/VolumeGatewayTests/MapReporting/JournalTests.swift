@@ -1,13 +1,13 @@
 import Core
 import Database
+import Disk
 import DomainTestKit
-import Files
-import FilesTesting
 import Log
 import Needles
 import Observability
 import Projections
 import Runtime
+import SimulatedDisk
 import Testing
 import VolumeGateway
 import Volumes

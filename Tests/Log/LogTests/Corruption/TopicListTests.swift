@@ -1,7 +1,7 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

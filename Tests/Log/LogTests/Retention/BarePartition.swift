@@ -1,7 +1,7 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Observability
+import SimulatedDisk
 
 @testable import Log
 

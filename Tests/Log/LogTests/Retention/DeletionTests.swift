@@ -1,6 +1,6 @@
-import Files
-import FilesTesting
+import Disk
 import Runtime
+import SimulatedDisk
 import Testing
 
 @testable import Log

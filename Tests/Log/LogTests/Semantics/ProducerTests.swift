@@ -1,5 +1,5 @@
 import Core
-import FilesTesting
+import SimulatedDisk
 import Testing
 
 @testable import Log

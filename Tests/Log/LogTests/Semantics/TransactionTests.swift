@@ -1,6 +1,6 @@
 import Core
-import Files
-import FilesTesting
+import Disk
+import SimulatedDisk
 import TestKit
 import Testing
 

@@ -1,8 +1,8 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Log
 import Runtime
+import SimulatedDisk
 import TestKit
 
 /// A log with one topic on a simulated disk, which tests fill and then damage.

@@ -1,8 +1,8 @@
 import Core
-import Files
-import FilesTesting
+import Disk
 import Log
 import Runtime
+import SimulatedDisk
 import Testing
 
 @Suite("Partition verification")

@@ -1,10 +1,10 @@
 import AccountsDomain
 import Database
-import Files
-import FilesTesting
+import Disk
 import Foundation
 import Log
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

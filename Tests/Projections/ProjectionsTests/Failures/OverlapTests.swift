@@ -1,10 +1,10 @@
 import AccountsDomain
 import Core
 import Database
-import Files
-import FilesTesting
+import Disk
 import Foundation
 import Runtime
+import SimulatedDisk
 import TestKit
 import Testing
 

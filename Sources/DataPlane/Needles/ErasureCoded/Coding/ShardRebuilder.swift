@@ -1,5 +1,5 @@
+public import Disk
 import ErasureCoding
-public import Files
 
 /// Rebuilds missing and corrupt shards from the others. Only verified shards are used, because a corrupt one
 /// would corrupt those that are rebuilt from it.

@@ -1,5 +1,5 @@
+import Disk
 import ErasureCoding
-import Files
 import Runtime
 
 /// The shards of a volume on all disks of a server, open for reading.

@@ -1,6 +1,6 @@
 import Core
+public import Disk
 import ErasureCoding
-public import Files
 import Runtime
 
 /// Verifies the shards of a volume on a server by their checksums. Shards without checksums are compared with

@@ -1,6 +1,6 @@
 import Core
+public import Disk
 import ErasureCoding
-public import Files
 import Runtime
 
 /// Decodes an erasure-coded volume to a data file and an index. The shards remain, and take precedence until

@@ -1,6 +1,6 @@
 import Core
+public import Disk
 import ErasureCoding
-public import Files
 public import Runtime
 
 /// Encodes a volume into shards. The volume remains in use meanwhile, but later writes are not in the shards:

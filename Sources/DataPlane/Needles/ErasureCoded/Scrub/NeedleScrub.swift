@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 import Runtime
 
 /// A needle that is scrubbed, with the shard ranges of its record.

@@ -1,4 +1,4 @@
-public import Files
+public import Disk
 
 /// Scope of a scrub of an erasure-coded volume.
 public enum ShardScrubDepth: Hashable, Sendable {

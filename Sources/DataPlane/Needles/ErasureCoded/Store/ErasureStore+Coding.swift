@@ -1,7 +1,7 @@
 // Encoding, rebuilding and decoding may take minutes. They run on low-priority threads, and block only other
 // operations on the same volume.
 
-import Files
+import Disk
 import Runtime
 
 extension ErasureStore {

@@ -1,4 +1,4 @@
-import Files
+import Disk
 public import Runtime
 
 extension ErasureStore {

@@ -1,5 +1,5 @@
 import Core
-import Files
+import Disk
 public import Runtime
 
 /// An open erasure-coded volume, with the shards of one directory.

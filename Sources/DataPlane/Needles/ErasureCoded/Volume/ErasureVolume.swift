@@ -1,6 +1,6 @@
 public import Core
+import Disk
 import ErasureCoding
-import Files
 import Runtime
 
 /// An open erasure-coded volume: its index, and its shards in one directory. A server with several disks has

@@ -1,4 +1,4 @@
-import Files
+import Disk
 import Runtime
 
 /// The index and the deletion journal of an erasure-coded volume. Volumes in several directories that have

@@ -1,5 +1,5 @@
 public import Core
-import Files
+import Disk
 
 /// The deletion journal of an erasure-coded volume (`.ecj`): the IDs of needles that were deleted since the
 /// encoding, eight bytes each. The index does not change until the journal is merged into it. One thread at a

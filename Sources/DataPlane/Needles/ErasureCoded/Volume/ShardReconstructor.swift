@@ -1,6 +1,6 @@
 import Core
+import Disk
 import ErasureCoding
-import Files
 import Runtime
 
 /// Reconstructs ranges of a lost shard from others that are all mounted here. Each read is short, so that its

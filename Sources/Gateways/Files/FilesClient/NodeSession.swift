@@ -1,0 +1,204 @@
+import Core
+import Crypto
+import Disk
+import FileInterface
+import FilesProtocol
+import GRPC
+import Namespace
+import Protobuf
+import Runtime
+import Synchronization
+
+/// The reason for which a call has no response.
+enum CallError: Error {
+  /// The error of the operation.
+  case failed(FileOperationError)
+  /// The node no longer knows the session; nothing was done.
+  case sessionEnded
+  /// The node is away. If `mayBeDone`, it has received the call.
+  case disconnected(GRPCStatus, mayBeDone: Bool)
+}
+
+/// A session with a node: the context of calls.
+final class NodeSession: Sendable {
+  /// Index of the node's address.
+  let node: Int
+  let name: String
+  /// The time without a call after which the node ends the session.
+  let lifetime: Duration
+  /// The user may act as others.
+  let isAdmin: Bool
+  /// Changes when the node's machine restarts.
+  let bootID: String
+  private let namespace: UUID
+  private let channels: NodeChannels
+  private let options: GRPCCallOptions
+  private let requests = Atomic<UInt64>(0)
+  private let abandoned = Atomic(false)
+  /// The node's clock, and ours at the same time or a little before.
+  private let clocks: (node: Timestamp, client: MonotonicInstant)
+
+  /// - Parameter asked: when the session was requested.
+  init(
+    _ response: Wormfs_OpenSessionResponse, node: Int, _ channels: NodeChannels, asked: MonotonicInstant
+  ) throws(CallError) {
+    guard let namespace = UUID(bytes: response.namespace.readable), let now = Timestamp(response.now) else {
+      throw .failed(FileOperationError(.inputOutput, "the node sent an invalid session"))
+    }
+    self.node = node
+    self.channels = channels
+    self.namespace = namespace
+    name = response.session
+    bootID = response.bootID
+    lifetime = .milliseconds(response.ttlMs)
+    isAdmin = response.role == FileUser.Role.admin.rawValue
+    clocks = (now, asked)
+    var options = GRPCCallOptions()
+    do throws(GRPCStatus) {
+      try options.metadata.append(FileSessionMetadata.name, response.session)
+    } catch {
+      throw .failed(FileOperationError(.inputOutput, "the node sent an invalid session: \(error)"))
+    }
+    self.options = options
+  }
+
+  /// True from before the open files are restored in the next session. A response that is read then is of no use: its lock
+  /// or its unflushed write is not restored.
+  var isAbandoned: Bool { abandoned.load(ordering: .acquiring) }
+
+  func abandon() { abandoned.store(true, ordering: .releasing) }
+
+  /// A number for a call that is not idempotent.
+  func nextRequest() -> UInt64 { requests.wrappingAdd(1, ordering: .relaxed).newValue }
+
+  /// The id of the file that a numbered request creates.
+  func fileID(of request: UInt64) -> UUID { UUID(version5: namespace, name: String(request)) }
+
+  /// The node's clock at a time of ours.
+  func clock(at instant: MonotonicInstant) -> Timestamp {
+    Timestamp(nanoseconds: clocks.node.nanoseconds + Int64(instant.since(clocks.client).wholeNanoseconds))
+  }
+
+  // MARK: Calls
+
+  /// Calls a method with one request and one response.
+  ///
+  /// - Parameters:
+  ///   - waits: the call may wait for others, and must not keep them from being sent.
+  ///   - timeout: nil for none.
+  func call<Request, Response>(
+    _ method: GRPCMethod<Request, Response>, _ request: Request, waits: Bool = false, timeout: Duration? = nil
+  ) async throws(CallError) -> Response {
+    let stream = try await start(method, waits: waits, timeout: timeout)
+    return try await stream.call { () throws(GRPCStatus) in
+      try await stream.requests.send(request)
+      try await stream.requests.finish()
+      return try await stream.only()
+    }
+  }
+
+  func start<Request, Response>(
+    _ method: GRPCMethod<Request, Response>, waits: Bool = false, timeout: Duration? = nil
+  ) async throws(CallError) -> NodeCall<Request, Response> {
+    var options = options
+    options.timeout = timeout
+    return try await channels.start(method, options, node: node, waits: waits)
+  }
+}
+
+/// A call of a node.
+struct NodeCall<Request: Message, Response: Message>: Sendable {
+  let requests: GRPCRequestWriter<Request>
+  let responses: GRPCResponseStream<Response>
+
+  /// Runs `body`, and converts the status of the call.
+  func call<Output>(_ body: () async throws(GRPCStatus) -> Output) async throws(CallError) -> Output {
+    do throws(GRPCStatus) { return try await body() } catch {
+      let trailers = responses.trailingMetadata
+      if trailers.text(FileSessionMetadata.name) != nil { throw .sessionEnded }
+      let cause = FileOperationError(error, trailers: trailers)
+      let isReported = trailers.text(FileOperationError.trailer) != nil
+      // EINTR is for callers that have cancelled. To a program without a signal the kernel would return errno 512.
+      if isReported ? cause.number == .interrupted && !Task.isCancelled : error.isDisconnection {
+        throw .disconnected(error, mayBeDone: true)
+      }
+      throw .failed(cause)
+    }
+  }
+
+  /// The only response.
+  func only() async throws(GRPCStatus) -> Response {
+    guard let response = try await responses.next() else {
+      throw GRPCStatus(.internal, "the call succeeded without a response")
+    }
+    // The status follows the response.
+    while try await responses.next() != nil {}
+    return response
+  }
+}
+
+extension GRPCStatus {
+  /// True if the node or the connection ended during the call. Then a node may only report a cancellation.
+  fileprivate var isDisconnection: Bool {
+    switch code {
+    case .unavailable, .deadlineExceeded: true
+    case .cancelled: !Task.isCancelled
+    default: false
+    }
+  }
+}
+
+/// Connections to the nodes: for each event loop and node one for calls that end soon, and one for those that wait for others. The
+/// number of concurrent calls of a connection is limited, and waiting ones must not stop those for which they wait.
+final class NodeChannels: Sendable {
+  private struct Pair {
+    let main: GRPCChannel
+    let waiting: GRPCChannel
+  }
+
+  private let group: EventLoopGroup
+  /// By event loop and node.
+  private let channels: [[Pair]]
+
+  init(
+    _ nodes: [GRPCChannel.Configuration], on group: EventLoopGroup,
+    _ make: (GRPCChannel.Configuration, EventLoop) -> GRPCChannel
+  ) {
+    self.group = group
+    channels = group.loops.map { loop in
+      nodes.map { Pair(main: make($0, loop), waiting: make($0, loop)) }
+    }
+  }
+
+  /// The current event loop, if it is one of the group.
+  var currentLoop: EventLoop? {
+    guard let loop = EventLoop.current, loop.index < group.loops.count, group.loops[loop.index] === loop
+    else {
+      return nil
+    }
+    return loop
+  }
+
+  func start<Request, Response>(
+    _ method: GRPCMethod<Request, Response>, _ options: GRPCCallOptions, node: Int, waits: Bool
+  ) async throws(CallError) -> NodeCall<Request, Response> {
+    guard let loop = currentLoop else {
+      preconditionFailure("calls are made on the event loops of the group")
+    }
+    let pair = channels[loop.index][node]
+    do throws(GRPCStatus) {
+      let call = try await (waits ? pair.waiting : pair.main).bidirectional(method, options)
+      return NodeCall(requests: call.requests, responses: call.responses)
+    } catch {
+      if error.code == .cancelled && Task.isCancelled { throw .failed(FileOperationError(.interrupted)) }
+      throw .disconnected(error, mayBeDone: false)
+    }
+  }
+
+  func close() async {
+    for pair in channels.joined() {
+      await pair.main.close(within: .zero)
+      await pair.waiting.close(within: .zero)
+    }
+  }
+}

@@ -1,0 +1,240 @@
+import Core
+import Disk
+import FileInterface
+import FilesProtocol
+import GRPC
+import Namespace
+import Observability
+import Runtime
+
+/// The open files of a client.
+final class OpenFiles: Sendable {
+  private struct State {
+    var files: [FileHandle: RemoteFile] = [:]
+    var byInode: [InodeNumber: [FileHandle: RemoteFile]] = [:]
+    var last: UInt64 = 0
+    var lockLosses = 0
+  }
+
+  /// Files that are restored at the same time.
+  private static let restoringMaximum = 64
+
+  static let lostLock = FileOperationError(.inputOutput, "the client has lost a lock")
+
+  let kept: KeptBytes
+  let locks = HeldLocks()
+  let logger: Logger
+  private let state = LockedValue(State())
+
+  init(_ kept: KeptBytes, logger: Logger) {
+    self.kept = kept
+    self.logger = logger
+  }
+
+  var all: [RemoteFile] { state.withLock { Array($0.files.values) } }
+
+  /// The number of times that locks could not be reclaimed.
+  var lockLosses: Int { state.withLock { $0.lockLosses } }
+
+  func add(_ file: RemoteFile) -> FileHandle {
+    state.withLock { state in
+      state.last += 1
+      let handle = FileHandle(rawValue: state.last)
+      state.files[handle] = file
+      state.byInode[file.inode, default: [:]][handle] = file
+      return handle
+    }
+  }
+
+  func file(_ handle: FileHandle) throws(FileOperationError) -> RemoteFile {
+    guard let file = state.withLock({ $0.files[handle] }) else { throw FileOperationError(.badDescriptor) }
+    return file
+  }
+
+  func remove(_ handle: FileHandle) {
+    state.withLock { state in
+      guard let inode = state.files.removeValue(forKey: handle)?.inode else { return }
+      state.byInode[inode]?[handle] = nil
+      if state.byInode[inode]?.isEmpty == true { state.byInode[inode] = nil }
+    }
+  }
+
+  func files(of inode: InodeNumber) -> [RemoteFile] {
+    state.withLock { $0.byInode[inode].map { Array($0.values) } ?? [] }
+  }
+
+  /// The handles of an inode whose last writes may have to be repeated.
+  func writers(of inode: InodeNumber) -> [RemoteFile] {
+    kept.count == 0 ? [] : files(of: inode).filter(\.hasWrites)
+  }
+
+  /// Notes the size of a file for its handles.
+  func resize(_ inode: InodeNumber, to size: UInt64) {
+    for file in files(of: inode) { file.end = size }
+  }
+
+  /// The size that a file would have again if a truncation were lost, together with an unflushed one before it.
+  func sizeBeforeTruncation(of inode: InodeNumber, in session: NodeSession) async throws(CallError) -> UInt64
+  {
+    let size = try await session.size(of: inode)
+    return size > 0
+      ? size : writers(of: inode).flatMap(\.writes).first(where: \.isTruncation)?.formerSize ?? 0
+  }
+
+  /// Notes that a file was emptied through a handle. The node commits that with the handle's next flush.
+  func noteTruncation(through file: RemoteFile, formerSize: UInt64, generation: UInt64) {
+    // Earlier writes must not be repeated.
+    for writer in writers(of: file.inode) {
+      let writes = writer.doneWrites
+      writer.drop { writes.contains($0) }
+    }
+    resize(file.inode, to: 0)
+    if file.mode.contains(.write) {
+      file.keep(ByteBuffer(), at: 0, formerSize: formerSize, doneIn: generation)
+    }
+  }
+
+  /// The handle of a file in a session. It is opened there if the response to its first opening came too late for `restore`.
+  func handle(of file: RemoteFile, in session: NodeSession) async throws(CallError) -> ByteBuffer {
+    if let handle = try file.handle(in: session) { return handle }
+    await file.reopening.lock()
+    defer { file.reopening.unlock() }
+    if let handle = try file.handle(in: session) { return handle }
+    if session.isAbandoned { throw .sessionEnded }
+    let handle = try await open(file, file.mode, in: session)
+    try await repeatChanges(of: file, through: handle, in: session)
+    try file.attach(handle, in: session)
+    return handle
+  }
+
+  // MARK: Restoring
+
+  /// Opens all files in a new session, reclaims their locks, and repeats the writes that the node may have lost.
+  func restore(in session: NodeSession) async throws(CallError) {
+    let (files, held) = (all.filter { !$0.hasFailed }, locks.all)
+    if files.isEmpty { return }
+    let unopened = try await failures(of: files) { file throws(CallError) in
+      try file.attach(try await self.open(file, file.mode, in: session), in: session)
+    }
+    for (file, cause) in unopened { file.fail(cause) }
+    let lost = try await failures(of: held) { entry throws(CallError) in
+      var request = Wormfs_LockRequest(entry.lock, handle: try await self.handle(of: entry.file, in: session))
+      request.reclaim = true
+      let response = try await session.call(Wormfs_WormFSService.Methods.acquireLock, request)
+      if !response.granted { throw .failed(FileOperationError(.wouldBlock)) }
+    }
+    if let (entry, _) = lost.first {
+      state.withLock { $0.lockLosses += 1 }
+      logger.error(
+        "locks were lost; files that are locked or open for writing fail until they are opened again",
+        ["locks": .int(lost.count), "inode": .describing(entry.file.inode)])
+      let locked = Set(held.map(\.file.inode))
+      return try await fence(
+        files.filter { $0.mode.contains(.write) || locked.contains($0.inode) }, in: session)
+    }
+    let unwritten = try await failures(of: files.filter(\.hasWrites)) { file throws(CallError) in
+      try await self.repeatChanges(
+        of: file, through: try await self.handle(of: file, in: session), in: session)
+    }
+    for (file, cause) in unwritten { file.lose(cause) }
+    logger.info("restored open files", ["count": .int(files.count)])
+  }
+
+  /// Makes files unusable after the loss of a lock. It may have protected any of them, and another client may have written since.
+  private func fence(_ files: [RemoteFile], in session: NodeSession) async throws(CallError) {
+    var handles: [ByteBuffer] = []
+    for file in files {
+      if !file.hasFailed, let handle = try file.handle(in: session) { handles.append(handle) }
+      file.fail(Self.lostLock)
+      locks.removeAll(of: file)
+    }
+    // The node forgets a handle even if it reports an error.
+    _ = try await failures(of: handles) { handle throws(CallError) in try await session.release(handle) }
+  }
+
+  /// Runs `body` for several items at a time, and returns those for which the node reports an error.
+  ///
+  /// - Throws: if the node is lost. Calls are not cancelled then, because that would look like an error of their files.
+  private func failures<Item: Sendable>(
+    of items: [Item], _ body: @escaping @Sendable (Item) async throws(CallError) -> Void
+  ) async throws(CallError) -> [(Item, FileOperationError)] {
+    var (failures, loss) = ([(Item, FileOperationError)](), CallError?.none)
+    await withTaskGroup(of: (Item, CallError?).self) { group in
+      var (waiting, running) = (items[...], 0)
+      while true {
+        while loss == nil, running < Self.restoringMaximum, let item = waiting.popFirst() {
+          running += 1
+          group.addTask {
+            do throws(CallError) { try await body(item) } catch { return (item, error) }
+            return (item, nil)
+          }
+        }
+        guard let (item, error) = await group.next() else { return }
+        running -= 1
+        if case .failed(let cause) = error { failures.append((item, cause)) } else { loss = loss ?? error }
+      }
+    }
+    if let loss { throw loss }
+    return failures
+  }
+
+  func open(
+    _ file: RemoteFile, _ mode: OpenMode, in session: NodeSession
+  ) async throws(CallError) -> ByteBuffer {
+    var request = Wormfs_OpenRequest(mode, of: file.inode)
+    request.reopens = true
+    if session.isAdmin { request.caller = Wormfs_Caller(file.caller) }
+    return try await session.call(Wormfs_WormFSService.Methods.open, request).handle
+  }
+}
+
+extension NodeSession {
+  func size(of inode: InodeNumber) async throws(CallError) -> UInt64 {
+    var request = Wormfs_GetAttrRequest()
+    request.ref.ino = inode.rawValue
+    return try await call(Wormfs_WormFSService.Methods.getAttr, request).attr.size
+  }
+
+  func read(_ handle: ByteBuffer, at offset: UInt64, count: Int) async throws(CallError) -> ByteBuffer {
+    var request = Wormfs_ReadRequest()
+    request.handle = handle
+    request.offset = offset
+    request.length = UInt32(clamping: count)
+    let call = try await start(Wormfs_WormFSService.Methods.read)
+    return try await call.call { [request] () throws(GRPCStatus) in
+      try await call.requests.send(request)
+      try await call.requests.finish()
+      // Most reads have one part, which is not copied.
+      var content = try await call.responses.next()?.data ?? ByteBuffer()
+      while let part = try await call.responses.next() {
+        content.reserve(count - min(count, content.count))
+        content.append(part.data)
+      }
+      return content
+    }
+  }
+
+  /// Closes a file.
+  func release(_ handle: ByteBuffer) async throws(CallError) {
+    var request = Wormfs_HandleRequest()
+    request.handle = handle
+    request.brief = true
+    _ = try await call(Wormfs_WormFSService.Methods.release, request)
+  }
+}
+
+extension Wormfs_OpenRequest {
+  init(_ mode: OpenMode, of inode: InodeNumber) {
+    self.init()
+    ref.ino = inode.rawValue
+    openFlags = mode.flags
+  }
+}
+
+extension Wormfs_LockRequest {
+  init(_ lock: RangeLock, handle: ByteBuffer) {
+    self.init()
+    ref.handle = handle
+    self.lock = Wormfs_LockInfo(lock)
+  }
+}

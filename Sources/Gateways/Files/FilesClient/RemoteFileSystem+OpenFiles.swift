@@ -1,0 +1,300 @@
+public import Core
+import Disk
+public import FileInterface
+import FilesProtocol
+import GRPC
+public import Namespace
+import Observability
+import Runtime
+
+extension RemoteFileSystem {
+  private typealias Methods = Wormfs_WormFSService.Methods
+
+  // MARK: Opening
+
+  public func createAndOpen(
+    _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
+  ) async throws(FileOperationError) -> OpenedFile {
+    if node.kind != .file { throw FileOperationError(.invalid) }
+    return try await performChange { attempt throws(CallError) in
+      if mode.contains(.exclusive),
+        let file = try await self.created(name, in: directory, as: caller, attempt)
+      {
+        return try await self.open(file.inode, mode, as: caller, attempt, reopens: true)
+      }
+      var request = Wormfs_CreateRequest()
+      request.parent = directory.rawValue
+      request.name = name
+      (request.mode, request.maskedBits) = (node.mode, node.maskedBits)
+      request.openFlags = mode.flags
+      request.exclusive = mode.contains(.exclusive)
+      request.request = attempt.request
+      if let caller = attempt.caller(caller) { request.caller = caller }
+      let response = try await attempt.session.call(Methods.create, request)
+      let attributes = try FileAttributes(received: response.attr)
+      let isNew = attributes.fileID == attempt.session.fileID(of: attempt.request)
+      // A new file has nothing to truncate.
+      return self.opened(
+        attributes, request.exclusive ? mode.subtracting(.truncate) : mode, formerSize: isNew ? 0 : .max,
+        caller,
+        response.handle, attempt.session)
+    }
+  }
+
+  public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
+    -> OpenedFile
+  {
+    if mode.contains(.truncate) { try await storeWrites(of: inode, beforeResizingTo: 0) }
+    let body: @Sendable (Attempt) async throws(CallError) -> OpenedFile = { attempt throws(CallError) in
+      try await self.open(inode, mode, as: caller, attempt)
+    }
+    if mode.isDisjoint(with: [.write, .truncate]) { return try await perform(body) }
+    return try await performChange(body)
+  }
+
+  private func open(
+    _ inode: InodeNumber, _ mode: OpenMode, as caller: Caller, _ attempt: Attempt, reopens: Bool = false
+  ) async throws(CallError) -> OpenedFile {
+    var request = Wormfs_OpenRequest(mode, of: inode)
+    request.reopens = reopens
+    request.request = attempt.request
+    if let caller = attempt.caller(caller) { request.caller = caller }
+    let formerSize =
+      mode.contains(.truncate) ? try await files.sizeBeforeTruncation(of: inode, in: attempt.session) : 0
+    let response = try await attempt.session.call(Methods.open, request)
+    return opened(
+      try FileAttributes(received: response.attr), mode, formerSize: formerSize, caller, response.handle,
+      attempt.session)
+  }
+
+  /// - Parameter formerSize: the size before a truncation.
+  private func opened(
+    _ attributes: FileAttributes, _ mode: OpenMode, formerSize: UInt64, _ caller: Caller,
+    _ handle: ByteBuffer,
+    _ session: NodeSession
+  ) -> OpenedFile {
+    let file = RemoteFile(attributes, mode, caller, handle: handle, in: session, files.kept)
+    if mode.contains(.truncate) {
+      files.noteTruncation(through: file, formerSize: formerSize, generation: attributes.generation)
+    }
+    return OpenedFile(handle: files.add(file), attributes: attributes)
+  }
+
+  // MARK: Reading
+
+  public func read(_ handle: FileHandle, at offset: UInt64, count: Int) async throws(FileOperationError)
+    -> ByteBuffer
+  {
+    let file = try files.file(handle)
+    return try await perform { attempt throws(CallError) in
+      let remote = try await self.files.handle(of: file, in: attempt.session)
+      return try await attempt.session.read(remote, at: offset, count: count)
+    }
+  }
+
+  // MARK: Writing
+
+  public func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64)
+    async throws(FileOperationError)
+  {
+    let file = try files.file(handle)
+    guard file.mode.contains(.write) else { throw FileOperationError(.badDescriptor) }
+    // Writes through several handles would not be repeated in their order.
+    for other in files.writers(of: file.inode) where other !== file { try await store(other) }
+    var (remaining, offset) = (bytes, offset)
+    while !remaining.isEmpty {
+      let part = remaining.split(min(remaining.count, Self.partBytes))
+      try await limitKeptWrites(part.count)
+      if file.mode.contains(.append) {
+        try await append(part, to: file)
+      } else {
+        try await write(part, to: file, at: offset)
+        offset += UInt64(part.count)
+      }
+    }
+  }
+
+  private func write(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64)
+    async throws(FileOperationError)
+  {
+    let end = file.end
+    // Writes that only continue the file can be repeated without their generation, which costs the node a query.
+    let continues = offset == end && file.hasWrites
+    // Kept before the node has it, so that it is not taken for the content of another client.
+    let write = file.keep(bytes, at: offset, formerSize: end, doneIn: nil)
+    do throws(FileOperationError) {
+      try await perform { attempt throws(CallError) in
+        var request = Wormfs_WriteRequest()
+        request.handle = try await self.files.handle(of: file, in: attempt.session)
+        request.offset = offset
+        request.data = bytes
+        request.brief = continues
+        try file.checkWritable()
+        let response = try await attempt.session.call(Methods.write, request)
+        file.finish(write, continues ? nil : response.attr)
+        // The files may have been restored without it.
+        if attempt.session.isAbandoned {
+          file.resume(write)
+          throw .sessionEnded
+        }
+      }
+    } catch {
+      file.drop { $0 == write }
+      throw error
+    }
+  }
+
+  private func append(_ bytes: ByteBuffer, to file: RemoteFile) async throws(FileOperationError) {
+    let end = file.end
+    try await perform { attempt throws(CallError) in
+      var request = Wormfs_WriteRequest()
+      request.handle = try await self.files.handle(of: file, in: attempt.session)
+      request.data = bytes
+      request.request = attempt.request
+      try file.checkWritable()
+      let earlier =
+        attempt.doubtful.isEmpty ? nil : try await self.appended(bytes, to: file, after: end, attempt)
+      // No file has the generation 0.
+      var (offset, generation) = (earlier ?? 0, UInt64(0))
+      if earlier == nil {
+        let response = try await attempt.session.call(Methods.write, request)
+        (offset, generation) = (response.offset, response.attr.generation)
+      }
+      let write = file.keep(bytes, at: offset, formerSize: offset, doneIn: generation)
+      if attempt.session.isAbandoned {
+        file.drop { $0 == write }
+        throw .disconnected(GRPCStatus(.unavailable, "the session has ended"), mayBeDone: true)
+      }
+      self.files.resize(file.inode, to: offset + UInt64(bytes.count))
+    }
+  }
+
+  /// The offset at which an earlier try has appended the bytes, in a session that has ended; nil if it has not.
+  ///
+  /// - Parameter end: the end of the file before the first try, as far as this client knows.
+  private func appended(
+    _ bytes: ByteBuffer, to file: RemoteFile, after end: UInt64, _ attempt: Attempt
+  ) async throws(CallError) -> UInt64? {
+    if try await attempt.session.size(of: file.inode) <= end { return nil }
+    // The file may be open for writing only.
+    let found = try await files.withHandle(of: file, .read, in: attempt.session) { reader throws(CallError) in
+      try await attempt.session.read(reader, at: end, count: bytes.count)
+    }
+    if found == bytes { return end }
+    throw .failed(
+      FileOperationError(.inputOutput, "the node was lost, and the data may have been appended"))
+  }
+
+  /// Waits while too many written bytes are kept, after flushing them.
+  private func limitKeptWrites(_ count: Int) async throws(FileOperationError) {
+    let kept = files.kept
+    if kept.count + count <= kept.maximum { return }
+    do throws(CancellationError) { try await flushing.acquire() } catch {
+      throw FileOperationError(.interrupted)
+    }
+    defer { flushing.release() }
+    if kept.count + count <= kept.maximum { return }
+    await withTaskGroup(of: Void.self) { group in
+      for file in files.all where file.hasWrites { group.addTask { await self.storeOrLose(file) } }
+    }
+  }
+
+  public func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle)
+    async throws(FileOperationError)
+  {
+    let file = try files.file(handle)
+    try await storeWrites(of: file.inode)
+    try await perform { attempt throws(CallError) in
+      var request = Wormfs_FallocateRequest()
+      request.ref.handle = try await self.files.handle(of: file, in: attempt.session)
+      try file.checkWritable()
+      request.offset = range.lowerBound
+      request.size = range.upperBound - range.lowerBound
+      request.mode = UInt32(bitPattern: mode)
+      request.brief = true
+      _ = try await attempt.session.call(Methods.fallocate, request)
+    }
+  }
+
+  // MARK: Storing and closing
+
+  public func flush(_ handle: FileHandle) async throws(FileOperationError) {
+    let file = try files.file(handle)
+    try await store(file)
+    try file.reportLoss()
+  }
+
+  public func sync(_ handle: FileHandle) async throws(FileOperationError) {
+    let file = try files.file(handle)
+    let boots = files.files(of: file.inode).compactMap { $0.takeUnsyncedBoot() }
+    let boot = try await store(file, syncs: true)
+    try file.reportLoss()
+    if boots.contains(where: { $0 != boot }) {
+      throw FileOperationError(.inputOutput, "the node's machine has restarted, and may have lost writes")
+    }
+  }
+
+  /// Stores what was written, which then need not be kept. Returns the boot id of the node.
+  @discardableResult
+  func store(_ file: RemoteFile, syncs: Bool = false) async throws(FileOperationError) -> String {
+    let writes = file.doneWrites
+    // After an error they are kept, so that a later flush cannot succeed without them.
+    let boot = try await perform { attempt throws(CallError) in
+      var request = Wormfs_HandleRequest()
+      request.handle = try await self.files.handle(of: file, in: attempt.session)
+      request.brief = true
+      _ = try await attempt.session.call(syncs ? Methods.fsync : Methods.flush, request)
+      return attempt.session.bootID
+    }
+    if !syncs && !writes.isEmpty { file.noteFlush(inBoot: boot) }
+    file.drop { writes.contains($0) }
+    return boot
+  }
+
+  /// Stores kept writes until the task is cancelled. The longer they wait, the likelier others change the file.
+  func storeRegularly(on loop: EventLoop) async {
+    while true {
+      do throws(CancellationError) { try await loop.sleep(for: configuration.keptTime) } catch { return }
+      for file in files.kept.count == 0 ? [] : files.all where file.hasWrites && !file.postponeFlush() {
+        do throws(FileOperationError) { try await store(file) } catch {
+          logger.debug("storing writes failed; they are kept", ["cause": .error(error)])
+        }
+      }
+    }
+  }
+
+  /// Stores the writes of all handles before the content changes in another way, which repeating them would undo.
+  func storeWrites(of inode: InodeNumber, beforeResizingTo size: UInt64? = nil)
+    async throws(FileOperationError)
+  {
+    for writer in files.writers(of: inode) where size != 0 || !writer.hasOnlyTruncation {
+      try await store(writer)
+    }
+  }
+
+  /// Stores what was written, or leaves the error to the file's next flush.
+  func storeOrLose(_ file: RemoteFile) async {
+    do throws(FileOperationError) { try await store(file) } catch {
+      if error.number != .interrupted { file.lose(error) }
+    }
+  }
+
+  public func close(_ handle: FileHandle) async throws(FileOperationError) {
+    let file = try files.file(handle)
+    var failure: FileOperationError?
+    if file.hasWrites {
+      do throws(FileOperationError) { try await store(file) } catch { failure = error }
+    }
+    files.locks.removeAll(of: file)
+    do throws(FileOperationError) {
+      try await perform { attempt throws(CallError) in
+        try await attempt.session.release(try await self.files.handle(of: file, in: attempt.session))
+      }
+    } catch {
+      failure = failure ?? error
+    }
+    files.remove(handle)
+    try file.reportLoss()
+    if let failure { throw failure }
+  }
+}

@@ -1,0 +1,184 @@
+public import Core
+public import Crypto
+import Disk
+public import FileInterface
+import FilesProtocol
+import GRPC
+import HTTP
+import Namespace
+public import Observability
+public import Runtime
+public import TLS
+
+/// The file system of other nodes, over their gRPC service.
+///
+/// While no node can be reached, operations wait. Open files and locks survive that, and the restart of a node: writes that the
+/// node may have had only in memory are kept until the next flush and repeated if `Repetition` finds that safe. The error of
+/// lost writes is thrown by the next `flush`, `sync` or `close`.
+public final class RemoteFileSystem: FileOperations {
+  public struct Configuration: Sendable {
+    /// Nodes, of which the first that can be reached is used.
+    public var nodes: [HostPort]
+    /// The user's name.
+    public var user: String
+    public var key: SecretBytes
+    /// The time for which operations wait for a node before they fail with EIO; nil for any time.
+    public var outageTimeout: Duration? = .seconds(30)
+    /// Written content that is kept in case a node fails. When there is more, it is flushed.
+    public var keptBytesMaximum = 32 << 20
+    /// The time after which it is flushed in any case.
+    public var keptTime = Duration.seconds(5)
+    /// The time in which a connection must be established.
+    public var connectTimeout = Duration.seconds(5)
+    /// The time without input after which a connection with open calls is tested, and the time for its response.
+    public var keepalive = Duration.seconds(5)
+
+    public init(nodes: [HostPort], user: String, key: SecretBytes) {
+      self.nodes = nodes
+      self.user = user
+      self.key = key
+    }
+  }
+
+  /// One try of a call.
+  struct Attempt: Sendable {
+    let session: NodeSession
+    /// Numbers the call in its session, for calls that are not idempotent.
+    let request: UInt64
+    /// Earlier tries in sessions that have ended, of which it is not known whether they were done.
+    let doubtful: [Doubt]
+  }
+
+  struct Doubt: Sendable {
+    let session: NodeSession
+    let request: UInt64
+    let began: MonotonicInstant
+
+    /// The node's time at the beginning of the call.
+    var time: Timestamp { session.clock(at: began) }
+  }
+
+  /// Content in a message.
+  static let partBytes = 1 << 20
+
+  let configuration: Configuration
+  let logger: Logger
+  let group: EventLoopGroup
+  private let channels: NodeChannels
+  private let connector: NodeConnector
+  let files: OpenFiles
+  /// Held while writes are flushed because there are too many.
+  let flushing = AsyncSemaphore(permits: 1)
+  private let storing = LockedValue<Task<Void, Never>?>(nil)
+
+  /// Connects when the first operation needs it.
+  public init(_ configuration: Configuration, on group: EventLoopGroup, logger: Logger) throws(TLSError) {
+    precondition(!configuration.nodes.isEmpty, "a client needs a node")
+    self.configuration = configuration
+    self.group = group
+    self.logger = logger
+    var tls = TLSClientConfiguration(trust: .preSharedKeyOnly)
+    tls.preSharedKey = try TLSPreSharedKey(identity: configuration.user, key: configuration.key)
+    tls.minimumVersion = .v1_3
+    tls.resumesSessions = false
+    let context = try TLSClientContext(tls)
+    let nodes = configuration.nodes.map { Self.channel(to: $0, context, configuration) }
+    channels = NodeChannels(nodes, on: group) { GRPCChannel($0, on: $1, logger: logger) }
+    let files = OpenFiles(KeptBytes(maximum: configuration.keptBytesMaximum), logger: logger)
+    self.files = files
+    connector = NodeConnector(
+      channels, nodes: configuration.nodes.map(\.description), on: group.next(), logger: logger
+    ) { session throws(CallError) in
+      try await files.restore(in: session)
+    }
+    let loop = group.next()
+    let task = loop.spawn { await self.storeRegularly(on: loop) }
+    storing.withLock { $0 = task }
+  }
+
+  private static func channel(
+    to node: HostPort, _ tls: TLSClientContext, _ configuration: Configuration
+  ) -> GRPCChannel.Configuration {
+    var channel = GRPCChannel.Configuration(host: node.host, port: node.port)
+    channel.tls = tls
+    channel.connectTimeout = configuration.connectTimeout
+    channel.backoffMinimum = .milliseconds(20)
+    channel.backoffMaximum = .seconds(1)
+    channel.keepalive = configuration.keepalive
+    channel.keepaliveTimeout = configuration.keepalive
+    // Several parts of content may be on their way.
+    channel.http2.streamWindowBytes = 2 * partBytes
+    channel.http2.connectionWindowBytes = 16 * partBytes
+    return channel
+  }
+
+  /// Ends the session, which closes all files. Later operations fail with EIO.
+  public func close() async {
+    let task = storing.withLock { $0.take() }
+    task?.cancel()
+    await connector.close()
+    await task?.value
+    await channels.close()
+  }
+
+  // MARK: Calls
+
+  /// Like `perform`, for a change by name or inode. It fails if locks are lost meanwhile: they may have protected what it
+  /// changes, and the next holder may have written since.
+  func performChange<Output: Sendable>(
+    _ body: @escaping @Sendable (Attempt) async throws(CallError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    let losses = files.lockLosses
+    return try await perform { attempt throws(CallError) in
+      if self.files.lockLosses != losses { throw .failed(OpenFiles.lostLock) }
+      return try await body(attempt)
+    }
+  }
+
+  /// Runs `body` with a session, and again when the node is lost meanwhile.
+  func perform<Output: Sendable>(
+    _ body: @escaping @Sendable (Attempt) async throws(CallError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    if let loop = channels.currentLoop { return try await perform(on: loop, body) }
+    let loop = group.next()
+    return try await loop.run { () throws(FileOperationError) in try await self.perform(on: loop, body) }
+  }
+
+  private func perform<Output: Sendable>(
+    on loop: EventLoop, _ body: @Sendable (Attempt) async throws(CallError) -> Output
+  ) async throws(FileOperationError) -> Output {
+    var deadline: MonotonicInstant?
+    var (last, doubtful, delay) = (Attempt?.none, [Doubt](), Duration.milliseconds(5))
+    while true {
+      let session = try await connector.session {
+        let end = deadline ?? configuration.outageTimeout.map { loop.deadline(in: $0) } ?? .never
+        deadline = end
+        return end
+      }
+      let request = last.flatMap { $0.session === session ? $0.request : nil } ?? session.nextRequest()
+      let attempt = Attempt(
+        session: session, request: request, doubtful: doubtful.filter { $0.session !== session })
+      let began = loop.now
+      do throws(CallError) { return try await body(attempt) } catch {
+        switch error {
+        case .failed(let cause): throw cause
+        case .sessionEnded: break
+        case .disconnected(_, let mayBeDone):
+          if Task.isCancelled { throw FileOperationError(.interrupted) }
+          if mayBeDone && doubtful.last?.session !== session {
+            doubtful.append(Doubt(session: session, request: request, began: began))
+          }
+        }
+        connector.report(session, error)
+        // The call has waited at the node, say for a lock, so this is another outage.
+        if loop.now.since(began) > .seconds(1) { deadline = nil }
+        last = attempt
+      }
+      // Another event loop may still have its connection.
+      do throws(CancellationError) { try await loop.sleep(for: delay) } catch {
+        throw FileOperationError(.interrupted)
+      }
+      delay = min(delay * 2, .seconds(1))
+    }
+  }
+}

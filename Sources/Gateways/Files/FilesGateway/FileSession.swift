@@ -1,0 +1,201 @@
+import Core
+import Disk
+import FileInterface
+import FilesProtocol
+import Namespace
+import Observability
+import Runtime
+import Synchronization
+
+/// A client of the API with its open files.
+///
+/// Ending it closes the files, which releases their locks.
+final class FileSession: Sendable {
+  /// An open file.
+  struct OpenHandle: Sendable {
+    let handle: FileHandle
+    let inode: InodeNumber
+    let isAppending: Bool
+  }
+
+  private struct State {
+    var handles: [UInt64: OpenHandle] = [:]
+    /// The number of handles of each file.
+    var counts: [InodeNumber: Int] = [:]
+    /// Calls that open a file.
+    var opening = 0
+    var hasEnded = false
+  }
+
+  /// Random, so that no other client guesses it and no handle of an earlier one is mistaken for a new one.
+  let number: UInt64
+  /// The name of the user.
+  let user: String
+  /// The owner of the locks.
+  let client: UUID
+  /// The name under which the client reclaims its locks after a restart of the node; nil if it does not.
+  let lockHolder: UUID?
+  let files: any FileOperations
+  /// Shared by the sessions of the user.
+  let quota: OpenFileQuota
+  let requests = RequestLog()
+  let hasReclaimedLocks = Atomic(false)
+  /// The namespace of the ids of files that numbered requests create.
+  let namespace: UUID
+  private let handlesMaximum: Int
+  private let logger: Logger
+  private let lastCall: Atomic<UInt64>
+  private let state = LockedValue(State())
+  private let ending = AsyncMutex()
+
+  init(
+    _ number: UInt64, user: String, client: UUID, lockHolder: UUID?, _ files: any FileOperations,
+    handlesMaximum: Int, quota: OpenFileQuota, now: MonotonicInstant, logger: Logger
+  ) {
+    self.number = number
+    self.user = user
+    self.client = client
+    self.lockHolder = lockHolder
+    self.files = files
+    self.handlesMaximum = handlesMaximum
+    self.quota = quota
+    self.logger = logger
+    var random = SystemRandomNumberGenerator()
+    namespace = UUID(version4: &random)
+    lastCall = Atomic(now.nanoseconds)
+  }
+
+  /// The name in the metadata of calls: 16 hexadecimal digits.
+  var name: String {
+    let digits = String(number, radix: 16)
+    return String(repeating: "0", count: 16 - digits.utf8.count) + digits
+  }
+
+  // MARK: Lifetime
+
+  var hasEnded: Bool { state.withLock { $0.hasEnded } }
+
+  func renew(_ now: MonotonicInstant) { lastCall.store(now.nanoseconds, ordering: .relaxed) }
+
+  func isExpired(_ now: MonotonicInstant, lifetime: Duration) -> Bool {
+    MonotonicInstant(nanoseconds: lastCall.load(ordering: .relaxed)).advanced(by: lifetime) <= now
+  }
+
+  /// Refuses further calls. The files stay open until `end`.
+  func suspend() { state.withLock { $0.hasEnded = true } }
+
+  /// Closes all files, and waits until they are.
+  func end() async {
+    await ending.lock()
+    defer { ending.unlock() }
+    let handles = state.withLock { state in
+      defer { (state.handles, state.counts) = ([:], [:]) }
+      state.hasEnded = true
+      return state.handles.values
+    }
+    for open in handles { await close(open) }
+  }
+
+  private func close(_ open: OpenHandle) async {
+    quota.giveBack()
+    do throws(FileOperationError) {
+      try await files.close(open.handle)
+    } catch {
+      logger.warning(
+        "closing a file of a client failed",
+        ["user": .string(user), "inode": .describing(open.inode), "cause": .error(error)])
+    }
+  }
+
+  // MARK: Handles
+
+  /// Opens a file with `body`, and returns it with its handle for the client.
+  func open(
+    _ mode: OpenMode, _ body: () async throws(FileOperationError) -> OpenedFile
+  ) async throws(FileOperationError) -> (file: OpenedFile, handle: ByteBuffer) {
+    try state.withLock { (state) throws(FileOperationError) in
+      if state.hasEnded { throw Self.ended }
+      guard state.handles.count + state.opening < handlesMaximum else {
+        throw FileOperationError(.tooManyOpenFiles, "a client may have \(handlesMaximum) open files")
+      }
+      try quota.take()
+      state.opening += 1
+    }
+    defer { state.withLock { $0.opening -= 1 } }
+    let file: OpenedFile
+    do throws(FileOperationError) { file = try await body() } catch {
+      quota.giveBack()
+      throw error
+    }
+    let open = OpenHandle(
+      handle: file.handle, inode: file.attributes.inode, isAppending: mode.contains(.append))
+    // A client that has cancelled the call does not learn of the handle.
+    let isKept = state.withLock { state in
+      if state.hasEnded || Task.isCancelled { return false }
+      state.handles[file.handle.rawValue] = open
+      state.counts[open.inode, default: 0] += 1
+      return true
+    }
+    guard isKept else {
+      await close(open)
+      throw Task.isCancelled ? FileOperationError(.interrupted) : Self.ended
+    }
+    return (file, WireHandle(session: number, file: file.handle.rawValue).bytes)
+  }
+
+  /// nil for a file that is not open.
+  func handle(_ number: UInt64) -> OpenHandle? { state.withLock { $0.handles[number] } }
+
+  func hasOpen(_ inode: InodeNumber) -> Bool { state.withLock { $0.counts[inode] != nil } }
+
+  func close(_ number: UInt64) async throws(FileOperationError) {
+    let open = try state.withLock { (state) throws(FileOperationError) in
+      guard let open = state.handles.removeValue(forKey: number) else { throw FileOperationError(.stale) }
+      let count = state.counts[open.inode, default: 1] - 1
+      state.counts[open.inode] = count == 0 ? nil : count
+      return open
+    }
+    quota.giveBack()
+    try await files.close(open.handle)
+  }
+
+  static let ended = FileOperationError(.stale, "the session has ended")
+}
+
+/// The count of a user's open files, with those that StoreFile and RetrieveFile have open.
+final class OpenFileQuota: Sendable {
+  private let maximum: Int
+  private let count = LockedValue(0)
+
+  init(maximum: Int) { self.maximum = maximum }
+
+  func take() throws(FileOperationError) {
+    try count.withLock { (count) throws(FileOperationError) in
+      if count >= maximum {
+        throw FileOperationError(.tooManyOpenFiles, "a user may have \(maximum) open files")
+      }
+      count += 1
+    }
+  }
+
+  func giveBack() { count.withLock { $0 -= 1 } }
+}
+
+/// The handle of an open file as clients see it.
+struct WireHandle: Hashable {
+  let session: UInt64
+  let file: UInt64
+
+  init(session: UInt64, file: UInt64) {
+    self.session = session
+    self.file = file
+  }
+
+  /// nil for bytes that are no handle.
+  init?(_ bytes: ByteBuffer) {
+    guard let id = UUID(bytes: bytes.readable) else { return nil }
+    self.init(session: id.high, file: id.low)
+  }
+
+  var bytes: ByteBuffer { UUID(high: session, low: file).bytes }
+}

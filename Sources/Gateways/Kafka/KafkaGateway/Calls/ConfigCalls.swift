@@ -1,0 +1,263 @@
+import Core
+import Disk
+import KafkaProtocol
+import Log
+
+/// The calls that read and change settings.
+extension KafkaBroker {
+  private enum ResourceType {
+    static let topic: Int8 = 2
+    static let broker: Int8 = 4
+  }
+
+  /// Documentation and synonyms add nothing about a topic, and are several times as large as its settings. A response about more
+  /// resources than this has neither.
+  private static let documentedResourcesMaximum = 1000
+
+  func describeConfigs(_ request: DescribeConfigsRequest, _ context: CallContext) -> DescribeConfigsResponse {
+    var request = request
+    if request.resources.count > Self.documentedResourcesMaximum {
+      (request.includeDocumentation, request.includeSynonyms) = (false, false)
+    }
+    return DescribeConfigsResponse {
+      $0.resources = request.resources.map { requested in
+        var result = DescribeConfigsResponse.Resource {
+          $0.resourceType = requested.resourceType
+          $0.resourceName = requested.resourceName
+        }
+        do throws(CallFailure) {
+          var configs: [DescribeConfigsResponse.Resource.Config]
+          switch requested.resourceType {
+          case ResourceType.topic:
+            let topic = try topic(requested.resourceName, context).get()
+            configs = TopicConfig.all.map {
+              $0.described(topic.settings, defaults: log.topicDefaults, request)
+            }
+          case ResourceType.broker:
+            guard ["", String(Self.nodeID)].contains(requested.resourceName) else {
+              throw CallFailure(.invalidRequest, "the only broker has the ID \(Self.nodeID)")
+            }
+            configs = brokerConfigs(context.session.advertised)
+          default: throw CallFailure(.invalidRequest, "only topics and brokers have settings")
+          }
+          if let keys = requested.configurationKeys { configs.removeAll { !keys.contains($0.name) } }
+          result.configs = configs
+        } catch {
+          result.errorCode = error.error
+          result.errorMessage = error.message
+        }
+        return result
+      }
+    }
+  }
+
+  /// The topics and the broker. Version 0 asks for subscriptions to the metrics of clients, which there are none of.
+  func listConfigResources(
+    _ request: ListConfigResourcesRequest, _ context: CallContext
+  ) -> ListConfigResourcesResponse {
+    ListConfigResourcesResponse {
+      if context.version == 0 { return }
+      let names = [
+        (
+          ResourceType.topic,
+          log.topics.map(\.name.text).filter { allows(.topic($0), context) }
+        ),
+        (ResourceType.broker, [String(Self.nodeID)]),
+      ]
+      for (type, names) in names where request.resourceTypes.isEmpty || request.resourceTypes.contains(type) {
+        $0.configResources += names.map { name in
+          ListConfigResourcesResponse.ConfigResource {
+            $0.resourceName = name
+            $0.resourceType = type
+          }
+        }
+      }
+    }
+  }
+
+  /// The settings of a topic that a client creates without any.
+  var newTopicSettings: TopicSettings {
+    var settings = log.topicDefaults
+    if let partitions = configuration.defaultPartitions { settings.partitions = partitions }
+    return settings
+  }
+
+  /// The names under which a broker has the defaults of topic settings.
+  private static let brokerNames = [
+    "cleanup.policy": "log.cleanup.policy", "compression.type": "compression.type",
+    "delete.retention.ms": "log.cleaner.delete.retention.ms",
+    "max.compaction.lag.ms": "log.cleaner.max.compaction.lag.ms", "max.message.bytes": "message.max.bytes",
+    "message.timestamp.type": "log.message.timestamp.type",
+    "min.compaction.lag.ms": "log.cleaner.min.compaction.lag.ms", "retention.bytes": "log.retention.bytes",
+    "retention.ms": "log.retention.ms", "segment.bytes": "log.segment.bytes", "segment.ms": "log.roll.ms",
+  ]
+
+  /// Settings of the broker that programs ask for.
+  private func brokerConfigs(_ advertised: HostPort) -> [DescribeConfigsResponse.Resource.Config] {
+    var values = [
+      ("advertised.listeners", "PLAINTEXT://\(advertised)", .string),
+      ("auto.create.topics.enable", String(configuration.createsTopics), TopicConfig.Kind.boolean),
+      ("broker.id", String(Self.nodeID), .integer),
+      ("default.replication.factor", "1", .integer),
+      ("delete.topic.enable", "true", .boolean),
+      ("log.dirs", log.path.string, .string),
+      ("num.partitions", String(newTopicSettings.partitions), .integer),
+      ("offsets.topic.replication.factor", "1", .integer),
+    ]
+    for config in TopicConfig.all {
+      guard let name = Self.brokerNames[config.name] else { continue }
+      values.append((name, config.value(in: log.topicDefaults), config.kind))
+    }
+    return values.map { name, value, kind in
+      DescribeConfigsResponse.Resource.Config {
+        $0.name = name
+        $0.value = value
+        $0.readOnly = true
+        $0.configSource = ConfigSource.broker.rawValue
+        $0.configType = kind.rawValue
+      }
+    }
+  }
+
+  // MARK: Changes
+
+  /// A change of one setting.
+  private enum Change {
+    case set(String?)
+    case append(String)
+    case subtract(String)
+  }
+
+  func alterConfigs(_ request: AlterConfigsRequest, _ context: CallContext) async -> AlterConfigsResponse {
+    var response = AlterConfigsResponse()
+    for requested in request.resources {
+      // Settings that are not listed get their defaults.
+      let listed = Dictionary(requested.configs.map { ($0.name, $0.value) }) { _, last in last }
+      var changes = TopicConfig.all.filter { listed[$0.name] == nil }
+        .map { ($0.name, Change.set(nil)) }
+      changes += requested.configs.map { ($0.name, Change.set($0.value)) }
+      let failure = await alter(
+        requested.resourceType, requested.resourceName, changes, validateOnly: request.validateOnly, context)
+      response.resources.append(
+        AlterConfigsResponse.Resource {
+          $0.errorCode = failure?.error ?? .none
+          $0.errorMessage = failure?.message
+          $0.resourceType = requested.resourceType
+          $0.resourceName = requested.resourceName
+        })
+    }
+    return response
+  }
+
+  func incrementalAlterConfigs(
+    _ request: IncrementalAlterConfigsRequest, _ context: CallContext
+  ) async -> IncrementalAlterConfigsResponse {
+    var response = IncrementalAlterConfigsResponse()
+    for requested in request.resources {
+      var changes: [(String, Change)] = []
+      var failure: CallFailure?
+      for config in requested.configs {
+        switch config.configOperation {
+        case 0: changes.append((config.name, .set(config.value)))
+        case 1: changes.append((config.name, .set(nil)))
+        case 2: changes.append((config.name, .append(config.value ?? "")))
+        case 3: changes.append((config.name, .subtract(config.value ?? "")))
+        default: failure = CallFailure(.invalidRequest, "unknown operation on \(config.name)")
+        }
+      }
+      if failure == nil {
+        failure = await alter(
+          requested.resourceType, requested.resourceName, changes, validateOnly: request.validateOnly, context
+        )
+      }
+      response.resources.append(
+        IncrementalAlterConfigsResponse.Resource {
+          $0.errorCode = failure?.error ?? .none
+          $0.errorMessage = failure?.message
+          $0.resourceType = requested.resourceType
+          $0.resourceName = requested.resourceName
+        })
+    }
+    return response
+  }
+
+  /// Changes the settings of a topic.
+  private func alter(
+    _ type: Int8, _ name: String, _ changes: [(String, Change)], validateOnly: Bool, _ context: CallContext
+  ) async -> CallFailure? {
+    do throws(CallFailure) {
+      guard type == ResourceType.topic else {
+        throw CallFailure(
+          .invalidRequest,
+          "only topics can be changed; their defaults are under topic_defaults in the node's configuration")
+      }
+      let topic = try topic(name, context).get()
+      var settings = topic.settings
+      for (name, change) in changes {
+        try TopicConfig.apply(
+          [(name, Self.value(of: name, change, settings))], to: &settings, defaults: log.topicDefaults)
+      }
+      do throws(LogError) {
+        try settings.validate(topic: name)
+        let changed = settings
+        if !validateOnly { try await log.alterTopic(topic.name) { $0 = changed } }
+      } catch {
+        throw CallFailure(error)
+      }
+      return nil
+    } catch {
+      return error
+    }
+  }
+
+  /// The new value of a setting. Lists can be changed by their elements.
+  private static func value(
+    of name: String, _ change: Change, _ settings: TopicSettings
+  ) throws(CallFailure) -> String? {
+    let element: String
+    switch change {
+    case .set(let value): return value
+    case .append(let value), .subtract(let value): element = value
+    }
+    guard let config = TopicConfig.byName[name], config.kind == .list else {
+      throw CallFailure(.invalidConfig, "\(name) is no list")
+    }
+    var elements = config.value(in: settings).split(separator: ",").map(String.init)
+    let changed = element.split(separator: ",").map(String.init)
+    elements.removeAll { changed.contains($0) }
+    if case .append = change { elements += changed }
+    return elements.sorted().joined(separator: ",")
+  }
+}
+
+/// The origin of a setting.
+enum ConfigSource: Int8 {
+  case topic = 1
+  case broker = 4
+  case `default`
+}
+
+extension TopicConfig {
+  fileprivate func described(
+    _ settings: TopicSettings, defaults: TopicSettings, _ request: DescribeConfigsRequest
+  ) -> DescribeConfigsResponse.Resource.Config {
+    let (value, source) = (value(in: settings), source(in: settings, defaults: defaults))
+    return DescribeConfigsResponse.Resource.Config {
+      $0.name = name
+      $0.value = value
+      $0.configSource = source.rawValue
+      $0.isDefault = source == .default
+      $0.configType = kind.rawValue
+      if request.includeDocumentation { $0.documentation = documentation }
+      if request.includeSynonyms {
+        $0.synonyms = [
+          DescribeConfigsResponse.Resource.Config.Synonym {
+            $0.name = name
+            $0.value = value
+            $0.source = source.rawValue
+          }
+        ]
+      }
+    }
+  }
+}

@@ -1,0 +1,164 @@
+import Core
+import Crypto
+import Disk
+import HTTP
+import HTTPClient
+import Observability
+import Runtime
+
+/// Fetches the JWKS of one issuer on demand.
+///
+/// Concurrent lookups share one request; `IssuerKeyCache` decides when there is one.
+final class IssuerKeySource: Sendable {
+  static let documentBytesMaximum = 1 << 20
+  static let timeout = Duration.seconds(10)
+
+  private struct State: ~Copyable {
+    var cache: IssuerKeyCache
+    /// Lookups that wait for the request in progress.
+    var waiting: [Waiter<LookupResult>] = []
+  }
+
+  private enum LookupResult {
+    case found(IssuerKeyCache.Key)
+    /// The request has ended: look the key up again.
+    case fetched
+  }
+
+  private let issuer: TrustedIssuer
+  private let client: HTTPClient
+  private let group: EventLoopGroup
+  private let time: any TimeSource
+  private let logger: Logger
+  private let fetches: MetricFamily<Counter>
+  private let state: LockedValue<State>
+  /// The last keys, for a start while the issuer is unavailable.
+  private let directory: IssuerKeyDirectory?
+
+  init(
+    _ issuer: TrustedIssuer, timing: IssuerKeyCache.Timing, in directory: IssuerKeyDirectory?,
+    client: HTTPClient,
+    on group: EventLoopGroup, time: any TimeSource, logger: Logger, fetches: MetricFamily<Counter>
+  ) {
+    self.directory = directory
+    self.issuer = issuer
+    self.client = client
+    self.group = group
+    self.time = time
+    self.logger = logger
+    self.fetches = fetches
+    state = LockedValue(State(cache: IssuerKeyCache(timing: timing)))
+  }
+
+  /// Reads the keys that an earlier process fetched.
+  func restore() async {
+    do {
+      guard
+        let (document, written) = try await directory?.read(issuer, bytesMaximum: Self.documentBytesMaximum)
+      else { return }
+      let keys = try parse(document)
+      let age = Duration.nanoseconds(time.wall.nanoseconds - written.nanoseconds)
+      state.withLock { $0.cache.restore(keys, age: max(.zero, age), now: now) }
+    } catch {
+      logger.warning(
+        "reading stored JWKS failed", ["issuer": .string(issuer.url), "cause": .string("\(error)")])
+    }
+  }
+
+  private var now: Duration { .nanoseconds(time.monotonic.nanoseconds) }
+
+  func key(named keyID: String) async -> IssuerKeyCache.Key {
+    let found: LookupResult = await suspend { waiter in
+      let (found, mustFetch) = state.withLock { state -> (LookupResult?, Bool) in
+        switch state.cache.key(named: keyID, now: now) {
+        case .found(let key, let refresh): return (.found(key), refresh)
+        case .fetch:
+          state.waiting.append(waiter)
+          return (nil, true)
+        case .wait:
+          state.waiting.append(waiter)
+          return (nil, false)
+        }
+      }
+      // In a task of its own, so that it survives the cancellation of the lookup that started it.
+      if mustFetch { group.next().spawn { [self] in await fetch() } }
+      if let found { waiter.resume(returning: found) }
+    }
+    switch found {
+    case .found(let key): return key
+    case .fetched: return state.withLock { $0.cache.keyAfterFetch(named: keyID, now: now) }
+    }
+  }
+
+  private func fetch() async {
+    let keys: IssuerKeys?
+    do throws(FetchFailure) {
+      keys = try await fetchKeys()
+      fetches.with(issuer.url, "done").increment()
+    } catch {
+      keys = nil
+      fetches.with(issuer.url, "failed").increment()
+      logger.warning(
+        "fetching issuer JWKS failed",
+        ["issuer": .string(issuer.url), "url": .string(issuer.keysURL), "cause": .string("\(error)")])
+    }
+    let waiting = state.withLock { state in
+      if let keys { state.cache.fetched(keys, now: now) } else { state.cache.fetchFailed(now: now) }
+      defer { state.waiting = [] }
+      return state.waiting
+    }
+    for waiter in waiting { waiter.resume(returning: .fetched) }
+  }
+
+  private enum FetchFailure: Error, CustomStringConvertible {
+    case requestFailed(HTTPClientError)
+    case unexpectedStatus(HTTPStatus)
+    case malformed(CryptoError)
+
+    var description: String {
+      switch self {
+      case .requestFailed(let error): "\(error)"
+      case .unexpectedStatus(let status): "unexpected status \(status)"
+      case .malformed(let error): "malformed JWKS: \(error)"
+      }
+    }
+  }
+
+  private func fetchKeys() async throws(FetchFailure) -> IssuerKeys {
+    let document = try await self.document()
+    let keys = try parse(document)
+    do throws(FileError) {
+      try await directory?.write(document, of: issuer)
+    } catch {
+      logger.warning("storing JWKS failed", ["issuer": .string(issuer.url), "cause": .error(error)])
+    }
+    return keys
+  }
+
+  private func parse(_ document: ByteBuffer) throws(FetchFailure) -> IssuerKeys {
+    do throws(CryptoError) {
+      let keys = try IssuerKeys(parsing: document.readable)
+      for reason in keys.skipped {
+        logger.debug("unsupported JWK ignored", ["issuer": .string(issuer.url), "reason": .error(reason)])
+      }
+      return keys
+    } catch {
+      throw .malformed(error)
+    }
+  }
+
+  private func document() async throws(FetchFailure) -> ByteBuffer {
+    let (status, document): (HTTPStatus, ByteBuffer)
+    do throws(HTTPClientError) {
+      var request = HTTPClientRequest(.get, try HTTPClientURL(issuer.keysURL))
+      request.timeout = Self.timeout
+      let response = try await client.execute(request)
+      status = response.status
+      document = try await response.collect(limit: Self.documentBytesMaximum)
+    } catch {
+      throw .requestFailed(error)
+    }
+    guard status == 200 else { throw .unexpectedStatus(status) }
+    return document
+  }
+}

@@ -1,0 +1,200 @@
+import Disk
+public import Needles
+public import Observability
+public import Projections
+public import Runtime
+public import Volumes
+
+/// A reporter of a volume server's state to the volumes domain, whenever something has changed.
+///
+/// Changes of the store only leave a note, and never wait. One report covers any number of notes, because it
+/// has the whole state.
+public final class VolumeChangeReporter: Sendable {
+  private struct PendingChanges {
+    /// The origins of volumes that were not reported yet, at most one for each open volume.
+    var origins: [VolumeID: VolumeOrigin] = [:]
+    /// The origins of shards that were not reported yet, at most one for each volume.
+    var shardOrigins: [VolumeID: ShardOrigin] = [:]
+    /// Volumes that were decoded from shards since the last report.
+    var decoded: Set<VolumeID> = []
+    /// The number of changes since the start.
+    var count = 0
+    /// The time of the first change that was not reported.
+    var waitingSince: MonotonicInstant?
+
+    mutating func add(at time: MonotonicInstant) {
+      count += 1
+      waitingSince = waitingSince ?? time
+    }
+  }
+
+  /// An element for each time that a report may be due.
+  public let turns: AsyncStream<Void>
+  private let continuation: AsyncStream<Void>.Continuation
+  private let server: String
+  private let time: any TimeSource
+  private let pending = LockedValue(PendingChanges())
+
+  /// - Parameter server: the name of the server in its cluster.
+  public init(of server: String, metrics: MetricRegistry, time: any TimeSource = SystemTime()) {
+    self.server = server
+    self.time = time
+    (turns, continuation) = AsyncStream.makeStream(bufferingPolicy: .bufferingNewest(1))
+    metrics.gauge(
+      "varve_volume_map_waiting_seconds", help: "Time since the first volume change that was not reported."
+    ) { [weak self] in Double(self?.waiting?.wholeNanoseconds ?? 0) / 1e9 }
+  }
+
+  /// The time since the first change that was not reported; nil when there is none.
+  public var waiting: Duration? { pending.withLock { $0.waitingSince }.map { time.monotonic.since($0) } }
+
+  /// Records a change of the store. May be called by any thread, and never waits.
+  public func note(_ change: VolumeChange) {
+    pending.withLock { pending in
+      switch change {
+      case .mounted(let volume, let origin): pending.origins[volume.id] = origin
+      case .unmounted(let volume): pending.origins[volume.id] = nil
+      case .changed: break
+      }
+      pending.add(at: time.monotonic)
+    }
+    call()
+  }
+
+  /// Records a change of shards. May be called by any thread, and never waits.
+  public func note(_ change: ShardChange) {
+    pending.withLock { pending in
+      switch change {
+      case .made(let id, let origin): pending.shardOrigins[id] = origin
+      case .decoded(let id): pending.decoded.insert(id)
+      case .mounted, .unmounted, .removed: break
+      }
+      pending.add(at: time.monotonic)
+    }
+    call()
+  }
+
+  /// Requests a report, even without a change.
+  public func call() { continuation.yield() }
+
+  /// Reports the current state. The volumes domain has it, durably, when this returns.
+  ///
+  /// - Returns: the number of events.
+  @discardableResult
+  public func report(
+    _ store: VolumeStore, _ shards: ErasureStore? = nil, to map: DomainService<VolumesDomain>
+  ) async throws -> Int {
+    let (start, count) = (time.monotonic, pending.withLock { $0.count })
+    let reported = pending.withLock { $0 }
+    let (inventory, shardInventory) = (try await store.inventory(), try await shards?.inventory() ?? [])
+    let directories = store.locations.map(\.settings.path.string)
+    var report = VolumeReport(
+      server: server, inventory, directories: directories, origins: reported.origins,
+      decoded: reported.decoded)
+    report.shards = shardInventory.map { found in
+      ReportedShards(found, directory: directories[found.locationIndex], reported.shardOrigins[found.id])
+    }
+    var events = 0
+    while true {
+      let reply = try await map.submit(.report(report)).reply
+      events += Int(reply.events)
+      if !reply.isPartial { break }
+    }
+    pending.withLock { pending in
+      for volume in inventory.open {
+        pending.origins[volume.id] = nil
+        pending.decoded.remove(volume.id)
+      }
+      // Changes during the report are left for the next one.
+      for (id, origin) in reported.shardOrigins where pending.shardOrigins[id] == origin {
+        pending.shardOrigins[id] = nil
+      }
+      pending.waitingSince = pending.count == count ? nil : start
+    }
+    return events
+  }
+}
+
+extension VolumeReport {
+  /// - Parameters:
+  ///   - directories: the directories of the server, in the order of their index.
+  ///   - origins: the origins of new volumes; `found` for all others.
+  ///   - decoded: volumes that were decoded from shards.
+  init(
+    server: String, _ inventory: VolumeInventory, directories: [String], origins: [VolumeID: VolumeOrigin],
+    decoded: Set<VolumeID>
+  ) {
+    self.init(
+      server: server,
+      volumes: inventory.open.map { volume in
+        ReportedVolume(
+          VolumeNumber(rawValue: volume.id.rawValue),
+          VolumeDescription(
+            collection: volume.collection, replication: volume.placement.description,
+            ttl: volume.ttl.description, diskType: volume.diskType,
+            directory: directories[volume.locationIndex], needleVersion: Int(volume.version.rawValue)),
+          VolumeCondition(volume.statistics), faults: volume.statistics.faults,
+          origin: decoded.contains(volume.id)
+            ? .decoded : ReportedVolume.Origin(origins[volume.id] ?? .found))
+      },
+      unmounted: Set(inventory.closed.map { VolumeNumber(rawValue: $0.rawValue) }))
+  }
+}
+
+extension ReportedVolume.Origin {
+  fileprivate init(_ origin: VolumeOrigin) {
+    self =
+      switch origin {
+      case .found: .found
+      case .created: .created
+      case .copied(let source): .received(from: source)
+      }
+  }
+}
+
+extension VolumeCondition {
+  fileprivate init(_ statistics: VolumeStatistics) {
+    self.init(
+      seals: VolumeReadOnlyReasons(statistics.readOnly), dataBytes: statistics.dataBytes,
+      needles: Int(clamping: statistics.counts.stored),
+      deletedNeedles: Int(clamping: statistics.counts.deleted),
+      deletedBytes: Int(clamping: statistics.counts.deletedBytes), vacuums: Int(statistics.compactionRevision)
+    )
+  }
+}
+
+extension VolumeReadOnlyReasons {
+  private static let ofStore: [(ReadOnlyReasons, VolumeReadOnlyReasons)] = [
+    (.unwritable, .unwritable), (.damaged, .damaged), (.marked, .marked),
+    (.markedDeletable, .markedDeletable),
+    (.tiered, .tiered), (.diskSpaceLow, .diskFull), (.quarantined, .diskFailing),
+  ]
+
+  fileprivate init(_ reasons: ReadOnlyReasons) {
+    self.init(Self.ofStore.filter { reasons.contains($0.0) }.map(\.1))
+  }
+}
+
+extension ReportedShards {
+  /// - Parameter origin: nil for shards that were found on disk.
+  init(_ found: ShardInventory, directory: String, _ origin: ShardOrigin?) {
+    self.init(
+      ShardDescription(
+        of: VolumeNumber(rawValue: found.id.rawValue), collection: found.collection, diskType: found.diskType,
+        directory: directory, dataShards: found.counts.data, parityShards: found.counts.parity,
+        cutAt: Int(found.encodedAt), mounted: ShardNumbers(found.open), unmounted: ShardNumbers(found.closed)),
+      origin: Origin(origin ?? .found))
+  }
+}
+
+extension ReportedShards.Origin {
+  fileprivate init(_ origin: ShardOrigin) {
+    self =
+      switch origin {
+      case .found: .found
+      case .encoded: .encoded
+      case .rebuilt: .rebuilt
+      case .copied(let source): .received(from: source)
+      }
+  }
+}

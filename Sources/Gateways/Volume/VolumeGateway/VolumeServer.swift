@@ -1,0 +1,321 @@
+import Disk
+public import Needles
+public import Observability
+public import Runtime
+import VolumeProtocol
+
+/// The volumes, settings and master of a volume server, which its HTTP and gRPC ports share.
+public final class VolumeServer: Sendable {
+  public let configuration: VolumeServerConfiguration
+  public var identity: VolumeServerIdentity { master.server }
+  public let store: VolumeStore
+  /// The erasure-coded volumes with shards on this server.
+  public let shards: ErasureStore
+  public let master: MasterClient
+  public let logger: Logger
+  let state: ServerState
+
+  private let currentAccess: LockedValue<VolumeServerAccess>
+  private let stopping = LockedValue(false)
+  /// Volumes that the start found and could not mount.
+  private let unmounted = LockedValue<Set<VolumeID>>([])
+
+  /// Opens the volumes and reads the persistent state. A master must have responded before.
+  ///
+  /// - Parameters:
+  ///   - volumes: the configuration of the store. Its `onChange` is called before the master is notified.
+  ///   - onShardChange: called for each change of shards, before the master is notified.
+  ///   - lowPriorityPool: threads for long work on shards; nil for those of `parts`.
+  public static func open(
+    _ configuration: VolumeServerConfiguration, access: VolumeServerAccess,
+    volumes: VolumeStore.Configuration,
+    onShardChange: @escaping @Sendable (ShardChange) -> Void = { _ in },
+    parts: VolumeDependencies, lowPriorityPool: BlockingPool? = nil, master: MasterClient, logger: Logger
+  ) async throws(NeedleError) -> VolumeServer {
+    var volumes = volumes
+    volumes.isPreallocating = master.rules.preallocates
+    let onChange = volumes.onChange
+    volumes.onChange = { change in
+      onChange(change)
+      if let storeChange = StoreChange(change) { master.announce(storeChange) }
+    }
+    let store = try await VolumeStore.open(volumes, parts)
+    for failure in store.failures {
+      logger.error(
+        "mounting volume failed",
+        [
+          "volume": .describing(failure.paths.id), "directory": .string(failure.paths.directory.string),
+          "cause": .error(failure.error),
+        ])
+    }
+    let shards = try await openShards(
+      beside: store, configuration, lowPriorityPool, onShardChange, master, logger)
+    let state = try await ServerState.load(store)
+    let server = VolumeServer(
+      configuration, access: access, store: store, shards: shards, state: state, master: master,
+      logger: logger)
+    try await server.logDamage()
+    return server
+  }
+
+  private init(
+    _ configuration: VolumeServerConfiguration, access: VolumeServerAccess, store: VolumeStore,
+    shards: ErasureStore, state: ServerState, master: MasterClient, logger: Logger
+  ) {
+    self.configuration = configuration
+    self.store = store
+    self.shards = shards
+    self.state = state
+    self.master = master
+    self.logger = logger
+    currentAccess = LockedValue(access)
+  }
+
+  /// The access rules. They may change at any time: read them once for each request.
+  public var access: VolumeServerAccess {
+    get { currentAccess.withLock { $0 } }
+    set { currentAccess.withLock { $0 = newValue } }
+  }
+
+  /// The key for tokens of reads; nil when they need none. Every read needs only this part of `access`.
+  var readKey: JWTSigningKey? { currentAccess.withLock { $0.readKey } }
+
+  /// The result of health checks. It is false while the server stops, and after it has left its master.
+  public var isHealthy: Bool { !stopping.withLock { $0 } && !master.hasLeft }
+
+  /// Makes health checks fail while requests are still served.
+  public func beginStopping() { stopping.withLock { $0 = true } }
+
+  /// True while changes are refused.
+  public var isUnderMaintenance: Bool { state.current.maintenance }
+}
+
+extension VolumeServer {
+  /// Mounts volumes that were added to the directories since the start.
+  public func discoverVolumes() async throws(NeedleError) {
+    for id in try await indexedVolumes().sorted() where store.volume(id) == nil {
+      do throws(NeedleError) {
+        try await store.mount(id)
+        logger.info("mounted new volume", ["volume": .describing(id)])
+      } catch {
+        logger.error("mounting volume failed", ["volume": .describing(id), "cause": .error(error)])
+      }
+    }
+    await discoverShards()
+  }
+
+  /// The volumes that need an operator: damaged ones, and those that have not been mounted since the start.
+  public func damagedVolumes() -> [VolumeID] {
+    let mounted = unmounted.withLock { $0 }.filter { isMounted($0) }
+    var ids = unmounted.withLock { ids in
+      ids.subtract(mounted)
+      return ids
+    }
+    ids.formUnion(store.volumes.filter { $0.statistics.readOnly.contains(.damaged) }.map(\.id))
+    ids.formUnion(shards.open.map(\.volume).filter(\.hasInvalidExpiry).map(\.id))
+    return ids.sorted()
+  }
+
+  private func isMounted(_ id: VolumeID) -> Bool { store.volume(id) != nil || shards.volume(id) != nil }
+
+  /// Logs the damage that did not make a mount fail, and would otherwise go unnoticed.
+  private func logDamage() async throws(NeedleError) {
+    for volume in store.volumes where volume.statistics.readOnly.contains(.damaged) {
+      logger.error(
+        "volume is read-only",
+        ["volume": .describing(volume.id), "cause": .error(NeedleError.damaged(volume.id))])
+    }
+    for entry in shards.open where entry.volume.hasInvalidExpiry {
+      logger.error(
+        "ignoring an expiry before the encoding: correct expireAtSec in the .vif",
+        ["volume": .describing(entry.volume.id), "directory": .string(entry.volume.paths.directory.string)])
+    }
+    let failed = Set(store.failures.map(\.paths.id))
+    let withoutData = try await indexedVolumes().subtracting(failed).filter { !isMounted($0) }
+    unmounted.withLock { $0 = failed.union(withoutData) }
+    for id in withoutData.sorted() {
+      logger.error(
+        "volume has an index but no data: restore its .dat, or copy a replica", ["volume": .describing(id)])
+    }
+  }
+
+  private func indexedVolumes() async throws(NeedleError) -> Set<VolumeID> {
+    Set(try await names(ending: .index).compactMap { VolumePaths.parse(name: $0[...])?.id })
+  }
+
+  /// The names, without extension, of all files of one kind.
+  private func names(ending file: VolumeFile) async throws(NeedleError) -> [String] {
+    let (files, paths) = (
+      store.parts.files, Set(store.locations.flatMap { [$0.settings.path, $0.indexPath] })
+    )
+    return try await store.parts.pool.perform(
+      whenFull: .wait, refusal: { NeedleError.notRun($0) },
+      { () throws(NeedleError) in
+        try NeedleError.wrapFileErrors { () throws(FileError) in
+          var names: [String] = []
+          for path in paths {
+            for entry in try files.list(path) where entry.name.hasSuffix(file.rawValue) {
+              names.append(String(entry.name.dropLast(file.rawValue.count)))
+            }
+          }
+          return names
+        }
+      })
+  }
+}
+
+extension VolumeServer: HeartbeatSource {
+  /// The current state. Maintenance of the disks is part of this call, because it has to happen regularly.
+  public func report() async -> HeartbeatContent {
+    do throws(NeedleError) {
+      try await store.runMaintenance()
+    } catch {
+      logger.error("disk maintenance failed", ["cause": .error(error)])
+    }
+    await sweepExpiredShards()
+    var report = HeartbeatContent()
+    report.state = state.current
+    report.disks = store.locations.map { location in
+      let space = location.space
+      return HeartbeatContent.Disk(
+        type: location.settings.diskType, tags: location.settings.tags,
+        volumesMaximum: volumesMaximum(location),
+        uuid: location.uuid,
+        space: location.isUnavailable ? nil : .init(total: space.totalBytes, free: space.availableBytes))
+    }
+    let hidden = store.locations.map { location in
+      Set(location.volumes.filter { location.isUnavailable || !store.isAnnounced($0) }.map(\.id))
+    }
+    report.shards = shards.summaries.map { MasterPb_VolumeEcShardInformationMessage($0) }
+    for summary in store.summaries where !hidden[summary.locationIndex].contains(summary.id) {
+      report.volumes.append(MasterPb_VolumeInformationMessage(summary))
+    }
+    report.maxNeedleID = store.volumes.map(\.statistics.counts.highestID.rawValue).max() ?? 0
+    return report
+  }
+
+  private func volumesMaximum(_ location: DiskLocation) -> Int {
+    location.isUnavailable
+      ? 0
+      : location.volumesMaximum(
+        volumeBytesLimit: store.volumeBytesLimit, isPreallocating: master.rules.preallocates)
+  }
+
+  public func adopt(_ rules: MasterConfiguration) async -> Bool {
+    let before = store.locations.map(volumesMaximum)
+    store.volumeBytesLimit = rules.volumeBytesMaximum == 0 ? nil : Int(clamping: rules.volumeBytesMaximum)
+    return store.locations.map(volumesMaximum) != before
+  }
+}
+
+extension StoreChange {
+  /// The change as reported to the master; nil when the next heartbeat suffices.
+  init?(_ change: VolumeChange) {
+    switch change {
+    case .mounted(let summary, _): self = .volumeMounted(MasterPb_VolumeInformationMessage(summary).short)
+    case .unmounted(let summary): self = .volumeUnmounted(MasterPb_VolumeInformationMessage(summary).short)
+    case .changed: return nil
+    }
+  }
+}
+
+extension MasterPb_VolumeInformationMessage {
+  init(_ summary: VolumeSummary) {
+    self.init()
+    let statistics = summary.statistics
+    id = summary.id.rawValue
+    size = UInt64(statistics.dataBytes)
+    collection = summary.collection
+    fileCount = statistics.counts.stored
+    deleteCount = statistics.counts.deleted
+    deletedByteCount = statistics.counts.deletedBytes
+    readOnly = !statistics.isWritable
+    readOnlyCanDelete =
+      statistics.readOnly.allowsDeletions
+      && !statistics.readOnly.isDisjoint(with: [.markedDeletable, .tiered])
+    replicaPlacement = UInt32(summary.placement.rawByte)
+    version = UInt32(summary.version.rawValue)
+    ttl = summary.ttl.wireValue
+    compactRevision = UInt32(statistics.compactionRevision)
+    modifiedAtSecond = Int64(clamping: statistics.lastModified)
+    diskType = summary.diskType
+    diskID = UInt32(summary.locationIndex)
+    remoteStorageName = summary.remoteStorage
+    remoteStorageKey = summary.remoteKey
+  }
+}
+
+extension VolumeServer {
+  /// The interval at which `maintainRemoteStorages` is to be called.
+  public static let remoteMaintenanceInterval = Duration.seconds(30)
+
+  /// Deletes objects on remote storages that no volume refers to any more. Failures are retried later.
+  ///
+  /// - Parameter id: the volume that had the objects; nil for all.
+  func removeOrphanedObjects(of id: VolumeID? = nil) async {
+    for failure in await store.removeOrphanedObjects(of: id) {
+      logger.warning(
+        "deleting orphaned remote object failed, will retry",
+        ["object": .string(failure.object), "cause": .error(failure.error)])
+    }
+  }
+
+  /// Deletes orphaned objects, and mounts volumes whose remote data was unreachable.
+  public func maintainRemoteStorages() async {
+    await removeOrphanedObjects()
+    for paths in store.unreachableVolumes {
+      do throws(NeedleError) {
+        try await store.mountRemote(paths)
+        logger.info("mounted volume from remote storage", ["volume": .describing(paths.id)])
+      } catch {
+        logger.warning(
+          "mounting volume from remote storage failed",
+          ["volume": .describing(paths.id), "cause": .error(error)])
+      }
+    }
+  }
+}
+
+/// The response to reads of volumes on other servers.
+public enum VolumeReadMode: String, CaseIterable, Sendable {
+  /// Such volumes are not found.
+  case local
+  case proxy
+  case redirect
+}
+
+/// A limit on the bytes in flight.
+public struct InFlightLimit: Hashable, Sendable {
+  /// Nil for no limit.
+  public var bytesMaximum: Int?
+  /// The time that a request waits for others to end.
+  public var timeout: Duration
+
+  public init(bytesMaximum: Int? = nil, timeout: Duration = .seconds(60)) {
+    self.bytesMaximum = bytesMaximum
+    self.timeout = timeout
+  }
+}
+
+/// The settings of a volume server that do not change while it runs.
+public struct VolumeServerConfiguration: Sendable {
+  /// The release of SeaweedFS that this server replaces.
+  public var version = "4.48"
+  public var readMode = VolumeReadMode.proxy
+  public var uploadBytesMaximum = 256 << 20
+  public var uploads = InFlightLimit()
+  public var downloads = InFlightLimit()
+  /// True to rotate uploaded photos upright, according to their EXIF orientation.
+  public var fixesOrientation = false
+  /// The layout of data in new shards.
+  public var shardLayout = VolumeEncoder.Layout.striped
+  /// The limit on the write rate of vacuums; nil for none.
+  public var compactionBytesPerSecond: Int?
+  /// The limit on the rate of scrubs and of copies between servers; nil for none.
+  public var maintenanceBytesPerSecond: Int?
+
+  /// True to let callers name remote storages and replicas on this machine and in its network.
+  public var allowsAnyEndpoint = false
+
+  public init() {}
+}

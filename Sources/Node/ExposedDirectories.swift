@@ -1,0 +1,44 @@
+import Disk
+import Observability
+
+extension Logger {
+  /// Warns if every user of the machine can read something in a directory of stored data.
+  ///
+  /// New files are private, but those of other programs and earlier versions may not be. The directory is not
+  /// changed, because it may be a mount point with other content, or be read by a backup under another user.
+  func warnIfExposed(_ directory: FilePath, in files: any FileSystem = LocalFileSystem()) {
+    do throws(FileError) {
+      guard let entry = try files.exposedEntry(in: directory) else { return }
+      warning(
+        "directory readable by all users",
+        [
+          "path": .string(directory.string), "example": .string(entry),
+          "hint": .string("if no other user needs it, run: chmod o= \(directory)"),
+        ])
+    } catch {
+      // The service that uses the directory reports if it is missing or unusable.
+      debug("permissions not checked", ["cause": .error(error)])
+    }
+  }
+}
+
+extension FileSystem {
+  /// The name of an entry that other users can reach and read; nil if there is none.
+  fileprivate func exposedEntry(in directory: FilePath) throws(FileError) -> String? {
+    let (othersRead, othersSearch): (UInt32, UInt32) = (0o004, 0o001)
+    var (level, current) = (directory, try status(of: directory))
+    while true {
+      if current.mode.rawValue & othersSearch == 0 { return nil }
+      level = level / ".."
+      let parent = try status(of: level)
+      // The root is its own parent.
+      if parent.inode == current.inode && parent.device == current.device { break }
+      current = parent
+    }
+    for entry in try list(directory)
+    where try status(of: directory / entry.name).mode.rawValue & othersRead != 0 {
+      return entry.name
+    }
+    return nil
+  }
+}

@@ -1,0 +1,44 @@
+import Core
+package import Disk
+import FilesProtocol
+import Glibc
+import Namespace
+import Runtime
+
+/// The keys of the file system's API on the node itself.
+package enum FileIdentities {
+  /// The user with whose key commands on the same machine connect. It is an administrator.
+  package static let localUser = "local"
+
+  package static func directory(data: FilePath) -> FilePath { data / "identities" }
+
+  package static func file(of user: String, in directory: FilePath) -> FilePath {
+    directory / (user + FileUser.fileExtension)
+  }
+
+  /// Creates the key of the local user, if it is missing. It has the user and groups of this process, so that files which
+  /// commands store belong to the same user as those in the node's mounts.
+  static func createLocal(in directory: FilePath) throws(FileError) {
+    let files = LocalFileSystem()
+    try files.createDirectories(directory)
+    let path = file(of: localUser, in: directory)
+    if try files.exists(path) { return }
+    var key = ByteBuffer()
+    key.append(repeating: 0, count: FileUser.Limit.keyBytes.lowerBound)
+    key.withMutableReadableBytes { SystemRandom().fill($0) }
+    let user = Caller.process
+    var content = "\(Hex.encode(key.readable))\nuid=\(user.user)\ngid=\(user.group)\nrole=admin\n"
+    let groups = user.groups.filter { $0 != user.group }.prefix(FileUser.Limit.groups)
+    if !groups.isEmpty { content += "groups=\(groups.map { "\($0)" }.joined(separator: ","))\n" }
+    try files.replace(atomically: path, with: ByteBuffer(content))
+  }
+}
+
+extension Caller {
+  /// The user of this process.
+  static var process: Caller {
+    var groups = [gid_t](repeating: 0, count: Int(max(0, getgroups(0, nil))))
+    let count = getgroups(Int32(groups.count), &groups)
+    return Caller(user: geteuid(), group: getegid(), groups: Array(groups.prefix(Int(max(0, count)))))
+  }
+}

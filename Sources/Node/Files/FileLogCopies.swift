@@ -1,0 +1,175 @@
+import Chunks
+import Cluster
+import CommandLine
+import Disk
+import FileService
+import Log
+import Namespace
+import Observability
+import Runtime
+
+/// The copies of the log on a node's disks, before the file system uses these.
+struct FileLogCopies {
+  private let time: any TimeSource
+  private let paths: [String: FilePath]
+  private let copies: [String: DiskLogCopy]
+  private let logger: Logger
+
+  /// - Parameter paths: the directories of the disks, by their names.
+  init(on paths: [String: FilePath], time: any TimeSource, logger: Logger) throws {
+    self.time = time
+    self.paths = paths
+    self.logger = logger
+    copies = try paths.mapValues { try DiskLogCopy(onDisk: $0, time: time) }
+  }
+
+  private var recovery: LogRecovery { LogRecovery(from: copies, logger: logger) }
+
+  /// Refuses a log that lacks the last events of a copy.
+  func requireCurrent(_ log: EventLog) async throws {
+    let ahead = try await recovery.disksAhead(of: log)
+    if ahead.isEmpty { return }
+    throw CommandFailure(
+      .configuration,
+      "the disks \(ahead.joined(separator: ", ")) have newer changes of the file system than the data directory",
+      hint:
+        "is --data the directory that belongs to these disks? If that was lost, damaged or restored from a backup, "
+        + "run `varve files recover`")
+  }
+
+  /// Replaces partitions that have lost events by empty ones, for `recover` to fill. The log must not be open.
+  func replaceDamagedPartitions(in data: FilePath, isForced: Bool) async throws {
+    let path = LogDirectories(anyEngineIn: data).log
+    guard try LocalFileSystem().exists(path / PartitionID(.metadata, 0).directoryName) else { return }
+    try await requireOwnDisks(of: data, isForced: isForced)
+    for topic in CopiedTopic.allCases {
+      let partition = try DamagedPartition(topic, in: path, time: time)
+      let lost = try partition.lostOffsets()
+      for offsets in lost where await !recovery.has(offsets, of: topic) {
+        throw CommandFailure(
+          .data,
+          "the offsets \(offsets.first) to \(offsets.end.value - 1) of \(partition.id) are damaged, and the copies on "
+            + "the disks do not have all of them",
+          hint:
+            "mount all disks and list them in files.disks, or restore the partition from a backup; otherwise "
+            + "`varve log repair \(partition.id.topic) --ignore-copies` shows what is to be given up")
+      }
+      if !lost.isEmpty { try partition.moveAway() }
+      try partition.createReplacement()
+    }
+  }
+
+  /// The directories of the copies that a node has set aside, and that `recover` does not read.
+  var setAside: [FilePath] {
+    paths.values.sorted().flatMap { disk in
+      let directory = disk / DiskLogCopy.directoryName
+      // A disk that cannot be read is reported when its copy is.
+      let entries = (try? LocalFileSystem().list(directory)) ?? []
+      return entries.filter { entry in
+        CopiedTopic.allCases.contains { entry.name.hasPrefix("\($0.rawValue).aside-") }
+      }.map { directory / $0.name }
+    }
+  }
+
+  /// Continues the log from the copies.
+  ///
+  /// - Parameters:
+  ///   - data: the absolute path of the log's data directory.
+  ///   - isForced: goes on without a copy, although disks are missing that may have one.
+  func recover(_ log: EventLog, in data: FilePath, isForced: Bool) async throws -> LogRecovery.Report {
+    try await requireOwnDisks(of: data, isForced: isForced)
+    try await TopicBootstrap.ensure(try ClusterDomain(), in: log)
+    try await TopicBootstrap.ensure(try NamespaceDomain(), in: log)
+    var (damaged, salvaged) = ([DamagedPartition](), [CopiedTopic: PartitionInspector]())
+    for topic in CopiedTopic.allCases {
+      let partition = try DamagedPartition(topic, in: log.path, time: time)
+      salvaged[topic] = try partition.salvage()
+      damaged.append(partition)
+    }
+    let report = try await restore(log, in: data, salvaged: salvaged)
+    for partition in damaged { try partition.finish(replacedIn: log) }
+    return report
+  }
+
+  private func restore(_ log: EventLog, in data: FilePath, salvaged: [CopiedTopic: PartitionInspector])
+    async throws -> LogRecovery.Report
+  {
+    do throws(LogRecovery.Failure) { return try await recovery.run(into: log, salvaged: salvaged) } catch {
+      switch error {
+      case .log(let cause): throw cause
+      case .otherLog(let disks, let agreeing):
+        let rename =
+          agreeing.isEmpty
+          ? "" : ", rename \(DiskLogCopy.directoryName) on \(agreeing.joined(separator: ", "))"
+        throw CommandFailure(
+          .configuration,
+          "the log in \(data) has other events than its copies on the disks \(disks.joined(separator: ", "))",
+          hint:
+            "for the names in these copies, as after a recovery without their disks, move the data directory away\(rename) "
+            + "and run this again; for those in the data directory, rename \(DiskLogCopy.directoryName) on "
+            + disks.joined(separator: ", "))
+      case .differentLogs(let first, let others, let offset):
+        let disks =
+          "the disks \(first.joined(separator: ", ")) and the disks \(others.joined(separator: ", "))"
+        let choice =
+          "if a recovery or the node has run with only one of these groups, rename \(DiskLogCopy.directoryName) on the "
+          + "disks of that group and run this again"
+        throw CommandFailure(
+          .configuration,
+          offset == 0
+            ? "\(disks) have the logs of different file systems"
+            : "\(disks) have different events from offset \(offset) on",
+          hint: choice
+            + (offset == 0 ? "; otherwise remove the disks of the other file system from files.disks" : ""))
+      }
+    }
+  }
+
+  /// Refuses disks whose own data directory still exists, names that the recovered log would not know, and a new log while the
+  /// copies of the old one may be on missing disks.
+  private func requireOwnDisks(of data: FilePath, isForced: Bool) async throws {
+    let files = LocalFileSystem()
+    var hasCopy = false
+    for (name, copy) in copies.sorted(by: { $0.key < $1.key }) {
+      let owner: FilePath?
+      do throws(ChunkError) {
+        if try await copy.segments(of: .files).isEmpty { continue }
+        owner = try await copy.dataDirectory()
+      } catch {
+        logger.warning("reading a log copy failed", ["disk": .string(name), "cause": .error(error)])
+        continue
+      }
+      hasCopy = true
+      guard let owner, isOtherLog(in: owner, than: data) else { continue }
+      throw CommandFailure(
+        .configuration, "files.disks.\(name) belongs to the data directory \(owner), which still has its log",
+        hint: "name that directory with --data; if it is beyond repair, move it away first")
+    }
+    for (name, path) in paths.sorted(by: { $0.key < $1.key }) where hasCopy || !isForced {
+      let marker: DiskMarker
+      do throws(DiskMarkerError) { marker = try DiskMarker(at: path, in: files) } catch {
+        // The disk is lost, and the file system reports that.
+        if hasCopy { continue }
+        throw CommandFailure(
+          .configuration, "no copy of the log was found, and files.disks.\(name) is missing: \(error)",
+          hint: "mount all disks; if those that are missing are lost, --force recovers from the chunks alone")
+      }
+      if !hasCopy || marker.diskID == name { continue }
+      throw CommandFailure(
+        .configuration, "files.disks.\(name): \(path) is the disk \(marker.diskID)",
+        hint: "give the disks the names that they had")
+    }
+  }
+
+  private func isOtherLog(in owner: FilePath, than data: FilePath) -> Bool {
+    let files = LocalFileSystem()
+    do throws(FileError) {
+      let (other, own) = (try files.status(of: owner), try files.status(of: data))
+      if other.device == own.device && other.inode == own.inode { return false }
+      return try files.exists(LogDirectories(anyEngineIn: owner).log / "\(NamespaceDomain.topicText)-0")
+    } catch {
+      // It is gone, or its disk has failed.
+      return false
+    }
+  }
+}

@@ -1,0 +1,70 @@
+import Chunks
+import CommandLine
+import Disk
+import Log
+import Runtime
+
+/// The replacement of a copied topic's partition, if that is damaged.
+///
+/// A log cannot fill a gap. So the partition is moved away, and an empty one gets its intact batches and the lost ones from
+/// the copies. Each step can be repeated, and nothing is deleted.
+struct DamagedPartition {
+  let id: PartitionID
+  private let log: FilePath
+  private let time: any TimeSource
+  private let files = LocalFileSystem()
+
+  init(_ topic: CopiedTopic, in log: FilePath, time: any TimeSource) throws {
+    id = PartitionID(try TopicName(topic.rawValue), 0)
+    self.log = log
+    self.time = time
+  }
+
+  /// The place of the partition until its replacement is complete.
+  private var moved: FilePath { log / "damaged" / id.directoryName }
+
+  var isBeingReplaced: Bool { get throws { try files.exists(moved) } }
+
+  /// Returns the offsets that a repair would lose. A repair that loses none is made.
+  func lostOffsets() throws -> [OffsetRange] {
+    guard try files.exists(log / id.directoryName), try !isBeingReplaced else { return [] }
+    var options = PartitionRepair.Options()
+    options.allowsLoss = false
+    let partition = try LogDirectory(path: log, files: files).partition(id)
+    let repair = PartitionRepair(partition, options: options, time: time)
+    guard try repair.plan().issues.contains(where: { $0.severity == .damage }) else { return [] }
+    return try repair.run().lost
+  }
+
+  func moveAway() throws {
+    let lock = try FileLock(files, at: log / LogDirectory.lockName, as: .current(time: time))
+    try files.createDirectories(moved.parent)
+    try files.renameDurably(log / id.directoryName, to: moved)
+    try lock.release()
+  }
+
+  func createReplacement() throws {
+    if try isBeingReplaced { try LogDirectory(path: log, files: files).createMissing([id]) }
+  }
+
+  /// Makes the intact batches of the moved partition readable; nil if there is none.
+  func salvage() throws -> PartitionInspector? {
+    guard try isBeingReplaced else { return nil }
+    var options = PartitionRepair.Options()
+    options.contiguous = true
+    _ = try PartitionRepair(PartitionInspector(path: moved, files: files), options: options, time: time).run()
+    return try PartitionInspector(path: moved, files: files)
+  }
+
+  /// Renames the moved partition, so that no later recovery reads it.
+  func finish(replacedIn open: EventLog) throws {
+    guard try isBeingReplaced else { return }
+    let end = try PartitionInspector(path: moved, files: files).extent().end
+    guard try open.partition(id).extent().end >= end else {
+      throw CommandFailure(
+        .data, "the disks have no copy from which \(moved) can be completed",
+        hint: "mount all disks, list them in files.disks, and run this again")
+    }
+    try files.renameDurably(moved, to: moved.parent / "\(id.directoryName).\(time.wall.milliseconds)")
+  }
+}

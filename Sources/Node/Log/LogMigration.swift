@@ -1,0 +1,199 @@
+import CommandLine
+import Disk
+package import Log
+package import Projections
+import Runtime
+
+/// Copies the events of the domains between a node's own log and a Kafka cluster, and compares both.
+///
+/// Events that the target has already are compared and not copied, so an interrupted migration goes on. Offsets differ, because the end
+/// of each transaction in Kafka takes one. The other log gets read models of its own.
+package struct LogMigration {
+  package enum Direction: String, CaseIterable, Sendable {
+    case toKafka = "to-kafka"
+    case fromKafka = "from-kafka"
+  }
+
+  /// Limits of an append.
+  private static let recordsMaximum = 10_000
+  private static let bytesMaximum = 1 << 20
+
+  private let source: any EventSource
+  private let target: any EventSource
+  private let create: (TopicName, TopicSettings) async throws -> Void
+  private let append: ([Record], PartitionID) async throws(LogError) -> Void
+  private let progress: @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
+
+  /// The number of copied events for each topic.
+  package typealias Report = [(topic: TopicName, events: Int)]
+
+  /// Locks the node's log, copies the topics of all domains, and compares the copies. Only then does it set or remove the
+  /// data directory's `KafkaEngineMarker`.
+  ///
+  /// - Parameter progress: is called with offsets of the source.
+  package static func run(
+    _ direction: Direction, of domains: [any Projection], _ configuration: NodeConfiguration,
+    progress: @escaping @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
+  ) async throws -> Report {
+    let data = FilePath(configuration.data)
+    let directories = LogDirectories(anyEngineIn: data)
+    return try await WritableLog.with(directories, mayCreate: direction == .fromKafka) { log in
+      try await KafkaDomainLog.with(configuration) { kafka in
+        let migration =
+          switch direction {
+          case .toKafka:
+            LogMigration(
+              source: LocalEventSource(log), target: kafka,
+              create: { _ = try await kafka.createTopic($0, $1) },
+              append: { records, partition throws(LogError) in try await kafka.append(records, to: partition)
+              },
+              progress: progress)
+          case .fromKafka:
+            LogMigration(
+              source: kafka, target: LocalEventSource(log),
+              create: { try await log.createTopic($0, $1) },
+              append: { records, partition throws(LogError) in
+                try await log.partition(partition).append(records)
+              }, progress: progress)
+          }
+        let report = try await migration.run(domains)
+        switch direction {
+        case .toKafka: try kafka.mark(data)
+        case .fromKafka: try KafkaEngineMarker(data: data).remove()
+        }
+        return report
+      }
+    }
+  }
+
+  private func run(_ domains: [any Projection]) async throws -> Report {
+    let decisions = try await OperatorDecision.all(in: source)
+    var report: Report = []
+    var moved: [OperatorDecision] = []
+    for domain in domains where try await source.contains(domain.topic) {
+      try await prepare(domain.topic, domain.topicSettings)
+      let partition = PartitionID(domain.topic, 0)
+      let copied = try await copy(partition)
+      let offsets = Set(decisions.filter { $0.partition == partition }.map(\.offset.value))
+      let pairs = try await compare(partition, noting: offsets)
+      for var decision in decisions where decision.partition == partition {
+        guard let offset = pairs[decision.offset.value] else { continue }
+        decision.offset = LogOffset(offset)
+        moved.append(decision)
+      }
+      report.append((domain.topic, copied))
+    }
+    if report.isEmpty {
+      throw CommandFailure(
+        .data, "the source has no topic of a domain, so there is nothing to move",
+        hint: "check the data directory, and brokers and topic_prefix under event_log.kafka")
+    }
+    try await copy(moved)
+    return report
+  }
+
+  private func prepare(_ topic: TopicName, _ settings: TopicSettings) async throws {
+    if try await !target.contains(topic) { try await create(topic, settings) }
+  }
+
+  /// Copies what the target lacks. Returns the number of events.
+  private func copy(_ partition: PartitionID) async throws -> Int {
+    var existing = try await EventStream(partition, of: target)
+    var events = try await EventStream(partition, of: source)
+    let total = try await source.extent(of: partition).end.value
+    while let found = try await existing.next() {
+      guard let event = try await events.next() else { throw Self.difference(partition, nil, found) }
+      if found.record != event.record { throw Self.difference(partition, event, found) }
+      progress(partition.topic, event.offset + 1, total)
+    }
+    var (batch, bytes, copied): ([Record], Int, Int) = ([], 0, 0)
+    while let event = try await events.next() {
+      let size = event.record.contentBytes
+      if batch.count == Self.recordsMaximum || (bytes + size > Self.bytesMaximum && !batch.isEmpty) {
+        try await append(batch, partition)
+        progress(partition.topic, event.offset, total)
+        (batch, bytes) = ([], 0)
+      }
+      batch.append(event.record)
+      bytes += size
+      copied += 1
+    }
+    if !batch.isEmpty { try await append(batch, partition) }
+    return copied
+  }
+
+  /// Compares all events.
+  ///
+  /// - Returns: the target's offsets of some events.
+  private func compare(
+    _ partition: PartitionID, noting offsets: Set<Int64>
+  ) async throws -> [Int64: Int64] {
+    var (left, right) = (
+      try await EventStream(partition, of: source), try await EventStream(partition, of: target)
+    )
+    var pairs: [Int64: Int64] = [:]
+    while true {
+      let (event, copy) = (try await left.next(), try await right.next())
+      if event?.record != copy?.record { throw Self.difference(partition, event, copy) }
+      guard let event, let copy else { return pairs }
+      if offsets.contains(event.offset) { pairs[event.offset] = copy.offset }
+    }
+  }
+
+  private func copy(_ decisions: [OperatorDecision]) async throws {
+    let missing = Set(decisions).subtracting(try await OperatorDecision.all(in: target))
+    if missing.isEmpty { return }
+    try await prepare(OperatorDecision.topic, TopicSettings())
+    try await append(
+      decisions.filter { missing.contains($0) }.map(\.record), PartitionID(OperatorDecision.topic, 0))
+  }
+
+  private static func difference(
+    _ partition: PartitionID, _ event: StoredRecord?, _ copy: StoredRecord?
+  ) -> CommandFailure {
+    guard let event else {
+      let first = copy.map { " from offset \($0.offset) on" } ?? ""
+      return CommandFailure(
+        .data, "the target has events of \(partition) that the source lacks,\(first)",
+        hint: "should they be copied in the other direction?")
+    }
+    let other = copy.map { "that at offset \($0.offset) of the target" } ?? "the end of the target"
+    return CommandFailure(
+      .data, "the event at offset \(event.offset) of \(partition) differs from \(other)",
+      hint: "the logs have different histories: migrate into one without the topic \(partition.topic)")
+  }
+}
+
+extension EventSource {
+  /// True if a partition begins with all the events that it has in another log.
+  func continues(_ partition: PartitionID, of other: any EventSource) async throws -> Bool {
+    var (events, earlier) = (
+      try await EventStream(partition, of: self), try await EventStream(partition, of: other)
+    )
+    while let event = try await earlier.next() {
+      if try await events.next()?.record != event.record { return false }
+    }
+    return true
+  }
+}
+
+/// The records of a partition, one by one.
+private struct EventStream {
+  private var subscription: any EventSubscription
+  private var waiting: [StoredRecord] = []
+
+  init(_ partition: PartitionID, of source: any EventSource) async throws(LogError) {
+    subscription = try await source.subscribe(
+      to: partition, from: try await source.extent(of: partition).first)
+  }
+
+  /// nil at the end of the partition.
+  mutating func next() async throws -> StoredRecord? {
+    while waiting.isEmpty {
+      guard let batch = try await subscription.nextIfAny() else { return nil }
+      if batch.header.attributes.isControl { continue }
+      waiting = try batch.records().reversed()
+    }
+    return waiting.popLast()
+  }
+}

@@ -1,0 +1,127 @@
+import CommandLine
+package import Disk
+package import Log
+package import Observability
+package import Runtime
+
+/// The locked data directory of this process. The lock prevents two nodes from writing the same log.
+package struct DataDirectory: ~Copyable, Sendable {
+  package let path: FilePath
+  /// True if this process created the directory.
+  package let isNew: Bool
+  private let lock: FileLock
+
+  /// The lock file contains the process that holds the lock, for people.
+  package static let lockName = "lock"
+  package static let logDirectoryName = "log"
+
+  /// Creates the directory if it is missing and takes the lock. Throws `FileError.locked` with the lock's holder.
+  package init(_ files: some FileSystem, at path: FilePath, time: some TimeSource) throws(FileError) {
+    let exists = try files.exists(path)
+    try files.createDirectories(path)
+    lock = try FileLock(files, at: path / Self.lockName, as: .current(time: time))
+    isNew = !exists
+    self.path = path
+  }
+
+  package consuming func release() throws(FileError) {
+    try lock.release()
+  }
+}
+
+/// The directory of an event log, and the data directory around it if the log belongs to a node.
+package struct LogDirectories: Sendable {
+  package let log: FilePath
+  package let data: FilePath?
+
+  /// The log of a node. Throws if its events have moved to a Kafka cluster.
+  package init(data: FilePath) throws {
+    try KafkaEngineMarker(data: data).requireAbsent()
+    self.init(anyEngineIn: data)
+  }
+
+  /// The segment files of a node whichever engine has its events, for callers that do not rely on the topics of domains there.
+  package init(anyEngineIn data: FilePath) {
+    log = data / DataDirectory.logDirectoryName
+    self.data = data
+  }
+
+  /// A log that belongs to no node.
+  package init(log: FilePath) {
+    self.log = log
+    data = nil
+  }
+
+  package static let creationHint =
+    "name the node's data directory with --data; `varve log topic create` creates a log"
+
+  /// Throws if there is no log.
+  package func requireLog(hint: String = LogDirectories.creationHint) throws {
+    if try LocalFileSystem().exists(log) { return }
+    throw CommandFailure(.data, "there is no log at \(log)", hint: hint)
+  }
+
+  /// Opens the log for reading, which needs no lock and works beside a running node.
+  package func openForReading(hint: String = LogDirectories.creationHint) throws -> LogDirectory {
+    try requireLog(hint: hint)
+    return try LogDirectory(path: log, files: LocalFileSystem())
+  }
+}
+
+/// An event log that this process has locked but that no node runs on: for commands, and for volume servers.
+package enum WritableLog {
+  private static let poolThreads = 2
+  private static let poolQueue = 64
+
+  /// Locks and opens the log, runs `body`, and closes the log.
+  ///
+  /// - Parameter mayCreate: creates a missing log; otherwise that is an error.
+  package static func with<Result: Sendable>(
+    _ directories: LogDirectories, mayCreate: Bool, logger: Logger = .disabled,
+    _ body: (EventLog) async throws -> Result
+  ) async throws -> Result {
+    if !mayCreate { try directories.requireLog() }
+    let files = LocalFileSystem()
+    // Like a node, lock the data directory before the log, so that errors name the same lock.
+    let data = try directories.data.map { path throws(FileError) in
+      HeldLock(try DataDirectory(files, at: path, time: SystemTime()))
+    }
+    let pool = try BlockingPool(name: "log-pool", threads: poolThreads, queueLimit: poolQueue)
+    return try await withCleanup {
+      var configuration = EventLog.Configuration(path: directories.log)
+      if directories.data != nil { configuration.completeTopics = TopicBootstrap.topics }
+      let log = try await EventLog.open(configuration, files: files, pool: pool, logger: logger)
+      return try await withCleanup {
+        try await body(log)
+      } cleanup: {
+        try await log.close()
+      }
+    } cleanup: {
+      await pool.shutdown()
+      try data?.release()
+    }
+  }
+
+  /// Boxes the noncopyable directory, which closures cannot return or capture.
+  private final class HeldLock {
+    private var directory: DataDirectory?
+
+    init(_ directory: consuming DataDirectory) { self.directory = consume directory }
+
+    func release() throws(FileError) {
+      guard let directory = directory.take() else { return }
+      try directory.release()
+    }
+  }
+}
+
+/// Runs `body`, and then `cleanup` in any case. An error of `body` takes precedence over one of `cleanup`.
+package func withCleanup<Value: Sendable>(
+  _ body: () async throws -> Value, cleanup: () async throws -> Void
+) async throws -> Value {
+  let result = await Result<Value, any Error> { try await body() }
+  let cleanupResult = await Result<Void, any Error> { try await cleanup() }
+  let value = try result.get()
+  try cleanupResult.get()
+  return value
+}

@@ -1,0 +1,55 @@
+package import CommandLine
+import Configuration
+package import Database
+package import Disk
+package import Projections
+package import Runtime
+
+/// The location of the read models: a directory of SQLite files, or schemas in a PostgreSQL database.
+package enum ReadModelStorage: Sendable {
+  package static let directoryName = "projections"
+
+  case directory(FilePath)
+  case schemas(PostgresSettings)
+
+  /// Throws if the connection string is invalid.
+  package init(_ configuration: NodeConfiguration) throws(CommandFailure) {
+    let projections = configuration.projections
+    // The positions in read models belong to one log.
+    let suffix = configuration.eventLog.engine == .kafka ? "_kafka" : ""
+    guard projections.store == .postgres, let connection = projections.postgres.connection else {
+      self = .directory(FilePath(configuration.data) / (Self.directoryName + suffix))
+      return
+    }
+    do throws(DatabaseError) {
+      var settings = try projections.postgres.settings(for: connection)
+      settings.schema = projections.postgres.schema + suffix
+      self = .schemas(settings)
+    } catch {
+      throw CommandFailure(
+        .configuration, error.description, hint: "see the key projections.postgres.connection")
+    }
+  }
+
+  /// - Parameter loop: runs the connections to the catalogue of read models.
+  package func open(
+    _ access: ReadModelSchemas.Access, on loop: EventLoop
+  ) async throws(EngineError) -> any ReadModels {
+    switch self {
+    case .directory(let path): ReadModelDirectory(path, files: LocalFileSystem())
+    case .schemas(let settings): try await ReadModelSchemas(settings, on: loop, access: access)
+    }
+  }
+
+  /// Opens the read models, runs `body`, and closes them.
+  package func with<Result: Sendable>(
+    _ access: ReadModelSchemas.Access, on loop: EventLoop, _ body: (any ReadModels) async throws -> Result
+  ) async throws -> Result {
+    let models = try await open(access, on: loop)
+    return try await withCleanup {
+      try await body(models)
+    } cleanup: {
+      try await models.close()
+    }
+  }
+}

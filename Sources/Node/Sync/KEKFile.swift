@@ -1,0 +1,46 @@
+import CommandLine
+import Core
+import Crypto
+package import Disk
+package import SyncGateway
+
+/// The file with the key encryption key of a sync server: 32 bytes in hexadecimal. It encrypts the signing keys in the
+/// log, so a copy of the log alone cannot be used to sign.
+package struct KEKFile {
+  private static let name = "federation.seal"
+  private static let bytesMaximum = 1024
+
+  private let path: FilePath
+  private let files = LocalFileSystem()
+
+  package init(_ configuration: SyncFederationConfiguration, data: FilePath) {
+    path = configuration.keyEncryptionKeyFile.map { FilePath($0) } ?? data / Self.name
+  }
+
+  /// nil when the file does not exist, which is so until a signing key is generated.
+  package func load() throws -> KeyEncryptionKey? {
+    guard try files.exists(path) else { return nil }
+    let text = try files.contents(of: path, bytesMaximum: Self.bytesMaximum)
+    let words = text.withReadableBytes { String(decoding: $0, as: UTF8.self) }.split(
+      whereSeparator: \.isWhitespace)
+    do {
+      let bytes = try Hex.decode(words.joined())
+      return try KeyEncryptionKey(SecretBytes(copying: bytes.readable))
+    } catch {
+      throw CommandFailure(
+        .configuration, "\(path) is not a key encryption key: \(error)",
+        hint:
+          "the file must contain \(KeyEncryptionKey.byteCount) bytes in hexadecimal, as `openssl rand -hex 32` generates"
+      )
+    }
+  }
+
+  /// Loads the key, or generates it if the file does not exist.
+  package func loadOrGenerate() throws -> KeyEncryptionKey {
+    if let key = try load() { return key }
+    let secret = SecretBytes(randomCount: KeyEncryptionKey.byteCount)
+    let text = secret.withBytes { Hex.encode($0) }
+    try files.replace(atomically: path, with: ByteBuffer("\(text)\n"))
+    return try KeyEncryptionKey(secret)
+  }
+}

@@ -1,0 +1,97 @@
+import Bangumi
+import Core
+import MySQL
+import Redis
+import Runtime
+import S3
+
+/// The effects of changed accounts: sessions end with a new password, a new number of notifications is published, and resized images
+/// of an old avatar are removed.
+struct MemberUpdater: Sendable {
+  let database: MySQLClient
+  let redis: RedisClient
+  /// The bucket with resized images; nil if there is none.
+  let images: Bucket?
+  let time: any TimeSource
+
+  func concerns(_ change: RowChange) -> Bool { change.table == "chii_members" && change.operation == .update }
+
+  func apply(_ change: RowChange) async throws(WorkerError) {
+    if change.before["password_crypt"] != change.after["password_crypt"] {
+      try await revokeSessions(of: change.id)
+    }
+    if change.before["new_notify"] != change.after["new_notify"] {
+      guard let count = Int64(change.after["new_notify"] ?? "0") else {
+        throw .rejected("new_notify is not a number")
+      }
+      try await run([
+        "PUBLISH", "event-user-notify-\(change.id)", #"{"user_id":\#(change.id),"new_notify":\#(count)}"#,
+      ])
+    }
+    if let avatar = change.after["avatar"], change.before["avatar"] != avatar,
+      let prefix = Self.imagePrefix(of: avatar)
+    {
+      try await removeImages(prefix)
+    }
+  }
+
+  /// Runs a command whose reply is a number.
+  private func run(_ command: [String]) async throws(WorkerError) {
+    let reply: RedisValue?
+    do throws(RedisError) { reply = try await redis.execute([command]).first } catch {
+      throw .unavailable("Redis: \(error)")
+    }
+    switch reply {
+    case .integer?: return
+    case .error(let message)?: throw .unavailable("Redis: \(String(message.unicodeScalars.prefix(500)))")
+    default: throw .unavailable("Redis: the reply to \(command[0]) is not a number")
+    }
+  }
+
+  private func revokeSessions(of user: Int64) async throws(WorkerError) {
+    let now = time.wall.milliseconds / 1000
+    let keys: [String]
+    do throws(MySQLError) {
+      keys = try await database.withConnection { connection throws(MySQLError) in
+        let rows = try await connection.query(
+          "SELECT `key` FROM chii_os_web_sessions WHERE user_id = \(user)")
+        try await connection.execute(
+          "UPDATE chii_os_web_sessions SET expired_at = \(now) WHERE user_id = \(user) AND expired_at > \(now)"
+        )
+        return rows.compactMap(\.first).compactMap { $0 }
+      }
+    } catch {
+      throw WorkerError(error)
+    }
+    if !keys.isEmpty { try await run(["DEL"] + keys.map { "chii:web:session:\($0)" }) }
+  }
+
+  /// The beginning of the names of an avatar's resized images. Nil for a removed avatar, whose prefix would match the
+  /// images of all users.
+  static func imagePrefix(of avatar: String) -> String? {
+    let parts = avatar.split(separator: "?", maxSplits: 1, omittingEmptySubsequences: false)
+    if parts[0].isEmpty { return nil }
+    let path = "/pic/user/l/\(parts[0])"
+    return parts.count > 1 && parts[1].contains("hd=1") ? "/hd\(path)" : path
+  }
+
+  private func removeImages(_ prefix: String) async throws(WorkerError) {
+    guard let images else { return }
+    do throws(ObjectStorageError) {
+      // Some services store names without the slash at the beginning.
+      for prefix in [prefix, String(prefix.dropFirst())] {
+        var isFound = false
+        var next: String?
+        repeat {
+          let listing = try await images.list(prefix: prefix, from: next)
+          for object in listing.objects { try await images.remove(object.key) }
+          isFound = isFound || !listing.objects.isEmpty
+          next = listing.next
+        } while next != nil
+        if isFound { return }
+      }
+    } catch {
+      throw .unavailable("the image store: \(error)")
+    }
+  }
+}

@@ -1,0 +1,168 @@
+import Bangumi
+public import Capture
+import Core
+import JSON
+import KafkaClient
+public import Log
+public import Projections
+import Protobuf
+import Runtime
+
+/// A changed row of Bangumi's database.
+struct RowChange: Sendable {
+  enum Operation: String, Sendable {
+    case create = "c"
+    case update = "u"
+    case delete = "d"
+    case read = "r"
+  }
+
+  let table: String
+  let operation: Operation
+  /// The first column of the primary key.
+  let id: Int64
+  /// The rows of tables whose columns matter; otherwise empty.
+  var before: NamedRow = [:]
+  var after: NamedRow = [:]
+  /// The message, for the topic of those that cannot be processed.
+  let record: Record
+}
+
+extension RowChange {
+  /// Tables whose columns are compared.
+  private static let comparedTables: Set<String> = ["chii_members"]
+
+  // MARK: Debezium
+
+  /// Reads a message of Debezium, with or without schemas. Nil for a tombstone, and for messages that concern no table.
+  init?(_ record: KafkaRecord) throws(DeadLetter) {
+    let message = record.stored.record
+    guard let value = message.value, !value.isEmpty else { return nil }
+    // Upstream ignores values that are no JSON.
+    guard let json = try? JSONValue(parsing: value.readable) else { return nil }
+    let payload = json["payload"] ?? json
+    guard let table = payload["source"]?["table"]?.string, let code = payload["op"]?.string,
+      let operation = Operation(rawValue: code)
+    else { return nil }
+    let key = message.key.flatMap { try? JSONValue(parsing: $0.readable) }
+    guard case .object(let members)? = key?["payload"] ?? key,
+      let id = members.members.lazy.compactMap({ $0.value.number?.int64 }).first
+    else { throw DeadLetter(message, cause: "the key is not a JSON object with a number") }
+    (self.table, self.operation, self.id, self.record) = (table, operation, id, message)
+    if Self.comparedTables.contains(table) {
+      before = Self.row(payload["before"])
+      after = Self.row(payload["after"])
+    }
+  }
+
+  private static func row(_ json: JSONValue?) -> NamedRow {
+    guard case .object(let object)? = json else { return [:] }
+    var row: NamedRow = [:]
+    for member in object.members { row[member.key] = member.value.string ?? member.value.number?.text }
+    return row
+  }
+
+  // MARK: Event log
+
+  /// Nil for a table without a numeric key.
+  init?(_ change: CapturedChange) throws {
+    let (before, after) = (try change.before(), try change.after())
+    guard let row = after ?? before,
+      let key = change.table.columns.indices.filter({ change.table.columns[$0].keyPosition > 0 })
+        .min(by: { change.table.columns[$0].keyPosition < change.table.columns[$1].keyPosition }),
+      row.indices.contains(key), case .integer(let id) = row[key]
+    else { return nil }
+    table = change.table.name
+    self.id = id
+    operation =
+      before == nil ? change.isRead ? .read : .create : after == nil ? .delete : .update
+    record = Record(
+      key: ByteBuffer("\(change.table.database).\(table):\(id)"), value: try change.event.serializedBytes())
+    if Self.comparedTables.contains(table) {
+      self.before = Self.row(before, change.table)
+      self.after = Self.row(after, change.table)
+    }
+  }
+
+  private static func row(_ values: [ColumnValue]?, _ table: Varve_Canal_V1_TableDescribed) -> NamedRow {
+    var row: NamedRow = [:]
+    for (column, value) in zip(table.columns, values ?? []) {
+      switch value {
+      case .integer(let number): row[column.name] = "\(number)"
+      case .text(let text): row[column.name] = text
+      default: break
+      }
+    }
+    return row
+  }
+}
+
+/// Changes from the topic `canal` of this node.
+public struct CapturedChangeInput: WorkerInput {
+  let readModel: ReplicaService<CaptureProjection>
+  let projection: CaptureProjection
+  let log: EventLog
+  let consumer: ConsumerName
+
+  public init(
+    _ readModel: ReplicaService<CaptureProjection>, of projection: CaptureProjection, in log: EventLog,
+    consumer: ConsumerName
+  ) {
+    self.readModel = readModel
+    self.projection = projection
+    self.log = log
+    self.consumer = consumer
+  }
+
+  private var source: PartitionID { PartitionID(projection.topic, 0) }
+
+  /// The stored position. A new worker stores the end of the topic, because earlier changes must not have their effects again.
+  @discardableResult
+  func start() async throws(LogError) -> LogOffset {
+    if let stored = log.position(of: consumer, in: source) { return stored.position }
+    let end = try log.partition(source).extent().end
+    try await log.commit(consumer, source, position: end)
+    return end
+  }
+
+  func run(_ send: @escaping @Sendable (InputBatch<RowChange>) async -> Bool) async throws {
+    let (log, consumer, source) = (log, consumer, source)
+    let start = try await start()
+    var feed = try CapturedChangeFeed(readModel, of: projection, from: start)
+    while !Task.isCancelled {
+      var (changes, malformed): ([RowChange], [DeadLetter]) = ([], [])
+      for captured in try await feed.next() {
+        do {
+          if let change = try RowChange(captured) { changes.append(change) }
+        } catch {
+          let cause = "the row at offset \(captured.position.offset) is malformed: \(error)"
+          malformed.append(DeadLetter(Record(value: try captured.event.serializedBytes()), cause: cause))
+        }
+      }
+      let position = feed.position
+      let output = InputBatch(elements: changes, malformed: malformed) {
+        try await log.commit(consumer, source, position: position, durability: .written)
+      }
+      if await !send(output) { return }
+    }
+  }
+}
+
+/// Changes from the topics of a Debezium installation.
+struct DebeziumInput: WorkerInput {
+  let messages: KafkaInput
+
+  func run(_ send: @escaping @Sendable (InputBatch<RowChange>) async -> Bool) async throws {
+    try await messages.run { batch in
+      var (changes, malformed): ([RowChange], [DeadLetter]) = ([], batch.malformed)
+      for record in batch.elements {
+        do throws(DeadLetter) {
+          if let change = try RowChange(record) { changes.append(change) }
+        } catch {
+          malformed.append(error)
+        }
+      }
+      return await send(InputBatch(elements: changes, malformed: malformed, commit: batch.commit))
+    }
+  }
+}

@@ -1,0 +1,110 @@
+import Bangumi
+import Core
+import MySQL
+import Observability
+import Runtime
+
+/// Keeps the search engine's documents in step with the database.
+struct SearchUpdater: Sendable {
+  /// Documents of one request.
+  private static let documentsMaximum = 500
+
+  let database: MySQLClient
+  let engine: Meilisearch
+  let logger: Logger
+
+  /// The index that a table's rows belong to.
+  static func index(of table: String) -> SearchIndex? {
+    switch table {
+    case "chii_subjects", "chii_subject_fields": .subjects
+    case "chii_characters": .characters
+    case "chii_persons": .persons
+    default: nil
+    }
+  }
+
+  // MARK: Changes
+
+  /// Updates the documents of changed rows. Several changes of a row need one update, since the row is read now.
+  func apply(_ changes: ArraySlice<RowChange>) async throws(WorkerError) {
+    for index in SearchIndex.allCases {
+      var isDeleted: [Int64: Bool] = [:]
+      for change in changes where Self.index(of: change.table) == index {
+        isDeleted[change.id] = change.operation == .delete
+      }
+      let changed = isDeleted.filter { !$0.value }.keys.sorted()
+      try await update(changed, in: index)
+      try await engine.delete(isDeleted.filter(\.value).keys.sorted(), from: index)
+    }
+  }
+
+  /// Reads rows and puts their documents; deletes those of rows that are gone or hidden.
+  private func update(_ ids: [Int64], in index: SearchIndex) async throws(WorkerError) {
+    var start = 0
+    while start < ids.count {
+      let part = Array(ids[start..<min(start + Self.documentsMaximum, ids.count)])
+      start += part.count
+      let list = part.map { "\($0)" }.joined(separator: ", ")
+      let documents = try await documents(index, where: "\(index.keyColumn) IN (\(list))")
+      let missing = Set(part).subtracting(documents.map(\.id))
+      try await engine.put(documents.compactMap(\.content), in: index)
+      let hidden = documents.filter { $0.content == nil }.map(\.id)
+      try await engine.delete((missing + hidden).sorted(), from: index)
+    }
+  }
+
+  // MARK: Full build
+
+  /// Puts the documents of all rows.
+  func build(_ index: SearchIndex) async throws(WorkerError) {
+    try await engine.prepare(index)
+    var last: Int64 = 0
+    var count = 0
+    while true {
+      let key = index.keyColumn
+      let documents = try await documents(
+        index, where: "\(key) > \(last) ORDER BY \(key) LIMIT \(Self.documentsMaximum)")
+      guard let next = documents.last?.id else { break }
+      guard next > last else { throw .unavailable("the database has returned rows out of order") }
+      last = next
+      try await engine.put(documents.compactMap(\.content), in: index)
+      let before = count
+      count += documents.count
+      if count / 10_000 > before / 10_000 {
+        logger.info("building search index", ["index": .string(index.rawValue), "rows": .int(count)])
+      }
+    }
+    logger.info("search index built", ["index": .string(index.rawValue), "rows": .int(count)])
+  }
+
+  // MARK: Rows
+
+  private struct Document {
+    let id: Int64
+    /// Nil for a row that is not to be found.
+    let content: ByteBuffer?
+  }
+
+  private func documents(
+    _ index: SearchIndex, where condition: String
+  ) async throws(WorkerError) -> [Document] {
+    do throws(MySQLError) {
+      return try await database.withConnection { connection throws(MySQLError) in
+        let rows = try await connection.namedRows("SELECT * FROM \(index.tables) WHERE \(condition)")
+        return rows.compactMap { row in
+          guard let id = row[index.keyColumn].flatMap({ Int64($0) }) else { return nil }
+          return Document(id: id, content: index.document(row))
+        }
+      }
+    } catch {
+      throw WorkerError(error)
+    }
+  }
+}
+
+extension WorkerError {
+  init(_ error: MySQLError) {
+    // Another refused statement may be accepted after the operator has granted a right or changed a table.
+    self = error.isInvalidData ? .rejected("the database: \(error)") : .unavailable("the database: \(error)")
+  }
+}

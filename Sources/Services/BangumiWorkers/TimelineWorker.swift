@@ -1,0 +1,103 @@
+import Bangumi
+import Core
+import KafkaClient
+import Log
+public import MySQL
+public import Observability
+public import Runtime
+
+/// The worker `timeline` of Bangumi: makes entries of the timeline from users' actions.
+public final class TimelineWorker: BangumiWorker {
+  /// The source of actions.
+  public enum Source: Sendable {
+    case log(LogInput)
+    case kafka(KafkaInput)
+
+    fileprivate var input: any WorkerInput<KafkaRecord> {
+      switch self {
+      case .log(let input): input
+      case .kafka(let input): input
+      }
+    }
+
+    fileprivate var consumer: String {
+      switch self {
+      case .log(let input): input.consumer.text
+      case .kafka(let input): input.group
+      }
+    }
+  }
+
+  private let store: TimelineStore
+  private let consumer: String
+  private let deadLetters: DeadLetters
+  private let reader: InputReader<KafkaRecord>
+  private let retrying: Retrying
+  private let logger: Logger
+  private let processed: Counter
+  private let rejected: Counter
+
+  public init(
+    database: MySQLClient, deadLetters: DeadLetters, reading source: Source, metrics: MetricRegistry,
+    health: HealthComponent, logger: Logger, time: any TimeSource
+  ) {
+    store = TimelineStore(database: database)
+    consumer = source.consumer
+    self.deadLetters = deadLetters
+    self.logger = logger
+    let status = WorkerStatus(health, logger: logger)
+    reader = InputReader(source.input, status: status, time: time)
+    retrying = Retrying(status: status, time: time)
+    processed = metrics.counter(
+      "varve_timeline_worker_actions_total", help: "Messages that the worker timeline has processed.")
+    rejected = metrics.counter(
+      "varve_timeline_worker_dead_letters_total", help: "Messages that the worker timeline could not process."
+    )
+  }
+
+  public func run() async {
+    var isPrepared = false
+    await reader.run { batch in
+      if !isPrepared { try await store.prepare() }
+      isPrepared = true
+      try await process(batch)
+    }
+    await deadLetters.close()
+  }
+
+  public func stop() { reader.stop() }
+
+  private func process(_ batch: InputBatch<KafkaRecord>) async throws {
+    var (messages, malformed): ([TimelineMessage], [DeadLetter]) = ([], batch.malformed)
+    for record in batch.elements {
+      do {
+        messages.append(TimelineMessage(rules: try Self.rules(record), record: record))
+      } catch TimelineMessageError.unknownOperation(let name) {
+        logger.warning("skipping a message with an unknown operation", ["operation": .string(name)])
+      } catch {
+        malformed.append(DeadLetter(record.stored.record, cause: "\(error)"))
+      }
+    }
+    try await reject(malformed)
+    try await retrying.run(
+      "updating the timeline", messages[...],
+      { (messages) throws(WorkerError) in try await store.apply(messages, consumer: consumer) },
+      reject: { message, cause in
+        try await self.reject([DeadLetter(message.record.stored.record, cause: cause)])
+      })
+    try await batch.commit()
+    processed.increment(by: UInt64(batch.elements.count))
+  }
+
+  private static func rules(_ record: KafkaRecord) throws -> TimelineRules {
+    try TimelineRules(TimelineAction(parsing: record.stored.record.value ?? ByteBuffer()))
+  }
+
+  private func reject(_ letters: [DeadLetter]) async throws {
+    try await deadLetters.add(letters)
+    for letter in letters {
+      logger.error("message cannot be processed, stored as dead letter", ["cause": .string(letter.cause)])
+      rejected.increment()
+    }
+  }
+}

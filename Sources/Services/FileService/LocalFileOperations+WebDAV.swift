@@ -1,0 +1,148 @@
+public import Core
+import Database
+import Disk
+public import FileInterface
+public import Namespace
+import Runtime
+
+/// Path locks work like the share modes of SMB: a lock and another client's use of a file exclude each other, and the first wins.
+///
+/// Each side enters itself into the lock table before it looks for the other, so that one of them always notices.
+extension LocalFileOperations: WebDAVOperations {
+  /// A mount closes a file shortly after close(2) has returned, so a lock waits up to a second for a file that is in use.
+  private static let closingPolls = 20
+  private static let pollInterval = Duration.milliseconds(50)
+
+  public var pathLocks: PathLocks { service.locks.paths }
+
+  public func updatePathLocks(_ update: (inout PathLocks) -> Void) {
+    service.locks.updatePaths(as: id, update)
+  }
+
+  public func hasRangeLocks(_ inode: InodeNumber) -> Bool { service.locks.isLocked(inode) }
+
+  public func lock(_ lock: PathLock) async throws(FileOperationError) -> PathLocks.Refusal? {
+    try await service.gracePeriod.admit(reclaimer: nil)
+    var used = try await usedFiles(under: lock)
+    for _ in 0..<Self.closingPolls where !used.isEmpty {
+      guard await service.pause(Self.pollInterval) else { throw FileOperationError(.interrupted) }
+      used.formIntersection(service.locks.usedFiles(except: id))
+    }
+    if !used.isEmpty { return .inUse }
+    let now = service.time.monotonic
+    if let refusal = service.locks.updatePaths(as: id, { $0.add(lock, at: now) }) { return refusal }
+    var isGranted = false
+    defer { if !isGranted { updatePathLocks { $0.remove(lock) } } }
+    // Changes that have not seen the lock take effect before its holder reads the file.
+    try await service.awaitCommands()
+    isGranted = try await usedFiles(under: lock).isEmpty
+    return isGranted ? nil : .inUse
+  }
+
+  /// The files in the scope of a lock that other clients write or have locked.
+  private func usedFiles(under lock: PathLock) async throws(FileOperationError) -> Set<InodeNumber> {
+    let used = service.locks.usedFiles(except: id)
+    if used.isEmpty { return [] }
+    let isTree = lock.isDirectory && lock.isDeep
+    return try await service.read(isBrief: !isTree) { queries throws(DatabaseError) in
+      var found = Set<InodeNumber>()
+      if let root = try await queries.inode(at: lock.root), used.contains(root) { found.insert(root) }
+      for file in used where isTree {
+        if try await queries.paths(of: file).contains(where: { $0.starts(with: lock.root) }) {
+          found.insert(file)
+        }
+      }
+      return found
+    }
+  }
+
+  public func remove(
+    _ name: ByteBuffer, in directory: InodeNumber, for replacement: Replacement, as caller: Caller
+  ) async throws(FileOperationError) {
+    publish(try await service.submit(.removeReplaced(name: name, in: directory, replacement, caller), by: id))
+    publish(.name(name, in: directory), .inode(directory))
+  }
+
+  /// Waits until no path lock of another client protects a file, or throws EAGAIN.
+  func awaitPathLocks(of inode: InodeNumber, waits: Bool) async throws(FileOperationError) {
+    while let lock = try await service.pathLock(against: .inode(inode), by: id) {
+      if !waits { throw FileOperationError(.wouldBlock) }
+      // Nothing happens when a lock expires, so its end has to be polled for.
+      while pathLocks.covering(lock.root, at: service.time.monotonic).contains(where: {
+        $0.token == lock.token
+      }) {
+        guard await service.pause(Self.pollInterval) else { throw FileOperationError(.interrupted) }
+      }
+    }
+  }
+}
+
+extension FileService {
+  /// Returns a lock of another client that forbids a change. While there are no path locks, that takes no query.
+  func pathLock(against change: FileSystemChange, by client: UUID) async throws(FileOperationError)
+    -> PathLock?
+  {
+    guard let binding = locks.paths(binding: client), binding.mayBind(at: time.monotonic) else { return nil }
+    let now = time.monotonic
+    return try await read { queries throws(DatabaseError) -> PathLock? in
+      switch change {
+      case .inode(let inode):
+        return try await queries.paths(of: inode).flatMap { binding.covering($0, at: now) }.first
+      case .name(let name, let directory):
+        guard let parent = try await queries.paths(of: directory).first else { return nil }
+        return binding.protecting(parent + [name], changesName: true, at: now).first?.first
+      case .all: return nil
+      }
+    }
+  }
+
+  /// Throws EBUSY if a lock of another client forbids a change.
+  func checkPathLocks(against change: FileSystemChange, by client: UUID) async throws(FileOperationError) {
+    guard let lock = try await pathLock(against: change, by: client) else { return }
+    let root = FileName.path(lock.root, below: "/")
+    throw FileOperationError(.busy, "\(lock.user) has locked \(root) through WebDAV")
+  }
+
+  func checkPathLocks(for command: NamespaceCommand, by client: UUID) async throws(FileOperationError) {
+    switch command {
+    case .create(_, let name, let directory, _), .link(_, let name, let directory, _),
+      .unlink(let name, let directory, _), .removeDirectory(let name, let directory, _),
+      .removeReplaced(let name, let directory, _, _):
+      try await checkPathLocks(against: .name(name, in: directory), by: client)
+    case .rename(let rename, _):
+      try await checkPathLocks(against: .name(rename.name, in: rename.directory), by: client)
+      try await checkPathLocks(against: .name(rename.newName, in: rename.newDirectory), by: client)
+    case .setAttributes(_, let inode, _), .setExtendedAttribute(_, _, _, let inode, _),
+      .removeExtendedAttribute(_, let inode, _):
+      try await checkPathLocks(against: .inode(inode), by: client)
+    // The other commands are the service's own. Content is protected when a file is opened.
+    default: break
+    }
+  }
+}
+
+extension NamespaceQueries {
+  /// The paths of all names of an inode.
+  fileprivate func paths(of inode: InodeNumber) async throws(DatabaseError) -> [PathLock.Path] {
+    if inode == .root { return [[]] }
+    var paths: [PathLock.Path] = []
+    for link in try await names(of: inode) {
+      var (reversed, directory) = ([link.name], link.directory)
+      while let parent = try await name(of: directory) {
+        reversed.append(parent.name)
+        directory = parent.directory
+      }
+      paths.append(reversed.reversed())
+    }
+    return paths
+  }
+
+  fileprivate func inode(at path: PathLock.Path) async throws(DatabaseError) -> InodeNumber? {
+    var inode = InodeNumber.root
+    for name in path {
+      guard let found = try await lookUp(name, in: inode) else { return nil }
+      inode = found.attributes.inode
+    }
+    return inode
+  }
+}

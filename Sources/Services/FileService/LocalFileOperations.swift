@@ -1,0 +1,562 @@
+import Chunks
+public import Core
+import Database
+import Disk
+public import FileInterface
+public import Namespace
+import Observability
+import Projections
+import Runtime
+
+/// A client of the file system, with its open files and locks.
+public final class LocalFileOperations: FileOperations {
+  private struct Handle {
+    let file: OpenFile
+    let mode: OpenMode
+    /// Writes of others than root clear the set-user-id bit.
+    let isRoot: Bool
+    /// The failed syncs of the disks that were reported, or came before the file was opened.
+    var syncFailures: Int
+  }
+
+  private struct State: ~Copyable {
+    var handles: [FileHandle: Handle] = [:]
+    /// The number of handles of each file.
+    var counts: [InodeNumber: Int] = [:]
+    var next: UInt64 = 1
+  }
+
+  /// Open files of one client.
+  public static let handlesMaximum = 65_536
+
+  public let id: UUID
+  let service: FileService
+  private let state = LockedValue(State())
+
+  init(_ id: UUID, of service: FileService) {
+    self.id = id
+    self.service = service
+  }
+
+  /// Closes all files and removes all locks.
+  public func disconnect() async {
+    let handles = state.withLock { Array($0.handles.keys) }
+    for handle in handles {
+      do throws(FileOperationError) { try await close(handle) } catch {
+        service.logger.error("closing a client's file failed", ["cause": .describing(error)])
+      }
+    }
+  }
+
+  // MARK: Names and attributes
+
+  public func lookUp(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
+    async throws(FileOperationError) -> FileAttributes
+  {
+    let isParent = name == FileName.parent
+    if !isParent { try FileName.check(name) }
+    let found = try await service.read { queries throws(DatabaseError) in
+      let inode =
+        isParent ? try await queries.parent(of: directory) : try await queries.lookUp(name, in: directory)
+      let attributes = try await queries.inode(directory)?.attributes
+      return (inode, attributes)
+    }
+    guard let attributes = found.1 else { throw FileOperationError(.stale) }
+    if attributes.kind != .directory { throw FileOperationError(.notDirectory) }
+    try Permissions.check(.execute, of: attributes, for: caller)
+    guard let inode = found.0 else { throw FileOperationError(.notFound) }
+    return service.current(inode.attributes)
+  }
+
+  public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
+    service.current(try await service.inode(inode).attributes)
+  }
+
+  /// Returns the stored attributes of an inode that has a name or is open.
+  private func existing(_ inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
+    let attributes = try await service.inode(inode).attributes
+    if attributes.links == 0 && service.openFile(inode) == nil { throw FileOperationError(.stale) }
+    return attributes
+  }
+
+  public func setAttributes(
+    _ change: AttributeChange, of inode: InodeNumber, through handle: FileHandle?, as caller: Caller
+  ) async throws(FileOperationError) -> FileAttributes {
+    if change.size != nil {
+      if let handle {
+        if try self.handle(handle).file.inode != inode { throw FileOperationError(.invalid) }
+        if try !self.handle(handle).mode.contains(.write) { throw FileOperationError(.invalid) }
+      }
+      try await resize(inode, to: change, isOpen: handle != nil, as: caller)
+    }
+    var rest = change
+    rest.size = nil
+    var attributes = service.current(try await existing(inode))
+    if rest != AttributeChange() {
+      // Times of uncommitted writes must not replace what is set now.
+      if let file = service.openFile(inode),
+        rest.modified != nil || !file.withBuffer({ $0.holdsOnlyTruncation })
+      {
+        try await service.commit(file)
+      }
+      let changed = try await service.change(.setAttributes(rest, inode, caller), by: id)
+      service.openFile(inode)?.update(changed)
+      attributes = service.current(changed)
+    }
+    if attributes.links == 0 && service.openFile(inode) == nil { throw FileOperationError(.stale) }
+    publish(.inode(inode))
+    return attributes
+  }
+
+  private func resize(
+    _ inode: InodeNumber, to change: AttributeChange, isOpen: Bool, as caller: Caller
+  ) async throws(FileOperationError) {
+    let stored = try await service.inode(inode)
+    let attributes = service.current(try await existing(inode))
+    if attributes.kind == .directory { throw FileOperationError(.isDirectory) }
+    if attributes.kind != .file { throw FileOperationError(.invalid) }
+    if !isOpen { try Permissions.check(.write, of: attributes, for: caller) }
+    guard let size = change.size else { return }
+    service.locks.beginUse(of: inode, by: id)
+    defer { service.locks.endUse(of: inode, by: id) }
+    if !isOpen { try await service.checkPathLocks(against: .inode(inode), by: id) }
+    let file = try await service.open(stored, writes: true)
+    do throws(FileOperationError) {
+      try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
+      if size == 0 && isOpen {
+        try await service.beginReplacing(file)
+      } else {
+        try await service.resize(file, to: size)
+      }
+    } catch {
+      try await service.close(file)
+      throw error
+    }
+    try await service.close(file, commits: false)
+  }
+
+  public func target(ofLink inode: InodeNumber) async throws(FileOperationError) -> ByteBuffer {
+    _ = try await service.inode(inode)
+    let target = try await service.read { queries throws(DatabaseError) in
+      try await queries.target(ofLink: inode)
+    }
+    guard let target else { throw FileOperationError(.invalid) }
+    return target
+  }
+
+  public func create(_ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
+    async throws(FileOperationError) -> FileAttributes
+  {
+    try await create(node, folder: "", as: name, in: directory, as: caller)
+  }
+
+  private func create(
+    _ node: NewNode, folder: String, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller
+  ) async throws(FileOperationError) -> FileAttributes {
+    let inode = NewInode(
+      node.kind, mode: node.mode, maskedBits: node.maskedBits, device: node.device, target: node.target,
+      folder: folder,
+      fileID: node.fileID)
+    let attributes = try await service.change(.create(inode, name: name, in: directory, caller), by: id)
+    publish(.name(name, in: directory), .inode(directory))
+    return attributes
+  }
+
+  public func link(_ inode: InodeNumber, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
+    async throws(FileOperationError) -> FileAttributes
+  {
+    _ = try await existing(inode)
+    let attributes = try await service.change(.link(inode, name: name, in: directory, caller), by: id)
+    publish(.name(name, in: directory), .inode(directory), .inode(inode))
+    return service.current(attributes)
+  }
+
+  public func unlink(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
+    async throws(FileOperationError)
+  {
+    publish(try await service.submit(.unlink(name: name, in: directory, caller), by: id))
+    publish(.name(name, in: directory), .inode(directory))
+  }
+
+  public func removeDirectory(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
+    async throws(FileOperationError)
+  {
+    _ = try await service.submit(.removeDirectory(name: name, in: directory, caller), by: id)
+    publish(.name(name, in: directory), .inode(directory))
+  }
+
+  public func rename(
+    _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
+    _ mode: RenameMode, as caller: Caller
+  ) async throws(FileOperationError) {
+    let rename = Rename(name, in: directory, to: newName, in: newDirectory, mode.rule)
+    publish(try await service.submit(.rename(rename, caller), by: id))
+    publish(
+      .name(name, in: directory), .name(newName, in: newDirectory), .inode(directory), .inode(newDirectory))
+  }
+
+  public func entries(
+    of directory: InodeNumber, after cookie: UInt64, maximum: Int, keepsAccessTime: Bool, as caller: Caller
+  )
+    async throws(FileOperationError) -> [FileInterface.DirectoryEntry]
+  {
+    let attributes = try await existing(directory)
+    if attributes.kind != .directory { throw FileOperationError(.notDirectory) }
+    try Permissions.check(.read, of: attributes, for: caller)
+    if cookie == 0 && !keepsAccessTime { await service.recordAccess(attributes) }
+    let entries = try await service.read { queries throws(DatabaseError) in
+      try await queries.entries(of: directory, after: cookie, maximum: maximum)
+    }
+    return entries.map { entry in
+      FileInterface.DirectoryEntry(
+        name: entry.name, cookie: entry.cookie, attributes: service.current(entry.inode.attributes))
+    }
+  }
+
+  // MARK: Open files
+
+  public func createAndOpen(
+    _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
+  ) async throws(FileOperationError) -> OpenedFile {
+    if node.kind != .file { throw FileOperationError(.invalid) }
+    if node.path != nil { await service.choosingFolder.lock() }
+    defer { if node.path != nil { service.choosingFolder.unlock() } }
+    var folder = ""
+    if let path = node.path { folder = try await service.unusedFolder(for: path) }
+    var inode: StoredInode
+    do throws(FileOperationError) {
+      inode = StoredInode(try await create(node, folder: folder, as: name, in: directory, as: caller))
+    } catch {
+      if error.number != .exists || mode.contains(.exclusive) { throw error }
+      let existing = try await lookUp(name, in: directory, as: caller)
+      let opened = try await open(existing.inode, mode, as: caller)
+      if let path = node.path { try handle(opened.handle).file.state.withLock { $0.path = path } }
+      return opened
+    }
+    inode.folder = folder
+    let opened = try await opened(inode, mode, isNew: true, as: caller)
+    if let path = node.path { try handle(opened.handle).file.state.withLock { $0.path = path } }
+    return opened
+  }
+
+  public func open(_ inode: InodeNumber, _ mode: OpenMode, as caller: Caller) async throws(FileOperationError)
+    -> OpenedFile
+  {
+    let stored = try await service.inode(inode)
+    // A deleted file is used through the handles that were opened before.
+    if stored.attributes.links == 0 && service.openFile(inode) == nil && !mode.contains(.reopen) {
+      throw FileOperationError(.stale)
+    }
+    switch stored.attributes.kind {
+    case .file: break
+    case .directory:
+      if mode.changesContent { throw FileOperationError(.isDirectory) }
+    case .symbolicLink: throw FileOperationError(.tooManySymbolicLinks)
+    case .pipe, .socket, .characterDevice, .blockDevice: throw FileOperationError(.notSupported)
+    }
+    var permissions: Permissions = mode.contains(.read) ? .read : []
+    if mode.changesContent { permissions.insert(.write) }
+    try Permissions.check(permissions, of: stored.attributes, for: caller)
+    var opened = try await opened(stored, mode, isNew: false, as: caller)
+    if mode.contains(.truncate) {
+      do throws(FileOperationError) {
+        let file = try handle(opened.handle).file
+        try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
+        if mode.contains(.write) {
+          try await service.beginReplacing(file)
+        } else {
+          try await service.resize(file, to: 0)
+        }
+        opened.attributes = file.attributes
+        publish(.inode(inode))
+      } catch {
+        try await close(opened.handle)
+        throw error
+      }
+    }
+    return opened
+  }
+
+  private func opened(_ inode: StoredInode, _ mode: OpenMode, isNew: Bool, as caller: Caller)
+    async throws(FileOperationError)
+    -> OpenedFile
+  {
+    if state.withLock({ $0.handles.count >= Self.handlesMaximum }) {
+      throw FileOperationError(.tooManyOpenFiles, "a client may have \(Self.handlesMaximum) open files")
+    }
+    let file = try await service.open(inode, isNew: isNew, writes: mode.changesContent)
+    if mode.changesContent { service.locks.beginUse(of: file.inode, by: id) }
+    let handle = state.withLock { state in
+      let handle = FileHandle(rawValue: state.next)
+      state.next += 1
+      state.handles[handle] = Handle(
+        file: file, mode: mode, isRoot: caller.user == 0, syncFailures: service.chunks.syncFailures)
+      state.counts[file.inode, default: 0] += 1
+      return handle
+    }
+    // A client that returns after a restart has writes to repeat, which it has acknowledged.
+    if mode.changesContent && !mode.contains(.reopen) {
+      do throws(FileOperationError) {
+        try await service.checkPathLocks(against: .inode(file.inode), by: id)
+      } catch {
+        try await close(handle)
+        throw error
+      }
+    }
+    return OpenedFile(handle: handle, attributes: service.current(inode.attributes))
+  }
+
+  private func handle(_ handle: FileHandle) throws(FileOperationError) -> Handle {
+    guard let found = state.withLock({ $0.handles[handle] }) else { throw FileOperationError(.stale) }
+    return found
+  }
+
+  private func writable(_ handle: FileHandle) throws(FileOperationError) -> Handle {
+    let found = try self.handle(handle)
+    if !found.mode.contains(.write) { throw FileOperationError(.badDescriptor) }
+    return found
+  }
+
+  public func read(_ handle: FileHandle, at offset: UInt64, count: Int)
+    async throws(FileOperationError) -> ByteBuffer
+  {
+    let found = try self.handle(handle)
+    if !found.mode.contains(.read) { throw FileOperationError(.badDescriptor) }
+    let attributes = found.file.attributes
+    if attributes.kind == .directory { throw FileOperationError(.isDirectory) }
+    if !found.mode.contains(.keepsAccessTime) { await service.recordAccess(attributes) }
+    return try await service.read(found.file, at: offset, count: count)
+  }
+
+  public func write(_ bytes: ByteBuffer, to handle: FileHandle, at offset: UInt64)
+    async throws(FileOperationError)
+  {
+    let found = try writable(handle)
+    if bytes.isEmpty { return }
+    let file = found.file
+    let admitted = try await service.admitChange(of: file)
+    defer { service.changing.release(admitted) }
+    try await service.limitBuffers(beforeWriting: file)
+    try await service.dropPrivileges(of: file, byRoot: found.isRoot)
+    do {
+      await file.mutex.lock()
+      defer { file.mutex.unlock() }
+      try await service.write(
+        bytes, to: file, at: found.mode.contains(.append) ? file.attributes.size : offset)
+    }
+    publish(.inode(file.inode))
+  }
+
+  public func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle)
+    async throws(FileOperationError)
+  {
+    let found = try writable(handle)
+    let file = found.file
+    try await service.dropPrivileges(of: file, byRoot: found.isRoot)
+    try await service.allocate(range, mode, of: file)
+    publish(.inode(file.inode))
+  }
+
+  public func flush(_ handle: FileHandle) async throws(FileOperationError) {
+    try await service.commit(try self.handle(handle).file)
+  }
+
+  public func sync(_ handle: FileHandle) async throws(FileOperationError) {
+    let found = try self.handle(handle)
+    try await service.commit(found.file)
+    await service.writeIndex(of: found.file)
+    try await service.checkpointer.sync()
+    // The disks report a failure once, perhaps to another caller.
+    let failures = service.chunks.syncFailures
+    if failures == found.syncFailures { return }
+    state.withLock { $0.handles[handle]?.syncFailures = failures }
+    throw FileOperationError(.inputOutput, "disks have failed to store chunks since the file was opened")
+  }
+
+  public func close(_ handle: FileHandle) async throws(FileOperationError) {
+    let closed = state.withLock { state -> (file: OpenFile, mode: OpenMode, isLast: Bool)? in
+      guard let removed = state.handles.removeValue(forKey: handle) else { return nil }
+      let file = removed.file
+      let count = state.counts[file.inode, default: 1] - 1
+      state.counts[file.inode] = count == 0 ? nil : count
+      return (file, removed.mode, count == 0)
+    }
+    guard let closed else { throw FileOperationError(.stale) }
+    defer { if closed.mode.changesContent { service.locks.endUse(of: closed.file.inode, by: id) } }
+    if closed.isLast { service.locks.unlockAll(of: closed.file.inode) { $0.client == id } }
+    // A reader must not commit half of what another program is saving.
+    try await service.close(closed.file, commits: closed.mode.contains(.write))
+  }
+
+  public func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError) {
+    try await service.checkpointer.sync()
+  }
+
+  // MARK: Extended attributes
+
+  public func extendedAttribute(_ name: ByteBuffer, of inode: InodeNumber)
+    async throws(FileOperationError) -> ByteBuffer
+  {
+    // The kernel asks for this before writes.
+    if name == ExtendedAttributeName.capabilities,
+      service.openFile(inode)?.attributes.hasCapabilities == false
+    {
+      throw FileOperationError(.noData)
+    }
+    let attributes = try await existing(inode)
+    if let kind = AccessControlList.Kind(attribute: name) {
+      guard let list = attributes.acl(kind) else { throw FileOperationError(.noData) }
+      return list.encoded
+    }
+    try ExtendedAttributeName.check(name)
+    if name == StripeCoding.attribute {
+      return ByteBuffer("\(try await service.coding(of: try await service.inode(inode), isNew: false))")
+    }
+    let value = try await service.read { queries throws(DatabaseError) in
+      try await queries.extendedAttribute(name, of: inode)
+    }
+    guard let value else { throw FileOperationError(.noData) }
+    return value
+  }
+
+  public func extendedAttributes(of inode: InodeNumber) async throws(FileOperationError) -> [ByteBuffer] {
+    try await service.read { queries throws(DatabaseError) in
+      let attributes = try await queries.inode(inode)?.attributes
+      let lists = AccessControlList.Kind.allCases.filter { attributes?.acl($0) != nil }
+      return try await queries.extendedAttributes(of: inode) + lists.map(\.attribute)
+    }
+  }
+
+  public func setExtendedAttribute(
+    _ name: ByteBuffer, to value: ByteBuffer, _ mode: ExtendedAttributeMode, of inode: InodeNumber,
+    as caller: Caller
+  ) async throws(FileOperationError) {
+    if name == StripeCoding.attribute {
+      guard let coding = StripeCoding(parsing: value) else {
+        throw FileOperationError(
+          .invalid, "a policy has the form 4+2/1048576: data and parity chunks, bytes of a stripe")
+      }
+      try service.checkPolicy(coding, of: caller)
+      if try await setPolicy(coding, ofDirectory: inode, as: caller) { return }
+      // The policy of a file is fixed by its first stripe, since it says where the others begin.
+      if service.current(try await existing(inode)).size > 0 {
+        throw FileOperationError(.notEmpty, "the file has content")
+      }
+      // The log may still have the stripes from before a truncation.
+      if let file = service.openFile(inode) { try await service.commit(file) }
+    }
+    // Capabilities are meant for the new content, and a crash must not leave them with the old one.
+    if name == ExtendedAttributeName.capabilities, let file = service.openFile(inode) {
+      try await service.commit(file)
+    }
+    let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
+    _ = try await existing(inode)
+    try await service.changeExtendedAttribute(command, by: id)
+    if name == StripeCoding.attribute, let coding = StripeCoding(parsing: value) {
+      service.openFile(inode)?.withBuffer { $0.adopt(coding) }
+    }
+    publish(.inode(inode))
+  }
+
+  /// Returns false if the inode is no directory.
+  private func setPolicy(
+    _ coding: StripeCoding?, ofDirectory inode: InodeNumber, as caller: Caller
+  ) async throws(FileOperationError) -> Bool {
+    guard try await existing(inode).kind == .directory else { return false }
+    if caller.user != 0 {
+      throw FileOperationError(.notPermitted, "only root sets the policies of directories")
+    }
+    try await service.setPolicy(coding, ofDirectory: inode)
+    return true
+  }
+
+  public func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
+    async throws(FileOperationError)
+  {
+    if name == StripeCoding.attribute, try await setPolicy(nil, ofDirectory: inode, as: caller) { return }
+    _ = try await existing(inode)
+    try await service.changeExtendedAttribute(.removeExtendedAttribute(name: name, inode, caller), by: id)
+    publish(.inode(inode))
+  }
+
+  // MARK: Locks
+
+  public func conflict(with lock: RangeLock, of handle: FileHandle) async throws(FileOperationError)
+    -> RangeLock?
+  {
+    let inode = try self.handle(handle).file.inode
+    if try await service.pathLock(against: .inode(inode), by: id) == nil {
+      return service.locks.conflict(with: lock, of: inode)
+    }
+    // A path lock appears as a write lock of the whole file, by no process.
+    let owner = LockOwner(client: UUID(high: 0, low: 0), number: 0, isWholeFile: lock.owner.isWholeFile)
+    return RangeLock(owner: owner, isExclusive: true, range: 0..<UInt64.max, process: 0)
+  }
+
+  public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
+    let inode = try self.handle(handle).file.inode
+    try await service.gracePeriod.admit(reclaimer: lock.reclaimer)
+    service.locks.beginUse(of: inode, by: id)
+    defer { service.locks.endUse(of: inode, by: id) }
+    try await awaitPathLocks(of: inode, waits: waits)
+    if service.locks.isFull(inode) { throw FileOperationError(.noLocks) }
+    if !service.locks.tryLock(lock, of: inode) {
+      if !waits { throw FileOperationError(.wouldBlock) }
+      try await service.locks.lock(lock, of: inode)
+    }
+    if state.withLock({ $0.counts[inode] != nil }) { return }
+    // The file was closed during the wait, say because the session has expired. Nobody would release the lock.
+    service.locks.unlockAll(of: inode) { $0.client == id }
+    throw FileOperationError(.stale)
+  }
+
+  public func unlock(_ range: Range<UInt64>, of owner: LockOwner, of handle: FileHandle)
+    async throws(FileOperationError)
+  {
+    service.locks.unlock(range, of: owner, of: try self.handle(handle).file.inode)
+  }
+
+  // MARK: The file system
+
+  public func statistics() async throws(FileOperationError) -> FileSystemStatistics {
+    try await service.statistics()
+  }
+
+  public func watch(_ deliver: @escaping @Sendable (FileSystemChange) async -> Void)
+    async throws(FileOperationError)
+  {
+    await service.changes.watch(as: id, deliver)
+  }
+
+  func publish(_ reply: NamespaceDomain.Reply) {
+    for inode in reply.renamed { publish(.inode(InodeNumber(inode))) }
+  }
+
+  func publish(_ changes: FileSystemChange...) {
+    if service.changes.isWatched(except: id) { service.changes.publish(changes, from: id) }
+  }
+}
+
+extension OpenMode {
+  fileprivate var changesContent: Bool { !isDisjoint(with: [.write, .truncate]) }
+}
+
+extension RenameMode {
+  var rule: Rename.Mode {
+    switch self {
+    case .replace: .replace
+    case .keep: .keep
+    case .exchange: .exchange
+    }
+  }
+}
+
+extension ExtendedAttributeMode {
+  var rule: ExistenceRule {
+    switch self {
+    case .createOrReplace: .any
+    case .create: .mustNotExist
+    case .replace: .mustExist
+    }
+  }
+}

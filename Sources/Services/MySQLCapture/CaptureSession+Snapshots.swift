@@ -1,0 +1,186 @@
+import Capture
+import Core
+import Log
+import MySQL
+import Observability
+import Runtime
+
+extension CaptureSession {
+  /// Reads the tables that are due, as they are at one position of the binlog. The binlog is read up to that position first, so that
+  /// no older change follows the rows.
+  func readTables() async throws(CaptureError) {
+    try await server.checkSettings()
+    var connection = try await server.connect()
+    let view: SourceServer.Position
+    var lockedTable: Name?
+    if let table = try await unprotectedTable() {
+      lockedTable = Name(table.database, table.name)
+      view = try await server.lock(table, &connection)
+    } else {
+      view = try await server.beginView(&connection)
+    }
+    logger.info(
+      "reading tables",
+      ["tables": .int(lockedTable == nil ? snapshots.count : 1), "position": .describing(view.binlog)])
+    if position == nil {
+      position = view
+    } else {
+      try await stream(until: view)
+    }
+    while let next = snapshots.first(where: {
+      lockedTable == nil || Name($0.database, $0.name) == lockedTable
+    }) {
+      do throws(CaptureError) {
+        try await read(next, in: view, &connection)
+      } catch {
+        guard let cause = error.tableFailure else { throw error }
+        fail(Name(next.database, next.name), cause: cause)
+        // The server may still be sending rows, so the other tables are read on another connection.
+        return try await flush()
+      }
+      if lockedTable != nil { break }
+    }
+    try await flush()
+    await connection.quit()
+  }
+
+  /// The first table that has neither transactions nor a key. It has to be locked: changes that are read twice could not be
+  /// recognized.
+  private func unprotectedTable() async throws(CaptureError) -> MySQLTable? {
+    let due = Set(snapshots.map { Name($0.database, $0.name) })
+    return try await server.tables(configuration.tables).first {
+      due.contains(Name($0.database, $0.name)) && !$0.isTransactional && $0.key.isEmpty
+    }
+  }
+
+  private func read(
+    _ pending: Varve_Canal_V1_PendingSnapshot, in view: SourceServer.Position,
+    _ connection: inout MySQLConnection
+  ) async throws(CaptureError) {
+    let name = Name(pending.database, pending.name)
+    guard let table = try await server.table(name.database, name.table) else {
+      // It was dropped, and the binlog will say so.
+      return forget(name)
+    }
+    guard let id = try describe(table) else { return }
+    let reader = TextRowReader(table.columns)
+    var query =
+      "SELECT \(reader.selection) FROM \(MySQLConnection.quoted(name.database)).\(MySQLConnection.quoted(name.table))"
+    var state = pending
+    if pending.table == id, let condition = Self.condition(after: pending.lastKey, table.key, connection) {
+      query += " WHERE \(condition)"
+    } else {
+      state = Varve_Canal_V1_PendingSnapshot()
+      (state.database, state.name, state.table) = (name.database, name.table, id)
+      var event = Varve_Canal_V1_TableSnapshotBegan()
+      event.table = id
+      try writer.append(event, at: time.wall.milliseconds)
+      captured.apply(.tableSnapshotBegan(event))
+    }
+    if !table.key.isEmpty {
+      query += " ORDER BY " + table.key.map { MySQLConnection.quoted($0.name) }.joined(separator: ", ")
+    }
+    state = try await copy(query, reader, table, state, in: view, &connection)
+    var event = Varve_Canal_V1_TableSnapshotEnded()
+    event.table = id
+    event.rows = state.rows
+    try writer.append(event, at: time.wall.milliseconds)
+    forget(name)
+    try await flush()
+    logger.info(
+      "table read", ["table": .string("\(name.database).\(name.table)"), "rows": .int(Int(state.rows))])
+  }
+
+  /// Appends the rows of a query.
+  private func copy(
+    _ query: String, _ reader: TextRowReader, _ table: MySQLTable, _ start: Varve_Canal_V1_PendingSnapshot,
+    in view: SourceServer.Position, _ connection: inout MySQLConnection
+  ) async throws(CaptureError) -> Varve_Canal_V1_PendingSnapshot {
+    var state = start
+    let now = time.wall.milliseconds
+    var transaction = Varve_Canal_V1_TransactionBegan()
+    transaction.file = view.binlog.file
+    transaction.offset = view.binlog.offset
+    transaction.isSnapshot = true
+    try writer.append(transaction, at: now)
+    var image = ByteSink(capacity: 64 << 10)
+    let row = ChangeWriter.Row(table: start.table, offset: view.binlog.offset, destination: .snapshot)
+    var failure: CaptureError?
+    do throws(MySQLError) {
+      let isComplete = try await connection.query(query) { (values: MySQLRow) throws(MySQLError) in
+        image.truncate(to: 0)
+        try reader.convert(values, to: &image)
+        do throws(CaptureError) {
+          try self.writer.append(row, image: image.bytes, at: now)
+          state.rows += 1
+          if self.writer.isFull {
+            state.lastKey = Self.key(of: ByteBuffer(copying: image.bytes), table)
+            self.update(state, table)
+            try await self.flush()
+          }
+          return true
+        } catch {
+          failure = error
+          return false
+        }
+      }
+      if isComplete { return state }
+    } catch {
+      // The table was altered after the view began, or the server ended the query.
+      throw .mysql(error)
+    }
+    throw failure ?? .cancelled
+  }
+
+  private func update(_ state: Varve_Canal_V1_PendingSnapshot, _ table: MySQLTable) {
+    if let index = snapshots.firstIndex(where: { $0.database == state.database && $0.name == state.name }) {
+      snapshots[index] = state
+    }
+    progress.update {
+      $0.phase = .snapshot(
+        table: "\(table.database).\(table.name)", rows: Int(clamping: state.rows), estimate: table.rows)
+    }
+  }
+
+  // MARK: Keys
+
+  /// Types whose values compare in a condition as they are sorted.
+  private static func isComparable(_ column: MySQLColumn) -> Bool {
+    ["tinyint", "smallint", "mediumint", "int", "bigint", "char", "varchar", "date"].contains(column.type)
+  }
+
+  /// The key of a row, for continuing after it; empty if that is not possible.
+  private static func key(of image: ByteBuffer, _ table: MySQLTable) -> ByteBuffer {
+    guard !table.key.isEmpty, table.key.allSatisfy(isComparable), let values = try? RowImage.values(image)
+    else {
+      return ByteBuffer()
+    }
+    return RowImage.encode(
+      table.key.compactMap { column in table.columns.firstIndex(of: column).map { values[$0] } })
+  }
+
+  /// The condition for the rows after a key; nil if it cannot be expressed.
+  private static func condition(
+    after key: ByteBuffer, _ columns: [MySQLColumn], _ connection: borrowing MySQLConnection
+  ) -> String? {
+    guard !key.isEmpty, let values = try? RowImage.values(key), values.count == columns.count else {
+      return nil
+    }
+    var literals: [String] = []
+    for value in values {
+      switch value {
+      case .integer(let number): literals.append("\(number)")
+      case .unsigned(let number): literals.append("\(number)")
+      case .text(let text): literals.append(connection.literal(text))
+      default: return nil
+      }
+    }
+    // Servers use an index for this form, but not for a comparison of rows.
+    let names = columns.map { MySQLConnection.quoted($0.name) }
+    let alternatives = names.indices.map { index in
+      let equal = names[..<index].enumerated().map { "\($1) = \(literals[$0])" }
+      return (equal + ["\(names[index]) > \(literals[index])"]).joined(separator: " AND ")
+    }
+    return alternatives.map { "(\($0))" }.joined(separator: " OR ")
+  }
+}

@@ -1,0 +1,415 @@
+import Capture
+import Core
+import Log
+import MySQL
+import Observability
+import Runtime
+
+/// One attempt to capture changes, until an error ends it: reads tables that are due, then the binlog.
+final class CaptureSession {
+  typealias Name = CapturedTables.Name
+
+  /// The interval in which the position is stored although no selected table changed.
+  private static let storingInterval = Duration.seconds(60)
+  /// Servers send a heartbeat every five seconds.
+  private static let silenceMaximum = Duration.seconds(30)
+  /// The time after which other work on the loop gets its turn. A few received bytes may be many compressed events.
+  private static let turnMaximum = Duration.milliseconds(10)
+
+  let configuration: MySQLCapture.Configuration
+  private let source: MySQLCapture.BinlogSource
+  let server: SourceServer
+  let writer: ChangeWriter
+  let progress: CaptureProgress
+  let logger: Logger
+  let time: any TimeSource
+  var captured: CapturedTables
+
+  /// The position after the last complete transaction.
+  var position: SourceServer.Position?
+  /// Rows of the current transaction that were appended.
+  private var transactionRows = 0
+  /// Rows of the next transaction that a former session has appended.
+  private var skippedRows = 0
+  /// The end of the topic when this session began: requests before it are in `snapshots`.
+  private let requestsOffset: Int64
+  /// Tables that have to be read.
+  var snapshots: [Varve_Canal_V1_PendingSnapshot]
+  /// Tables whose changes are left out until they are read again.
+  var failures: [Varve_Canal_V1_FailedTable] {
+    didSet { reportFailures() }
+  }
+  /// The foreign keys of which this session has warned.
+  var foreignKeys: Set<MySQLForeignKey> = []
+  private var stored: MonotonicInstant
+  private var acknowledgement = Acknowledgement.none
+
+  /// In semi-synchronous replication, the server's commits wait for an acknowledgement.
+  private enum Acknowledgement { case none, due }
+
+  /// The numbers of the tables that the binlog describes, until a statement changes tables.
+  private var tables: [Name: (table: BinlogTable, number: UInt32)] = [:]
+  private var transaction = Transaction()
+  /// Tables with changes of prepared XA transactions, which may still be rolled back.
+  private var preparedTables: Set<Name> = []
+
+  /// The transaction that is being read.
+  private struct Transaction {
+    var gtid: GTID?
+    var start = BinlogPosition(file: "", offset: 0)
+    /// True between the beginning and the end of a transaction with several events.
+    var isOpen = false
+    var threadID: UInt32 = 0
+    /// Microseconds since 1970.
+    var commitTime: Int64 = 0
+    /// Milliseconds since 1970.
+    var time: Int64 { commitTime / 1000 }
+    /// True once `TransactionBegan` was appended.
+    var isAnnounced = false
+    var tables: Set<Name> = []
+  }
+
+  init(
+    _ configuration: MySQLCapture.Configuration, _ source: MySQLCapture.BinlogSource,
+    _ captured: CapturedTables,
+    _ partition: Partition, on loop: EventLoop, progress: CaptureProgress, logger: Logger,
+    time: any TimeSource
+  ) async throws(CaptureError) {
+    self.configuration = configuration
+    self.source = source
+    self.captured = captured
+    self.progress = progress
+    self.logger = logger
+    self.time = time
+    server = try await SourceServer(source.mysql, on: loop)
+    writer = ChangeWriter(partition, from: captured.next, on: loop)
+    snapshots = captured.position?.snapshots ?? []
+    failures = captured.position?.failures ?? []
+    requestsOffset = captured.next.value
+    stored = time.monotonic
+    if let last = captured.position, !captured.areAllRequested {
+      position = try Self.position(last, on: server)
+      skippedRows = Int(clamping: last.rows)
+    }
+  }
+
+  private static func position(
+    _ last: Varve_Canal_V1_PositionReached, on server: SourceServer
+  ) throws(CaptureError) -> SourceServer.Position {
+    let gtids = GTIDSet(last.gtids) ?? GTIDSet()
+    if last.server != server.identity && gtids.isEmpty {
+      throw .otherServer(was: last.server, is: server.identity)
+    }
+    return SourceServer.Position(binlog: BinlogPosition(file: last.file, offset: last.offset), gtids: gtids)
+  }
+
+  // MARK: Running
+
+  func run() async throws(CaptureError) {
+    reportFailures()
+    try await compareTables()
+    try await warnOfForeignKeys()
+    while true {
+      if position == nil || !snapshots.isEmpty { try await readTables() }
+      try await stream(until: nil)
+    }
+  }
+
+  // MARK: Position
+
+  /// Stores the events so far together with the position after them.
+  func flush() async throws(CaptureError) {
+    guard let position else { preconditionFailure("events have a position") }
+    var event = Varve_Canal_V1_PositionReached()
+    event.server = server.identity
+    event.file = position.binlog.file
+    event.offset = position.binlog.offset
+    event.gtids = position.gtids.description
+    event.rows = UInt64(max(transactionRows, skippedRows))
+    event.snapshots = snapshots
+    event.failures = failures
+    event.requestsOffset = requestsOffset
+    try await writer.flush(event, at: time.wall.milliseconds)
+    captured.apply(.positionReached(event))
+    stored = time.monotonic
+    progress.update { $0.rows = writer.rows }
+  }
+
+  private func isReached(_ target: SourceServer.Position) -> Bool {
+    guard let position else { return true }
+    if !target.gtids.isEmpty && position.gtids == target.gtids { return true }
+    return captured.position?.server ?? server.identity == server.identity && position.binlog >= target.binlog
+  }
+
+  // MARK: Binlog
+
+  /// Reads the binlog up to a position, or until a table has to be read.
+  func stream(until target: SourceServer.Position?) async throws(CaptureError) {
+    guard let start = position else { preconditionFailure("the binlog is read from a position") }
+    if let target, isReached(target) { return }
+    var connection = try await server.connect()
+    do throws(MySQLError) {
+      try await connection.startBinlog(
+        from: start.gtids.isEmpty ? .position(start.binlog) : .after(start.gtids),
+        serverID: source.serverID, acknowledges: source.acknowledges)
+    } catch {
+      throw binlogError(error)
+    }
+    // A table that has to be locked is read in a round of its own.
+    if target == nil && snapshots.isEmpty { progress.update { $0.phase = .streaming } }
+    let selection = configuration.tables
+    let decoder = BinlogDecoder(from: start.binlog, characterSets: server.characterSets) {
+      selection.contains(database: $0, table: $1)
+    }
+    tables = [:]
+    transaction = Transaction()
+    var turnEnd = time.monotonic
+    while !isDone(target) {
+      if writer.isFull { try await flush() }
+      let event = try await receive(&connection)
+      do throws(MySQLError) { try decoder.add(event) } catch { throw .mysql(error) }
+      while true {
+        let decoded: BinlogEvent?
+        do throws(MySQLError) { decoded = try decoder.next() } catch { throw .mysql(error) }
+        guard let decoded else { break }
+        try await handle(decoded, decoder)
+        if writer.isFull { try await flush() }
+      }
+      if time.monotonic >= turnEnd {
+        await server.loop.yield()
+        turnEnd = time.monotonic.advanced(by: Self.turnMaximum)
+      }
+    }
+    if !writer.isEmpty { try await flush() }
+  }
+
+  /// True if the binlog was read far enough. Tables are read between transactions only.
+  private func isDone(_ target: SourceServer.Position?) -> Bool {
+    if transaction.isOpen { return false }
+    return target.map { isReached($0) } ?? !snapshots.isEmpty
+  }
+
+  /// The next event of the server. Before this waits for the server, it appends what was read.
+  private func receive(_ connection: inout MySQLConnection) async throws(CaptureError) -> ByteBuffer {
+    while true {
+      var packet: ByteBuffer?
+      do throws(MySQLError) { packet = try connection.receivedPacket() } catch { throw .mysql(error) }
+      if packet == nil {
+        try await prepareToWait(&connection)
+        do throws(MySQLError) {
+          packet = try await connection.receivePacket(until: time.monotonic.advanced(by: Self.silenceMaximum))
+        } catch {
+          throw .mysql(error)
+        }
+      }
+      guard let received = packet else { continue }
+      packet = nil
+      do throws(MySQLError) {
+        let (event, isAwaited) = try MySQLConnection.event(in: received, acknowledges: source.acknowledges)
+        if isAwaited { acknowledgement = .due }
+        return event
+      } catch {
+        throw binlogError(error)
+      }
+    }
+  }
+
+  private func prepareToWait(_ connection: inout MySQLConnection) async throws(CaptureError) {
+    connection.prepareStreaming()
+    if transaction.isOpen { return }
+    let isDue =
+      time.monotonic.since(stored) >= Self.storingInterval
+      && position?.binlog.offset != captured.position?.offset
+    if !writer.isEmpty || isDue || failures != captured.position?.failures ?? [] {
+      try await flush()
+    } else {
+      try await writer.checkInterrupted()
+    }
+    if acknowledgement == .due, let position {
+      try await writer.awaitDurable()
+      do throws(MySQLError) { try await connection.acknowledge(position.binlog) } catch {
+        throw .mysql(error)
+      }
+      acknowledgement = .none
+    }
+  }
+
+  private func binlogError(_ error: MySQLError) -> CaptureError {
+    // Files or transactions that were purged, or that another server never had.
+    if case .server(let code, _, let message) = error, [1236, 1789, 1938, 1945, 1950, 1955].contains(code) {
+      return .binlogLost(position: position?.binlog.description ?? "the start", reason: message)
+    }
+    return .mysql(error)
+  }
+
+  // MARK: Events
+
+  private func handle(_ event: BinlogEvent, _ decoder: BinlogDecoder) async throws(CaptureError) {
+    switch event {
+    case .transaction(let event):
+      transaction = Transaction()
+      transaction.gtid = event.gtid
+      transaction.start = decoder.eventPosition
+      transaction.isOpen = event.beginsTransaction
+      transaction.commitTime = event.commitTime ?? Int64(decoder.timestamp) * 1_000_000
+    case .statement(let statement): try await handle(statement, decoder)
+    case .rows(let rows):
+      let table = try await number(of: rows.table)
+      try await append(rows, of: table, decoder)
+    case .unreadableRows(let table, let error): leaveOut(Name(table.database, table.name), .mysql(error))
+    case .committed: end(decoder)
+    case .prepared:
+      preparedTables.formUnion(transaction.tables)
+      end(decoder)
+    case .incident(let message):
+      logger.warning("binlog has a gap, all tables will be read again", ["cause": .string(message)])
+      for name in captured.tables.keys { requestSnapshot(of: name) }
+    }
+  }
+
+  /// Ends a transaction, or a single statement.
+  private func end(_ decoder: BinlogDecoder) {
+    var gtids = position?.gtids ?? GTIDSet()
+    // A server without global ids for all transactions is read by position.
+    if let gtid = transaction.gtid { gtids.insert(gtid) } else { gtids = GTIDSet() }
+    position = SourceServer.Position(binlog: decoder.position, gtids: gtids)
+    if transaction.isAnnounced {
+      progress.update { [transaction] state in
+        state.lastChange = transaction.time
+        state.delay = time.wall.milliseconds - transaction.time
+      }
+    }
+    transaction = Transaction()
+    transactionRows = 0
+    skippedRows = 0
+  }
+
+  private func append(
+    _ rows: BinlogRows, of table: UInt32, _ decoder: BinlogDecoder
+  ) async throws(CaptureError) {
+    let name = Name(rows.table.database, rows.table.name)
+    transaction.tables.insert(name)
+    // Changes belong into the copy of a table as well whose reading was interrupted.
+    let isBeingRead = snapshots.contains { $0.table == table }
+    var row = ChangeWriter.Row(
+      table: table, offset: decoder.eventPosition.offset, destination: isBeingRead ? .both : .table)
+    let (before, skipped) = (transactionRows, max(0, skippedRows - transactionRows))
+    if skipped > 0 { transaction.isAnnounced = true } else { try announce(decoder) }
+    var rows = rows
+    var isReadable = true
+    while isReadable && !rows.isEmpty {
+      // The rows of a failed table are counted all the same, so that a later session skips as many rows as this one has passed.
+      let first = hasFailed(name) ? Int.max : skipped
+      do throws(MySQLError) {
+        if let refusal = try writer.append(&rows, at: &row, from: first, time: transaction.time) {
+          leaveOut(name, refusal)
+        }
+      } catch {
+        leaveOut(name, .mysql(error))
+        isReadable = false
+      }
+      transactionRows = before + Int(row.index)
+      if writer.isFull { try await flush() }
+    }
+  }
+
+  /// Appends the beginning of the transaction, before its first row.
+  private func announce(_ decoder: BinlogDecoder) throws(CaptureError) {
+    if transaction.isAnnounced { return }
+    transaction.isAnnounced = true
+    var event = Varve_Canal_V1_TransactionBegan()
+    event.gtid = transaction.gtid?.description ?? ""
+    event.file = decoder.position.file
+    event.offset = transaction.start.offset
+    event.serverID = decoder.serverID
+    event.threadID = transaction.threadID
+    event.timeUs = transaction.commitTime
+    try writer.append(event, at: transaction.time)
+  }
+
+  // MARK: Statements
+
+  private func handle(_ statement: QueryEvent, _ decoder: BinlogDecoder) async throws(CaptureError) {
+    let effect = TableStatement(statement.sql)
+    switch effect {
+    case .beginTransaction:
+      transaction.isOpen = true
+      transaction.threadID = statement.threadID
+      return
+    case .commit: return end(decoder)
+    case .rollback, .rollbackToSavepoint:
+      // Rows of tables without transactions remain, others do not, and the binlog does not tell them apart.
+      for name in transaction.tables { requestSnapshot(of: name) }
+      if effect == .rollback { return end(decoder) }
+    case .finishXA(let isCommitted):
+      if !isCommitted { for name in preparedTables { requestSnapshot(of: name) } }
+      preparedTables = []
+    default: try await apply(effect, in: statement.database)
+    }
+    if !transaction.isOpen { end(decoder) }
+  }
+
+  private func apply(_ statement: TableStatement, in database: String) async throws(CaptureError) {
+    func name(_ table: TableReference) -> Name { Name(table.database ?? database, table.name) }
+    // Later rows may use other columns under the same table.
+    defer { tables = [:] }
+    switch statement {
+    case .create(let table):
+      // With OR REPLACE, the new table has other rows.
+      if captured.tables[name(table)] != nil { requestSnapshot(of: name(table)) }
+      try await refresh(name(table), isNew: true)
+    case .alter(let table, let renamed, let replacesRows):
+      var altered = name(table)
+      if let renamed {
+        try rename(altered, to: name(renamed))
+        altered = name(renamed)
+      }
+      try await refresh(altered)
+      if replacesRows && captured.tables[altered] != nil { requestSnapshot(of: altered) }
+    case .rename(let renamings):
+      for renaming in renamings {
+        try rename(name(renaming.old), to: name(renaming.new))
+        try await refresh(name(renaming.new))
+      }
+    case .drop(let tables):
+      for table in tables { try drop(name(table), because: "the source has dropped it") }
+    case .dropDatabase(let dropped):
+      for name in knownTables where name.database == dropped {
+        try drop(name, because: "the source has dropped its database")
+      }
+    case .truncate(let table):
+      guard let description = captured.tables[name(table)] else { return }
+      var event = Varve_Canal_V1_TableTruncated()
+      event.table = description.table
+      try writer.append(event, at: transaction.time)
+    case .changeRows(let names):
+      for table in names where captured.tables[name(table)] != nil {
+        logger.warning(
+          "binlog has a statement instead of rows, table will be read again",
+          [
+            "table": .string("\(name(table).database).\(name(table).table)"),
+            "remedy": "use binlog_format=ROW in all sessions",
+          ])
+        requestSnapshot(of: name(table))
+      }
+    case .beginTransaction, .commit, .rollback, .rollbackToSavepoint, .finishXA, .other: break
+    }
+  }
+
+  /// The number of the description of a table in the binlog.
+  private func number(of table: BinlogTable) async throws(CaptureError) -> UInt32 {
+    let name = Name(table.database, table.name)
+    if let known = tables[name], known.table === table { return known.number }
+    if server.isMariaDB, table.columns.contains(where: { $0.type == "binary" }),
+      let current = try await server.table(name.database, name.table)
+    {
+      table.refine(current.columns)
+    }
+    let number = try describe(name, table.columns)
+    tables[name] = (table, number)
+    return number
+  }
+
+  /// The time of the transaction that is being read, or else the present, in milliseconds since 1970.
+  var eventTime: Int64 { transaction.time > 0 ? transaction.time : time.wall.milliseconds }
+}

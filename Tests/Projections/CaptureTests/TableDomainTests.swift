@@ -1,0 +1,164 @@
+import Capture
+import Core
+import Database
+import DomainTestKit
+import Log
+import Observability
+import Projections
+import Protobuf
+import Runtime
+import Testing
+
+/// Transactions on tables that were taken over from a MySQL server.
+@Suite("Transactions on captured tables") struct TableDomainTests {
+  private static let user = ByteBuffer("user")
+
+  private static func domain() throws -> TableDomain {
+    try TableDomain(
+      "shop", IndexedTables(["items": [["kind"], [.ignoringCase("name")], ["missing"]], "uses": [["item"]]]))
+  }
+
+  private static func column(_ name: String, _ type: String, key: UInt32 = 0) -> Varve_Canal_V1_Column {
+    var column = Varve_Canal_V1_Column()
+    (column.name, column.type, column.keyPosition) = (name, type, key)
+    return column
+  }
+
+  /// Describes a table with a key and one without.
+  private static func describe(_ fixture: DomainFixture<TableDomain>) async throws {
+    try await fixture.withDomain { domain, log in
+      let columns = [
+        "items": [
+          column("id", "int", key: 1), column("kind", "int"), column("name", "varchar"),
+          column("day", "date"),
+        ],
+        "uses": [column("item", "int"), column("count", "int")],
+        "others": [column("id", "int", key: 1)],
+      ]
+      var records: [Record] = []
+      for (number, name) in columns.keys.sorted().enumerated() {
+        var event = Varve_Canal_V1_TableDescribed()
+        (event.table, event.database, event.name) = (UInt32(number + 1), "shop", name)
+        event.columns = columns[name] ?? []
+        let type = RecordHeader(key: "ce_type", value: ByteBuffer("varve.canal.TableDescribed.v1"))
+        records.append(Record(value: try event.serializedBytes(), headers: [type]))
+      }
+      try await log.topic(domain.positions[0].partition.topic).partitions[0].append(records)
+    }
+  }
+
+  private func submit(
+    _ domain: DomainService<TableDomain>, _ body: @escaping @Sendable (inout RowWrites) -> Void
+  ) async throws -> [Int64] {
+    try await domain.submit(
+      TableDomain.Command(key: Self.user) { _ throws(DatabaseError) in
+        var writes = RowWrites()
+        body(&writes)
+        return .success(writes)
+      }
+    ).reply.ids
+  }
+
+  private func rows(_ domain: DomainService<TableDomain>, _ sql: String) async throws -> [[SQLValue]] {
+    try await domain.read { tables throws(DatabaseError) in try await tables.rows(dynamic: sql, []).rows }
+  }
+
+  @Test("Rows are inserted, updated and deleted, and a replay gives the same", arguments: StoreKind.allCases)
+  func changes(_ store: StoreKind) async throws {
+    let fixture = try DomainFixture(try Self.domain(), store)
+    try await Self.describe(fixture)
+    try await fixture.withDomain { domain, log in
+      let ids = try await submit(domain) { writes in
+        let first = writes.insert("items", id: "id", ["kind": 1, "name": "A"])
+        writes.insert("items", id: "id", ["kind": 2, "name": "b"])
+        writes.insert("uses", ["item": .id(of: first), "count": 3])
+        writes.insert("uses", ["item": .id(of: first), "count": 3])
+        writes.messages = { ids in
+          [RowWrites.QueuedMessage(topic: "timeline", key: Self.user, value: ByteBuffer("\(ids)"))]
+        }
+      }
+      #expect(ids == [1, 2, 0, 0])
+      _ = try await submit(domain) { writes in
+        writes.update("items", where: ["kind": 1], ["name": "汉"])
+        writes.delete("items", where: ["id": 2])
+        writes.update("uses", where: ["item": 1, "count": 3], ["count": 4])
+      }
+      #expect(
+        try await rows(domain, "SELECT id, kind, name, day FROM items")
+          == [[.integer(1), .integer(1), .text("汉"), .text("0000-00-00")]])
+      #expect(
+        try await rows(domain, "SELECT item, count FROM uses") == [
+          [.integer(1), .integer(4)], [.integer(1), .integer(4)],
+        ])
+      let types = try log.eventTypes(of: domain.positions[0].partition.topic).map {
+        $0.split(separator: ".")[2]
+      }
+      #expect(types.filter { $0 == "RowChanged" }.count == 8)
+      #expect(types.filter { $0 == "MessageQueued" }.count == 1)
+    }
+    #expect(try await fixture.verify().holds)
+  }
+
+  @Test("A transaction that changes nothing has no events, and a refused one no effect")
+  func refusals() async throws {
+    let fixture = try DomainFixture(try Self.domain())
+    try await Self.describe(fixture)
+    try await fixture.withDomain { domain, log in
+      let before = try log.eventTypes(of: domain.positions[0].partition.topic).count
+      _ = try await submit(domain) { $0.update("items", where: ["id": 9], ["kind": 1]) }
+      await #expect(throws: CommandError<TransactionRefused>.refused(TransactionRefused())) {
+        try await domain.submit(TableDomain.Command(key: Self.user) { _ in .failure(TransactionRefused()) })
+      }
+      let violation = await #expect(throws: CommandError<TransactionRefused>.self) {
+        try await submit(domain) { $0.insert("items", id: "id", ["kind": .number(1 << 31)]) }
+      }
+      let limits = ColumnLimits(name: "kind", type: "int", isUnsigned: false, length: 0, characterSet: "")
+      #expect(violation == .refused(TransactionRefused(limits.violation(by: .number(1 << 31)))))
+      // Rows without a key value would replace each other; tables and columns have to exist.
+      for body: @Sendable (inout RowWrites) -> Void in [
+        { $0.insert("items", ["kind": 1]) }, { $0.insert("others", id: "id", [:]) },
+        { $0.insert("items", id: "id", ["x": 1]) },
+      ] {
+        await #expect(throws: (any Error).self) { try await submit(domain, body) }
+      }
+      #expect(try log.eventTypes(of: domain.positions[0].partition.topic).count == before)
+    }
+  }
+
+  @Test("Queued messages arrive once, also after a restart, whatever other producers claim in their headers")
+  func messages() async throws {
+    let fixture = try DomainFixture(try Self.domain())
+    try await Self.describe(fixture)
+    for round in 0..<3 {
+      try await fixture.withDomain { domain, log in
+        for number in 0..<5 {
+          _ = try await submit(domain) { writes in
+            writes.insert("items", id: "id", ["kind": 1])
+            writes.messages = { _ in
+              [
+                RowWrites.QueuedMessage(
+                  topic: "timeline", key: Self.user, value: ByteBuffer("\(round) \(number)"))
+              ]
+            }
+          }
+        }
+        let queue = QueuedMessages(of: domain, in: log, logger: .disabled, time: SystemTime())
+        let task = Task { await queue.run() }
+        let partition = try await log.partition(of: "timeline", for: Self.user)
+        var subscription = try await partition.subscribe(from: .beginning)
+        var values: [String] = []
+        while values.count < (round + 1) * 5 {
+          values += try await subscription.next().records().compactMap {
+            $0.record.value.flatMap { String(validating: $0) }
+          }
+        }
+        task.cancel()
+        await task.value
+        let header = RecordHeader(
+          key: "varve_canal_offset", value: ByteBuffer(round == 0 ? "999999999" : "0"))
+        try await partition.append(Record(key: Self.user, value: nil, headers: [header]))
+        #expect(values == (0...round).flatMap { round in (0..<5).map { "\(round) \($0)" } })
+      }
+    }
+  }
+}
