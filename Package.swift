@@ -1,6 +1,6 @@
 // swift-tools-version: 6.2
 // Every target with the targets that it may import. Imports point one way: Commands → Gateways → Projections → Log →
-// Platform. docs/architecture.md says why; Tests/Program/ArchitectureTests fails on an edge that points the other way.
+// Platform. docs/internals/architecture.md says why; Tests/Program/ArchitectureTests fails on an edge that points the other way.
 
 import PackageDescription
 
@@ -15,7 +15,7 @@ let rules: [SwiftSetting] = [
 ]
 
 /// The level of a module in a release build. Optimizing takes three quarters of the compiler's time, so it is kept for code that
-/// runs often: docs/building.md.
+/// runs often: docs/internals/building.md.
 enum Optimization: String {
   /// For code that runs for each byte or record, or for each of very many requests.
   case speed = "-O"

@@ -46,7 +46,7 @@ struct ConfigSchemaCommand: Command {
     "schema", "Print all configuration keys with type, default and description.",
     examples: [
       CommandExample(
-        "varve config schema --format markdown", "Print the table of docs/configuration-keys.md.")
+        "varve config schema --format markdown", "Print the table of docs/reference/configuration-keys.md.")
     ])
 
   var format = Format.text

@@ -1,1 +1,1 @@
-"""Tests of the built program with real peers. docs/testing.md says how to run them."""
+"""Tests of the built program with real peers. docs/internals/testing.md says how to run them."""

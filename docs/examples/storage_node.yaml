@@ -1,5 +1,5 @@
 # A configuration in the form of WormFS, for: varve serve -c storage_node.yaml
-# docs/files-wormfs.md has the meaning of the keys. Paths are relative to the working directory.
+# docs/guides/files/from-wormfs.md has the meaning of the keys. Paths are relative to the working directory.
 node_id: "550e8400-e29b-41d4-a716-446655440000"
 metadata_db_path: "data/metadata.db"
 max_file_size: 107374182400

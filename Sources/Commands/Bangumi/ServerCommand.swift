@@ -8,7 +8,7 @@ struct ServerCommand: Command {
     "server", "Serve Bangumi's API on its MySQL database.",
     purpose: """
       Reads and changes the database, and takes the settings of the server that it replaces: environment variables \
-      such as MYSQL_HOST, MEILISEARCH_URL and HTTP_PORT, or a TOML file. docs/catalogue.md lists them.
+      such as MYSQL_HOST, MEILISEARCH_URL and HTTP_PORT, or a TOML file. docs/guides/bangumi/api.md lists them.
       """,
     examples: [
       CommandExample(

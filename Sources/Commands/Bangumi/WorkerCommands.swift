@@ -8,7 +8,7 @@ enum WorkerCommands {
     "worker", "Run a worker of Bangumi as a process of its own.",
     purpose: """
       The workers read topics of a Kafka cluster, and take the settings of those that they replace: environment variables \
-      such as MYSQL_HOST, REDIS_URI and KAFKA_BROKER, or a TOML file. docs/bangumi-workers.md lists them. \
+      such as MYSQL_HOST, REDIS_URI and KAFKA_BROKER, or a TOML file. docs/guides/bangumi/workers.md lists them. \
       HTTP_HOST and HTTP_PORT are the address of metrics and health. SIGTERM ends a worker within ten seconds, after the \
       messages in hand.
       """,

@@ -83,7 +83,7 @@ struct FileRecoverCommand: DataCommand {
       for copy in try files.logCopiesSetAside() {
         try console.note(
           "\(copy) was set aside and is not read, but may have events that the log lacks: "
-            + "see \"If the log is lost\" in docs/file-system.md")
+            + "see \"If the log is lost\" in docs/guides/files/overview.md")
       }
       let restored = try await files.recoverLog(isForced: isForced)
       try print(restored, console)

@@ -12,7 +12,7 @@ struct DumpCommand: DataCommand {
     "dump", "Dump the files of a partition.",
     purpose: """
       Prints each batch header, each index entry and each line of the other files with its position, valid \
-      or not. For analysing damage: it needs no lock and continues after errors where possible. docs/formats \
+      or not. For analysing damage: it needs no lock and continues after errors where possible. docs/reference/formats \
       describes the files.
       """,
     examples: [

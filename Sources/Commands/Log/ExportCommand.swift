@@ -10,7 +10,7 @@ struct ExportCommand: DataCommand {
   static let about = CommandDescription(
     "export", "Export the records of a topic as JSON lines, for `varve log import`.",
     purpose: """
-      The first line describes the topic, the last contains the number of records; docs/log.md describes the \
+      The first line describes the topic, the last contains the number of records; docs/operating/log.md describes the \
       format. Works beside a running node and exports the records that are durable at the start. Events are \
       not decoded.
       """,

@@ -51,7 +51,7 @@ struct SyncTryCommand: Command {
 
         domain: "\(domain)"
 
-      docs/sync-server.md#trying-it has more. Stop with Ctrl-C.
+      docs/guides/sync/server.md#trying-it has more. Stop with Ctrl-C.
 
       """
   }

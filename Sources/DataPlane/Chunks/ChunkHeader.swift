@@ -21,7 +21,7 @@ public enum ChunkCompression: UInt8, Hashable, Sendable {
   case zstandard = 2
 }
 
-/// The header of a chunk file, which the data follows. docs/formats/chunks.md has the bytes.
+/// The header of a chunk file, which the data follows. docs/reference/formats/chunks.md has the bytes.
 public struct ChunkHeader: Hashable, Sendable {
   public var format: ChunkFormat
   /// The CRC-32 of the data in this file.

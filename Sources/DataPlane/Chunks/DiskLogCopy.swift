@@ -93,7 +93,7 @@ extension ChunkStore {
   public func logCopy(on number: DiskNumber) throws(ChunkError) -> DiskLogCopy { try disk(number).logCopy }
 }
 
-/// The files of the log's copy on one disk, as docs/formats/log-copy.md describes them. All calls block.
+/// The files of the log's copy on one disk, as docs/reference/formats/log-copy.md describes them. All calls block.
 public struct LogCopyDirectory: Sendable {
   /// Allocated space that becomes the next segment.
   private static let reserveName = "reserve"

@@ -229,7 +229,7 @@ func exposition(_ registry: MetricRegistry, _ format: ExpositionFormat = .promet
   }
 }
 
-// docs/metrics.md must list every metric registered in the sources, with the same name, kind and labels.
+// docs/reference/metrics.md must list every metric registered in the sources, with the same name, kind and labels.
 
 @Suite("Metrics catalogue") struct BangumiTests {
   struct Entry: Hashable {
@@ -242,7 +242,8 @@ func exposition(_ registry: MetricRegistry, _ format: ExpositionFormat = .promet
 
   /// Rows that begin with a name in backticks: name, kind, labels, meaning.
   static func documented() throws -> Set<Entry> {
-    let page = try String(contentsOf: root.appendingPathComponent("docs/metrics.md"), encoding: .utf8)
+    let page = try String(
+      contentsOf: root.appendingPathComponent("docs/reference/metrics.md"), encoding: .utf8)
     let rows = page.matches(
       of: /(?m)^\| `([A-Za-z0-9_]+)` \| (counter|gauge|histogram) \|([^|]*)\| [^|]+ \|$/)
     #expect(Set(rows.map(\.1)).count == rows.count, "a metric has two rows")
@@ -281,14 +282,16 @@ func exposition(_ registry: MetricRegistry, _ format: ExpositionFormat = .promet
     let registered = try Self.registered()
     #expect(registered.count >= 15, "the sources could not be read")
     for entry in registered.subtracting(try Self.documented()) {
-      Issue.record("docs/metrics.md has no row, or another, for \(entry.kind) \(entry.name) \(entry.labels)")
+      Issue.record(
+        "docs/reference/metrics.md has no row, or another, for \(entry.kind) \(entry.name) \(entry.labels)")
     }
   }
 
   @Test func everyListedMetricExists() throws {
     for entry in try Self.documented().subtracting(Self.registered()) {
       Issue.record(
-        "docs/metrics.md lists \(entry.kind) \(entry.name) \(entry.labels), which nothing registers")
+        "docs/reference/metrics.md lists \(entry.kind) \(entry.name) \(entry.labels), which nothing registers"
+      )
     }
   }
 }

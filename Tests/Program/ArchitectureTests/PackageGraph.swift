@@ -84,7 +84,7 @@ struct PackageGraph {
   }
 }
 
-/// The imports that are allowed; docs/architecture.md has the reasons.
+/// The imports that are allowed; docs/internals/architecture.md has the reasons.
 enum ImportRules {
   /// Modules of the language and the C library; Foundation is not among them.
   static let languageModules: Set<String> = [

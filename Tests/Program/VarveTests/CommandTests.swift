@@ -109,10 +109,11 @@ import Testing
   @Test func theKeyTableInTheDocsIsWhatTheSchemaPrints() throws {
     let printed = try NodeProcess(["config", "schema", "--format", "markdown"]).wait().output
     let page = try String(
-      contentsOf: Repository.root.appendingPathComponent("docs/configuration-keys.md"), encoding: .utf8)
+      contentsOf: Repository.root.appendingPathComponent("docs/reference/configuration-keys.md"),
+      encoding: .utf8)
     #expect(
       page == printed,
-      "run: varve config schema --format markdown > docs/configuration-keys.md"
+      "run: varve config schema --format markdown > docs/reference/configuration-keys.md"
     )
   }
 

@@ -21,7 +21,7 @@ import Testing
   @Test func theExamplesInTheDocumentationRun() throws {
     let node = try KafkaProcess()
     let page = try String(
-      contentsOf: Repository.root.appendingPathComponent("docs/kafka.md"), encoding: .utf8)
+      contentsOf: Repository.root.appendingPathComponent("docs/guides/kafka/clients.md"), encoding: .utf8)
     func example(_ language: String) throws -> String {
       let match = try #require(page.firstMatch(of: try Regex("(?s)```\(language)\n(.*?)```")))
       return String(try #require(match[1].substring)).replacing("127.0.0.1:9092", with: node.address)

@@ -41,34 +41,34 @@ IN_BACKGROUND = "{} & node=$!; ready"
 # The steps that a page describes in prose. Each text is replaced once, and `{}` in the replacement stands for it.
 STEPS = {
     "README.md": {"scripts/setup": ""},
-    "docs/canal.md": {
+    "docs/guides/capture.md": {
         "varve serve -c varve.yaml --data data": f"{MYSQL}\ncp block-0.yaml varve.yaml\n{IN_BACKGROUND}",
         "curl -s http://127.0.0.1:7700": """stop; meilisearch --no-analytics 2>meilisearch.log &
             varve serve -c block-1.yaml --data search & node=$!; ready
             await curl -f http://127.0.0.1:7700/indexes/subjects/documents/1; {}""",
     },
-    "docs/catalogue.md": {
+    "docs/guides/bangumi/api.md": {
         "mysqldump": f"{MYSQL}\n{{}}",
         "--set bangumi.http.listen=127.0.0.1:3000": IN_BACKGROUND,
         "MYSQL_DSN": "stop; {}",
         "varve server": "{} & node=$!; await curl -fA test/1 http://127.0.0.1:3000/v0/subjects/1; stop",
     },
-    "docs/fault-testing.md": {"scripts/crash-test": "test -x scripts/crash-test # {}"},
-    "docs/file-system.md": {"cp -r docs": "scripts/run varve data & node=$!; ready; await mountpoint data/mnt\n{}"},
-    "docs/files-api.md": {"(umask 077": f"{FILE_SYSTEM}\n{{}}"},
-    "docs/files-wormfs.md": {
+    "docs/internals/fault-testing.md": {"scripts/crash-test": "test -x scripts/crash-test # {}"},
+    "docs/guides/files/overview.md": {"cp -r docs": "scripts/run varve data & node=$!; ready; await mountpoint data/mnt\n{}"},
+    "docs/reference/protocols/files-grpc.md": {"(umask 077": f"{FILE_SYSTEM}\n{{}}"},
+    "docs/guides/files/from-wormfs.md": {
         "export VARVE_CONFIG": "mkdir config; cp docs/examples/storage_node.yaml config; touch data/metadata.db\n{}",
         "varve serve": IN_BACKGROUND,
         # WormFS itself is not among the peers.
         "wormfs store": "# {}",
     },
-    "docs/log.md": {
+    "docs/operating/log.md": {
         "export VARVE_TOKEN": "varve serve -c block-0.yaml --data db1 & node=$!; ready\n{}",
         "--follow --node db1:7411 --tls-ca ca.pem": "{} >followed & await test -s followed; kill $!",
         "varve log topic create jobs\n": "stop; unset VARVE_TOKEN; rm -r data\n{}",
         "kill -9 $writer; wait $writer;": "set +e; {} set -e;",
     },
-    "docs/mount.md": {
+    "docs/guides/files/mount.md": {
         "apt-get install": f"""{FILE_SYSTEM}; mkdir srv/files local
             (umask 077; (openssl rand -hex 32; echo role=admin) | tee alice.psk >data/identities/alice.psk)
             await varve files list --node 127.0.0.1:4002 --user alice --key-file alice.psk
@@ -78,30 +78,30 @@ STEPS = {
             varve mount files.example:4002 srv/files --user alice --key-file alice.psk & await mountpoint srv/files
             python3 Tests/System/mount/posix.py $PWD/local""",
     },
-    "docs/projections.md": {
+    "docs/operating/projections.md": {
         # No projection has stopped, so the command is refused, but not for its arguments.
         "'written by a test' --data tour": "{} 2>refused || test $? != 64",
         "kill %1 %2": "kill $(jobs -p)",
     },
-    "docs/sync-server.md": {"varve sync try": IN_BACKGROUND + "; stop"},
-    "docs/tls.md": {
+    "docs/guides/sync/server.md": {"varve sync try": IN_BACKGROUND + "; stop"},
+    "docs/operating/tls.md": {
         "install -m 600": """cp node.key new.key; cp node.pem new.pem; mkdir etc/varve/tls; cp node.key node.pem etc/varve/tls
             varve serve --set admin.tls.certificate_file=etc/varve/tls/node.pem --set admin.tls.key_file=etc/varve/tls/node.key &
             await curl -f --cacert ca.pem https://127.0.0.1:7070/readyz; {}"""
     },
-    "docs/volume-server.md": {
+    "docs/guides/volume-server/server.md": {
         "varve volume": "master 10.0.0.1; mkdir srv/a srv/b; {}",
         "10.0.0.2:9333": """{} -minFreeSpace=0 &
             await curl -f 10.0.0.7:8080/healthz
             grpcurl -plaintext -d '{"volume_id": 3, "version": 3}' 10.0.0.7:18080 volume_server_pb.VolumeServer/AllocateVolume
             await curl -f -T <(echo '{"name": "a", "score": 11}') 10.0.0.7:8080/3,01637037d6""",
     },
-    "docs/volumes.md": {
+    "docs/guides/volume-server/volume-map.md": {
         "varve volume ": "master 127.0.0.1; mkdir srv/volumes; {}",
         "curl -s": "await sh -c 'curl 127.0.0.1:9333/dir/status | grep 8080'; {}",
     },
 }
-LONG = ["docs/canal.md", "docs/catalogue.md", "docs/file-system.md", "docs/mount.md"]
+LONG = ["docs/guides/capture.md", "docs/guides/bangumi/api.md", "docs/guides/files/overview.md", "docs/guides/files/mount.md"]
 
 
 def blocks(page, *languages):
@@ -167,15 +167,15 @@ def test_configurations_are_valid(page, desk):
 
 
 def start_peers(page, folder):
-    if page in ("docs/canal.md", "docs/catalogue.md"):
+    if page in ("docs/guides/capture.md", "docs/guides/bangumi/api.md"):
         mysql = MySQL(folder / "mysql").start()
         # A Unix socket can be reached from another network namespace.
         Process(["socat", f"UNIX-LISTEN:{folder}/mysql/port,fork", f"TCP:127.0.0.1:{mysql.port}"], folder / "socat.log")
         mysql.sql("CREATE DATABASE bangumi", "CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)")
         mysql.load(b"SET sql_mode = '';" + (ROOT / "docs/examples/catalogue.sql").read_bytes(), "bangumi")
-        mysql.sql(*filter(str.strip, blocks("docs/canal.md", "sql")[0][1].split(";\n")))
+        mysql.sql(*filter(str.strip, blocks("docs/guides/capture.md", "sql")[0][1].split(";\n")))
         mysql.sql("CREATE USER user@'%' IDENTIFIED BY 'password'", "GRANT ALL ON bangumi.* TO user@'%', varve@'%'")
-    if page == "docs/files-wormfs.md":
+    if page == "docs/guides/files/from-wormfs.md":
         wormfs_directory.create(folder / "data/chunks")
         wormfs_directory.store(folder / "data/chunks", "/videos/new.mp4", b"a video")
 
@@ -200,7 +200,7 @@ def test_commands_succeed(page, desk):
 
 
 def test_each_row_of_what_survives_what_names_a_test():
-    table = (ROOT / "docs/file-system.md").read_text().split("## What survives what")[1].split("\n## ")[0]
+    table = (ROOT / "docs/guides/files/overview.md").read_text().split("## What survives what")[1].split("\n## ")[0]
     named = [row.split("`")[-2] for row in re.findall(r"(?m)^\|.*", table)[2:]]
     tests = "".join(path.read_text() for path in (ROOT / "Tests/System/files").glob("test_*.py"))
     assert named and [name for name in named if f"def {name}(" not in tests] == []

@@ -1,4 +1,4 @@
-"""The methods of docs/sync-protocol.md for the boundary sweep."""
+"""The methods of docs/reference/protocols/sync.md for the boundary sweep."""
 
 import hashlib
 import time

@@ -383,7 +383,7 @@ def test_import_takes_what_is_readable_and_reports_the_rest(folder):
 
 
 def test_moving_from_wormfs_leaves_its_chunks_untouched(folder):
-    """The steps of docs/files-wormfs.md."""
+    """The steps of docs/guides/files/from-wormfs.md."""
     root, data = f"{folder}/data/chunks", randbytes(100_000)
     wormfs.create(root)
     file, _ = wormfs.store(root, "/moved", data)

@@ -1,4 +1,4 @@
-"""The examples of docs/reverse-proxy.md, with the requests that a browser makes for a page of another origin."""
+"""The examples of docs/guides/sync/proxies.md, with the requests that a browser makes for a page of another origin."""
 
 import base64
 import os
@@ -36,7 +36,7 @@ class Front:
 
     def example(self, name, changes):
         """Writes the example whose first line is `# name` into a file, with the addresses and paths of this test."""
-        blocks = (block.partition("\n")[2] for block in (ROOT / "docs/reverse-proxy.md").read_text().split("```"))
+        blocks = (block.partition("\n")[2] for block in (ROOT / "docs/guides/sync/proxies.md").read_text().split("```"))
         (text,) = (block for block in blocks if block.startswith(f"# {name}\n"))
         for old, new in changes.items():
             assert old in text, f"the example {name} has no {old}"

@@ -2,7 +2,7 @@
 
 Both hold the same needles: whatever is written goes to both. Requests are made by chance, from a seed: good ones, odd ones and
 hostile ones. Differences that are meant to be are in ALLOWED, each with its reason; any other is a failure.
-docs/volume-server-http.md has the same table for people.
+docs/reference/protocols/volume-http.md has the same table for people.
 """
 
 import argparse

@@ -1,7 +1,7 @@
 """Erasure coding in a cluster of a master and a volume server of SeaweedFS and three volume servers of ours.
 
 It encodes volumes, removes a server with its disk, rebuilds the lost shards and decodes the volumes. After each step, every
-file is read from every server and compared. With `pytest -s` it is the demonstration that docs/erasure-coding.md shows.
+file is read from every server and compared. With `pytest -s` it is the demonstration that docs/internals/erasure-coding.md shows.
 """
 
 import random

@@ -1,6 +1,6 @@
 public import Core
 
-/// A needle: data with an ID, a cookie and optional fields. docs/formats/needle-volume.md describes its
+/// A needle: data with an ID, a cookie and optional fields. docs/reference/formats/needle-volume.md describes its
 /// record byte by byte.
 ///
 /// A record without data stores only the ID and the cookie.

@@ -3,7 +3,7 @@ import Runtime
 import Synchronization
 
 /// An open volume: a data file of needles that only grows, an index of writes and deletions, and a map with
-/// the location of each needle. Any thread and event loop may use it. docs/needles.md describes the design.
+/// the location of each needle. Any thread and event loop may use it. docs/internals/needles.md describes the design.
 public final class NeedleVolume: Sendable {
   public let id: VolumeID
   /// Empty for the default collection.

@@ -2,7 +2,7 @@ import Core
 public import Protobuf
 
 /// The name of an event type: `varve.log.TopicSet.v1` in the header `ce_type`, `varve.log.v1.TopicSet` in
-/// protobuf. docs/events.md explains the difference.
+/// protobuf. docs/reference/events.md explains the difference.
 public struct EventTypeName: Hashable, Sendable, CustomStringConvertible {
   /// For example `varve.log`.
   public let domain: String

@@ -1,4 +1,4 @@
-/// The header of a record batch in Kafka's format version 2: 61 bytes, listed in docs/formats/segment.md.
+/// The header of a record batch in Kafka's format version 2: 61 bytes, listed in docs/reference/formats/segment.md.
 @frozen public struct RecordBatchHeader: Equatable, Sendable {
   /// The offset of the first record when the batch was appended.
   public var baseOffset: Int64

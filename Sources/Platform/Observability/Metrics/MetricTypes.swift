@@ -128,7 +128,7 @@ public struct HistogramBuckets: Hashable, Sendable {
 }
 
 /// A monotonic counter. One relaxed atomic addition per event: sharding by core was measured and did not pay
-/// (docs/metrics.md).
+/// (docs/reference/metrics.md).
 public final class Counter: Sendable {
   @usableFromInline let total = Atomic<UInt64>(0)
 

@@ -293,7 +293,7 @@ extension SQLiteConnection {
   }
 }
 
-/// The settings of the connections to one SQLite file. docs/stores.md explains the values.
+/// The settings of the connections to one SQLite file. docs/internals/databases.md explains the values.
 public struct SQLiteSettings: Hashable, Sendable {
   /// The maximum wait for a lock, after which calls fail with `.busy`.
   public var busyTimeout = Duration.seconds(5)

@@ -2,7 +2,7 @@ import CSQLite
 import Core
 
 /// A SQLite VFS that gives pages checksums: the system's VFS, with reads that verify and writes that seal the last bytes of
-/// each page, in the database file and in its write-ahead log. docs/formats/read-models.md has the format.
+/// each page, in the database file and in its write-ahead log. docs/reference/formats/read-models.md has the format.
 enum SQLitePageChecksums {
   /// The bytes at the end of each page that SQLite leaves to us.
   static let reservedBytes = 12

@@ -51,7 +51,7 @@ public struct AppliedRange: Hashable, Sendable {
     self.acceptedEnd = acceptedEnd
   }
 
-  /// The format of docs/formats/read-models.md.
+  /// The format of docs/reference/formats/read-models.md.
   public var bytes: [UInt8] {
     var bytes = ByteBuffer(capacity: Self.byteCount)
     bytes.append(bigEndian: isLost ? Self.magicOfLoss : Self.magic)

@@ -132,7 +132,7 @@ extension RunningProjection {
 }
 
 /// The gauges of running projections. Their names are literals, because a test looks for them in
-/// docs/metrics.md.
+/// docs/reference/metrics.md.
 enum ProjectionStatusMetrics {
   static func register(
     _ running: LockedValue<[any RunningProjection]>, of log: EventLog, in registry: MetricRegistry

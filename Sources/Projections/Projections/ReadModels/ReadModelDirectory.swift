@@ -4,7 +4,7 @@ public import Disk
 public import Runtime
 
 /// Read model storage in SQLite files: one directory per projection, one file per generation, and a
-/// file with the name of the current one. docs/formats/read-models.md describes the layout.
+/// file with the name of the current one. docs/reference/formats/read-models.md describes the layout.
 public struct ReadModelDirectory: ReadModels {
   public let path: FilePath
   let files: any FileSystem

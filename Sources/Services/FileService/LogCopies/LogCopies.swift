@@ -306,7 +306,7 @@ public final class LogCopies: Sendable {
       "log copy set aside, since it has events that the log lacks",
       [
         "disk": .string(name(of: disk)), "directory": .string("\(DiskLogCopy.directoryName)/\(aside)"),
-        "hint": .string("if files are missing, see \"If the log is lost\" in docs/file-system.md"),
+        "hint": .string("if files are missing, see \"If the log is lost\" in docs/guides/files/overview.md"),
       ])
     return CopyEnd(segment: 0)
   }

@@ -4,7 +4,7 @@ import ErasureCoding
 import Runtime
 
 /// An open erasure-coded volume: its index, and its shards in one directory. A server with several disks has
-/// one for each that has shards. Any thread and event loop may use it. docs/erasure-coding.md describes the
+/// one for each that has shards. Any thread and event loop may use it. docs/internals/erasure-coding.md describes the
 /// design.
 public final class ErasureVolume: Sendable {
   public let id: VolumeID

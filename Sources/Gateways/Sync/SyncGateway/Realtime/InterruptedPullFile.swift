@@ -68,7 +68,7 @@ public final class InterruptedPullFile: Sendable {
   }
 }
 
-/// The stored form: docs/formats/interrupted-pulls.md.
+/// The stored form: docs/reference/formats/interrupted-pulls.md.
 extension MissedChanges {
   static let documentBytesMaximum = 16 << 20
 

@@ -1,4 +1,4 @@
-/// The ways in which the server makes up for weaknesses of the client of betterbase-sync (docs/sync-realtime.md).
+/// The ways in which the server makes up for weaknesses of the client of betterbase-sync (docs/internals/sync-connections.md).
 ///
 /// They cost reconnections and additional pulls, so an operator whose apps do not need one can switch it off.
 public enum Workaround: String, CaseIterable, Sendable {

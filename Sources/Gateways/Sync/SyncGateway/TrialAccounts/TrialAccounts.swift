@@ -159,7 +159,7 @@ public struct TrialAccounts: Sendable {
   }
 }
 
-/// The stored form: docs/formats/trial-accounts.md.
+/// The stored form: docs/reference/formats/trial-accounts.md.
 extension TrialAccounts {
   public static let documentBytesMaximum = 4 << 20
 

@@ -2,7 +2,7 @@ import HTTP
 public import Observability
 import Runtime
 
-/// Metrics of the HTTP ports, under SeaweedFS's names. docs/volume-server-http.md lists them.
+/// Metrics of the HTTP ports, under SeaweedFS's names. docs/reference/protocols/volume-http.md lists them.
 public struct VolumeHTTPMetrics: Sendable {
   /// The events that `handler_total` counts.
   enum Event: String {

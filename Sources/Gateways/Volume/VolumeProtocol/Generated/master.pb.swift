@@ -28,7 +28,7 @@ public struct MasterPb_DiskTag: Protobuf.Message {
   ])
 }
 
-/// Most heartbeats carry some of the fields only: see docs/volume-server.md.
+/// Most heartbeats carry some of the fields only: see docs/guides/volume-server/server.md.
 public struct MasterPb_Heartbeat: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
