@@ -78,12 +78,15 @@ public struct CommandFailure: Error, Hashable, Sendable {
   public let messages: [String]
   /// Advice on how to solve the problem.
   public let hint: String?
+  /// A word for programs that is more precise than the exit code, such as `not_found`.
+  public var reason: String?
 
-  public init(_ code: ExitCode, _ message: String, hint: String? = nil) {
-    self.init(code, messages: [message], hint: hint)
+  public init(_ code: ExitCode, _ message: String, hint: String? = nil, reason: String? = nil) {
+    self.init(code, messages: [message], hint: hint, reason: reason)
   }
 
-  public init(_ code: ExitCode, messages: [String], hint: String? = nil) {
+  public init(_ code: ExitCode, messages: [String], hint: String? = nil, reason: String? = nil) {
+    self.reason = reason
     self.code = code
     self.messages = messages
     self.hint = hint

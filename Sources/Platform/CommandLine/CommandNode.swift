@@ -6,6 +6,10 @@ import Runtime
 public struct CommandNode: Sendable {
   public let about: CommandDescription
   public let children: [CommandNode]
+  /// The heading under which its group's help lists it.
+  private(set) var heading = "Commands"
+  /// The names under which earlier versions had it, each from the first word after the program's name.
+  private var formerNames: [[String]] = []
   public var options: [OptionDescription] { arguments.options }
   public var positionals: [PositionalDescription] { arguments.positionals }
 
@@ -18,6 +22,14 @@ public struct CommandNode: Sendable {
 
   private let declare: @Sendable () -> Arguments
   private let declared = LockedValue<Arguments?>(nil)
+
+  private init(
+    about: CommandDescription, children: [CommandNode], declare: @escaping @Sendable () -> Arguments
+  ) {
+    self.about = about
+    self.children = children
+    self.declare = declare
+  }
 
   /// Declared on first use: a run needs one command, and declaring all would take a fifth of a node's start.
   private var arguments: Arguments {
@@ -61,7 +73,31 @@ public struct CommandNode: Sendable {
     }
   }
 
+  /// Lists the command under a heading of its own in the help of its group.
+  public func listed(under heading: String) -> CommandNode {
+    var node = self
+    node.heading = heading
+    return node
+  }
+
+  /// Keeps an earlier name of the command or group working, with a warning. Help and completions do not show it.
+  ///
+  /// - Parameter name: all words after the program's name, such as `catalogue import`.
+  public func formerly(_ name: String) -> CommandNode {
+    var node = self
+    node.formerNames.append(name.split(separator: " ").map(String.init))
+    return node
+  }
+
   var isGroup: Bool { !children.isEmpty }
+
+  /// The former names of all commands below this one, with their present names.
+  var renamings: [(former: [String], names: [String], node: CommandNode)] {
+    children.flatMap { child in
+      child.formerNames.map { ($0, [child.about.name], child) }
+        + child.renamings.map { ($0.former, [child.about.name] + $0.names, $0.node) }
+    }
+  }
 }
 
 /// The arguments of a command, assigned to options and positionals but not converted.

@@ -44,12 +44,22 @@ public struct HelpPage: Sendable {
   // MARK: Sections
 
   private var lists: [(title: String, entries: [Entry])] {
-    [
-      ("Commands", node.children.map { Entry(term: $0.about.name, meaning: $0.about.summary) }),
+    commandLists + [
       ("Arguments", node.positionals.map { Entry(term: $0.name, meaning: meaning(of: $0)) }),
       ("Options", node.options.map { Entry(term: term(of: $0), meaning: meaning(of: $0)) } + builtIns),
       ("Environment", environment.map { Entry(term: $0.name, meaning: $0.meaning) }),
     ]
+  }
+
+  /// The commands by heading, in the order in which the headings first occur.
+  private var commandLists: [(title: String, entries: [Entry])] {
+    var lists: [(title: String, entries: [Entry])] = []
+    for child in node.children {
+      let index = lists.firstIndex { $0.title == child.heading } ?? lists.count
+      if index == lists.count { lists.append((child.heading, [])) }
+      lists[index].entries.append(Entry(term: child.about.name, meaning: child.about.summary))
+    }
+    return lists
   }
 
   private func heading(_ title: String, _ hasColor: Bool) -> String {

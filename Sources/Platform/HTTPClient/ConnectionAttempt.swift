@@ -78,7 +78,10 @@ final class ConnectionAttempt: @unchecked Sendable {
 
   private func makeTransport() async throws(NetworkError) -> Transport {
     let (origin, configuration) = (pool.origin, pool.settings.configuration)
-    let addresses = try await loop.resolve(origin.host, port: origin.port)
+    let addresses =
+      if let address = configuration.address { [address] } else {
+        try await loop.resolve(origin.host, port: origin.port)
+      }
     if let admits = configuration.admits {
       for address in addresses where address.ip.map(admits) != true { throw .forbidden(address) }
     }

@@ -109,6 +109,8 @@ extension HTTPClient {
     /// Filters the addresses that the client connects to. A host with any address that is not admitted is
     /// refused. The check uses the addresses of the connection attempt itself, which prevents DNS rebinding.
     public var admits: (@Sendable (IPAddress) -> Bool)?
+    /// The address to connect to instead of the host of each URL, such as a Unix socket.
+    public var address: SocketAddress?
     /// The User-Agent field.
     public var userAgent: String? = "varve"
 

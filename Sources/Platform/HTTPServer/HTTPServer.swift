@@ -10,6 +10,8 @@ public final class HTTPServer: Sendable {
     public var name: String
     /// One or more addresses.
     public var addresses: [SocketAddress]
+    /// The file mode of the Unix sockets among them.
+    public var socketMode: UInt32 = 0o660
     /// Enables TLS, which clients must then use.
     public var tls: TLSServerContext?
     public var limits = HTTP1Limits()
@@ -52,8 +54,10 @@ public final class HTTPServer: Sendable {
     if let health = configuration.health { handler = HealthResponder(health: health, next: handler) }
     let context = HTTPServerContext(
       configuration, loops: group.loops.count, time: time, handler: handler, metrics: metrics, logger: logger)
+    var options = ListeningSocket.Options()
+    options.mode = configuration.socketMode
     server = try SocketServer(
-      listeningAt: configuration.addresses, on: group, limits: configuration.connections
+      listeningAt: configuration.addresses, on: group, options: options, limits: configuration.connections
     ) { connection in
       connection.activity.markIdle()
       guard let tls = context.configuration.tls else {

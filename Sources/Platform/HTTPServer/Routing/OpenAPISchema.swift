@@ -64,6 +64,9 @@ public struct OpenAPISchema: Sendable {
     return schema
   }
 
+  /// Any JSON value.
+  public static var any: OpenAPISchema { OpenAPISchema(JSONObject()) }
+
   public static func number() -> OpenAPISchema { OpenAPISchema(type: "number") }
 
   public static func boolean() -> OpenAPISchema { OpenAPISchema(type: "boolean") }
@@ -123,6 +126,8 @@ public struct OpenAPISchema: Sendable {
 
   /// Documents the value that the server assumes, or the client may assume, for a missing one.
   public func defaulting(to value: JSONValue) -> OpenAPISchema { adding("default", value) }
+
+  public func example(_ value: JSONValue) -> OpenAPISchema { adding("examples", [value]) }
 
   /// Names a schema that is not a component, for generated clients.
   public func titled(_ title: String) -> OpenAPISchema { adding("title", .string(title)) }
