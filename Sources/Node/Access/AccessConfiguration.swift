@@ -77,7 +77,7 @@ package struct AccessConfiguration: ConfigurationSection {
           .configuration, "access.tokens.\(name.text).token is not set",
           hint: "`openssl rand -hex 32` generates one")
       }
-      var rule = LogAccess.Grant(grant.permission, name: name.text, token: grant.token?.reveal())
+      var rule = Principal(grant.permission, name: name.text, token: grant.token?.reveal())
       if !grant.topics.isEmpty { rule.topics = grant.topics }
       if !grant.groups.isEmpty { rule.groups = grant.groups }
       if !grant.transactionalIDs.isEmpty { rule.transactionalIDs = grant.transactionalIDs }

@@ -51,7 +51,7 @@ struct GatewayFixture: Sendable {
     for (permission, token) in tokens {
       configuration.access.grant(permission, to: permission.rawValue, token: token)
     }
-    var limited = LogAccess.Grant(.manage, name: "limited", token: limitedToken)
+    var limited = Principal(.manage, name: "limited", token: limitedToken)
     limited.topics = ["jobs*"]
     configuration.access.add(limited)
     configuration.access.reserved.topics = ["events-of-nodes"]

@@ -16,7 +16,7 @@ import Testing
     func add(
       _ name: String, _ permission: LogAccess.Permission, topics: [String]? = nil, names: [String]? = nil
     ) {
-      var grant = LogAccess.Grant(permission, name: name, token: name)
+      var grant = Principal(permission, name: name, token: name)
       (grant.topics, grant.groups, grant.transactionalIDs) = (topics, names, names)
       access.add(grant)
     }

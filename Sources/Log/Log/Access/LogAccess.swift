@@ -1,10 +1,8 @@
-import Core
-import Crypto
-
-/// The clients that may use the event log over the network, and their grants. gRPC and the Kafka protocol find a client's `Rights`
-/// here, and those decide on each of its requests.
+/// The rules of one port for the clients of the event log. gRPC, the Kafka protocol and the admin API find a client's `Rights` here,
+/// and those decide on each of its requests.
 public struct LogAccess: Sendable {
-  /// The permissions of a client; each includes the previous ones.
+  /// The permissions of a client; each includes the previous ones. On the file system, `append` allows changes, and `manage` allows
+  /// acting as any user and administering it.
   public enum Permission: String, CaseIterable, Comparable, Sendable {
     case none
     /// Read topics, records and positions, and consume in groups.
@@ -29,91 +27,68 @@ public struct LogAccess: Sendable {
     }
   }
 
-  /// A permission for clients with a token or a certificate.
-  ///
-  /// In its lists, a name that ends in `*` stands for all names that begin like it.
-  public struct Grant: Sendable {
-    /// Empty for anonymous clients.
-    public var name: String
-    public var permission: Permission
-    /// The topics to which the permission is limited; nil for all that are not reserved.
-    public var topics: [String]?
-    /// The consumer groups, and the consumers with positions, that the client may use; nil for all that are not another client's.
-    public var groups: [String]?
-    /// The transactional IDs that the client may use; nil for all that are not another client's.
-    public var transactionalIDs: [String]?
-    /// The subject of a client's certificate, one of its host names or one of its URIs.
-    public var certificate: String?
-    /// The user in tokens of an identity provider.
-    public var subject: String?
-    fileprivate let digest: Digest<SHA256>?
-
-    public init(_ permission: Permission, name: String, token: String? = nil) {
-      self.name = name
-      self.permission = permission
-      digest = token.map { LogAccess.digest($0) }
-    }
-  }
-
   /// The permission of clients without a token.
   public var anonymous = Permission.none
-  /// Like `Grant.topics`, for clients without a token.
+  /// Like `Principal.topics`, for clients without a token.
   public var anonymousTopics: [String]?
   public var reserved = ReservedNames()
   /// False on a port that following nodes do not use. There, not even the permission `node` changes a reserved topic.
   public var servesNodes = true
   /// Shared by all ports of a node.
   public var owners = ResourceOwners()
-  private(set) var grants: [Grant] = []
+  /// Shared by all ports of a node.
+  public var principals = PrincipalTable()
 
   /// Denies all calls.
   public init() {}
 
-  /// True if all calls are denied.
-  public var isClosed: Bool { anonymous == .none && grants.isEmpty }
+  /// True if all calls are denied at present.
+  public var isClosed: Bool { anonymous == .none && !principals.hasClients }
 
-  public mutating func add(_ grant: Grant) { grants.append(grant) }
+  /// Adds a principal as if the configuration had it.
+  public mutating func add(_ principal: Principal) {
+    principals.replace(
+      .configuration, with: principals.all.filter { $0.source == .configuration } + [principal])
+  }
 
   public mutating func grant(_ permission: Permission, to name: String, token: String) {
-    add(Grant(permission, name: name, token: token))
+    add(Principal(permission, name: name, token: token))
   }
 
   /// The rights of clients without a token.
   public var anonymousRights: Rights { Rights(nil, in: self) }
 
+  /// The rights of a client that has proved to be this principal.
+  public func rights(of entry: PrincipalTable.Entry) -> Rights { Rights(entry, in: self) }
+
   /// The rights of a token; nil if it is unknown.
   public func rights(ofToken token: String) -> Rights? {
-    let digest = Self.digest(token)
-    // All grants are compared, so that the duration reveals nothing about the tokens.
-    var found: Grant?
-    for grant in grants where grant.digest == digest { found = grant }
-    return found.map { Rights($0, in: self) }
+    principals.client(withToken: token).map(rights(of:))
   }
 
-  /// The rights of a certificate with these names; nil if there is no grant for it.
+  /// The rights of a certificate with these names; nil if no principal has it.
   public func rights(ofCertificate names: [String]) -> Rights? {
-    grants.first { $0.certificate.map { names.contains($0) } ?? false }.map { Rights($0, in: self) }
+    if names.isEmpty { return nil }
+    return principals.clients.first { $0.principal.certificate.map(names.contains) ?? false }.map(rights(of:))
   }
 
-  /// The rights of a user of an identity provider; nil if there is no grant for it.
+  /// The rights of a user of an identity provider; nil if no principal has this subject.
   public func rights(ofSubject subject: String) -> Rights? {
-    grants.first { $0.subject == subject }.map { Rights($0, in: self) }
+    principals.clients.first { $0.principal.subject == subject }.map(rights(of:))
   }
-
-  fileprivate static func digest(_ token: String) -> Digest<SHA256> { SHA256.hash(ByteBuffer(token)) }
 }
 
 /// The topics and positions that belong to the node itself.
 public struct ReservedNames: Sendable {
-  /// Topics that only the node writes. They hold credentials and private data, so a grant must have their full name to read them.
+  /// Topics that only the node writes. They hold credentials and private data, so a principal must have their full name to read them.
   public var topics: Set<String> = []
-  /// The beginnings of the names of further such topics. A grant may name these with a pattern.
+  /// The beginnings of the names of further such topics. A principal may name these with a pattern.
   public var topicPrefixes: [String] = []
   /// Topics in which the node keeps the state of its clients. They are read like any other, and no client changes them.
   public var internalTopics: Set<String> = [TopicName.metadata.text]
   /// The beginnings of the names under which the node stores its own positions.
   public var consumerPrefixes: [String] = []
-  /// Topics with the positions of bridges, also of those that other nodes run. Appending needs `manage`, or a grant with the full name.
+  /// Topics with the positions of bridges, also of those that other nodes run. Appending needs `manage`, or the full name in `topics`.
   public var positionTopics: Set<String> = []
 
   /// The IDs of the node's own producers. The range is so small that the random IDs of earlier versions are not in it.

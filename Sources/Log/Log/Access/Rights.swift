@@ -44,22 +44,26 @@ public enum LogOperation: Sendable {
 public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
   public enum Reason: Hashable, Sendable {
     case lacks(LogAccess.Permission)
-    /// The grant has a list for this kind of resource, without this one.
+    /// The principal has a list for this kind of resource, without this one.
     case notListed
-    /// The topic is reserved, and the grant does not name it.
+    /// The topic is reserved, and the principal does not name it.
     case closedTopic
     /// The request would change a topic or a position of the node itself.
     case reserved
-    /// Another grant lists the resource, or has used it first.
+    /// Another principal lists the resource, or has used it first.
     case otherOwner
-    /// The group, transaction or position involves topics that the grant does not cover.
+    /// The group, transaction or position involves topics that the principal does not cover.
     case otherTopics
+    /// The principal was revoked after the client had signed in.
+    case revoked
   }
 
-  /// The name of the grant; nil for clients without one.
+  /// The name of the principal; nil for clients without one.
   public let user: String?
   public let resource: LogResource
   public let reason: Reason
+  /// True if the principal was added with `varve access add`, so that no key of the configuration describes it.
+  let isInLog: Bool
 
   public var description: String {
     let list =
@@ -68,7 +72,9 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
       case .group, .position: "groups"
       case .transactionalID: "transactional_ids"
       }
-    let setting = user.map { "access.tokens.\($0).\(list)" } ?? "access.anonymous_topics"
+    let setting =
+      user.map { isInLog ? "the \(list) of the principal \($0)" : "access.tokens.\($0).\(list)" }
+      ?? "access.anonymous_topics"
     return switch reason {
     case .lacks(let permission):
       "\(user ?? "a client without a token") lacks the permission \(permission.rawValue) on \(resource)"
@@ -76,7 +82,8 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
     case .closedTopic: "\(resource) is reserved for the node; to read it, name it in \(setting)"
     case .reserved: "\(resource) is reserved for the node, and clients cannot create, change or delete it"
     case .otherOwner:
-      "\(resource) belongs to another user; to share it, list it under \(list) in each user's entry of access.tokens"
+      "\(resource) belongs to another user; to share it, list it under \(list) \(isInLog ? "for each principal that uses it" : "in each user's entry of access.tokens")"
+    case .revoked: "the access of \(user ?? "the client") has been revoked"
     case .otherTopics: "\(resource) involves topics that the user may not read"
     }
   }
@@ -97,26 +104,32 @@ public enum ProducerDenial: Hashable, Sendable, CustomStringConvertible {
 }
 
 extension LogAccess {
-  /// The authorizer of one client. It allows what the client's grant allows, and what anonymous clients may do.
+  /// The authorizer of one client. It allows what the client's principal may do, and what anonymous clients may do.
   public struct Rights: Sendable {
     private let access: LogAccess
-    private let anonymous: Grant
-    private let grant: Grant?
+    private let anonymous: Principal
+    private let entry: PrincipalTable.Entry?
 
-    init(_ grant: Grant?, in access: LogAccess) {
+    init(_ entry: PrincipalTable.Entry?, in access: LogAccess) {
       self.access = access
-      self.grant = grant
-      var anonymous = Grant(access.anonymous, name: "")
+      self.entry = entry
+      var anonymous = Principal(access.anonymous, name: "")
       anonymous.topics = access.anonymousTopics
       self.anonymous = anonymous
     }
 
-    /// The name of the grant; nil for clients without one.
-    public var name: String? { grant?.name }
+    /// The name of the principal; nil for clients without one.
+    public var name: String? { entry?.principal.name }
 
-    /// The name under which the client owns resources and memory: empty for anonymous clients, and nil without grants, when all clients
+    /// Nil for anonymous clients.
+    public var principal: Principal? { entry?.principal }
+
+    /// True once the principal has been revoked. All requests are then denied, and connections and streams should end.
+    public var isRevoked: Bool { entry?.isRevoked ?? false }
+
+    /// The name under which the client owns resources and memory: empty for anonymous clients, and nil without principals, when all clients
     /// are the same user.
-    public var account: String? { access.grants.isEmpty ? nil : name ?? anonymous.name }
+    public var account: String? { name ?? (access.principals.hasClients ? anonymous.name : nil) }
 
     /// The reason why a request is not allowed; nil if it is.
     ///
@@ -124,11 +137,16 @@ extension LogAccess {
     public func denial(
       of operation: LogOperation, on resource: LogResource, topics: () -> Set<String> = { [] }
     ) -> AccessDenial? {
-      // The two grants are judged apart: the topics of one must never combine with the permission of the other.
-      guard let reason = refusal(operation, resource, grant ?? anonymous, topics),
-        grant == nil || refusal(operation, resource, anonymous, topics) != nil
+      if isRevoked { return denial(.revoked, on: resource) }
+      // The two principals are judged apart: the topics of one must never combine with the permission of the other.
+      guard let reason = refusal(operation, resource, entry?.principal ?? anonymous, topics),
+        entry == nil || refusal(operation, resource, anonymous, topics) != nil
       else { return nil }
-      return AccessDenial(user: name, resource: resource, reason: reason)
+      return denial(reason, on: resource)
+    }
+
+    private func denial(_ reason: AccessDenial.Reason, on resource: LogResource) -> AccessDenial {
+      AccessDenial(user: name, resource: resource, reason: reason, isInLog: entry?.principal.source == .log)
     }
 
     public func allows(_ operation: LogOperation, on resource: LogResource) -> Bool {
@@ -169,16 +187,16 @@ extension LogAccess {
     // MARK: Rules
 
     private func refusal(
-      _ operation: LogOperation, _ resource: LogResource, _ grant: Grant, _ topics: () -> Set<String>
+      _ operation: LogOperation, _ resource: LogResource, _ principal: Principal, _ topics: () -> Set<String>
     ) -> AccessDenial.Reason? {
       let isChange = operation.permission > .read
-      let isNode = grant.permission == .node && access.servesNodes
+      let isNode = principal.permission == .node && access.servesNodes
       var needed = operation.permission
       switch resource {
       case .topic(let name) where isChange:
         if access.reserved.internalTopics.contains(name) { return .reserved }
         if access.reserved.contains(topic: name) && !isNode { return .reserved }
-        if access.reserved.positionTopics.contains(name) && grant.topics?.contains(name) != true {
+        if access.reserved.positionTopics.contains(name) && principal.topics?.contains(name) != true {
           needed = .manage
         }
       case .position(let consumer, let topic) where isChange:
@@ -189,69 +207,76 @@ extension LogAccess {
         if access.reserved.internalTopics.contains(topic) { needed = .manage }
       case .group(let id) where isChange:
         // A consumer may delete its own group.
-        if grant.groups?.covers(id) ?? (owner(of: resource) == grant.name) { needed = .read }
+        if principal.groups?.covers(id) ?? (owner(of: resource) == principal.name) { needed = .read }
       default: break
       }
-      if grant.permission < needed { return .lacks(needed) }
+      if principal.permission < needed { return .lacks(needed) }
 
       switch resource {
       case .cluster: return nil
-      case .topic(let name): return refusal(operation, topic: name, grant)
-      case .group(let id): return refusal(operation, resource, named: id, in: \.groups, grant, topics)
+      case .topic(let name): return refusal(operation, topic: name, principal)
+      case .group(let id): return refusal(operation, resource, named: id, in: \.groups, principal, topics)
       case .transactionalID(let id):
-        return refusal(operation, resource, named: id, in: \.transactionalIDs, grant, topics)
+        return refusal(operation, resource, named: id, in: \.transactionalIDs, principal, topics)
       case .position(let consumer, let topic):
-        if refusal(.describe, topic: topic, grant) != nil { return .otherTopics }
-        return refusal(operation, resource, named: consumer, in: \.groups, grant, topics)
+        if refusal(.describe, topic: topic, principal) != nil { return .otherTopics }
+        return refusal(operation, resource, named: consumer, in: \.groups, principal, topics)
       }
     }
 
     /// The rules for the name of a topic.
-    private func refusal(_ operation: LogOperation, topic: String, _ grant: Grant) -> AccessDenial.Reason? {
-      guard access.reserved.contains(topic: topic), grant.permission < .node else {
-        return grant.topics?.covers(topic) ?? true ? nil : .notListed
+    private func refusal(_ operation: LogOperation, topic: String, _ principal: Principal) -> AccessDenial
+      .Reason?
+    {
+      guard access.reserved.contains(topic: topic), principal.permission < .node else {
+        return principal.topics?.covers(topic) ?? true ? nil : .notListed
       }
-      if operation == .describe && grant.isOperator { return nil }
+      if operation == .describe && principal.isOperator { return nil }
       // A pattern such as `files*` is meant for the user's own topics, and must not open `files`.
       let isNamed =
-        access.reserved.topics.contains(topic) ? grant.topics?.contains(topic) : grant.topics?.names(topic)
+        access.reserved.topics.contains(topic)
+        ? principal.topics?.contains(topic) : principal.topics?.names(topic)
       return isNamed == true ? nil : .closedTopic
     }
 
     /// The rules for the names that clients choose themselves: groups, consumers and transactional IDs.
     private func refusal(
       _ operation: LogOperation, _ resource: LogResource, named name: String,
-      in list: KeyPath<Grant, [String]?>, _ grant: Grant, _ topics: () -> Set<String>
+      in list: KeyPath<Principal, [String]?>, _ principal: Principal, _ topics: () -> Set<String>
     ) -> AccessDenial.Reason? {
-      if let listed = grant[keyPath: list] { return listed.covers(name) ? nil : .notListed }
+      if let listed = principal[keyPath: list] { return listed.covers(name) ? nil : .notListed }
       // Programs that monitor the lag of consumers describe all groups.
-      if grant.isOperator || grant.hasAllTopics && operation == .describe { return nil }
-      if owner(of: resource) ?? grant.name != grant.name { return .otherOwner }
-      if access.grants.contains(where: { $0[keyPath: list]?.names(name) ?? false }) { return .otherOwner }
+      if principal.isOperator || principal.hasAllTopics && operation == .describe { return nil }
+      if owner(of: resource) ?? principal.name != principal.name { return .otherOwner }
+      if access.principals.clients.contains(where: { $0.principal[keyPath: list]?.names(name) ?? false }) {
+        return .otherOwner
+      }
       // This protects the resources whose owner is not known, because they have not been used for long.
-      if !grant.hasAllTopics && topics().contains(where: { refusal(operation, topic: $0, grant) != nil }) {
+      if !principal.hasAllTopics
+        && topics().contains(where: { refusal(operation, topic: $0, principal) != nil })
+      {
         return .otherTopics
       }
       return nil
     }
 
-    /// The owner of a resource. Users that have been removed from the configuration own nothing.
+    /// The owner of a resource. Principals that no longer exist own nothing.
     private func owner(of resource: LogResource) -> String? { owner(ofKey: resource.description) }
 
     private func owner(ofKey key: String) -> String? {
       guard let user = access.owners.owner(ofKey: key) else { return nil }
       let exists =
-        user == anonymous.name ? anonymous.permission > .none : access.grants.contains { $0.name == user }
+        user == anonymous.name ? anonymous.permission > .none : access.principals.client(named: user) != nil
       return exists ? user : nil
     }
   }
 }
 
-extension LogAccess.Grant {
+extension Principal {
   fileprivate var hasAllTopics: Bool { topics?.contains("*") ?? true }
 
-  /// True if the grant manages all topics, and therefore the groups, positions and transactions of all users.
-  fileprivate var isOperator: Bool { permission >= .manage && hasAllTopics }
+  /// True if the principal manages all topics, and therefore the groups, positions and transactions of all users.
+  public var isOperator: Bool { permission >= .manage && hasAllTopics }
 }
 
 extension [String] {
