@@ -155,6 +155,9 @@ let platform: [Target] = [
   library(
     "GRPC", in: "Platform", .speed,
     ["Core", "HTTP", "HTTPClient", "HTTPServer", "Observability", "Protobuf", "Runtime", "TLS"]),
+  library(
+    "Identity", in: "Platform", .speed,
+    ["Core", "Crypto", "Disk", "HTTP", "HTTPClient", "JSON", "Observability", "Runtime"]),
   library("MySQL", in: "Platform", .speed, ["Core", "Crypto", "CZlib", "CZstd", "Runtime", "TLS"]),
   library("Redis", in: "Platform", .size, ["Core", "Runtime", "TLS"]),
   library(
@@ -249,8 +252,8 @@ let gateways: [Target] = [
   library(
     "VolumeGateway", in: "Gateways/Volume", .speed,
     [
-      "Core", "Crypto", "CXXHash", "Disk", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Images", "JSON",
-      "Needles", "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol",
+      "Core", "Crypto", "CXXHash", "Disk", "GRPC", "HTTP", "HTTPClient", "HTTPServer", "Identity", "Images",
+      "JSON", "Needles", "Observability", "Projections", "Protobuf", "Runtime", "S3", "TLS", "VolumeProtocol",
       "Volumes",
     ]),
   library(
@@ -282,8 +285,8 @@ let gateways: [Target] = [
   library(
     "SyncGateway", in: "Gateways/Sync", .speed,
     [
-      "Core", "Crypto", "Database", "Disk", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Observability",
-      "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
+      "Core", "Crypto", "Database", "Disk", "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON",
+      "Observability", "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
     ]),
 ]
 
@@ -294,9 +297,10 @@ let node: [Target] = [
       "AdminGateway", "Bangumi", "BangumiGateway", "BangumiWorkers", "Capture", "Chunks", "Cluster",
       "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "FileInterface", "FilesClient",
       "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "HTTPServer",
-      "KafkaBridge", "KafkaClient", "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway", "Mount",
-      "MySQL", "MySQLCapture", "Namespace", "Needles", "Observability", "Projections", "Redis", "Runtime",
-      "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
+      "Identity", "KafkaBridge", "KafkaClient", "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway",
+      "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles", "Observability", "Projections", "Redis",
+      "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "VolumeProtocol",
+      "Volumes",
     ])
 ]
 
@@ -342,6 +346,7 @@ let suites: [Target] = [
   tests("CoreTests", in: "Platform", ["Core", "TestKit"]),
   tests("CryptoTests", in: "Platform", ["Core", "Crypto", "JSON", "Runtime", "TestKit"]),
   tests("DatabaseTests", in: "Projections", ["Core", "Database", "Runtime", "TestKit"]),
+  tests("IdentityTests", in: "Platform", ["Core", "Crypto", "Identity", "JSON"]),
   tests("DoSTests", in: "Program", ["Core", "dos-probe", "HTTP", "IdleClients", "TestKit"]),
   tests("ErasureCodingTests", in: "DataPlane", ["CIsal", "Core", "ErasureCoding", "Runtime", "TestKit"]),
   tests(
@@ -441,8 +446,8 @@ let suites: [Target] = [
     "SyncGatewayTests", in: "Gateways",
     [
       "BucketTestKit", "Core", "Crypto", "Database", "Disk", "DomainTestKit", "HTTP", "HTTPClient",
-      "HTTPServer", "JSON", "Observability", "Projections", "Runtime", "S3", "SimulatedDisk", "Sync",
-      "SyncGateway", "SyncProtocol", "TestKit", "TLS", "TokenTestKit", "WebSocket",
+      "HTTPServer", "Identity", "JSON", "Observability", "Projections", "Runtime", "S3", "SimulatedDisk",
+      "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS", "TokenTestKit", "WebSocket",
     ]),
   tests("SyncProtocolTests", in: "Gateways", ["CBOR", "Core", "Crypto", "Protobuf", "SyncProtocol"]),
   tests(
@@ -452,21 +457,21 @@ let suites: [Target] = [
   tests(
     "VarveTests", in: "Program",
     [
-      "CommandLine", "Commands", "Configuration", "Disk", "DomainTestKit", "Log", "Node", "Projections",
-      "Runtime", "Sync", "SyncGateway", "TestKit",
+      "CommandLine", "Commands", "Configuration", "Disk", "DomainTestKit", "Identity", "Log", "Node",
+      "Projections", "Runtime", "Sync", "SyncGateway", "TestKit",
     ]),
   tests(
     "VolumeGatewayTests", in: "Gateways",
     [
-      "Core", "Crypto", "Database", "Disk", "DomainTestKit", "HTTP", "Images", "JSON", "Log", "Needles",
-      "Observability", "Projections", "Runtime", "S3", "SimulatedDisk", "TestKit", "VolumeGateway",
+      "Core", "Crypto", "Database", "Disk", "DomainTestKit", "HTTP", "Identity", "Images", "JSON", "Log",
+      "Needles", "Observability", "Projections", "Runtime", "S3", "SimulatedDisk", "TestKit", "VolumeGateway",
       "VolumeProtocol", "Volumes",
     ]),
   tests(
     "VolumeScenarioTests", in: "Program",
     [
-      "CommandLine", "Commands", "Configuration", "Core", "Crypto", "Disk", "GRPC", "JSON", "Needles", "Node",
-      "Observability", "Runtime", "TestKit", "TLS", "VolumeGateway", "VolumeProtocol",
+      "CommandLine", "Commands", "Configuration", "Core", "Crypto", "Disk", "GRPC", "Identity", "JSON",
+      "Needles", "Node", "Observability", "Runtime", "TestKit", "TLS", "VolumeGateway", "VolumeProtocol",
     ]),
   tests(
     "VolumesTests", in: "Projections",
@@ -485,7 +490,8 @@ let suites: [Target] = [
   support("FilesTestKit", .speed, ["Core", "Disk", "FileInterface", "Namespace", "Runtime", "TestKit"]),
   support("IdleClients", .speed, ["Core", "Runtime", "TestKit", "TLS"]),
   support("KafkaTestKit", .off, ["Core", "KafkaProtocol", "Log", "Runtime"]),
-  support("TokenTestKit", .speed, ["Core", "Crypto", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
+  support(
+    "TokenTestKit", .speed, ["Core", "Crypto", "Identity", "JSON", "Sync", "SyncGateway", "SyncProtocol"]),
   // Processes that tests start, signal and kill.
   probe("crypto-release-check", "CryptoReleaseCheck", .speed, ["Core", "Crypto"]),
   probe(
@@ -508,9 +514,9 @@ let suites: [Target] = [
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
   fuzzTargets([
     "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Disk",
-    "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Images", "JSON", "KafkaProtocol", "Log", "MySQL",
-    "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis",
-    "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS",
+    "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON", "KafkaProtocol", "Log",
+    "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections", "Protobuf",
+    "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS",
     "VolumeGateway", "WebSocket", "XML",
   ]),
 ]

@@ -60,7 +60,7 @@ let package = Package(
     benchmark(
       "bench-sync",
       of: [
-        "Core", "Crypto", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime", "Sync",
+        "Core", "Crypto", "HTTP", "HTTPServer", "Identity", "IdleClients", "Observability", "Runtime", "Sync",
         "SyncGateway", "SyncProtocol", "TestKit", "TokenTestKit", "WebSocket",
       ],
       peers: ["CCryptoPeer", "CEchoPeer", "CProjectionPeer"]),

@@ -1,6 +1,7 @@
 import Core
 import HTTP
 import HTTPServer
+import Identity
 import Observability
 import Runtime
 import SyncGateway

@@ -1,5 +1,6 @@
 import CCryptoPeer
 import Core
+import Identity
 import Measure
 import Sync
 import SyncGateway

@@ -1,10 +1,10 @@
 package import CommandLine
 package import Configuration
 package import Core
+package import Identity
 package import KafkaGateway
 package import Log
 package import Runtime
-package import SyncGateway
 
 /// The Kafka port. Disabled without an address.
 package struct KafkaConfiguration: ConfigurationSection {

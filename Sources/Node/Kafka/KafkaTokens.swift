@@ -1,14 +1,16 @@
 package import Disk
 import HTTPClient
+import Identity
 package import KafkaGateway
 package import Observability
 package import Runtime
-import SyncGateway
 import TLS
 
 /// Verifies the tokens with which Kafka clients authenticate by OAUTHBEARER, with the keys of their issuers.
 package struct KafkaTokens: Sendable {
-  private let authenticator: Authenticator
+  private let policy: TokenPolicy
+  private let keys: IssuerKeyRing
+  private let time: any TimeSource
   private let client: HTTPClient
   private let logger: Logger
 
@@ -20,22 +22,25 @@ package struct KafkaTokens: Sendable {
     var settings = HTTPClient.Configuration(name: "kafka-issuers")
     settings.tls = try TLSClientContext()
     client = HTTPClient(settings, on: group, metrics: metrics)
-    let policy = AccessPolicy(issuers: configuration.issuers, audiences: configuration.audiences)
+    policy = TokenPolicy(issuers: configuration.issuers, audiences: configuration.audiences)
     let files = AsyncFileSystem(LocalFileSystem(), pool: group.pool, whenFull: .wait)
-    authenticator = Authenticator(
-      policy, issuers: configuration.issuers, in: IssuerKeyDirectory(data / "issuer-keys", files: files),
+    keys = IssuerKeyRing(
+      configuration.issuers, in: IssuerKeyDirectory(data / "issuer-keys", files: files),
       client: client, on: group, time: time, logger: logger, metrics: metrics)
+    self.time = time
     self.logger = logger
   }
 
-  func start() async { await authenticator.restoreKeys() }
+  func start() async { await keys.restore() }
 
   func stop() async { await client.shutDown(within: .zero) }
 
-  @Sendable package func verify(_ token: String) async -> KafkaAuthenticator.TokenIdentity? {
+  @Sendable package func verify(_ text: String) async -> KafkaAuthenticator.TokenIdentity? {
     do throws(AccessTokenError) {
-      let identity = try await authenticator.identity(of: token)
-      return identity.expires.map { KafkaAuthenticator.TokenIdentity(subject: identity.user, expires: $0) }
+      let token = try AccessToken(parsing: text)
+      let key = try await keys.key(named: token.keyID, of: try policy.issuer(of: token))
+      let verified = try policy.verify(token, key: key, now: time.wall.seconds)
+      return KafkaAuthenticator.TokenIdentity(subject: verified.subject, expires: verified.expires)
     } catch {
       logger.info("token of a Kafka client refused", ["cause": .string("\(error)")])
       return nil

@@ -3,6 +3,7 @@ package import Configuration
 package import Core
 import Crypto
 import HTTP
+package import Identity
 import Runtime
 package import Sync
 package import SyncGateway

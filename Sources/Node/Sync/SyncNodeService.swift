@@ -3,6 +3,7 @@ import Crypto
 package import Disk
 import HTTPClient
 package import HTTPServer
+import Identity
 import Log
 package import Observability
 import Projections

@@ -1,6 +1,6 @@
 import Core
 import Crypto
-import JSON
+public import JSON
 
 /// The reason to reject an access token.
 public enum AccessTokenError: Error, Equatable, Sendable {
@@ -19,7 +19,7 @@ public enum AccessTokenError: Error, Equatable, Sendable {
 /// An access token: a JWT (RFC 7519) of an identity provider.
 ///
 /// It is decoded first, so that the keys of its issuer can be fetched. Its claims are unverified until
-/// `AccessPolicy.identity` returns.
+/// `TokenPolicy.verify` returns.
 public struct AccessToken: Sendable {
   public static let bytesMaximum = 64 << 10
 
@@ -37,7 +37,7 @@ public struct AccessToken: Sendable {
     } catch {
       throw .invalid
     }
-    guard let keyID = compact.keyID else { throw .invalid }
+    guard compact.isES256, let keyID = compact.keyID else { throw .invalid }
     do throws(JSONError) {
       claims = try Claims(parsing: compact.payload.readable)
     } catch {
@@ -47,17 +47,23 @@ public struct AccessToken: Sendable {
     self.compact = compact
   }
 
+  /// A claim that RFC 7519 does not define; empty if it is missing or null.
+  ///
+  /// - Throws: `.invalid` if it is not a string.
+  public func text(of claim: String) throws(AccessTokenError) -> String {
+    guard let value = claims.others[claim] else { return "" }
+    guard let text = value else { throw .invalid }
+    return text
+  }
+
   struct Claims {
     var issuer: String?
     var subject = ""
     var audiences: [String] = []
     var expires: Int64?
     var notBefore: Int64?
-    var clientID = ""
-    var scope = ""
-    var personalSpace = ""
-    var did = ""
-    var mailbox = ""
+    /// The other claims that are not null; nil for one that is not a string.
+    var others: [String: String?] = [:]
     var errors = ClaimErrors()
 
     init(parsing json: RawSpan) throws(JSONError) {
@@ -74,18 +80,11 @@ public struct AccessToken: Sendable {
           expires = try reader.readTimeClaim(&errors)
         } else if reader.textEquals("nbf") {
           notBefore = try reader.readTimeClaim(&errors)
-        } else if reader.textEquals("client_id") {
-          clientID = try reader.readTextClaim(&errors) ?? ""
-        } else if reader.textEquals("scope") {
-          scope = try reader.readTextClaim(&errors) ?? ""
-        } else if reader.textEquals("personal_space_id") {
-          personalSpace = try reader.readTextClaim(&errors) ?? ""
-        } else if reader.textEquals("did") {
-          did = try reader.readTextClaim(&errors) ?? ""
-        } else if reader.textEquals("mailbox_id") {
-          mailbox = try reader.readTextClaim(&errors) ?? ""
         } else {
-          try reader.skipValue()
+          let name = reader.text
+          var own = ClaimErrors()
+          let text = try reader.readTextClaim(&own)
+          if text != nil || own.hasWrongType { others[name] = .some(text) }
         }
       }
       try reader.finish()
@@ -93,44 +92,18 @@ public struct AccessToken: Sendable {
   }
 }
 
-extension AccessTokenError {
-  /// The reason to close a WebSocket with, and the `error` of `token.refresh`. Clients compare some of the
-  /// texts.
-  public var text: String {
-    switch self {
-    case .missing: "missing auth token"
-    case .invalid: "invalid auth token"
-    case .expired: "expired auth token"
-    case .untrusted: "untrusted auth issuer"
-    case .unavailable: "auth issuer unavailable"
-    }
-  }
-
-  /// The `error` of an HTTP response with status 401.
-  public var httpText: String {
-    switch self {
-    case .missing: "missing authorization token"
-    case .invalid: "invalid token"
-    case .expired: "token has expired"
-    case .untrusted: "untrusted token issuer"
-    case .unavailable: "token issuer unavailable"
-    }
-  }
-
-  /// The `error` of `token.refresh` for the token of another user.
-  public static let identityMismatchText = "token identity mismatch"
-}
-
 /// Records claims of the wrong JSON type. Reading goes on, because the error of a token also depends on other
 /// claims.
-struct ClaimErrors {
-  var hasWrongType = false
+public struct ClaimErrors: Sendable {
+  public fileprivate(set) var hasWrongType = false
+
+  public init() {}
 }
 
 extension JSONReader {
   /// Reads a string claim; nil for null and other types.
   @_lifetime(self: copy self)
-  mutating func readTextClaim(_ errors: inout ClaimErrors) throws(JSONError) -> String? {
+  public mutating func readTextClaim(_ errors: inout ClaimErrors) throws(JSONError) -> String? {
     if try peek() == .string { return try readString() }
     if try !readNullIfPresent() {
       errors.hasWrongType = true
@@ -141,7 +114,7 @@ extension JSONReader {
 
   /// Reads a claim in seconds since 1970; nil for null and other types.
   @_lifetime(self: copy self)
-  mutating func readTimeClaim(_ errors: inout ClaimErrors) throws(JSONError) -> Int64? {
+  public mutating func readTimeClaim(_ errors: inout ClaimErrors) throws(JSONError) -> Int64? {
     if try peek() == .number {
       let number = try readDecimal()
       if let seconds = number.int64 { return seconds }
@@ -155,7 +128,7 @@ extension JSONReader {
 
   /// Reads a claim that is a string or a list of strings; empty for null and other types.
   @_lifetime(self: copy self)
-  mutating func readListClaim(_ errors: inout ClaimErrors) throws(JSONError) -> [String] {
+  public mutating func readListClaim(_ errors: inout ClaimErrors) throws(JSONError) -> [String] {
     guard try peek() == .array else { return try readTextClaim(&errors).map { [$0] } ?? [] }
     var texts: [String] = []
     try beginArray()

@@ -1,15 +1,54 @@
 import Core
-import Crypto
+public import Crypto
 import Disk
 import HTTP
-import HTTPClient
-import Observability
-import Runtime
+public import HTTPClient
+public import Observability
+public import Runtime
+
+/// The signing keys of the trusted issuers.
+public struct IssuerKeyRing: Sendable {
+  private let sources: [TrustedIssuer: IssuerKeySource]
+
+  /// - Parameters:
+  ///   - timing: intervals for fetching the keys.
+  ///   - directory: keeps the last keys.
+  public init(
+    _ issuers: [TrustedIssuer], timing: IssuerKeyCache.Timing = IssuerKeyCache.Timing(),
+    in directory: IssuerKeyDirectory?, client: HTTPClient, on group: EventLoopGroup, time: any TimeSource,
+    logger: Logger, metrics: MetricRegistry
+  ) {
+    let fetches = metrics.counter(
+      "varve_sync_issuer_key_fetches_total", help: "Requests for the keys of identity providers.",
+      labels: ["issuer", "outcome"])
+    sources = Dictionary(
+      issuers.map { issuer in
+        let source = IssuerKeySource(
+          issuer, timing: timing, in: directory, client: client, on: group, time: time, logger: logger,
+          fetches: fetches)
+        return (issuer, source)
+      }, uniquingKeysWith: { first, _ in first })
+  }
+
+  /// Reads the keys that an earlier process stored. To be called before the first lookup.
+  public func restore() async { for source in sources.values { await source.restore() } }
+
+  public func key(named keyID: String, of issuer: TrustedIssuer) async throws(AccessTokenError)
+    -> P256.PublicKey
+  {
+    guard let source = sources[issuer] else { throw .untrusted }
+    switch await source.key(named: keyID) {
+    case .key(let key): return key
+    case .absent: throw .invalid
+    case .unavailable: throw .unavailable
+    }
+  }
+}
 
 /// Fetches the JWKS of one issuer on demand.
 ///
 /// Concurrent lookups share one request; `IssuerKeyCache` decides when there is one.
-final class IssuerKeySource: Sendable {
+private final class IssuerKeySource: Sendable {
   static let documentBytesMaximum = 1 << 20
   static let timeout = Duration.seconds(10)
 

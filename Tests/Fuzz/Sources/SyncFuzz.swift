@@ -3,6 +3,7 @@
 import Core
 import Crypto
 import HTTP
+import Identity
 import Protobuf
 import Sync
 import SyncGateway

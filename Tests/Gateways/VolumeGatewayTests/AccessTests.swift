@@ -1,5 +1,6 @@
 import Crypto
 import HTTP
+import Identity
 import JSON
 import Runtime
 import Testing

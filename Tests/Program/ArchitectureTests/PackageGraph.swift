@@ -100,13 +100,13 @@ enum ImportRules {
     ["Crypto", "Protobuf", "Disk", "CommandLine", "Observability", "HTTP"],
     ["TLS"],
     ["HTTPServer", "HTTPClient", "MySQL", "Redis"],
-    ["WebSocket", "GRPC", "S3"],
+    ["WebSocket", "GRPC", "S3", "Identity"],
   ]
 
   /// Targets that serve clients. Below the gateways only LogClient imports them.
   static let serverTargets: Set<String> = ["HTTPServer", "WebSocket", "GRPC"]
   /// Clients of other servers. Services may import them too.
-  static let clientTargets: Set<String> = ["TLS", "HTTPClient", "MySQL", "Redis", "S3"]
+  static let clientTargets: Set<String> = ["TLS", "HTTPClient", "MySQL", "Redis", "S3", "Identity"]
 
   /// The reason why an import is forbidden; nil when it is allowed.
   static func objection(to source: PackageTarget, importing destination: PackageTarget) -> String? {

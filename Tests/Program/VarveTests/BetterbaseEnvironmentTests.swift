@@ -2,6 +2,7 @@
 
 import CommandLine
 import Configuration
+import Identity
 import Node
 import Sync
 import SyncGateway

@@ -2,6 +2,7 @@
 
 public import Core
 public import Crypto
+public import Identity
 public import JSON
 import Sync
 public import SyncGateway

@@ -1,4 +1,5 @@
 import Database
+public import Identity
 public import Observability
 public import Projections
 public import Runtime

@@ -1,6 +1,7 @@
 import Core
 import Crypto
 import HTTP
+import Identity
 import JSON
 public import Runtime
 

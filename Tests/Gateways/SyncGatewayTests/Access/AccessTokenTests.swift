@@ -1,5 +1,6 @@
 import Core
 import Crypto
+import Identity
 import JSON
 import SyncGateway
 import SyncProtocol

@@ -3,6 +3,7 @@ import Crypto
 import Disk
 import HTTP
 import HTTPServer
+import Identity
 import JSON
 import Runtime
 import SimulatedDisk

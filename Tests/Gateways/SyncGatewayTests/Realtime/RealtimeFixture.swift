@@ -2,6 +2,7 @@ import Core
 import Crypto
 import HTTP
 import HTTPServer
+import Identity
 import Observability
 import Runtime
 import Sync

@@ -2,6 +2,7 @@ import Core
 import HTTP
 import HTTPClient
 import HTTPServer
+import Identity
 import JSON
 import Observability
 import Runtime

@@ -1,5 +1,6 @@
 import Crypto
 import Foundation
+import Identity
 import JSON
 import TestKit
 import Testing

@@ -1,6 +1,7 @@
 import Core
 public import Crypto
 public import HTTPClient
+public import Identity
 public import Observability
 public import Runtime
 public import Sync
@@ -9,7 +10,7 @@ public import SyncProtocol
 /// Verifies access tokens with the keys of their issuers.
 public struct Authenticator: Sendable {
   private let policy: AccessPolicy
-  private let sources: [TrustedIssuer: IssuerKeySource]
+  private let keyRing: IssuerKeyRing
   /// Keys of issuers in this process.
   private let ownKeys: [TrustedIssuer: IssuerKeys]
   private let time: any TimeSource
@@ -28,20 +29,13 @@ public struct Authenticator: Sendable {
     self.policy = policy
     self.ownKeys = ownKeys
     self.time = time
-    let fetches = metrics.counter(
-      "varve_sync_issuer_key_fetches_total", help: "Requests for the keys of identity providers.",
-      labels: ["issuer", "outcome"])
-    sources = Dictionary(
-      issuers.map { issuer in
-        let source = IssuerKeySource(
-          issuer, timing: timing, in: directory, client: client, on: group, time: time,
-          logger: logger, fetches: fetches)
-        return (issuer, source)
-      }, uniquingKeysWith: { first, _ in first })
+    keyRing = IssuerKeyRing(
+      issuers, timing: timing, in: directory, client: client, on: group, time: time, logger: logger,
+      metrics: metrics)
   }
 
   /// Reads the keys that an earlier process stored. To be called before the first token is verified.
-  public func restoreKeys() async { for source in sources.values { await source.restore() } }
+  public func restoreKeys() async { await keyRing.restore() }
 
   public func identity(of text: String) async throws(AccessTokenError) -> Identity {
     let token = try AccessToken(parsing: text)
@@ -49,93 +43,75 @@ public struct Authenticator: Sendable {
     if let keys = ownKeys[issuer] {
       return try policy.identity(in: token, key: keys[token.keyID], now: time.wall.seconds)
     }
-    guard let source = sources[issuer] else { throw .untrusted }
-    switch await source.key(named: token.keyID) {
-    case .key(let key): return try policy.identity(in: token, key: key, now: time.wall.seconds)
-    case .absent: throw .invalid
-    case .unavailable: throw .unavailable
-    }
+    let key = try await keyRing.key(named: token.keyID, of: issuer)
+    return try policy.identity(in: token, key: key, now: time.wall.seconds)
   }
 }
 
-/// The rules for accepting access tokens.
-///
-/// The rules have a fixed order, because clients act on the first error: they renew an expired token, but end
-/// the session for an invalid one.
+/// The sync server's rules for access tokens: those of `TokenPolicy`, and the claims that describe a user of an application.
 public struct AccessPolicy: Sendable {
-  /// Tolerance for a `nbf` in the future, when the issuer's clock is ahead.
-  public static let clockLeadSecondsMaximum: Int64 = 60
-
-  /// By URL.
-  private let issuers: [String: TrustedIssuer]
-  /// Accepted audiences; empty to accept any.
-  private let audiences: Set<String>
+  private let tokens: TokenPolicy
   private let personalSpaces: PersonalSpacePolicy
 
   public init(
     issuers: [TrustedIssuer], audiences: [String] = [],
     personalSpaces: PersonalSpacePolicy = .verify([.betterbase])
   ) {
-    self.issuers = Dictionary(issuers.map { ($0.url, $0) }) { first, _ in first }
-    self.audiences = Set(audiences)
+    tokens = TokenPolicy(issuers: issuers, audiences: audiences)
     self.personalSpaces = personalSpaces
   }
 
   /// - Throws: `.untrusted`.
   public func issuer(of token: AccessToken) throws(AccessTokenError) -> TrustedIssuer {
-    guard let name = token.claims.issuer, let issuer = issuers[TrustedIssuer.normalize(name)] else {
-      throw .untrusted
-    }
-    return issuer
+    try tokens.issuer(of: token)
   }
 
-  /// Verifies a token and returns the identity that it proves.
-  ///
-  /// - Parameters:
-  ///   - key: the key that `issuer(of: token)`, and no other issuer, publishes as `token.keyID`; nil if there is none.
-  ///   - now: seconds since 1970.
+  /// Verifies a token as `TokenPolicy.verify` does, and returns the identity that it proves.
   public func identity(
     in token: AccessToken, key: P256.PublicKey?, now: Int64
   ) throws(AccessTokenError) -> Identity {
     _ = try issuer(of: token)
-    let claims = token.claims
-    guard let key, token.compact.isSigned(by: key), !claims.errors.hasWrongType else { throw .invalid }
-    guard let expires = claims.expires else { throw .invalid }
-    if now > expires { throw .expired }
-    if let start = claims.notBefore, start > now + Self.clockLeadSecondsMaximum { throw .invalid }
-    guard audiences.isEmpty || !audiences.isDisjoint(with: claims.audiences) else { throw .invalid }
-    guard let issuer = claims.issuer, !claims.subject.isEmpty, !claims.clientID.isEmpty else {
-      throw .invalid
-    }
+    // These come first, because a claim of the wrong type makes a token invalid even if it has also expired.
+    let (client, scope) = (try token.text(of: "client_id"), try token.text(of: "scope"))
+    let (did, mailbox) = (try token.text(of: "did"), try token.text(of: "mailbox_id"))
+    let space = try token.text(of: "personal_space_id")
+    let verified = try tokens.verify(token, key: key, now: now)
+    if client.isEmpty { throw .invalid }
     return Identity(
-      issuer: issuer, user: claims.subject, client: claims.clientID,
+      issuer: verified.issuer, user: verified.subject, client: client,
       personalSpace: personalSpaces.space(
-        claimed: claims.personalSpace, issuer: issuer, user: claims.subject, client: claims.clientID),
-      did: claims.did, mailbox: claims.mailbox.isEmpty ? nil : claims.mailbox,
-      scopes: AccessScopes(parsing: claims.scope), expires: expires)
+        claimed: space, issuer: verified.issuer, user: verified.subject, client: client),
+      did: did, mailbox: mailbox.isEmpty ? nil : mailbox, scopes: AccessScopes(parsing: scope),
+      expires: verified.expires)
   }
 }
 
-/// An identity provider whose access tokens are accepted.
-public struct TrustedIssuer: Hashable, Sendable {
-  /// Without trailing slashes.
-  public let url: String
-  /// The URL of its JWKS.
-  public let keysURL: String
-
-  /// - Parameter keysURL: nil for `/.well-known/jwks.json` under `url`.
-  public init(url: String, keysURL: String? = nil) {
-    self.url = Self.normalize(url)
-    self.keysURL = keysURL ?? "\(self.url)/.well-known/jwks.json"
+extension AccessTokenError {
+  /// The reason to close a WebSocket with, and the `error` of `token.refresh`. Clients compare some of the
+  /// texts.
+  public var text: String {
+    switch self {
+    case .missing: "missing auth token"
+    case .invalid: "invalid auth token"
+    case .expired: "expired auth token"
+    case .untrusted: "untrusted auth issuer"
+    case .unavailable: "auth issuer unavailable"
+    }
   }
 
-  /// Removes trailing slashes, which do not distinguish issuers.
-  static func normalize(_ url: String) -> String {
-    guard url.utf8.last == UInt8(ascii: "/") else { return url }
-    var trimmed = url[...]
-    while trimmed.utf8.last == UInt8(ascii: "/") { trimmed = trimmed.dropLast() }
-    return String(trimmed)
+  /// The `error` of an HTTP response with status 401.
+  public var httpText: String {
+    switch self {
+    case .missing: "missing authorization token"
+    case .invalid: "invalid token"
+    case .expired: "token has expired"
+    case .untrusted: "untrusted token issuer"
+    case .unavailable: "token issuer unavailable"
+    }
   }
+
+  /// The `error` of `token.refresh` for the token of another user.
+  public static let identityMismatchText = "token identity mismatch"
 }
 
 /// The policy for the `personal_space_id` claim, in which an issuer could name the space of another issuer's

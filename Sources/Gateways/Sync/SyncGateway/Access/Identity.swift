@@ -1,5 +1,6 @@
 import Core
 public import Crypto
+import Identity
 public import Sync
 import SyncProtocol
 

@@ -1,5 +1,6 @@
 import Core
 public import Crypto
+import Identity
 import JSON
 public import Sync
 
@@ -60,11 +61,10 @@ public struct UCAN: Sendable {
   public var expires: Int64? { claims.expires }
 
   static func compact(_ text: String) throws(UCANError) -> CompactJWS {
-    do throws(CryptoError) {
-      return try CompactJWS(parsing: text, bytesMaximum: bytesMaximum)
-    } catch {
+    guard let compact = try? CompactJWS(parsing: text, bytesMaximum: bytesMaximum), compact.isES256 else {
       throw .invalid
     }
+    return compact
   }
 
   struct Claims {

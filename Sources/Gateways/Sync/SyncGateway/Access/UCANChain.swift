@@ -1,4 +1,5 @@
 public import Crypto
+import Identity
 public import Sync
 
 /// A request for access to a space, to be granted by a chain of UCANs from the space's root key to the

@@ -3,6 +3,7 @@ import Crypto
 import Database
 public import HTTP
 public import HTTPServer
+import Identity
 import JSON
 import Projections
 import Runtime

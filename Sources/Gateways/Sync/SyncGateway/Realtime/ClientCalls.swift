@@ -1,4 +1,5 @@
 import Core
+public import Identity
 import Observability
 import Runtime
 import Sync

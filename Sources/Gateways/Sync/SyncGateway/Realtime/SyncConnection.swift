@@ -1,4 +1,5 @@
 public import Core
+import Identity
 import Observability
 public import Runtime
 public import Sync

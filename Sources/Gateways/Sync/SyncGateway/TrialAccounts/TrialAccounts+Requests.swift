@@ -2,6 +2,7 @@ public import Core
 import Crypto
 public import HTTP
 public import HTTPServer
+import Identity
 import JSON
 import SyncProtocol
 

@@ -1,5 +1,6 @@
 public import Core
 public import Crypto
+public import Identity
 import JSON
 public import SyncProtocol
 

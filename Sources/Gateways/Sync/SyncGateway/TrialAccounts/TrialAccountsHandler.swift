@@ -3,6 +3,7 @@ public import Crypto
 public import Disk
 import HTTP
 import HTTPServer
+public import Identity
 import Runtime
 
 /// Serves trial accounts over HTTP, and stores each change before it responds.
