@@ -177,6 +177,7 @@ private func findKey(
       TLSPreSharedKey.keyBytes.contains(key.count), "the lookup returned a key of impossible length")
     guard let found = TLSPreSharedKey.session(with: key, for: cipher) else { return 0 }
     state.pointee.identity = identity
+    state.pointee.keyDigest = key.withUnsafeBytes { SHA256.hash($0) }
     session?.pointee = found
     SSL_set_num_tickets(ssl, 0)
     return 1

@@ -1,5 +1,6 @@
 import COpenSSL
 public import Core
+public import Crypto
 public import Runtime
 
 /// One end of a TLS connection without its I/O: received ciphertext goes into `incoming`, ciphertext to be
@@ -221,6 +222,7 @@ extension TLSSession {
       applicationProtocol: applicationProtocol,
       serverName: SSL_get_servername(ssl, TLSEXT_NAMETYPE_host_name).map { String(cString: $0) },
       peerCertificate: peerCertificate, preSharedKeyIdentity: identity,
+      preSharedKeyDigest: identity == nil ? nil : state.pointee.keyDigest,
       isResumed: isResumed && identity == nil)
   }
 
@@ -252,6 +254,8 @@ public struct TLSInfo: Hashable, Sendable {
   public var peerCertificate: TLSCertificate?
   /// The identity of the pre-shared key in use.
   public var preSharedKeyIdentity: String?
+  /// On a server, the digest of that key. A client can delay the end of its handshake until the identity has another key.
+  public var preSharedKeyDigest: Digest<SHA256>?
   public var isResumed: Bool
 }
 

@@ -1,5 +1,6 @@
 import COpenSSL
 import Core
+import Crypto
 import Glibc
 import Runtime
 
@@ -16,6 +17,7 @@ struct TLSSessionState {
   var refusedCertificate: (subject: String, reason: String)?
   /// The identity of the pre-shared key in use.
   var identity: String?
+  var keyDigest: Digest<SHA256>?
   /// An identity without a known key.
   var unknownIdentity: String?
   /// The host under which a client caches the session for resumption; nil when it does not.
