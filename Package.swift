@@ -201,7 +201,9 @@ let projections: [Target] = [
       "CBOR", "Core", "Crypto", "Database", "JSON", "Log", "Observability", "Projections", "Protobuf",
       "Runtime",
     ]),
-  library("Bangumi", in: "Projections", .size, ["Core", "CUtf8proc", "CZlib", "JSON"]),
+  library(
+    "Bangumi", in: "Projections", .size,
+    ["Core", "CUtf8proc", "CZlib", "Database", "JSON", "Log", "Projections", "Protobuf"]),
   library("Cluster", in: "Projections", .off, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
     "Namespace", in: "Projections", .speed,
@@ -223,7 +225,7 @@ let services: [Target] = [
   library(
     "BangumiWorkers", in: "Services", .size,
     [
-      "Bangumi", "Capture", "Core", "GRPC", "HTTP", "HTTPClient", "JSON", "KafkaClient", "Log", "MySQL",
+      "Bangumi", "Capture", "Core", "HTTP", "HTTPClient", "JSON", "KafkaClient", "Log", "MySQL",
       "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3",
     ]),
   library(
@@ -245,8 +247,8 @@ let gateways: [Target] = [
   library(
     "BangumiGateway", in: "Gateways/Bangumi", .size,
     [
-      "Bangumi", "Capture", "Core", "Database", "HTTP", "HTTPClient", "HTTPServer", "JSON", "KafkaClient",
-      "Log", "MySQL", "Observability", "Projections", "Redis", "Runtime",
+      "Bangumi", "BangumiWorkers", "Capture", "Core", "Database", "GRPC", "HTTP", "HTTPServer", "JSON",
+      "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Redis", "Runtime",
     ]),
   library("VolumeProtocol", in: "Gateways/Volume", .size, ["Core", "GRPC", "Protobuf"]),
   library(

@@ -146,7 +146,7 @@ package struct BangumiConfiguration: ConfigurationSection {
           _ = try await log.topic(topic, creating: TopicSettings())
           let input = LogInput(log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: time)
           return TimelineWorker(
-            database: services.databaseClient(on: loop),
+            .mysql(MySQLTimeline(services.databaseClient(on: loop))),
             deadLetters: .log(log, try TopicName(Self.timelineDeadLetterTopic)), reading: .log(input),
             metrics: metrics, health: health, logger: logger, time: time)
         })

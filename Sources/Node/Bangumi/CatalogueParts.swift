@@ -1,4 +1,5 @@
 import BangumiGateway
+import BangumiWorkers
 import CommandLine
 import HTTPClient
 import MySQL
@@ -27,7 +28,7 @@ struct CatalogueParts: Sendable {
       try search
       ?? Meilisearch(
         url: searchURL ?? "", key: searchKey,
-        client: HTTPClient.forObjects(name: "search", on: group, metrics: metrics))
+        client: HTTPClient.forObjects(name: "search", on: group, metrics: metrics), time: time)
     var rules = BangumiAPI.Rules()
     if let disabledWords { rules.isDisabled = try Self.matcher(disabledWords) }
     let limiter = RateLimiter(limits, on: group, time: time, client: redis.map { redis in redis.client })

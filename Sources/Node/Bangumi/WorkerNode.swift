@@ -1,3 +1,4 @@
+import BangumiGateway
 import BangumiWorkers
 import CommandLine
 import GRPC
@@ -42,7 +43,7 @@ package struct WorkerNode: Sendable {
           reading: .debezium(input), metrics: metrics, health: health, logger: logger, time: time)
       case .timeline:
         TimelineWorker(
-          database: settings.services.databaseClient(on: loop), deadLetters: deadLetters,
+          .mysql(MySQLTimeline(settings.services.databaseClient(on: loop))), deadLetters: deadLetters,
           reading: .kafka(input), metrics: metrics, health: health, logger: logger, time: time)
       }
     }
@@ -53,7 +54,7 @@ package struct WorkerNode: Sendable {
     var services: [any Service] = [EventLoopService(group, metrics: metrics, logger: logger), worker, admin]
     if settings.worker == .timeline {
       let timeline = TimelineService(
-        database: settings.services.databaseClient(on: loop), on: loop, time: time
+        MySQLTimeline(settings.services.databaseClient(on: loop)), on: loop, time: time
       ).service
       let handler = GRPCRouter(
         [timeline] + (try GRPCReflection(of: [timeline]).services), GRPCRouter.Configuration(name: "grpc"),

@@ -82,13 +82,13 @@ public final class CanalWorker: BangumiWorker {
   public func run() async {
     // A new worker takes its position first. Otherwise it would miss the changes that are made while it builds the indexes.
     if case .captured(let input) = source {
-      do throws(LogError) { try await input.start() } catch {
+      do { try await input.start() } catch {
         logger.warning("storing the worker's position failed", ["cause": .error(error)])
       }
     }
     if let search {
       for index in SearchIndex.allCases {
-        do throws(WorkerError) { try await build(index, search) } catch {
+        do { try await build(index, search) } catch {
           if Task.isCancelled { return }
           logger.error(
             "building the search index failed", ["index": .string(index.rawValue), "cause": .error(error)])
@@ -102,10 +102,10 @@ public final class CanalWorker: BangumiWorker {
   public func stop() { reader.stop() }
 
   /// Fills an index that is missing or empty, or any if the settings demand it.
-  private func build(_ index: SearchIndex, _ search: SearchUpdater) async throws(WorkerError) {
+  private func build(_ index: SearchIndex, _ search: SearchUpdater) async throws {
     // Decided only once: after a failed attempt, the index has some of its documents.
     var isNeeded = services.rebuildsSearch
-    try await retrying.run("building the search index") { () throws(WorkerError) in
+    try await retrying.run("building the search index") {
       if !isNeeded { isNeeded = try await search.engine.documentCount(index) ?? 0 == 0 }
       if isNeeded { try await search.build(index) }
     }
@@ -123,7 +123,7 @@ public final class CanalWorker: BangumiWorker {
     for change in changes where members.concerns(change) {
       try await retrying.run(
         "updating sessions and images", [change][...],
-        { (changes) throws(WorkerError) in for change in changes { try await members.apply(change) } },
+        { changes in for change in changes { try await members.apply(change) } },
         reject: reject)
     }
     try await batch.commit()

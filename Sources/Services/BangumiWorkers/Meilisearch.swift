@@ -1,5 +1,5 @@
-import Bangumi
-import Core
+public import Bangumi
+public import Core
 import HTTP
 public import HTTPClient
 import JSON
@@ -30,9 +30,9 @@ public struct Meilisearch: Sendable {
   /// Sends a request and returns the response; nil for a missing index or document.
   private func send(
     _ method: HTTPMethod, _ path: String, _ body: ByteBuffer? = nil
-  ) async throws(WorkerError) -> JSONValue? {
+  ) async throws -> JSONValue? {
     let (status, bytes): (Int, ByteBuffer)
-    do throws(HTTPClientError) {
+    do {
       var fields: HTTPFields = ["content-type": "application/json"]
       if !key.isEmpty { fields.set("authorization", "Bearer \(key)") }
       let request = try HTTPClientRequest(
@@ -42,24 +42,25 @@ public struct Meilisearch: Sendable {
         Int(response.status.code), try await response.collect(limit: Self.responseBytesMaximum)
       )
     } catch {
-      throw .unavailable("the search engine: \(error)")
+      throw WorkerError.unavailable("the search engine: \(error)")
     }
     if status == 404 { return nil }
     guard (200..<300).contains(status) else {
       let message =
         "the search engine responded \(status): \(bytes.withReadableBytes { String(decoding: $0.prefix(500), as: UTF8.self) })"
       // Only these concern the documents. A wrong key or address must not turn every change into a dead letter.
-      throw [400, 413, 422].contains(status) ? .rejected(message) : .unavailable(message)
+      throw [400, 413, 422].contains(status)
+        ? WorkerError.rejected(message) : WorkerError.unavailable(message)
     }
-    do throws(JSONError) { return try JSONValue(parsing: bytes.readable) } catch {
-      throw .unavailable("the search engine: \(error)")
+    do { return try JSONValue(parsing: bytes.readable) } catch {
+      throw WorkerError.unavailable("the search engine: \(error)")
     }
   }
 
   /// Sends a change, and waits until the engine has made it.
-  private func change(_ method: HTTPMethod, _ path: String, _ body: ByteBuffer) async throws(WorkerError) {
+  private func change(_ method: HTTPMethod, _ path: String, _ body: ByteBuffer) async throws {
     guard let task = try await send(method, path, body)?["taskUid"]?.number?.int64 else {
-      throw .unavailable("the search engine has not started a task for \(path)")
+      throw WorkerError.unavailable("the search engine has not started a task for \(path)")
     }
     let deadline = time.monotonic.advanced(by: Self.taskTimeout)
     var delay = Duration.milliseconds(10)
@@ -73,30 +74,47 @@ public struct Meilisearch: Sendable {
         let message = "the search engine: \(String(reason.unicodeScalars.prefix(500)))"
         // Other errors, such as a full disk, are the engine's own.
         throw state?["error"]?["type"]?.string == "invalid_request"
-          ? .rejected(message) : .unavailable(message)
-      default: throw .unavailable("the search engine does not report the status of task \(task)")
+          ? WorkerError.rejected(message) : WorkerError.unavailable(message)
+      default: throw WorkerError.unavailable("the search engine does not report the status of task \(task)")
       }
-      do throws(CancellationError) { try await time.sleep(for: delay) } catch {
-        throw .unavailable("cancelled")
-      }
+      try await time.sleep(for: delay)
       delay = min(delay * 2, .seconds(1))
     }
-    throw .unavailable("the search engine has not finished task \(task)")
+    throw WorkerError.unavailable("the search engine has not finished task \(task)")
+  }
+
+  // MARK: Searching
+
+  /// Returns the ids that a search finds, and an estimate of the number of all results.
+  ///
+  /// - Parameter request: the JSON object with the keyword, the filter and the page.
+  public func search(_ index: SearchIndex, _ request: ByteBuffer) async throws -> (ids: [Int64], total: Int64)
+  {
+    guard let response = try await send(.post, "/indexes/\(index.rawValue)/search", request) else {
+      throw WorkerError.unavailable("the search engine has no index \(index.rawValue)")
+    }
+    guard let hits = response["hits"]?.array else {
+      throw WorkerError.unavailable("the search engine's response has no hits")
+    }
+    return (
+      hits.compactMap { $0["id"]?.number?.int64 }, max(0, response["estimatedTotalHits"]?.number?.int64 ?? 0)
+    )
   }
 
   // MARK: Indexes
 
   /// The number of documents; nil if the index does not exist.
-  func documentCount(_ index: SearchIndex) async throws(WorkerError) -> Int64? {
+  func documentCount(_ index: SearchIndex) async throws -> Int64? {
     guard let statistics = try await send(.get, "/indexes/\(index.rawValue)/stats") else { return nil }
     guard let count = statistics["numberOfDocuments"]?.number?.int64, count >= 0 else {
-      throw .unavailable("the search engine does not report the number of documents in \(index.rawValue)")
+      throw WorkerError.unavailable(
+        "the search engine does not report the number of documents in \(index.rawValue)")
     }
     return count
   }
 
   /// Creates an index if it is missing, and sets its attributes and rules.
-  func prepare(_ index: SearchIndex) async throws(WorkerError) {
+  func prepare(_ index: SearchIndex) async throws {
     if try await documentCount(index) == nil {
       try await change(.post, "/indexes", ByteBuffer(#"{"uid":"\#(index.rawValue)","primaryKey":"id"}"#))
     }
@@ -112,7 +130,7 @@ public struct Meilisearch: Sendable {
   }
 
   /// Adds documents, or replaces those with the same ids.
-  func put(_ documents: [ByteBuffer], in index: SearchIndex) async throws(WorkerError) {
+  func put(_ documents: [ByteBuffer], in index: SearchIndex) async throws {
     if documents.isEmpty { return }
     var body = ByteBuffer("[")
     for (number, document) in documents.enumerated() {
@@ -124,7 +142,7 @@ public struct Meilisearch: Sendable {
   }
 
   /// Deletes documents; missing ones are no error.
-  func delete(_ ids: [Int64], from index: SearchIndex) async throws(WorkerError) {
+  func delete(_ ids: [Int64], from index: SearchIndex) async throws {
     if ids.isEmpty { return }
     let list = ids.map { "\($0)" }.joined(separator: ",")
     try await change(.post, "/indexes/\(index.rawValue)/documents/delete-batch", ByteBuffer("[\(list)]"))

@@ -16,13 +16,13 @@ struct MemberUpdater: Sendable {
 
   func concerns(_ change: RowChange) -> Bool { change.table == "chii_members" && change.operation == .update }
 
-  func apply(_ change: RowChange) async throws(WorkerError) {
+  func apply(_ change: RowChange) async throws {
     if change.before["password_crypt"] != change.after["password_crypt"] {
       try await revokeSessions(of: change.id)
     }
     if change.before["new_notify"] != change.after["new_notify"] {
       guard let count = Int64(change.after["new_notify"] ?? "0") else {
-        throw .rejected("new_notify is not a number")
+        throw WorkerError.rejected("new_notify is not a number")
       }
       try await run([
         "PUBLISH", "event-user-notify-\(change.id)", #"{"user_id":\#(change.id),"new_notify":\#(count)}"#,
@@ -36,32 +36,26 @@ struct MemberUpdater: Sendable {
   }
 
   /// Runs a command whose reply is a number.
-  private func run(_ command: [String]) async throws(WorkerError) {
+  private func run(_ command: [String]) async throws {
     let reply: RedisValue?
-    do throws(RedisError) { reply = try await redis.execute([command]).first } catch {
-      throw .unavailable("Redis: \(error)")
+    do { reply = try await redis.execute([command]).first } catch {
+      throw WorkerError.unavailable("Redis: \(error)")
     }
     switch reply {
     case .integer?: return
-    case .error(let message)?: throw .unavailable("Redis: \(String(message.unicodeScalars.prefix(500)))")
-    default: throw .unavailable("Redis: the reply to \(command[0]) is not a number")
+    case .error(let message)?:
+      throw WorkerError.unavailable("Redis: \(String(message.unicodeScalars.prefix(500)))")
+    default: throw WorkerError.unavailable("Redis: the reply to \(command[0]) is not a number")
     }
   }
 
-  private func revokeSessions(of user: Int64) async throws(WorkerError) {
+  private func revokeSessions(of user: Int64) async throws {
     let now = time.wall.milliseconds / 1000
-    let keys: [String]
-    do throws(MySQLError) {
-      keys = try await database.withConnection { connection throws(MySQLError) in
-        let rows = try await connection.query(
-          "SELECT `key` FROM chii_os_web_sessions WHERE user_id = \(user)")
-        try await connection.execute(
-          "UPDATE chii_os_web_sessions SET expired_at = \(now) WHERE user_id = \(user) AND expired_at > \(now)"
-        )
-        return rows.compactMap(\.first).compactMap { $0 }
-      }
-    } catch {
-      throw WorkerError(error)
+    let keys = try await database.perform { connection throws(MySQLError) in
+      let rows = try await connection.query("SELECT `key` FROM chii_os_web_sessions WHERE user_id = \(user)")
+      try await connection.execute(
+        "UPDATE chii_os_web_sessions SET expired_at = \(now) WHERE user_id = \(user) AND expired_at > \(now)")
+      return rows.compactMap(\.first).compactMap { $0 }
     }
     if !keys.isEmpty { try await run(["DEL"] + keys.map { "chii:web:session:\($0)" }) }
   }
@@ -75,9 +69,9 @@ struct MemberUpdater: Sendable {
     return parts.count > 1 && parts[1].contains("hd=1") ? "/hd\(path)" : path
   }
 
-  private func removeImages(_ prefix: String) async throws(WorkerError) {
+  private func removeImages(_ prefix: String) async throws {
     guard let images else { return }
-    do throws(ObjectStorageError) {
+    do {
       // Some services store names without the slash at the beginning.
       for prefix in [prefix, String(prefix.dropFirst())] {
         var isFound = false
@@ -91,7 +85,7 @@ struct MemberUpdater: Sendable {
         if isFound { return }
       }
     } catch {
-      throw .unavailable("the image store: \(error)")
+      throw WorkerError.unavailable("the image store: \(error)")
     }
   }
 }

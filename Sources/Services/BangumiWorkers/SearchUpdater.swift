@@ -13,23 +13,13 @@ struct SearchUpdater: Sendable {
   let engine: Meilisearch
   let logger: Logger
 
-  /// The index that a table's rows belong to.
-  static func index(of table: String) -> SearchIndex? {
-    switch table {
-    case "chii_subjects", "chii_subject_fields": .subjects
-    case "chii_characters": .characters
-    case "chii_persons": .persons
-    default: nil
-    }
-  }
-
   // MARK: Changes
 
   /// Updates the documents of changed rows. Several changes of a row need one update, since the row is read now.
-  func apply(_ changes: ArraySlice<RowChange>) async throws(WorkerError) {
+  func apply(_ changes: ArraySlice<RowChange>) async throws {
     for index in SearchIndex.allCases {
       var isDeleted: [Int64: Bool] = [:]
-      for change in changes where Self.index(of: change.table) == index {
+      for change in changes where SearchSource(table: change.table)?.index == index {
         isDeleted[change.id] = change.operation == .delete
       }
       let changed = isDeleted.filter { !$0.value }.keys.sorted()
@@ -39,7 +29,7 @@ struct SearchUpdater: Sendable {
   }
 
   /// Reads rows and puts their documents; deletes those of rows that are gone or hidden.
-  private func update(_ ids: [Int64], in index: SearchIndex) async throws(WorkerError) {
+  private func update(_ ids: [Int64], in index: SearchIndex) async throws {
     var start = 0
     while start < ids.count {
       let part = Array(ids[start..<min(start + Self.documentsMaximum, ids.count)])
@@ -56,7 +46,7 @@ struct SearchUpdater: Sendable {
   // MARK: Full build
 
   /// Puts the documents of all rows.
-  func build(_ index: SearchIndex) async throws(WorkerError) {
+  func build(_ index: SearchIndex) async throws {
     try await engine.prepare(index)
     var last: Int64 = 0
     var count = 0
@@ -65,7 +55,7 @@ struct SearchUpdater: Sendable {
       let documents = try await documents(
         index, where: "\(key) > \(last) ORDER BY \(key) LIMIT \(Self.documentsMaximum)")
       guard let next = documents.last?.id else { break }
-      guard next > last else { throw .unavailable("the database has returned rows out of order") }
+      guard next > last else { throw WorkerError.unavailable("the database has returned rows out of order") }
       last = next
       try await engine.put(documents.compactMap(\.content), in: index)
       let before = count
@@ -87,24 +77,25 @@ struct SearchUpdater: Sendable {
 
   private func documents(
     _ index: SearchIndex, where condition: String
-  ) async throws(WorkerError) -> [Document] {
-    do throws(MySQLError) {
-      return try await database.withConnection { connection throws(MySQLError) in
-        let rows = try await connection.namedRows("SELECT * FROM \(index.tables) WHERE \(condition)")
-        return rows.compactMap { row in
-          guard let id = row[index.keyColumn].flatMap({ Int64($0) }) else { return nil }
-          return Document(id: id, content: index.document(row))
-        }
-      }
-    } catch {
-      throw WorkerError(error)
+  ) async throws -> [Document] {
+    let rows = try await database.perform { connection throws(MySQLError) in
+      try await connection.namedRows("SELECT * FROM \(index.tables) WHERE \(condition)")
+    }
+    return rows.compactMap { row in
+      row[index.keyColumn].flatMap { Int64($0) }.map { Document(id: $0, content: index.document(row)) }
     }
   }
 }
 
-extension WorkerError {
-  init(_ error: MySQLError) {
-    // Another refused statement may be accepted after the operator has granted a right or changed a table.
-    self = error.isInvalidData ? .rejected("the database: \(error)") : .unavailable("the database: \(error)")
+extension MySQLClient {
+  /// Runs `body` with the connection. Throws `WorkerError.rejected` for values that do not fit their columns.
+  func perform<Output>(
+    _ body: (inout MySQLConnection) async throws(MySQLError) -> Output
+  ) async throws -> Output {
+    do { return try await withConnection(body) } catch {
+      // Another refused statement may be accepted after the operator has granted a right or changed a table.
+      let cause = "the database: \(error)"
+      throw error.isInvalidData ? WorkerError.rejected(cause) : WorkerError.unavailable(cause)
+    }
   }
 }

@@ -1,13 +1,26 @@
-import Bangumi
+public import Bangumi
 import Core
 import KafkaClient
 import Log
-public import MySQL
 public import Observability
+public import Projections
 public import Runtime
+
+/// A well-formed message of the topic `timeline`.
+struct TimelineMessage: Sendable {
+  let topic: String
+  let action: ConsumedAction
+  let record: Record
+}
 
 /// The worker `timeline` of Bangumi: makes entries of the timeline from users' actions.
 public final class TimelineWorker: BangumiWorker {
+  /// The place of the entries.
+  public enum Store: Sendable {
+    case mysql(MySQLTimeline)
+    case log(DomainService<TimelineDomain>)
+  }
+
   /// The source of actions.
   public enum Source: Sendable {
     case log(LogInput)
@@ -28,7 +41,7 @@ public final class TimelineWorker: BangumiWorker {
     }
   }
 
-  private let store: TimelineStore
+  private let store: Store
   private let consumer: String
   private let deadLetters: DeadLetters
   private let reader: InputReader<KafkaRecord>
@@ -38,10 +51,10 @@ public final class TimelineWorker: BangumiWorker {
   private let rejected: Counter
 
   public init(
-    database: MySQLClient, deadLetters: DeadLetters, reading source: Source, metrics: MetricRegistry,
+    _ store: Store, deadLetters: DeadLetters, reading source: Source, metrics: MetricRegistry,
     health: HealthComponent, logger: Logger, time: any TimeSource
   ) {
-    store = TimelineStore(database: database)
+    self.store = store
     consumer = source.consumer
     self.deadLetters = deadLetters
     self.logger = logger
@@ -58,7 +71,7 @@ public final class TimelineWorker: BangumiWorker {
   public func run() async {
     var isPrepared = false
     await reader.run { batch in
-      if !isPrepared { try await store.prepare() }
+      if !isPrepared, case .mysql(let table) = store { try await table.prepare() }
       isPrepared = true
       try await process(batch)
     }
@@ -71,7 +84,7 @@ public final class TimelineWorker: BangumiWorker {
     var (messages, malformed): ([TimelineMessage], [DeadLetter]) = ([], batch.malformed)
     for record in batch.elements {
       do {
-        messages.append(TimelineMessage(rules: try Self.rules(record), record: record))
+        messages.append(try Self.message(record))
       } catch TimelineMessageError.unknownOperation(let name) {
         logger.warning("skipping a message with an unknown operation", ["operation": .string(name)])
       } catch {
@@ -79,18 +92,34 @@ public final class TimelineWorker: BangumiWorker {
       }
     }
     try await reject(malformed)
-    try await retrying.run(
-      "updating the timeline", messages[...],
-      { (messages) throws(WorkerError) in try await store.apply(messages, consumer: consumer) },
-      reject: { message, cause in
-        try await self.reject([DeadLetter(message.record.stored.record, cause: cause)])
-      })
+    try await retrying.run("updating the timeline", messages[...], apply) { message, cause in
+      try await self.reject([DeadLetter(message.record, cause: cause)])
+    }
     try await batch.commit()
     processed.increment(by: UInt64(batch.elements.count))
   }
 
-  private static func rules(_ record: KafkaRecord) throws -> TimelineRules {
-    try TimelineRules(TimelineAction(parsing: record.stored.record.value ?? ByteBuffer()))
+  private static func message(_ record: KafkaRecord) throws -> TimelineMessage {
+    let stored = record.stored
+    let rules = try TimelineRules(TimelineAction(parsing: stored.record.value ?? ByteBuffer()))
+    return TimelineMessage(
+      topic: record.topic,
+      action: ConsumedAction(
+        rules, partition: record.partition, offset: stored.offset, timestamp: stored.timestamp),
+      record: stored.record)
+  }
+
+  private func apply(_ messages: ArraySlice<TimelineMessage>) async throws {
+    switch store {
+    case .mysql(let table): try await table.apply(messages, consumer: consumer)
+    case .log(let domain):
+      do { try await domain.submit(messages.map(\.action)) } catch {
+        switch error {
+        case .refused, .tooLarge: throw WorkerError.rejected("\(error)")
+        default: throw error
+        }
+      }
+    }
   }
 
   private func reject(_ letters: [DeadLetter]) async throws {

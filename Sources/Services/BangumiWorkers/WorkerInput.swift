@@ -209,20 +209,21 @@ struct Retrying: Sendable {
 
   /// Runs `work` until it succeeds.
   ///
-  /// - Throws: `.rejected`, or `.unavailable` if the task was cancelled.
+  /// - Throws: `WorkerError.rejected`, or any error if the task was cancelled.
   func run<Output>(
-    _ name: String, _ work: () async throws(WorkerError) -> Output
-  ) async throws(WorkerError) -> Output {
+    _ name: String, _ work: () async throws -> Output
+  ) async throws -> Output {
     var delay = Self.firstDelay
     // A rejection is a response too: the worker goes on after it.
     defer { if !Task.isCancelled { status.recordSuccess(of: name) } }
     while true {
-      do throws(WorkerError) {
+      do {
         return try await work()
-      } catch .unavailable(let cause) {
-        if Task.isCancelled { throw .unavailable(cause) }
-        status.recordFailure(of: name, cause: cause)
-        do throws(CancellationError) { try await time.sleep(for: delay) } catch { throw .unavailable(cause) }
+      } catch {
+        if case WorkerError.rejected = error { throw error }
+        if Task.isCancelled { throw error }
+        status.recordFailure(of: name, cause: "\(error)")
+        try await time.sleep(for: delay)
         delay = min(delay * 2, Self.lastDelay)
       }
     }
@@ -234,13 +235,13 @@ extension Retrying {
   /// `reject`.
   func run<Element>(
     _ name: String, _ elements: ArraySlice<Element>,
-    _ work: (ArraySlice<Element>) async throws(WorkerError) -> Void,
+    _ work: (ArraySlice<Element>) async throws -> Void,
     reject: (Element, String) async throws -> Void
   ) async throws {
     guard let first = elements.first else { return }
-    do throws(WorkerError) {
-      try await run(name) { () throws(WorkerError) in try await work(elements) }
-    } catch .rejected(let cause) {
+    do {
+      try await run(name) { try await work(elements) }
+    } catch WorkerError.rejected(let cause) {
       if elements.count == 1 { return try await reject(first, cause) }
       let middle = elements.startIndex + elements.count / 2
       try await run(name, elements[..<middle], work, reject: reject)

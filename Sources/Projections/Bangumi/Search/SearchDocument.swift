@@ -61,6 +61,43 @@ extension SearchIndex {
   }
 }
 
+/// A table from whose rows documents are made.
+public struct SearchSource: Sendable {
+  public let index: SearchIndex
+  /// The column with the id of the document.
+  public let keyColumn: String
+  /// The columns of a document that editors change. Its other columns count what users do: collections, ratings and tags.
+  public let editedColumns: Set<String>
+
+  private static let all: [String: SearchSource] = [
+    "chii_subjects": SearchSource(
+      index: .subjects, keyColumn: "subject_id",
+      editedColumns: [
+        "subject_id", "subject_name", "subject_name_cn", "field_infobox", "field_meta_tags",
+        "subject_type_id",
+        "subject_nsfw", "subject_ban",
+      ]),
+    "chii_subject_fields": SearchSource(
+      index: .subjects, keyColumn: "field_sid", editedColumns: ["field_sid", "field_redirect", "field_date"]),
+    "chii_characters": mono(.characters, prefix: "crt", []),
+    "chii_persons": mono(.persons, prefix: "prsn", SearchDocument.careers { _ in true }),
+  ]
+
+  private static func mono(_ index: SearchIndex, prefix: String, _ careers: [String]) -> SearchSource {
+    let names = ["id", "name", "infobox", "redirect", "nsfw"] + careers
+    return SearchSource(
+      index: index, keyColumn: index.keyColumn, editedColumns: Set(names.map { "\(prefix)_\($0)" }))
+  }
+}
+
+extension SearchSource {
+  /// Nil for a table that no index depends on.
+  public init?(table: String) {
+    guard let source = Self.all[table] else { return nil }
+    self = source
+  }
+}
+
 /// A row of a table, by the names of its columns.
 public typealias NamedRow = [String: String]
 

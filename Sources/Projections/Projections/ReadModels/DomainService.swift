@@ -134,6 +134,9 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   /// The position of each partition.
   public var positions: [ConsistencyToken] { tables.tokens }
 
+  /// The generation of the tables in use, which changes after a rebuild.
+  public var generation: Generation { tables.storage.generation }
+
   /// The errors with which partitions reject commands; empty if all accept them.
   public var lastErrors: [PartitionID: EngineError] {
     // During a swap callers wait instead of being rejected.

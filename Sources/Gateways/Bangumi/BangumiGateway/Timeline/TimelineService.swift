@@ -1,17 +1,17 @@
 import Bangumi
+public import BangumiWorkers
 public import GRPC
-public import MySQL
 public import Runtime
 
 /// Bangumi's older gRPC service for timeline entries, defined in Schemas/bangumi/timeline.proto.
 public struct TimelineService: Sendable {
-  private let store: TimelineStore
+  private let store: MySQLTimeline
   private let loop: EventLoop
   private let time: any TimeSource
 
-  /// - Parameter loop: the loop of `database`.
-  public init(database: MySQLClient, on loop: EventLoop, time: any TimeSource) {
-    store = TimelineStore(database: database)
+  /// - Parameter loop: the loop of the store's connection.
+  public init(_ store: MySQLTimeline, on loop: EventLoop, time: any TimeSource) {
+    self.store = store
     self.loop = loop
     self.time = time
   }
@@ -21,19 +21,11 @@ public struct TimelineService: Sendable {
   private func add(_ user: UInt64, _ kind: TimelineAction.Kind) async throws(GRPCStatus) {
     let action = TimelineAction(
       user: Int64(clamping: user), createdAt: time.wall.milliseconds / 1000, source: 5, kind: kind)
-    let rules: TimelineServiceRules
-    // The clients know no other codes.
-    do throws(TimelineRules.Failure) { rules = try TimelineServiceRules(action) } catch {
-      throw GRPCStatus(.unknown, "\(error)")
-    }
-    let outcome = LockedValue<Result<Void, WorkerError>>(.success(()))
-    let store = store
-    await loop.spawn {
-      do throws(WorkerError) { try await store.apply(rules, of: action.user) } catch {
-        outcome.withLock { [error] in $0 = .failure(error) }
-      }
-    }.value
-    do throws(WorkerError) { try outcome.withLock { $0 }.get() } catch {
+    do {
+      let rules = try TimelineServiceRules(action)
+      try await loop.run { [store] in try await store.apply(rules, of: action.user) }
+    } catch {
+      // The clients know no other codes.
       throw GRPCStatus(.unknown, "\(error)")
     }
   }

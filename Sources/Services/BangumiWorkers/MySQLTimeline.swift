@@ -1,23 +1,17 @@
-import Bangumi
-import KafkaClient
-import Log
-import MySQL
+public import Bangumi
+public import MySQL
 
-/// The rules for an action, with the message that it came from.
-struct TimelineMessage: Sendable {
-  let rules: TimelineRules
-  let record: KafkaRecord
-}
-
-/// The table `chii_timeline`, and the positions up to which messages have become its rows.
-struct TimelineStore: Sendable {
+/// The table `chii_timeline` in MySQL, and the positions up to which messages have become its rows.
+public struct MySQLTimeline: Sendable {
   private static let positions = "varve_consumer_positions"
 
-  let database: MySQLClient
+  private let database: MySQLClient
+
+  public init(_ database: MySQLClient) { self.database = database }
 
   /// Creates the table of positions if it is missing.
-  func prepare() async throws(WorkerError) {
-    try await perform { connection throws(MySQLError) in
+  func prepare() async throws {
+    try await database.perform { connection throws(MySQLError) in
       _ = try await connection.execute(
         """
         CREATE TABLE IF NOT EXISTS \(Self.positions) (
@@ -28,34 +22,25 @@ struct TimelineStore: Sendable {
     }
   }
 
-  private func perform<Output>(
-    _ body: (inout MySQLConnection) async throws(MySQLError) -> Output
-  ) async throws(WorkerError) -> Output {
-    do throws(MySQLError) { return try await database.withConnection(body) } catch {
-      throw WorkerError(error)
-    }
-  }
-
   // MARK: Messages
 
   /// Changes the timeline and stores the messages' positions in one transaction. Messages before a stored position are skipped.
-  func apply(_ messages: ArraySlice<TimelineMessage>, consumer: String) async throws(WorkerError) {
-    try await perform { connection throws(MySQLError) in
+  func apply(_ messages: ArraySlice<TimelineMessage>, consumer: String) async throws {
+    try await database.perform { connection throws(MySQLError) in
       try await connection.execute("BEGIN")
-      var positions: [PartitionKey: Position] = [:]
+      var positions: [PartitionKey: TimelinePosition] = [:]
       for message in messages {
-        let key = PartitionKey(topic: message.record.topic, index: message.record.partition)
-        var position: Position
+        let key = PartitionKey(topic: message.topic, index: message.action.partition)
+        var position: TimelinePosition
         if let known = positions[key] {
           position = known
         } else {
           position = try await Self.position(of: key, consumer, &connection)
         }
-        if position.contains(message.record) { continue }
-        let rules = message.rules
+        guard position.advance(past: message.action) else { continue }
+        let rules = message.action.rules
         let previous = try await Self.latest(rules.candidate, of: rules.user, &connection)
         try await Self.make(rules.change(after: previous?.entry), of: previous?.id, &connection)
-        position.advance(past: message.record)
         positions[key] = position
       }
       for (key, position) in positions {
@@ -72,25 +57,9 @@ struct TimelineStore: Sendable {
     let index: Int
   }
 
-  private struct Position {
-    var next: Int64 = 0
-    /// The latest time of a processed message, in milliseconds.
-    var time = Int64.min
-
-    /// True for a message that was processed. A later one with a lower offset is of a topic that was deleted and created again.
-    func contains(_ record: KafkaRecord) -> Bool {
-      record.stored.offset < next && record.stored.timestamp <= time
-    }
-
-    mutating func advance(past record: KafkaRecord) {
-      next = record.stored.offset + 1
-      time = max(time, record.stored.timestamp)
-    }
-  }
-
   private static func position(
     of partition: PartitionKey, _ consumer: String, _ connection: inout MySQLConnection
-  ) async throws(MySQLError) -> Position {
+  ) async throws(MySQLError) -> TimelinePosition {
     let rows = try await connection.query(
       """
       SELECT next_offset, latest_time FROM \(positions) WHERE consumer = \(connection.literal(consumer))
@@ -98,15 +67,15 @@ struct TimelineStore: Sendable {
       """)
     guard let row = rows.first, row.count == 2, let next = row[0].flatMap({ Int64($0) }),
       let time = row[1].flatMap({ Int64($0) })
-    else { return Position() }
-    return Position(next: next, time: time)
+    else { return TimelinePosition() }
+    return TimelinePosition(next: next, time: time)
   }
 
   // MARK: Calls
 
   /// Changes the timeline by an action of the gRPC service.
-  func apply(_ rules: TimelineServiceRules, of user: Int64) async throws(WorkerError) {
-    try await perform { connection throws(MySQLError) in
+  public func apply(_ rules: TimelineServiceRules, of user: Int64) async throws {
+    try await database.perform { connection throws(MySQLError) in
       try await connection.execute("BEGIN")
       let latest = try await Self.latest(of: user, where: "", &connection)
       try await Self.make(rules.change(after: latest?.entry), of: latest?.id, &connection)
@@ -135,7 +104,7 @@ struct TimelineStore: Sendable {
     guard let row = rows.first else { return nil }
     func number(_ name: String) throws(MySQLError) -> Int64 {
       guard let number = row[name].flatMap({ Int64($0) }) else {
-        throw .malformed("chii_timeline.\(name) is no number")
+        throw .malformed("chii_timeline.\(name) is not a number")
       }
       return number
     }

@@ -1,0 +1,35 @@
+import Bangumi
+public import BangumiWorkers
+import Core
+public import HTTP
+import JSON
+
+extension Meilisearch: SearchEngine {
+  public func search(_ search: CatalogueSearch) async throws(HTTPError) -> (ids: [Int64], total: Int64) {
+    var writer = JSONWriter()
+    writer.beginObject()
+    writer.member("q", search.keyword)
+    writer.key("filter")
+    writer.beginArray()
+    for alternatives in search.filter.expressions {
+      writer.beginArray()
+      for expression in alternatives { writer.string(expression) }
+      writer.endArray()
+    }
+    writer.endArray()
+    if let sort = search.sort {
+      writer.member("sort", ["\(sort.attribute):\(sort.isDescending ? "desc" : "asc")"])
+    }
+    writer.member("limit", Int64(search.page.limit))
+    writer.member("offset", Int64(search.page.offset))
+    writer.member("attributesToRetrieve", ["id"])
+    writer.endObject()
+    let request = writer.finish()
+    do {
+      let (ids, total) = try await self.search(search.index, request)
+      return (Array(ids.prefix(search.page.limit)), total)
+    } catch {
+      throw .response(to: error)
+    }
+  }
+}
