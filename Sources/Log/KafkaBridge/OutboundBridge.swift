@@ -39,7 +39,9 @@ struct OutboundBridge: Sendable {
     for topic in [BridgeNames.positions, BridgeNames.offsets] { try await createCompacted(topic) }
     await withDiscardingTaskGroup { group in
       var running: Set<Running> = []
-      while !Task.isCancelled {
+      let job = PeriodicJob(
+        "bridge-\(configuration.name)-topics", every: configuration.refreshInterval, after: .zero, time: time)
+      await job.run {
         for topic in log.topics where configuration.topics.contains(topic.name.text) {
           guard await prepare(topic) else { continue }
           for partition in topic.partitions
@@ -50,9 +52,6 @@ struct OutboundBridge: Sendable {
           }
         }
         progress.noteListed()
-        do throws(CancellationError) { try await time.sleep(for: configuration.refreshInterval) } catch {
-          break
-        }
       }
       group.cancelAll()
     }

@@ -13,8 +13,7 @@ public final class KafkaPartitionWriter: Sendable {
   private static let attemptsMaximum = 12
   /// The longest delay before the second attempt, which doubles with each one. The shortest is half of it: time for the other node to
   /// catch up and to append. Otherwise nodes would go on fencing each other, or one of them would never append.
-  private static let firstDelay = Duration.milliseconds(100)
-  private static let lastDelay = Duration.seconds(2)
+  private static let backoff = Backoff(.milliseconds(100), upTo: .seconds(2))
 
   private struct Writer: Sendable {
     let producer: KafkaProducer
@@ -83,8 +82,7 @@ public final class KafkaPartitionWriter: Sendable {
   }
 
   private func pause(after attempts: Int) async throws(LogError) {
-    let longest = Int64(min(Self.firstDelay * (1 << (attempts - 1)), Self.lastDelay).wholeNanoseconds)
-    let delay = Duration.nanoseconds(Int64.random(in: longest / 2...longest))
+    let delay = Self.backoff.delay(after: attempts, SystemRandom())
     do throws(CancellationError) { try await SystemTime().sleep(for: delay) } catch { throw .cancelled }
   }
 

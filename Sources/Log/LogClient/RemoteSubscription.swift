@@ -6,9 +6,7 @@ import Runtime
 /// A subscription to a partition of another process's log. After a lost connection it continues at the next
 /// offset, without gaps and duplicates.
 public struct RemoteSubscription: Sendable {
-  /// The delay before the first retry, which doubles with each failure.
-  private static let retryDelayMinimum = Duration.milliseconds(100)
-  private static let retryDelayMaximum = Duration.seconds(10)
+  private static let backoff = Backoff(.milliseconds(100), upTo: .seconds(10))
 
   private let client: Varve_Log_V1_LogServiceClient
   private let partition: PartitionID
@@ -118,10 +116,8 @@ public struct RemoteSubscription: Sendable {
   }
 
   private func awaitRetry() async throws(LogError) {
-    var delay = Self.retryDelayMinimum
-    for _ in 1..<min(max(losses, 1), 16) where delay < Self.retryDelayMaximum { delay = delay * 2 }
     do throws(CancellationError) {
-      try await SystemTime().sleep(for: min(delay, Self.retryDelayMaximum))
+      try await SystemTime().sleep(for: Self.backoff.delay(after: losses))
     } catch {
       throw .cancelled
     }

@@ -193,9 +193,8 @@ final class GRPCConnection: @unchecked Sendable {
   private func fail(_ status: GRPCStatus) {
     if case .closed = stage { return }
     failures += 1
-    var delay = configuration.backoffMinimum
-    for _ in 1..<min(failures, 30) where delay < configuration.backoffMaximum { delay = delay * 2 }
-    delay = min(delay, configuration.backoffMaximum)
+    let delay = Backoff(configuration.backoffMinimum, upTo: configuration.backoffMaximum).delay(
+      after: failures)
     // Jitter keeps clients that lost a server at the same time from reconnecting at the same time.
     let jitter = Double.random(in: 0.8...1.2)
     stage = .failed(status, next: loop.now.advanced(by: delay * jitter))

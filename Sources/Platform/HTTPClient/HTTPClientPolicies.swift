@@ -38,10 +38,7 @@ public struct HTTPRetryPolicy: Hashable, Sendable {
     case .connectionLost(_, mayHaveBeenProcessed: false) where attempt == 1: return .zero
     default: break
     }
-    let doubled = backoff * (1 << min(attempt - 1, 20))
-    let full = min(doubled, backoffMaximum).wholeNanoseconds
-    if full < 2 { return .nanoseconds(Int64(full)) }
-    return .nanoseconds(Int64(full / 2 + random.next(below: full / 2 + 1)))
+    return Backoff(backoff, upTo: backoffMaximum).delay(after: attempt, random)
   }
 
   /// The delay before retrying because of a response; nil to return the response.

@@ -95,10 +95,9 @@ public struct Bucket: Sendable {
 
   /// Waits before a retry, with exponential backoff and jitter.
   func pause(after attempt: Int) async throws(ObjectStorageError) {
-    let doubled = configuration.backoff * (1 << min(attempt - 1, 20))
-    let full = min(doubled, configuration.backoffMaximum).wholeNanoseconds
+    let backoff = Backoff(configuration.backoff, upTo: configuration.backoffMaximum)
     do throws(CancellationError) {
-      try await time.sleep(for: .nanoseconds(full / 2 + random.next(below: full / 2 + 1)))
+      try await time.sleep(for: backoff.delay(after: attempt, random))
     } catch {
       throw .cancelled
     }

@@ -44,32 +44,28 @@ public struct LogScrubber: Sendable {
   /// - Parameter interval: the time from the beginning of one pass to that of the next.
   public static func run(_ log: EventLog, bytesPerSecond: Int, interval: Duration) async {
     let time = log.shared.time
-    do {
-      // A node has more urgent reading to do right after its start.
-      try await time.sleep(for: log.configuration.maintenanceInterval)
-      while true {
-        let start = time.monotonic
-        var (pass, total) = (LogScrubber(log), 0)
-        while let bytes = try await pass.step(bytesMaximum: min(bytesPerSecond, stepBytesMaximum)) {
-          total += bytes
-          try await time.sleep(for: .seconds(max(bytes, blockBytes)) / bytesPerSecond)
-        }
-        log.shared.metrics.scrubPasses.increment()
-        log.shared.logger.info(
-          "scrub finished",
-          ["bytes": .int(total), "damaged_partitions": .int(log.partitions.count { $0.damage != nil })])
-        try await time.sleep(for: max(.zero, interval - time.monotonic.since(start)))
+    // A node has more urgent reading to do right after its start.
+    let job = PeriodicJob(
+      "log-scrub", every: interval, after: log.configuration.maintenanceInterval, includesRun: true,
+      time: time)
+    await job.run(logger: log.shared.logger) {
+      var (pass, total) = (LogScrubber(log), 0)
+      while let bytes = try await pass.step(bytesMaximum: min(bytesPerSecond, stepBytesMaximum)) {
+        total += bytes
+        try await time.sleep(for: .seconds(max(bytes, blockBytes)) / bytesPerSecond)
       }
-    } catch {
-      // Only a cancellation and the closing of the log end a pass early.
-      return
+      log.shared.metrics.scrubPasses.increment()
+      log.shared.logger.info(
+        "scrub finished",
+        ["bytes": .int(total), "damaged_partitions": .int(log.partitions.count { $0.damage != nil })])
     }
   }
 
   /// Reads about `bytesMaximum` bytes of one segment.
   ///
   /// - Returns: the bytes that were read; nil at the end of the pass.
-  mutating func step(bytesMaximum: Int) async throws(LogError) -> Int? {
+  /// - Throws: if the log is closed, which ends the job.
+  mutating func step(bytesMaximum: Int) async throws(CancellationError) -> Int? {
     guard let section = sections.popLast() else { return nil }
     let shared = log.shared
     // On the maintenance thread, so that retention and compaction do not change the segment meanwhile.
@@ -81,7 +77,7 @@ public struct LogScrubber: Sendable {
         waiter.resume(returning: nil)
       }
     }
-    guard let result else { throw .closed }
+    guard let result else { throw CancellationError() }
     if let rest = result.rest { sections.append(rest) }
     shared.metrics.scrubbedBytes.increment(by: UInt64(result.bytes))
     return result.bytes

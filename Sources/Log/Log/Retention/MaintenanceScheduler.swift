@@ -1,3 +1,4 @@
+import Observability
 import Runtime
 
 /// Runs background jobs and a periodic task on one thread, so that maintenance uses at most one core. Short
@@ -24,7 +25,7 @@ final class MaintenanceScheduler: Sendable {
 
   /// - Parameter interval: the period of the tick.
   init(name: String, interval: Duration, time: any TimeSource) throws(ThreadError) {
-    let started = try SystemThread.start(name: name) { [self] in run(interval, time) }
+    let started = try SystemThread.start(name: name) { [self] in run(name, interval, time) }
     thread.withLock { $0 = started }
   }
 
@@ -78,7 +79,8 @@ final class MaintenanceScheduler: Sendable {
   /// Long jobs check this and return early.
   var isStopping: Bool { state.withLock { $0.isStopping } }
 
-  private func run(_ interval: Duration, _ time: any TimeSource) {
+  private func run(_ name: String, _ interval: Duration, _ time: any TimeSource) {
+    let periodic = PeriodicJob(name, every: interval, time: time)
     var due = time.monotonic.advanced(by: interval)
     while true {
       let (job, mustStop) = state.withLock { state in (Self.next(in: &state), state.isStopping) }
@@ -93,7 +95,7 @@ final class MaintenanceScheduler: Sendable {
       }
       let now = time.monotonic
       if now >= due {
-        state.withLock { $0.tick }?()
+        periodic.runOnce { state.withLock { $0.tick }?() }
         due = time.monotonic.advanced(by: interval)
       } else {
         semaphore.wait(for: due.since(now))

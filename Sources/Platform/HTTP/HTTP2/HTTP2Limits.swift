@@ -1,3 +1,5 @@
+public import Runtime
+
 /// The limits on what a peer may send on one HTTP/2 connection.
 ///
 /// Sizes are announced in SETTINGS. A peer that exceeds a rate gets GOAWAY with ENHANCE_YOUR_CALM.
@@ -29,16 +31,16 @@ public struct HTTP2Limits: Hashable, Sendable {
   /// Unsent acknowledgements of PING and SETTINGS.
   public var waitingAcknowledgementsMaximum = 200
   /// Streams that the peer resets, or that are reset because of its errors (CVE-2023-44487).
-  public var resets = HTTP2RateLimit(burst: 200, perSecond: 20)
+  public var resets = RateLimit(burst: 200, perSecond: 20)
   /// PING frames, in addition to one per HEADERS or DATA frame sent.
-  public var pings = HTTP2RateLimit(burst: 100, perSecond: 10)
-  public var settings = HTTP2RateLimit(burst: 32, perSecond: 1)
+  public var pings = RateLimit(burst: 100, perSecond: 10)
+  public var settings = RateLimit(burst: 32, perSecond: 1)
   /// Empty DATA frames.
-  public var emptyData = HTTP2RateLimit(burst: 100, perSecond: 10)
+  public var emptyData = RateLimit(burst: 100, perSecond: 10)
   /// WINDOW_UPDATE frames, in addition to `windowUpdatesEarned` per frame sent.
-  public var windowUpdates = HTTP2RateLimit(burst: 1000, perSecond: 100)
+  public var windowUpdates = RateLimit(burst: 1000, perSecond: 100)
   /// PRIORITY frames and frames of unknown types.
-  public var ignoredFrames = HTTP2RateLimit(burst: 1000, perSecond: 100)
+  public var ignoredFrames = RateLimit(burst: 1000, perSecond: 100)
 
   /// A header list over this multiple of its limit ends the connection; a smaller one gets 431.
   static let headerListExcess = 4
@@ -50,47 +52,4 @@ public struct HTTP2Limits: Hashable, Sendable {
   static let earningBytesMinimum = 256
 
   public init() {}
-}
-
-/// A rate limit for one kind of frame.
-public struct HTTP2RateLimit: Hashable, Sendable {
-  public var burst: Int
-  /// The sustained rate.
-  public var perSecond: Int
-
-  public init(burst: Int, perSecond: Int) {
-    precondition(burst > 0 && perSecond > 0, "a rate limit must be positive")
-    self.burst = burst
-    self.perSecond = perSecond
-  }
-}
-
-/// A token bucket, refilled lazily.
-struct TokenBucket {
-  private let rate: HTTP2RateLimit
-  private var tokens: Int
-  /// Time of the last refill, in nanoseconds.
-  private var refilled: UInt64 = 0
-
-  init(_ rate: HTTP2RateLimit) {
-    self.rate = rate
-    tokens = rate.burst
-  }
-
-  /// Takes a token; false when the bucket is empty.
-  mutating func take(now: UInt64) -> Bool {
-    if tokens < rate.burst {
-      let elapsed = Double(now &- min(refilled, now)) / 1e9
-      let gained = elapsed * Double(rate.perSecond)
-      if gained >= 1 {
-        tokens = gained >= Double(rate.burst) ? rate.burst : min(rate.burst, tokens + Int(gained))
-        refilled = now
-      }
-    } else {
-      refilled = now
-    }
-    if tokens == 0 { return false }
-    tokens -= 1
-    return true
-  }
 }

@@ -1,5 +1,6 @@
 import CNghttp2
 public import Core
+import Runtime
 
 extension HTTP2Session {
   /// Processes all bytes received from the peer. The results are in the streams and in `nextEvent`, and there
@@ -93,7 +94,7 @@ extension HTTP2Session {
   private func spend(
     _ bucket: ReferenceWritableKeyPath<HTTP2Session, TokenBucket>, _ flood: HTTP2ConnectionError.Flood
   ) -> Int32 {
-    self[keyPath: bucket].take(now: now) ? 0 : stop(flood)
+    self[keyPath: bucket].take(at: MonotonicInstant(nanoseconds: now)) ? 0 : stop(flood)
   }
 
   /// Ends the connection. The result makes nghttp2 stop processing input.

@@ -1,5 +1,6 @@
 import CNghttp2
 import Core
+import Runtime
 
 /// One end of an HTTP/2 connection without I/O: bytes in, bytes out.
 ///

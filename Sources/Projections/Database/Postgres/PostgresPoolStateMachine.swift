@@ -119,11 +119,8 @@ struct PostgresPoolStateMachine {
     connections[connection] = nil
     lastFailure = error
     failures += 1
-    // Half of the backoff is random, so that clients that lost the same server do not reconnect at once.
-    let doublings = min(failures - 1, 20)
-    let full = min(limits.backoffMinimum * (1 << doublings), limits.backoffMaximum).wholeNanoseconds
-    let pause = full / 2 + random.next(below: full / 2 + 1)
-    retryAt = max(retryAt, now.advanced(by: .nanoseconds(pause)))
+    let pause = Backoff(limits.backoffMinimum, upTo: limits.backoffMaximum).delay(after: failures, random)
+    retryAt = max(retryAt, now.advanced(by: pause))
     return serve(now)
   }
 

@@ -229,20 +229,14 @@ extension ProjectionEngine {
     let policy = configuration.snapshots
     let task = service.tables.loop.spawn { [self] in
       var last = service.tables.eventCount
-      while !Task.isCancelled {
-        do throws(CancellationError) { try await time.sleep(for: policy.checkInterval) } catch { return }
-        if service.tables.eventCount - last < Int64(policy.everyEvents) { continue }
-        last = service.tables.eventCount
-        do throws(EngineError) {
-          let snapshot = try await takeSnapshot(of: service.name)
-          logger.info(
-            "snapshot taken",
-            ["projection": .string(service.name.text), "file": .string(snapshot.fileName)])
-        } catch {
-          // The next interval retries.
-          logger.error(
-            "taking snapshot failed", ["projection": .string(service.name.text), "cause": .error(error)])
-        }
+      let job = PeriodicJob("snapshot-\(service.name)", every: policy.checkInterval, time: time)
+      await job.run(logger: logger) {
+        let count = service.tables.eventCount
+        if count - last < Int64(policy.everyEvents) { return }
+        last = count
+        let snapshot = try await takeSnapshot(of: service.name)
+        logger.info(
+          "snapshot taken", ["projection": .string(service.name.text), "file": .string(snapshot.fileName)])
       }
     }
     service.tables.maintenance.withLock { $0.append(task) }

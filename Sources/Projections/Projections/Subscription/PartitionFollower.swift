@@ -251,25 +251,26 @@ struct EventApplier<Applied: Projection> {
 /// The backoff of a stopped partition. Errors that may resolve themselves are retried with growing delays;
 /// others wait for an operator.
 struct RetryState {
-  static let firstDelay = Duration.milliseconds(20)
-  static let lastDelay = Duration.seconds(5)
+  static let backoff = Backoff(.milliseconds(20), upTo: .seconds(5))
 
   let cause: EngineError
   /// False if the previous attempt failed with the same error, which was already logged.
   let isNewCause: Bool
-  private(set) var delay: Duration
+  private var failures: Int
+
+  var delay: Duration { Self.backoff.delay(after: failures) }
 
   /// - Parameter earlier: the state after the previous failure, if no success came between; its delay
   /// continues to grow.
   init(_ cause: EngineError, after earlier: RetryState? = nil) {
     self.cause = cause
     isNewCause = earlier?.cause != cause
-    delay = earlier?.delay ?? Self.firstDelay
+    failures = earlier?.failures ?? 1
   }
 
   /// True if the next attempt is due. Doubles the delay.
   mutating func mayTryAgain(skips: SkippedEvents) -> Bool {
-    defer { delay = min(delay * 2, Self.lastDelay) }
+    failures += 1
     switch cause {
     // The event fails again unless an operator has skipped it.
     case .stopped(let failure): return skips.contains(failure.partition, failure.offset.value)

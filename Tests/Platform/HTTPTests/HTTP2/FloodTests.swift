@@ -1,5 +1,6 @@
 import Core
 import HTTP
+import Runtime
 import Testing
 
 @Suite("HTTP/2 floods") struct FloodTests {
@@ -119,7 +120,7 @@ import Testing
 
   @Test func limitsUnreadAcknowledgements() throws {
     var limits = HTTP2Limits()
-    limits.pings = HTTP2RateLimit(burst: 10_000, perSecond: 1)
+    limits.pings = RateLimit(burst: 10_000, perSecond: 1)
     limits.waitingAcknowledgementsMaximum = 50
     let server = try ServerUnderTest(limits: limits)
     let ping = Frames.frame(.ping, 0, on: 0, [UInt8](repeating: 7, count: 8))

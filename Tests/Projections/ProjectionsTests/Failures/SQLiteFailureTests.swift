@@ -93,12 +93,13 @@ import Testing
         try await accounts.submit(.open("c", balance: 1))
       }
       // The snapshot schedule sleeps, too, but longer.
-      func lastErrors() -> [Duration] { time.sleeps.filter { $0 <= RetryState.lastDelay } }
+      func lastErrors() -> [Duration] { time.sleeps.filter { $0 <= RetryState.backoff.maximum } }
       try await waitUntil { lastErrors().count >= 12 }
       try holder.release()
       try await waitUntil { accounts.refusal == nil }
       let sleeps = lastErrors().prefix(12)
-      #expect(sleeps.first == RetryState.firstDelay && sleeps.last == RetryState.lastDelay, "\(sleeps)")
+      #expect(
+        sleeps.first == RetryState.backoff.first && sleeps.last == RetryState.backoff.maximum, "\(sleeps)")
       #expect(zip(sleeps, sleeps.dropFirst()).allSatisfy(<=), "\(sleeps)")
       #expect(try await accounts.balances() == ["a": 5, "b": 1])
     }
@@ -196,7 +197,7 @@ private final class RecordingTime: TimeSource {
   func sleep(until deadline: MonotonicInstant) async throws(CancellationError) {
     let duration = deadline.since(monotonic)
     // Longer sleeps are not retries.
-    let isNoted = duration <= RetryState.lastDelay
+    let isNoted = duration <= RetryState.backoff.maximum
     if isNoted { recorded.withLock { $0.append(duration) } }
     if blocks || !isNoted {
       do {
