@@ -103,6 +103,7 @@ final class PartitionWriter {
   }
 
   private func writeAndAcknowledge(_ now: MonotonicInstant) throws(FileError) {
+    assert(spare.isEmpty, "the records of the last cycle were written or dropped")
     var pending = queue.withLock { $0.take(&spare) }
     // The queue has capacity from here on.
     for waiter in pending.capacityWaiters { waiter.waiter.resume(returning: .capacityAvailable) }
@@ -137,6 +138,8 @@ final class PartitionWriter {
 
   private func acknowledge(_ waiters: ContiguousArray<DurableWaiter>) {
     if waiters.isEmpty { return }
+    assert(
+      waiters.allSatisfy { $0.receipt.next.value <= highWatermark }, "only durable records are acknowledged")
     let end = shared.time.monotonic
     let queued = queue.withLock { $0.waitingCount }
     delay.noteCommit(acknowledged: waiters.count, queued: queued, syncTime: lastSync, at: end)
@@ -153,6 +156,11 @@ final class PartitionWriter {
     // If descriptors are lacking, the append must fail before its records are durable.
     try openDurableEndFile()
     let sealed = compressor.seal(&spare, compression: settings.compression)
+    // Recovery would take a gap or an overlap for damage, and refuse the records from there on.
+    precondition(sealed.batches[0].baseOffset == writtenEnd, "the queue continues where the segment ends")
+    assert(
+      zip(sealed.batches, sealed.batches.dropFirst()).allSatisfy { $0.nextOffset == $1.baseOffset },
+      "queued batches have consecutive offsets")
     var from = 0
     while from < sealed.batches.count {
       let range = try nextRun(sealed.batches, from: from)
@@ -259,6 +267,9 @@ final class PartitionWriter {
     unsyncedBytes = 0
     unsyncedSince = nil
     if highWatermark == writtenEnd { return }
+    // Readers act on everything before the high watermark, and recovery may truncate everything after it.
+    precondition(highWatermark < writtenEnd, "the high watermark never moves back")
+    precondition(segment?.isDirty != true, "records are synced before the high watermark passes them")
     highWatermark = writtenEnd
     try openDurableEndFile()
     try durableEndFile?.write(highWatermark)
@@ -309,6 +320,9 @@ final class PartitionWriter {
   /// Seals the active segment and begins the next one at `base`.
   private func roll(to base: Int64) throws(FileError) {
     guard let old = segment else { return }
+    // A segment is named after its base, so the new file would replace the old one.
+    precondition(base > old.base, "a segment begins after the one before it")
+    assert(base >= writtenEnd, "a sealed segment keeps all records that were written to it")
     try removeMarker()
     try old.close()
     segment = nil
@@ -365,6 +379,7 @@ final class PartitionWriter {
         queue.withLock { $0.status = .refusing(.damaged(damage)) }
         return
       }
+      assert(spare.isEmpty, "the records of a failed write were dropped")
       segment = recovered.writer
       producers = recovered.producers
       hasMarker = recovered.hasMarker
@@ -399,6 +414,8 @@ final class PartitionWriter {
       // Nothing has changed since the marker was written.
       if hasMarker { return }
       guard writesMarker else { return try last.closeFile() }
+      // The next start believes the marker without reading the segment.
+      precondition(highWatermark == writtenEnd, "a clean shutdown leaves no record that is not durable")
       try last.close()
       try table.storeAbortedTransactions(since: last.base)
       try ProducerSnapshots(directory: directory).write(producers, at: highWatermark)

@@ -56,6 +56,12 @@ struct PartitionRecovery {
     if recovered.failure != nil { return recovered }
     try hideDeletedRecords(in: &recovered)
     guard let writer = recovered.writer else { return recovered }
+    // The first append is written at the writer's position, over whatever is there.
+    precondition(
+      writer.base == recovered.segments.last?.base && writer.bytes == recovered.segments.last?.bytes,
+      "the writer continues at the end of the last segment")
+    assert(recovered.damage == nil, "a damaged partition has no writer")
+    assert(recovered.first <= recovered.end && writer.base <= recovered.end, "the end is in the last segment")
     // From the first append on, other processes read up to the published high watermark.
     try HighWatermark.publish(recovered.end, directory)
     try writer.closeFile()

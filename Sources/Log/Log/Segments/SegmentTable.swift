@@ -35,6 +35,13 @@ final class SegmentTable: BatchSource {
     var truncations = 0
     var isClosed = false
     var isRetired = false
+
+    /// Lookups search the segments by their bases, and the writer's reports apply to the last one.
+    func assertOrder() {
+      assert(zip(segments, segments.dropFirst()).allSatisfy { $0.base < $1.base }, "segments are sorted")
+      assert(active == nil || active?.base == segments.last?.base, "the active segment is the last")
+      assert(highWatermark <= writtenEnd, "durable records are written")
+    }
   }
 
   /// A reader that waits for records at the end of the partition.
@@ -71,6 +78,7 @@ final class SegmentTable: BatchSource {
       State(
         settings: settings, segments: segments, active: active, first: first, writtenEnd: end,
         highWatermark: end, firstOpenTransaction: firstOpenTransaction, aborted: aborted, failure: failure))
+    state.withLock { $0.assertOrder() }
   }
 
   // MARK: For readers
@@ -168,6 +176,7 @@ final class SegmentTable: BatchSource {
   /// Records up to `end` are written; the active segment has `bytes` bytes.
   func recordWritten(end: Int64, bytes: Int) {
     let woken = state.withLock { state in
+      assert(end > state.writtenEnd, "a write adds records")
       state.writtenEnd = end
       state.segments[state.segments.count - 1].bytes = bytes
       return Self.wake(.written, in: &state)
@@ -180,7 +189,11 @@ final class SegmentTable: BatchSource {
     end: Int64, firstOpenTransaction: Int64?, _ aborted: ContiguousArray<AbortedTransaction>
   ) -> ContiguousArray<RecordNotification> {
     state.withLock { state in
+      assert(end > state.highWatermark, "the high watermark only advances")
+      assert(firstOpenTransaction ?? 0 <= end, "an open transaction begins with a durable record")
       state.highWatermark = end
+      // A roll in the middle of a write makes records durable before the write is reported.
+      state.writtenEnd = max(state.writtenEnd, end)
       state.firstOpenTransaction = firstOpenTransaction
       if !aborted.isEmpty { state.aborted.append(aborted) }
       return Self.wake(.durable, in: &state)
@@ -193,6 +206,8 @@ final class SegmentTable: BatchSource {
       state.segments[state.segments.count - 1].bytes = sealedBytes
       state.segments.append(SegmentInfo(base: active.base, bytes: 0))
       state.active = active
+      assert(active.base == state.highWatermark, "a segment is durable before the next one begins")
+      state.assertOrder()
     }
   }
 
@@ -221,6 +236,7 @@ final class SegmentTable: BatchSource {
       state.aborted = recovered.aborted
       state.failure = nil
       state.truncations += 1
+      state.assertOrder()
       // The last sync may have succeeded although its result was lost.
       return Self.wake(.durable, in: &state) + Self.wake(.written, in: &state)
     }
@@ -255,6 +271,7 @@ final class SegmentTable: BatchSource {
       state.segments.insert(
         SegmentInfo(base: range.lowerBound, bytes: bytes, version: state.lastVersion, isSwap: true), at: index
       )
+      state.assertOrder()
     }
   }
 

@@ -27,6 +27,7 @@ final class SegmentWriter {
   init(
     _ directory: SegmentDirectory, file: File, index: ActiveIndex, bytes: Int, preallocatedEnd: Int
   ) {
+    assert(bytes <= preallocatedEnd, "the batches are within the file")
     self.directory = directory
     self.base = index.base
     self.index = index
@@ -92,6 +93,8 @@ final class SegmentWriter {
   func write(
     _ headers: some Collection<RecordBatchHeader>, _ batches: UnsafeRawBufferPointer, preallocationBytes: Int
   ) throws(FileError) {
+    assert(headers.allSatisfy { $0.baseOffset >= base }, "a segment has no record before its base")
+    assert(headers.reduce(0) { $0 + $1.totalBytes } == batches.count, "the headers are those of the batches")
     let file = try openFile()
     if indexFiles == nil { indexFiles = try IndexFiles(directory, base: base) }
     isDirty = true
@@ -139,6 +142,7 @@ final class SegmentWriter {
   /// Preallocates `count` bytes after the batches, durably.
   func preallocate(_ count: Int) throws(FileError) {
     let file = try openFile()
+    precondition(preallocatedEnd >= bytes, "zeros never overwrite batches")
     var end = preallocatedEnd
     while end < bytes + count {
       let length = min(bytes + count - end, Self.zeros.count)
