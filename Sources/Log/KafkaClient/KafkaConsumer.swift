@@ -1,4 +1,5 @@
 import CRdkafka
+public import Log
 import Runtime
 
 /// A position in a partition of a Kafka cluster.
@@ -18,7 +19,7 @@ public struct KafkaPosition: Hashable, Sendable {
 /// Reads committed records of assigned partitions. It joins no group, and never moves its positions by itself.
 public final class KafkaConsumer: Sendable {
   public enum Event: Sendable {
-    case record(KafkaRecord)
+    case record(ConsumedRecord)
     /// Everything before the position was read.
     case end(KafkaPosition)
     /// The partition cannot be read on.
@@ -88,7 +89,7 @@ public final class KafkaConsumer: Sendable {
     _ message: UnsafeMutablePointer<rd_kafka_message_t>
   ) throws(KafkaClientError) -> Event? {
     let content = message.pointee
-    if content.err == RD_KAFKA_RESP_ERR_NO_ERROR { return .record(KafkaRecord(message)) }
+    if content.err == RD_KAFKA_RESP_ERR_NO_ERROR { return .record(ConsumedRecord(message)) }
     let reason = rd_kafka_message_errstr(message).map { String(cString: $0) }
     let error = KafkaClientError(content.err, reason)
     guard let topic = content.rkt else { throw error }

@@ -39,30 +39,19 @@ public struct KafkaMessage: Sendable {
   }
 }
 
-/// A record that was read from a Kafka cluster.
-public struct KafkaRecord: Sendable {
-  public let topic: String
-  public let partition: Int
-  public let stored: StoredRecord
-
-  public init(topic: String, partition: Int, stored: StoredRecord) {
-    self.topic = topic
-    self.partition = partition
-    self.stored = stored
-  }
-
+extension ConsumedRecord {
   /// Copies the message.
   init(_ message: UnsafeMutablePointer<rd_kafka_message_t>) {
     let content = message.pointee
-    topic = String(cString: rd_kafka_topic_name(content.rkt))
-    partition = Int(content.partition)
     var kind = RD_KAFKA_TIMESTAMP_NOT_AVAILABLE
     let timestamp = rd_kafka_message_timestamp(message, &kind)
     let record = Record(
       key: ByteBuffer(copying: content.key, count: content.key_len),
       value: ByteBuffer(copying: content.payload, count: content.len),
       headers: Self.headers(of: message), timestamp: timestamp)
-    stored = StoredRecord(offset: content.offset, timestamp: timestamp, record: record)
+    self.init(
+      topic: String(cString: rd_kafka_topic_name(content.rkt)), partition: Int(content.partition),
+      stored: StoredRecord(offset: content.offset, timestamp: timestamp, record: record))
   }
 
   private static func headers(of message: UnsafeMutablePointer<rd_kafka_message_t>) -> [RecordHeader] {

@@ -1,5 +1,6 @@
 import BangumiGateway
 import BangumiWorkers
+import Capture
 import CommandLine
 package import Configuration
 import Core
@@ -126,11 +127,11 @@ package struct BangumiConfiguration: ConfigurationSection {
           guard let (projection, readModel) = projections.canal else {
             preconditionFailure("the projections must start first")
           }
-          let input = CapturedChangeInput(
-            readModel, of: projection, in: log, consumer: try ConsumerName("bangumi:canal"))
+          let input = CapturedChangeSource(
+            readModel, of: projection, in: log, consumer: try ConsumerName("bangumi:canal"), for: .effects)
           return CanalWorker(
             try services.canalServices(
-              deadLetters: .log(log, try TopicName(Self.canalDeadLetterTopic)), on: loop, group,
+              deadLetters: DeadLetterTopic(log, try TopicName(Self.canalDeadLetterTopic)), on: loop, group,
               metrics: metrics,
               time: time),
             reading: .captured(input), metrics: metrics, health: health, logger: logger, time: time)
@@ -144,10 +145,12 @@ package struct BangumiConfiguration: ConfigurationSection {
           let topic = try TopicName(Self.timelineTopic)
           // Producers may expect the topic as soon as the node is ready.
           _ = try await log.topic(topic, creating: TopicSettings())
-          let input = LogInput(log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: time)
+          let input = TopicSource(
+            log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: time)
           return TimelineWorker(
             .mysql(MySQLTimeline(services.databaseClient(on: loop))),
-            deadLetters: .log(log, try TopicName(Self.timelineDeadLetterTopic)), reading: .log(input),
+            deadLetters: DeadLetterTopic(log, try TopicName(Self.timelineDeadLetterTopic)),
+            reading: .log(input),
             metrics: metrics, health: health, logger: logger, time: time)
         })
     }

@@ -3,6 +3,7 @@ import BangumiWorkers
 import CommandLine
 import Core
 import HTTPClient
+import Log
 package import MySQL
 import Observability
 import Runtime
@@ -56,7 +57,7 @@ package struct BangumiServices: Sendable {
 
   /// Opens the clients of the worker `canal`. Blocks, because it reads certificate files.
   func canalServices(
-    deadLetters: DeadLetters, on loop: EventLoop, _ group: EventLoopGroup, metrics: MetricRegistry,
+    deadLetters: any DeadLetterStore, on loop: EventLoop, _ group: EventLoopGroup, metrics: MetricRegistry,
     time: any TimeSource
   ) throws -> CanalWorker.Services {
     let client = try HTTPClient.forObjects(name: "bangumi", on: group, metrics: metrics)

@@ -92,7 +92,7 @@ package final class CatalogueNodeService: Service {
     try await indexes.start()
     var tasks = [group.next().spawn { await tables.run() }]
     if case .log = source, let log = log?.log {
-      let queue = QueuedMessages(of: domain, in: log, logger: logger, time: time)
+      let queue = try QueuedMessages(of: domain, in: log, logger: logger, time: time)
       tasks.append(group.next().spawn { await queue.run() })
     }
     running.withLock { [tasks] in $0 = Running(server: server, search: indexes, tasks: tasks) }

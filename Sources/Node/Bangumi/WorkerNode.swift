@@ -30,8 +30,8 @@ package struct WorkerNode: Sendable {
     let client = KafkaClientSettings(
       brokers: settings.brokers, client: "varve/\(VarveVersion.text)/\(settings.worker.rawValue)",
       logger: logs.logger("kafka"))
-    let input = KafkaInput(client, group: settings.group, topics: settings.topics)
-    let deadLetters = DeadLetters.kafka(DeadLetterProducer(client, topic: "\(settings.group).dead-letters"))
+    let input = KafkaGroupSource(client, group: settings.group, topics: settings.topics)
+    let deadLetters = DeadLetterProducer(client, topic: "\(settings.group).dead-letters")
     let loop = group.next()
     let worker = BangumiWorkerService(settings.worker.rawValue, on: loop, health: health, time: time) {
       loop, health in

@@ -74,7 +74,7 @@ package final class CaptureNodeService: Service {
     ) { try await CapturedTables.current(readModel, partition) }
     self.capture.withLock { $0 = capture }
     if let prefix = configuration.debeziumPrefix {
-      let topics = DebeziumTopics(
+      let topics = try DebeziumTopics(
         topicPrefix: prefix, readModel, of: projection, in: log, logger: logger, time: time)
       do { try await topics.rewindAfterLoss() } catch {
         logger.error("comparing the Debezium topics with canal failed", ["cause": .string("\(error)")])

@@ -35,46 +35,72 @@ public struct CapturedChange: Sendable {
   }
 }
 
-/// A stream of the changes in the topic `canal`, for consumers that store their position.
-public struct CapturedChangeFeed {
-  private let projection: CaptureProjection
-  private var events: EventFeed<CaptureEvent>
-  private var transaction: Varve_Canal_V1_TransactionBegan?
-  /// The offset from which a consumer resumes that has processed everything so far. A transaction is read again from its beginning,
-  /// because later changes refer to it.
-  public private(set) var resumeOffset: LogOffset
-  /// The offset after the last event, for consumers that need no transactions.
-  public private(set) var position: LogOffset
-
-  /// - Parameters:
-  ///   - readModel: that of `projection`.
-  ///   - start: a `resumeOffset`, or zero.
-  public init(
-    _ readModel: ReplicaService<CaptureProjection>, of projection: CaptureProjection, from start: LogOffset
-  ) throws(QueryError) {
-    self.projection = projection
-    events = try readModel.events(from: ConsistencyToken(PartitionID(projection.topic, 0), next: start))
-    resumeOffset = start
-    position = start
+/// The changes in the topic `canal`, each once the read model has it, for a `Consumer` whose position is stored in the log.
+public struct CapturedChangeSource: ConsumerSource {
+  public enum Purpose: Sendable {
+    /// A copy of all changes with their transactions. It begins with the topic, and resumes at the beginning of a transaction, because
+    /// the changes refer to it.
+    case copy
+    /// Effects of changes, which the earlier changes must not have again. A new consumer begins at the end of the topic.
+    case effects
   }
 
-  /// Waits for events, and returns the changes among them, which may be none.
-  public mutating func next() async throws(EngineError) -> [CapturedChange] {
-    var changes: [CapturedChange] = []
-    for event in try await events.next() {
-      position = event.position.next
-      switch event.event {
-      case .transactionBegan(let began):
-        transaction = began
-        resumeOffset = LogOffset(event.eventPosition.offset)
-      case .rowChanged(let changed):
-        // The read model has applied the event, so that it knows the table.
-        guard let table = projection.description(of: changed.table) else { continue }
-        changes.append(CapturedChange(changed, of: table, in: transaction, at: event.eventPosition))
-      case .positionReached(let reached) where reached.rows == 0: resumeOffset = event.position.next
-      default: break
+  private let readModel: ReplicaService<CaptureProjection>
+  private let projection: CaptureProjection
+  private let log: EventLog
+  private let consumer: ConsumerName
+  private let purpose: Purpose
+
+  /// - Parameter readModel: that of `projection`.
+  public init(
+    _ readModel: ReplicaService<CaptureProjection>, of projection: CaptureProjection, in log: EventLog,
+    consumer: ConsumerName, for purpose: Purpose
+  ) {
+    self.readModel = readModel
+    self.projection = projection
+    self.log = log
+    self.consumer = consumer
+    self.purpose = purpose
+  }
+
+  private var partition: PartitionID { PartitionID(projection.topic, 0) }
+  private var stored: LogOffset? { log.position(of: consumer, in: partition)?.position }
+
+  /// The offset at which reading begins. The end of the topic is stored at once, so that no later change is missed.
+  @discardableResult
+  public func start() async throws -> LogOffset {
+    if let stored { return stored }
+    if purpose == .copy { return .zero }
+    let end = try log.partition(partition).extent().end
+    try await log.commit(consumer, partition, position: end)
+    return end
+  }
+
+  public func read(_ send: (ConsumerBatch<CapturedChange>) async throws -> Void) async throws {
+    var resumeOffset = try await start()
+    var events = try readModel.events(from: ConsistencyToken(partition, next: resumeOffset))
+    var transaction: Varve_Canal_V1_TransactionBegan?
+    while true {
+      var changes: [CapturedChange] = []
+      for event in try await events.next() {
+        switch event.event {
+        case .transactionBegan(let began):
+          transaction = began
+          resumeOffset = LogOffset(event.eventPosition.offset)
+        case .rowChanged(let changed):
+          // The read model has applied the event, so that it knows the table.
+          guard let table = projection.description(of: changed.table) else { break }
+          changes.append(CapturedChange(changed, of: table, in: transaction, at: event.eventPosition))
+        case .positionReached(let reached) where reached.rows == 0: resumeOffset = event.position.next
+        default: break
+        }
+        if purpose == .effects { resumeOffset = event.position.next }
       }
+      try await send(
+        ConsumerBatch(changes) { [resumeOffset] in
+          if resumeOffset == stored ?? .zero { return }
+          try await log.commit(consumer, partition, position: resumeOffset, durability: .written)
+        })
     }
-    return changes
   }
 }

@@ -1,7 +1,5 @@
 import Core
 import Log
-import Observability
-import Runtime
 
 /// A partition that gets the messages which follow from events of the topic `canal`, each once. The last record of each append names
 /// the event in a header, so that after a crash the partition itself says where to continue.
@@ -10,7 +8,6 @@ struct DerivedPartition {
   /// Messages of one append.
   private static let recordsMaximum = 1000
   private static let bytesMaximum = 1 << 20
-  private static let retryDelay = Duration.seconds(5)
 
   private let partition: Partition
   /// The offset of the last event whose messages the partition has.
@@ -59,22 +56,4 @@ struct DerivedPartition {
   /// The offset after the last message.
   var end: LogOffset { partition.extent().end }
   var id: PartitionID { partition.id }
-
-  /// Runs `body`, which appends messages, until the task is cancelled, and begins again after a failure. The same failure several times
-  /// in a row is logged once.
-  static func retry(
-    _ action: String, logger: Logger, time: any TimeSource, _ body: () async throws -> Void
-  ) async {
-    var lastCause = ""
-    while !Task.isCancelled {
-      do { try await body() } catch {
-        if Task.isCancelled { return }
-        if "\(error)" != lastCause {
-          logger.error("\(action) failed, retrying", ["cause": .string("\(error)")])
-        }
-        lastCause = "\(error)"
-      }
-      do throws(CancellationError) { try await time.sleep(for: retryDelay) } catch { return }
-    }
-  }
 }

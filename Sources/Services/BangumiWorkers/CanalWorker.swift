@@ -1,6 +1,8 @@
 import Bangumi
+public import Capture
 import Core
-import Log
+public import KafkaClient
+public import Log
 public import MySQL
 public import Observability
 public import Redis
@@ -15,14 +17,14 @@ public final class CanalWorker: BangumiWorker {
   /// The source of changes.
   public enum Source: Sendable {
     /// The topic `canal` of the event log.
-    case captured(CapturedChangeInput)
+    case captured(CapturedChangeSource)
     /// Topics of a Debezium installation.
-    case debezium(KafkaInput)
+    case debezium(KafkaGroupSource)
 
-    fileprivate var input: any WorkerInput<RowChange> {
+    fileprivate var changes: any ConsumerSource<RowChange> {
       switch self {
-      case .captured(let input): input
-      case .debezium(let messages): DebeziumInput(messages: messages)
+      case .captured(let changes): changes.decoding { try RowChange($0) }
+      case .debezium(let messages): messages.decoding { try RowChange($0) }
       }
     }
   }
@@ -34,13 +36,13 @@ public final class CanalWorker: BangumiWorker {
     public var search: Meilisearch?
     /// The bucket with resized images; nil if there is none.
     public var images: Bucket?
-    public var deadLetters: DeadLetters
+    public var deadLetters: any DeadLetterStore
     /// True to fill the search indexes even if they have documents.
     public var rebuildsSearch = false
 
     public init(
       database: MySQLClient, redis: RedisClient, search: Meilisearch?, images: Bucket?,
-      deadLetters: DeadLetters
+      deadLetters: any DeadLetterStore
     ) {
       self.database = database
       self.redis = redis
@@ -54,11 +56,8 @@ public final class CanalWorker: BangumiWorker {
   private let source: Source
   private let search: SearchUpdater?
   private let members: MemberUpdater
-  private let reader: InputReader<RowChange>
-  private let retrying: Retrying
+  private let consumer: Consumer<RowChange>
   private let logger: Logger
-  private let processed: Counter
-  private let rejected: Counter
 
   public init(
     _ services: Services, reading source: Source, metrics: MetricRegistry, health: HealthComponent,
@@ -70,19 +69,19 @@ public final class CanalWorker: BangumiWorker {
     search = services.search.map { SearchUpdater(database: services.database, engine: $0, logger: logger) }
     members = MemberUpdater(
       database: services.database, redis: services.redis, images: services.images, time: time)
-    let status = WorkerStatus(health, logger: logger)
-    reader = InputReader(source.input, status: status, time: time)
-    retrying = Retrying(status: status, time: time)
-    processed = metrics.counter(
-      "varve_canal_worker_changes_total", help: "Changes that the worker canal has processed.")
-    rejected = metrics.counter(
-      "varve_canal_worker_dead_letters_total", help: "Changes that the worker canal could not process.")
+    consumer = Consumer(
+      "processing messages", reading: source.changes, deadLetters: services.deadLetters,
+      processed: metrics.counter(
+        "varve_canal_worker_changes_total", help: "Changes that the worker canal has processed."),
+      rejected: metrics.counter(
+        "varve_canal_worker_dead_letters_total", help: "Changes that the worker canal could not process."),
+      health: health, logger: logger, time: time)
   }
 
   public func run() async {
     // A new worker takes its position first. Otherwise it would miss the changes that are made while it builds the indexes.
-    if case .captured(let input) = source {
-      do { try await input.start() } catch {
+    if case .captured(let changes) = source {
+      do { try await changes.start() } catch {
         logger.warning("storing the worker's position failed", ["cause": .error(error)])
       }
     }
@@ -95,46 +94,30 @@ public final class CanalWorker: BangumiWorker {
         }
       }
     }
-    await reader.run { batch in try await self.process(batch) }
-    await services.deadLetters.close()
+    await consumer.run { try await process($0) }
   }
 
-  public func stop() { reader.stop() }
+  public func stop() { consumer.stop() }
 
   /// Fills an index that is missing or empty, or any if the settings demand it.
   private func build(_ index: SearchIndex, _ search: SearchUpdater) async throws {
     // Decided only once: after a failed attempt, the index has some of its documents.
     var isNeeded = services.rebuildsSearch
-    try await retrying.run("building the search index") {
+    try await consumer.retry("building the search index") {
       if !isNeeded { isNeeded = try await search.engine.documentCount(index) ?? 0 == 0 }
       if isNeeded { try await search.build(index) }
     }
   }
 
-  private func process(_ batch: InputBatch<RowChange>) async throws {
-    let changes = batch.elements
-    try await reject(batch.malformed)
-    let reject = { (change: RowChange, cause: String) async throws -> Void in
-      try await self.reject([DeadLetter(change.record, cause: cause)])
-    }
+  private func process(_ changes: [RowChange]) async throws {
     if let search {
-      try await retrying.run("updating the search index", changes[...], search.apply, reject: reject)
+      try await consumer.retry(
+        "updating the search index", with: changes[...], record: \.record, search.apply)
     }
     for change in changes where members.concerns(change) {
-      try await retrying.run(
-        "updating sessions and images", [change][...],
-        { changes in for change in changes { try await members.apply(change) } },
-        reject: reject)
-    }
-    try await batch.commit()
-    processed.increment(by: UInt64(changes.count + batch.malformed.count))
-  }
-
-  private func reject(_ letters: [DeadLetter]) async throws {
-    try await services.deadLetters.add(letters)
-    for letter in letters {
-      logger.error("change cannot be processed, stored as dead letter", ["cause": .string(letter.cause)])
-      rejected.increment()
+      try await consumer.retry("updating sessions and images", with: [change], record: \.record) { _ in
+        try await members.apply(change)
+      }
     }
   }
 }

@@ -63,7 +63,7 @@ public struct Meilisearch: Sendable {
       throw WorkerError.unavailable("the search engine has not started a task for \(path)")
     }
     let deadline = time.monotonic.advanced(by: Self.taskTimeout)
-    var delay = Duration.milliseconds(10)
+    var backoff = Backoff(.milliseconds(10), upTo: .seconds(1))
     while time.monotonic < deadline {
       let state = try await send(.get, "/tasks/\(task)")
       switch state?["status"]?.string {
@@ -77,8 +77,7 @@ public struct Meilisearch: Sendable {
           ? WorkerError.rejected(message) : WorkerError.unavailable(message)
       default: throw WorkerError.unavailable("the search engine does not report the status of task \(task)")
       }
-      try await time.sleep(for: delay)
-      delay = min(delay * 2, .seconds(1))
+      try await time.sleep(for: backoff.next())
     }
     throw WorkerError.unavailable("the search engine has not finished task \(task)")
   }

@@ -1,12 +1,10 @@
 import Bangumi
-public import Capture
+import Capture
 import Core
 import JSON
-import KafkaClient
-public import Log
-public import Projections
+import Log
+import Projections
 import Protobuf
-import Runtime
 
 /// A changed row of Bangumi's database.
 struct RowChange: Sendable {
@@ -35,7 +33,7 @@ extension RowChange {
   // MARK: Debezium
 
   /// Reads a message of Debezium, with or without schemas. Nil for a tombstone, and for messages that concern no table.
-  init?(_ record: KafkaRecord) throws(DeadLetter) {
+  init?(_ record: ConsumedRecord) throws(DeadLetter) {
     let message = record.stored.record
     guard let value = message.value, !value.isEmpty else { return nil }
     // Upstream ignores values that are no JSON.
@@ -66,7 +64,11 @@ extension RowChange {
 
   /// Nil for a table without a numeric key.
   init?(_ change: CapturedChange) throws {
-    let (before, after) = (try change.before(), try change.after())
+    let (before, after): ([ColumnValue]?, [ColumnValue]?)
+    do { (before, after) = (try change.before(), try change.after()) } catch {
+      let cause = "the row at offset \(change.position.offset) is malformed: \(error)"
+      throw DeadLetter(Record(value: try change.event.serializedBytes()), cause: cause)
+    }
     guard let row = after ?? before,
       let key = change.table.columns.indices.filter({ change.table.columns[$0].keyPosition > 0 })
         .min(by: { change.table.columns[$0].keyPosition < change.table.columns[$1].keyPosition }),
@@ -94,75 +96,5 @@ extension RowChange {
       }
     }
     return row
-  }
-}
-
-/// Changes from the topic `canal` of this node.
-public struct CapturedChangeInput: WorkerInput {
-  let readModel: ReplicaService<CaptureProjection>
-  let projection: CaptureProjection
-  let log: EventLog
-  let consumer: ConsumerName
-
-  public init(
-    _ readModel: ReplicaService<CaptureProjection>, of projection: CaptureProjection, in log: EventLog,
-    consumer: ConsumerName
-  ) {
-    self.readModel = readModel
-    self.projection = projection
-    self.log = log
-    self.consumer = consumer
-  }
-
-  private var source: PartitionID { PartitionID(projection.topic, 0) }
-
-  /// The stored position. A new worker stores the end of the topic, because earlier changes must not have their effects again.
-  @discardableResult
-  func start() async throws(LogError) -> LogOffset {
-    if let stored = log.position(of: consumer, in: source) { return stored.position }
-    let end = try log.partition(source).extent().end
-    try await log.commit(consumer, source, position: end)
-    return end
-  }
-
-  func run(_ send: @escaping @Sendable (InputBatch<RowChange>) async -> Bool) async throws {
-    let (log, consumer, source) = (log, consumer, source)
-    let start = try await start()
-    var feed = try CapturedChangeFeed(readModel, of: projection, from: start)
-    while !Task.isCancelled {
-      var (changes, malformed): ([RowChange], [DeadLetter]) = ([], [])
-      for captured in try await feed.next() {
-        do {
-          if let change = try RowChange(captured) { changes.append(change) }
-        } catch {
-          let cause = "the row at offset \(captured.position.offset) is malformed: \(error)"
-          malformed.append(DeadLetter(Record(value: try captured.event.serializedBytes()), cause: cause))
-        }
-      }
-      let position = feed.position
-      let output = InputBatch(elements: changes, malformed: malformed) {
-        try await log.commit(consumer, source, position: position, durability: .written)
-      }
-      if await !send(output) { return }
-    }
-  }
-}
-
-/// Changes from the topics of a Debezium installation.
-struct DebeziumInput: WorkerInput {
-  let messages: KafkaInput
-
-  func run(_ send: @escaping @Sendable (InputBatch<RowChange>) async -> Bool) async throws {
-    try await messages.run { batch in
-      var (changes, malformed): ([RowChange], [DeadLetter]) = ([], batch.malformed)
-      for record in batch.elements {
-        do throws(DeadLetter) {
-          if let change = try RowChange(record) { changes.append(change) }
-        } catch {
-          malformed.append(error)
-        }
-      }
-      return await send(InputBatch(elements: changes, malformed: malformed, commit: batch.commit))
-    }
   }
 }

@@ -1,7 +1,7 @@
 public import Bangumi
 import Core
-import KafkaClient
-import Log
+public import KafkaClient
+public import Log
 public import Observability
 public import Projections
 public import Runtime
@@ -23,10 +23,10 @@ public final class TimelineWorker: BangumiWorker {
 
   /// The source of actions.
   public enum Source: Sendable {
-    case log(LogInput)
-    case kafka(KafkaInput)
+    case log(TopicSource)
+    case kafka(KafkaGroupSource)
 
-    fileprivate var input: any WorkerInput<KafkaRecord> {
+    fileprivate var input: any ConsumerSource<ConsumedRecord> {
       switch self {
       case .log(let input): input
       case .kafka(let input): input
@@ -42,47 +42,41 @@ public final class TimelineWorker: BangumiWorker {
   }
 
   private let store: Store
-  private let consumer: String
-  private let deadLetters: DeadLetters
-  private let reader: InputReader<KafkaRecord>
-  private let retrying: Retrying
+  private let name: String
+  private let consumer: Consumer<ConsumedRecord>
   private let logger: Logger
-  private let processed: Counter
-  private let rejected: Counter
 
   public init(
-    _ store: Store, deadLetters: DeadLetters, reading source: Source, metrics: MetricRegistry,
+    _ store: Store, deadLetters: any DeadLetterStore, reading source: Source, metrics: MetricRegistry,
     health: HealthComponent, logger: Logger, time: any TimeSource
   ) {
     self.store = store
-    consumer = source.consumer
-    self.deadLetters = deadLetters
+    name = source.consumer
     self.logger = logger
-    let status = WorkerStatus(health, logger: logger)
-    reader = InputReader(source.input, status: status, time: time)
-    retrying = Retrying(status: status, time: time)
-    processed = metrics.counter(
-      "varve_timeline_worker_actions_total", help: "Messages that the worker timeline has processed.")
-    rejected = metrics.counter(
-      "varve_timeline_worker_dead_letters_total", help: "Messages that the worker timeline could not process."
-    )
+    consumer = Consumer(
+      "processing messages", reading: source.input, deadLetters: deadLetters,
+      processed: metrics.counter(
+        "varve_timeline_worker_actions_total", help: "Messages that the worker timeline has processed."),
+      rejected: metrics.counter(
+        "varve_timeline_worker_dead_letters_total",
+        help: "Messages that the worker timeline could not process."),
+      health: health, logger: logger, time: time)
   }
 
   public func run() async {
     var isPrepared = false
-    await reader.run { batch in
+    await consumer.run { records in
       if !isPrepared, case .mysql(let table) = store { try await table.prepare() }
       isPrepared = true
-      try await process(batch)
+      try await process(records)
     }
-    await deadLetters.close()
   }
 
-  public func stop() { reader.stop() }
+  public func stop() { consumer.stop() }
 
-  private func process(_ batch: InputBatch<KafkaRecord>) async throws {
-    var (messages, malformed): ([TimelineMessage], [DeadLetter]) = ([], batch.malformed)
-    for record in batch.elements {
+  private func process(_ records: [ConsumedRecord]) async throws {
+    var (messages, malformed): ([TimelineMessage], [DeadLetter]) = ([], [])
+    for record in records {
       do {
         messages.append(try Self.message(record))
       } catch TimelineMessageError.unknownOperation(let name) {
@@ -91,15 +85,11 @@ public final class TimelineWorker: BangumiWorker {
         malformed.append(DeadLetter(record.stored.record, cause: "\(error)"))
       }
     }
-    try await reject(malformed)
-    try await retrying.run("updating the timeline", messages[...], apply) { message, cause in
-      try await self.reject([DeadLetter(message.record, cause: cause)])
-    }
-    try await batch.commit()
-    processed.increment(by: UInt64(batch.elements.count))
+    try await consumer.reject(malformed)
+    try await consumer.retry("updating the timeline", with: messages[...], record: \.record, apply)
   }
 
-  private static func message(_ record: KafkaRecord) throws -> TimelineMessage {
+  private static func message(_ record: ConsumedRecord) throws -> TimelineMessage {
     let stored = record.stored
     let rules = try TimelineRules(TimelineAction(parsing: stored.record.value ?? ByteBuffer()))
     return TimelineMessage(
@@ -111,7 +101,7 @@ public final class TimelineWorker: BangumiWorker {
 
   private func apply(_ messages: ArraySlice<TimelineMessage>) async throws {
     switch store {
-    case .mysql(let table): try await table.apply(messages, consumer: consumer)
+    case .mysql(let table): try await table.apply(messages, consumer: name)
     case .log(let domain):
       do { try await domain.submit(messages.map(\.action)) } catch {
         switch error {
@@ -119,14 +109,6 @@ public final class TimelineWorker: BangumiWorker {
         default: throw error
         }
       }
-    }
-  }
-
-  private func reject(_ letters: [DeadLetter]) async throws {
-    try await deadLetters.add(letters)
-    for letter in letters {
-      logger.error("message cannot be processed, stored as dead letter", ["cause": .string(letter.cause)])
-      rejected.increment()
     }
   }
 }

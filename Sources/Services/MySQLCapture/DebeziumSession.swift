@@ -187,7 +187,7 @@ final class DebeziumSession {
 
   // MARK: Messages
 
-  private func append(_ record: KafkaRecord) throws(CaptureError) {
+  private func append(_ record: ConsumedRecord) throws(CaptureError) {
     let message = record.stored.record
     let parsed = try wellFormed(record) { () throws(DebeziumChange.Failure) in
       try DebeziumChange(key: message.key, value: message.value)
@@ -219,7 +219,7 @@ final class DebeziumSession {
   }
 
   private func wellFormed<Output>(
-    _ record: KafkaRecord, _ body: () throws(DebeziumChange.Failure) -> Output
+    _ record: ConsumedRecord, _ body: () throws(DebeziumChange.Failure) -> Output
   ) throws(CaptureError) -> Output {
     do throws(DebeziumChange.Failure) { return try body() } catch {
       throw .malformedMessage(

@@ -142,7 +142,7 @@ import Testing
             }
           }
         }
-        let queue = QueuedMessages(of: domain, in: log, logger: .disabled, time: SystemTime())
+        let queue = try QueuedMessages(of: domain, in: log, logger: .disabled, time: SystemTime())
         let task = Task { await queue.run() }
         let partition = try await log.partition(of: "timeline", for: Self.user)
         var subscription = try await partition.subscribe(from: .beginning)

@@ -12,7 +12,7 @@ public import Runtime
 /// written is stalled while the others go on. The stored position stays before it, and when it works again, the changes are read
 /// once more from there.
 public struct DebeziumTopics: Sendable {
-  private static let consumer = "canal:debezium"
+  private static let consumerName = "canal:debezium"
   /// Marks the end of a topic whose last header names an event that `canal` has lost.
   private static let rewindMarker = "canal:debezium-rewound"
   private static let storingInterval = Duration.seconds(1)
@@ -26,7 +26,7 @@ public struct DebeziumTopics: Sendable {
   }
 
   private let encoder: DebeziumEncoder
-  private let readModel: ReplicaService<CaptureProjection>
+  private let consumer: Consumer<CapturedChange>
   private let projection: CaptureProjection
   private let log: EventLog
   private let logger: Logger
@@ -36,9 +36,11 @@ public struct DebeziumTopics: Sendable {
   public init(
     topicPrefix: String, _ readModel: ReplicaService<CaptureProjection>, of projection: CaptureProjection,
     in log: EventLog, logger: Logger, time: any TimeSource
-  ) {
+  ) throws {
     encoder = DebeziumEncoder(topicPrefix: topicPrefix)
-    self.readModel = readModel
+    let changes = CapturedChangeSource(
+      readModel, of: projection, in: log, consumer: try ConsumerName(Self.consumerName), for: .copy)
+    consumer = Consumer("writing Debezium topics", reading: changes, logger: logger, time: time)
     self.projection = projection
     self.log = log
     self.logger = logger
@@ -50,8 +52,8 @@ public struct DebeziumTopics: Sendable {
 
   /// The number of the table's description, if a consumer marks a stalled topic. These consumers let other processes report it.
   public static func stalledTable(markedBy consumer: ConsumerName) -> UInt32? {
-    consumer.text.hasPrefix("\(Self.consumer):")
-      ? UInt32(consumer.text.dropFirst(Self.consumer.count + 1)) : nil
+    consumer.text.hasPrefix("\(Self.consumerName):")
+      ? UInt32(consumer.text.dropFirst(Self.consumerName.count + 1)) : nil
   }
 
   /// Marks the topics whose last header names an event that `canal` has lost, since new changes get its offset and would be skipped. The
@@ -74,26 +76,22 @@ public struct DebeziumTopics: Sendable {
 
   /// Writes messages until the task is cancelled.
   public func run() async {
-    await DerivedPartition.retry("writing Debezium topics", logger: logger, time: time) {
-      while !Task.isCancelled {
-        let stalled = Set(stalls.withLock { $0.values.compactMap(\.changes.first?.table.table) })
-        for marker in log.consumers {
-          guard let table = Self.stalledTable(markedBy: marker.name), !stalled.contains(table) else {
-            continue
-          }
-          try await log.removeConsumer(marker.name)
-        }
-        let recovered = try await withThrowingTaskGroup(of: [String].self) { group in
-          group.addTask {
-            try await write()
-            return []
-          }
-          group.addTask { try await awaitRecovery() }
-          defer { group.cancelAll() }
-          return try await group.next() ?? []
-        }
-        stalls.withLock { stalls in for name in recovered { stalls[name] = nil } }
+    await consumer.runAttempts { attempt in
+      let stalled = Set(stalls.withLock { $0.values.compactMap(\.changes.first?.table.table) })
+      for marker in log.consumers {
+        guard let table = Self.stalledTable(markedBy: marker.name), !stalled.contains(table) else { continue }
+        try await log.removeConsumer(marker.name)
       }
+      let recovered = try await withThrowingTaskGroup(of: [String].self) { group in
+        group.addTask {
+          try await write(attempt)
+          return []
+        }
+        group.addTask { try await awaitRecovery() }
+        defer { group.cancelAll() }
+        return try await group.next() ?? []
+      }
+      stalls.withLock { stalls in for name in recovered { stalls[name] = nil } }
     }
   }
 
@@ -109,16 +107,11 @@ public struct DebeziumTopics: Sendable {
     return recovered
   }
 
-  private func write() async throws {
-    let consumer = try ConsumerName(Self.consumer)
-    let source = PartitionID(projection.topic, 0)
-    let start = log.position(of: consumer, in: source)?.position ?? .zero
-    var feed = try CapturedChangeFeed(readModel, of: projection, from: start)
+  private func write(_ attempt: Consumer<CapturedChange>.Attempt) async throws {
     var targets: [String: DerivedPartition] = [:]
-    var (stored, storedAt) = (start, time.monotonic)
-    while !Task.isCancelled {
+    while let batch = try await attempt.next() {
       var topics: [UInt32: String] = [:]
-      let changes = Dictionary(grouping: try await feed.next()) { change in
+      let changes = Dictionary(grouping: batch) { change in
         let name = topics[change.table.table] ?? encoder.topic(of: change.table)
         topics[change.table.table] = name
         return name
@@ -126,12 +119,7 @@ public struct DebeziumTopics: Sendable {
       for (name, changes) in changes where stalls.withLock({ $0[name] == nil }) {
         targets[name] = try await write(changes, to: name, open: targets[name])
       }
-      if stalls.withLock({ $0.isEmpty }) && feed.resumeOffset != stored
-        && time.monotonic.since(storedAt) >= Self.storingInterval
-      {
-        try await log.commit(consumer, source, position: feed.resumeOffset, durability: .written)
-        (stored, storedAt) = (feed.resumeOffset, time.monotonic)
-      }
+      if stalls.withLock({ $0.isEmpty }) { try await attempt.commit(atMostEvery: Self.storingInterval) }
     }
   }
 
@@ -160,7 +148,7 @@ public struct DebeziumTopics: Sendable {
       let failure = TableFailure(
         CapturedTables.Name(first.table.database, first.table.name), at: .debezium,
         cause: "topic \(name): \(error)")
-      let marker = try ConsumerName("\(Self.consumer):\(first.table.table)")
+      let marker = try ConsumerName("\(Self.consumerName):\(first.table.table)")
       let source = PartitionID(projection.topic, 0)
       if log.position(of: marker, in: source) == nil {
         try await log.commit(marker, source, position: LogOffset(first.position.offset))

@@ -6,59 +6,44 @@ public import Runtime
 
 /// Appends the messages that transactions have queued to their topics, each once.
 public struct QueuedMessages: Sendable {
-  private static let consumer = "canal:messages"
   private static let storingInterval = Duration.seconds(1)
 
-  private let domain: DomainService<TableDomain>
   private let log: EventLog
-  private let logger: Logger
-  private let time: any TimeSource
+  private let name: ConsumerName
+  private let consumer: Consumer<FeedEvent<CaptureEvent>>
 
   /// - Parameter log: has the events of the domain, and the topics of the messages.
   public init(
     of domain: DomainService<TableDomain>, in log: EventLog, logger: Logger, time: any TimeSource
-  ) {
-    self.domain = domain
+  ) throws {
     self.log = log
-    self.logger = logger
-    self.time = time
+    name = try ConsumerName("canal:messages")
+    consumer = Consumer(
+      "appending queued messages", reading: TableEventSource(domain, in: log, consumer: name), logger: logger,
+      time: time)
   }
 
   /// Appends messages until the task is cancelled.
-  public func run() async {
-    await DerivedPartition.retry("appending queued messages", logger: logger, time: time) {
-      try await append()
-    }
-  }
+  public func run() async { await consumer.runAttempts { try await append($0) } }
 
-  private func append() async throws {
-    let consumer = try ConsumerName(Self.consumer)
-    guard let source = domain.positions.first?.partition else { return }
-    var next = log.position(of: consumer, in: source)?.position ?? .zero
-    var events = try domain.events(from: ConsistencyToken(source, next: next))
+  private func append(_ attempt: Consumer<FeedEvent<CaptureEvent>>.Attempt) async throws {
     var targets: [PartitionID: MessageTarget] = [:]
-    var (stored, storedAt) = (next, time.monotonic)
-    while !Task.isCancelled {
-      for event in try await events.next() {
-        next = event.position.next
+    while let events = try await attempt.next() {
+      for event in events {
         guard case .messageQueued(let message) = event.event else { continue }
         let partition = try await log.partition(of: message.topic, for: message.key)
         if targets[partition.id] == nil {
-          let start = log.position(of: consumer, in: partition.id)?.position
+          let start = log.position(of: name, in: partition.id)?.position
           targets[partition.id] = try await MessageTarget(partition, resumingAt: start ?? .zero)
         }
         let record = Record(key: message.key, value: message.value, timestamp: event.eventPosition.time)
         try await targets[partition.id]?.add(record, of: event.eventPosition.offset)
       }
       for id in targets.keys { try await targets[id]?.output.append() }
-      if next != stored && time.monotonic.since(storedAt) >= Self.storingInterval {
-        // The targets come last: after a crash in between, a search that begins too early finds the same.
-        try await log.commit(consumer, source, position: next, durability: .written)
-        for target in targets.values {
-          try await log.commit(
-            consumer, target.output.id, position: target.resumeOffset, durability: .written)
-        }
-        (stored, storedAt) = (next, time.monotonic)
+      guard try await attempt.commit(atMostEvery: Self.storingInterval) else { continue }
+      // The targets come last: after a crash in between, a search that begins too early finds the same.
+      for target in targets.values {
+        try await log.commit(name, target.output.id, position: target.resumeOffset, durability: .written)
       }
     }
   }

@@ -1,5 +1,6 @@
 public import Capture
 import HTTP
+import Log
 public import Observability
 public import Projections
 public import Runtime
@@ -14,8 +15,6 @@ public final class CatalogueLog: Sendable {
     /// The source cannot be changed from here.
     case refused
   }
-
-  private static let retryDelay = Duration.seconds(1)
 
   let domain: DomainService<TableDomain>
   let writes: Writes
@@ -51,23 +50,12 @@ public final class CatalogueLog: Sendable {
 
   /// Drops responses that changes of others make outdated, until the task is cancelled.
   public func run() async {
-    while !Task.isCancelled {
-      do { try await followChanges() } catch {
-        if Task.isCancelled { return }
-        // Nothing is known of the changes meanwhile.
-        removeAll()
-        logger.warning("following changes failed, retrying", ["cause": .error(error)])
-      }
-      do throws(CancellationError) { try await time.sleep(for: Self.retryDelay) } catch { return }
-    }
-  }
-
-  private func followChanges() async throws {
-    guard let position = domain.positions.first else { return }
-    var events = try domain.events(from: position)
-    removeAll()
-    while !Task.isCancelled {
-      for event in try await events.next() {
+    let consumer = Consumer(
+      "following changes", reading: TableEventSource(following: domain), logger: logger, time: time)
+    await consumer.run { events in
+      // Reading begins, perhaps after a failure. Nothing is known of the changes before.
+      if events.isEmpty { removeAll() }
+      for event in events {
         switch event.event {
         case .rowChanged(let changed) where changed.destination != .snapshot:
           // The lists depend on tables of the details only.

@@ -1,0 +1,245 @@
+public import Observability
+public import Runtime
+
+/// An error of the work that a consumer does with its messages. Errors of other types are never permanent.
+public protocol ConsumerError: Error {
+  /// True if another attempt with the same messages would fail in the same way.
+  var isPermanent: Bool { get }
+}
+
+/// Hands the messages of a source to an effect, in order and at least once, and stores how far it has come.
+///
+/// After an error it begins again at the stored position, so that no message is left out. An effect that must happen exactly once
+/// therefore recognizes the messages that it has seen, by something that it stores together with their results.
+public final class Consumer<Element: Sendable>: Sendable {
+  /// Between two attempts at reading from the stored position.
+  private static var restartBackoff: Backoff { Backoff(.seconds(1), upTo: .seconds(5)) }
+  /// Between two attempts of `retry`.
+  private static var retryBackoff: Backoff { Backoff(.milliseconds(200), upTo: .seconds(10)) }
+
+  /// The source's task reads one batch ahead, and hands it over through this channel.
+  fileprivate typealias Channel = AsyncChannel<Result<ConsumerBatch<Element>, any Error>>
+
+  private struct State {
+    var isStopped = false
+    /// The channel on which the consumer waits while it has no messages in hand.
+    var awaited: Channel?
+    var failure: (action: String, cause: String)?
+    var backoff = Consumer.restartBackoff
+  }
+
+  private let action: String
+  private let source: any ConsumerSource<Element>
+  private let deadLetters: (any DeadLetterStore)?
+  private let processed: Counter
+  private let rejected: Counter
+  private let health: HealthComponent?
+  private let logger: Logger
+  private let time: any TimeSource
+  private let state = LockedValue(State())
+
+  /// - Parameters:
+  ///   - action: the work in the words of a log line, such as "processing messages".
+  ///   - deadLetters: takes the messages that can never be processed. Without it, such a message holds the consumer up.
+  ///   - processed: counts the messages before the stored position, dead letters included.
+  ///   - rejected: counts the dead letters.
+  ///   - health: is degraded while the consumer fails.
+  public init(
+    _ action: String, reading source: any ConsumerSource<Element>, deadLetters: (any DeadLetterStore)? = nil,
+    processed: Counter = Counter(), rejected: Counter = Counter(), health: HealthComponent? = nil,
+    logger: Logger, time: any TimeSource
+  ) {
+    self.action = action
+    self.source = source
+    self.deadLetters = deadLetters
+    self.processed = processed
+    self.rejected = rejected
+    self.health = health
+    self.logger = logger
+    self.time = time
+  }
+
+  // MARK: Running
+
+  /// Calls `process` with each batch of messages and then stores the position, until `stop` or until the task is cancelled. A batch may be
+  /// empty.
+  public func run(_ process: ([Element]) async throws -> Void) async {
+    await runAttempts { attempt in
+      while let elements = try await attempt.next() {
+        try await process(elements)
+        try await attempt.commit()
+      }
+    }
+  }
+
+  /// Like `run`, for effects that keep state between batches, or decide when the position is stored. `body` is called for each attempt,
+  /// which begins at the stored position. If it returns, the next attempt begins at once.
+  public func runAttempts(_ body: (Attempt) async throws -> Void) async {
+    while !isEnding {
+      do { try await attempt(body) } catch {
+        if isEnding { break }
+        recordFailure(of: action, error)
+        let delay = state.withLock { $0.backoff.next() }
+        do throws(CancellationError) { try await time.sleep(for: delay) } catch { break }
+      }
+    }
+    await deadLetters?.close()
+  }
+
+  /// Ends `run` once the messages in hand are processed and their position is stored.
+  public func stop() {
+    let awaited = state.withLock { state in
+      state.isStopped = true
+      return state.awaited
+    }
+    awaited?.end()
+  }
+
+  private var isEnding: Bool { Task.isCancelled || state.withLock { $0.isStopped } }
+
+  private func attempt(_ body: (Attempt) async throws -> Void) async throws {
+    let (channel, source) = (Channel(), source)
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      group.addTask {
+        do {
+          try await source.read { if await !channel.send(.success($0)) { throw CancellationError() } }
+        } catch {
+          _ = await channel.send(.failure(error))
+        }
+      }
+      // Only now may the source end: it may need its connection to store the last position.
+      defer {
+        channel.end()
+        group.cancelAll()
+      }
+      try await body(Attempt(of: self, channel))
+    }
+  }
+
+  /// The messages from the stored position on. One task at a time uses it.
+  public final class Attempt: Sendable {
+    private struct Progress {
+      /// Stores the position after the last batch.
+      var store: (@Sendable () async throws -> Void)?
+      /// The messages since the stored position.
+      var count = 0
+      var storedAt: MonotonicInstant
+    }
+
+    private let consumer: Consumer
+    private let channel: Channel
+    private let progress: LockedValue<Progress>
+
+    fileprivate init(of consumer: Consumer, _ channel: Channel) {
+      self.consumer = consumer
+      self.channel = channel
+      progress = LockedValue(Progress(storedAt: consumer.time.monotonic))
+    }
+
+    /// Waits for the next batch, and stores its malformed messages as dead letters. Nil once the consumer is stopped or the task is
+    /// cancelled.
+    public func next() async throws -> [Element]? {
+      guard let batch = try await consumer.receive(from: channel) else { return nil }
+      try await consumer.reject(batch.malformed)
+      progress.withLock { progress in
+        progress.store = batch.commit
+        progress.count += batch.elements.count + batch.malformed.count
+      }
+      return batch.elements
+    }
+
+    /// Stores the position after the messages that `next` has returned.
+    ///
+    /// - Returns: false if it is left to a later call, because less than `interval` has passed since the position was stored.
+    @discardableResult
+    public func commit(atMostEvery interval: Duration = .zero) async throws -> Bool {
+      let (now, pending) = (consumer.time.monotonic, progress.withLock { $0 })
+      guard let store = pending.store, now.since(pending.storedAt) >= interval else { return false }
+      try await store()
+      progress.withLock { $0 = Progress(storedAt: now) }
+      consumer.processed.increment(by: UInt64(pending.count))
+      consumer.state.withLock { $0.backoff.reset() }
+      consumer.recordSuccess(of: consumer.action)
+      return true
+    }
+  }
+
+  private func receive(from channel: Channel) async throws -> ConsumerBatch<Element>? {
+    let isStopped = state.withLock { state in
+      state.awaited = channel
+      return state.isStopped
+    }
+    defer { state.withLock { $0.awaited = nil } }
+    if isStopped { return nil }
+    let received = await withTaskCancellationHandler {
+      await channel.receive()
+    } onCancel: {
+      channel.end()
+    }
+    return try received?.get()
+  }
+
+  // MARK: Failures
+
+  /// Repeats `work` until it succeeds, without reading its messages again.
+  ///
+  /// - Throws: a permanent `ConsumerError`, or any error if the task is cancelled.
+  public func retry<Output>(_ action: String, _ work: () async throws -> Output) async throws -> Output {
+    var backoff = Self.retryBackoff
+    // A refusal is a response too: the consumer goes on after it.
+    defer { if !Task.isCancelled { recordSuccess(of: action) } }
+    while true {
+      do { return try await work() } catch {
+        if Task.isCancelled || (error as? any ConsumerError)?.isPermanent == true { throw error }
+        recordFailure(of: action, error)
+        try await time.sleep(for: backoff.next())
+      }
+    }
+  }
+
+  /// Repeats `work` with all messages together until it succeeds. After a permanent error, halves are tried until the faulty message is
+  /// alone. Its `record` becomes a dead letter.
+  public func retry<Message>(
+    _ action: String, with messages: ArraySlice<Message>, record: (Message) -> Record,
+    _ work: (ArraySlice<Message>) async throws -> Void
+  ) async throws {
+    guard let first = messages.first else { return }
+    do {
+      return try await retry(action) { try await work(messages) }
+    } catch let error as any ConsumerError where error.isPermanent {
+      if messages.count == 1 { return try await reject([DeadLetter(record(first), cause: "\(error)")]) }
+    }
+    let middle = messages.startIndex + messages.count / 2
+    try await retry(action, with: messages[..<middle], record: record, work)
+    try await retry(action, with: messages[middle...], record: record, work)
+  }
+
+  /// Stores messages that can never be processed.
+  public func reject(_ letters: [DeadLetter]) async throws {
+    guard let first = letters.first else { return }
+    guard let deadLetters else { throw first }
+    try await deadLetters.add(letters.map(\.record))
+    for letter in letters {
+      logger.error("message cannot be processed, stored as dead letter", ["cause": .string(letter.cause)])
+      rejected.increment()
+    }
+  }
+
+  /// Logs only the first of several equal failures in a row.
+  private func recordFailure(of action: String, _ error: any Error) {
+    let cause = "\(error)"
+    // Requests do not wait for consumers, so load balancers should keep sending them.
+    health?.state = .degraded(reason: "\(action) failed: \(cause)")
+    let isNew = state.withLock { state in
+      defer { state.failure = (action, cause) }
+      return state.failure?.action != action || state.failure?.cause != cause
+    }
+    if isNew { logger.warning("\(action) failed, retrying", ["cause": .string(cause)]) }
+  }
+
+  private func recordSuccess(of action: String) {
+    guard state.withLock({ $0.failure?.action == action ? $0.failure.take() : nil }) != nil else { return }
+    health?.state = .ready
+    logger.info("\(action) works again")
+  }
+}

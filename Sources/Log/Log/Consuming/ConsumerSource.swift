@@ -1,0 +1,170 @@
+import Core
+public import Runtime
+
+/// The messages of a `Consumer`, and the place of its stored position.
+public protocol ConsumerSource<Element>: Sendable {
+  associatedtype Element: Sendable
+
+  /// Passes the messages from the stored position on to `send`, until that throws or the task is cancelled.
+  func read(_ send: (ConsumerBatch<Element>) async throws -> Void) async throws
+}
+
+/// Messages that are processed together.
+public struct ConsumerBatch<Element: Sendable>: Sendable {
+  /// An empty batch, which shows that the source works.
+  public static var idle: ConsumerBatch { ConsumerBatch([]) {} }
+
+  public let elements: [Element]
+  /// The messages that could not be decoded.
+  public let malformed: [DeadLetter]
+  /// Stores the position after these messages.
+  public let commit: @Sendable () async throws -> Void
+
+  public init(
+    _ elements: [Element], malformed: [DeadLetter] = [], commit: @escaping @Sendable () async throws -> Void
+  ) {
+    self.elements = elements
+    self.malformed = malformed
+    self.commit = commit
+  }
+}
+
+extension ConsumerSource {
+  /// The same source with its messages decoded.
+  ///
+  /// - Parameter decode: returns nil for a message to skip, and throws a `DeadLetter` for a malformed one.
+  public func decoding<Decoded: Sendable>(
+    _ decode: @escaping @Sendable (Element) throws -> Decoded?
+  ) -> any ConsumerSource<Decoded> {
+    DecodingSource(source: self, decode: decode)
+  }
+}
+
+private struct DecodingSource<Source: ConsumerSource, Element: Sendable>: ConsumerSource {
+  let source: Source
+  let decode: @Sendable (Source.Element) throws -> Element?
+
+  func read(_ send: (ConsumerBatch<Element>) async throws -> Void) async throws {
+    try await source.read { batch in
+      var (elements, malformed): ([Element], [DeadLetter]) = ([], batch.malformed)
+      for encoded in batch.elements {
+        do {
+          if let element = try decode(encoded) { elements.append(element) }
+        } catch let letter as DeadLetter {
+          malformed.append(letter)
+        }
+      }
+      try await send(ConsumerBatch(elements, malformed: malformed, commit: batch.commit))
+    }
+  }
+}
+
+/// A record with its place in this log or in a Kafka cluster.
+public struct ConsumedRecord: Sendable {
+  public let topic: String
+  public let partition: Int
+  public let stored: StoredRecord
+
+  public init(topic: String, partition: Int, stored: StoredRecord) {
+    self.topic = topic
+    self.partition = partition
+    self.stored = stored
+  }
+}
+
+/// The committed records in all partitions of a topic, also in those that are added later. A missing topic is created.
+///
+/// The positions are stored in the log under the consumer's name, where operators see their lag. Each batch has the records of one
+/// partition, so the consumer commits after every batch, as `Consumer.run` does.
+public struct TopicSource: ConsumerSource {
+  static let recordsMaximum = 1000
+  private static let bytesMaximum = 4 << 20
+  /// The longest time for which a new partition goes unnoticed.
+  private static let lookupInterval = Duration.seconds(1)
+
+  public let consumer: ConsumerName
+  private let log: EventLog
+  private let topic: TopicName
+  private let time: any TimeSource
+
+  public init(_ log: EventLog, topic: TopicName, consumer: ConsumerName, time: any TimeSource) {
+    self.log = log
+    self.topic = topic
+    self.consumer = consumer
+    self.time = time
+  }
+
+  public func read(_ send: (ConsumerBatch<ConsumedRecord>) async throws -> Void) async throws {
+    let id = try await log.topic(topic, creating: TopicSettings()).id
+    var positions: [LogOffset] = []
+    while true {
+      let partitions = try partitions(of: id)
+      for partition in partitions.dropFirst(positions.count) {
+        positions.append(log.position(of: consumer, in: partition.id)?.position ?? .zero)
+      }
+      // Taken before the reading, so that the wait notices every record and every end of a transaction after it.
+      let ends = partitions.map { $0.extent().end }
+      var isIdle = true
+      for (index, partition) in partitions.enumerated() where positions[index] < partition.lastStableOffset {
+        isIdle = false
+        try await send(try await read(partition, of: id, from: &positions[index]))
+      }
+      if isIdle {
+        try await send(.idle)
+        try await wait(for: partitions, after: ends)
+      }
+    }
+  }
+
+  /// Throws if the topic was deleted, because positions do not apply to another topic of the same name.
+  private func partitions(of id: UUID) throws(LogError) -> [Partition] {
+    let current = try log.topic(topic)
+    guard current.id == id else { throw .unknownTopic(topic) }
+    return current.partitions
+  }
+
+  /// Reads a limited number of records before the first open transaction, and advances `position` past them.
+  private func read(
+    _ partition: Partition, of id: UUID, from position: inout LogOffset
+  ) async throws(LogError) -> ConsumerBatch<ConsumedRecord> {
+    let (start, stable) = (max(position, partition.extent().first), partition.lastStableOffset)
+    var subscription = try await partition.subscribe(from: .offset(start))
+    var (records, unreadable): ([ConsumedRecord], [DeadLetter]) = ([], [])
+    var bytes = 0
+    while records.count < Self.recordsMaximum && bytes < Self.bytesMaximum {
+      guard let batch = try await subscription.nextIfAny(), batch.header.baseOffset < stable.value else {
+        position = max(start, stable)
+        break
+      }
+      position = LogOffset(batch.header.nextOffset)
+      bytes += batch.bytes.count
+      if partition.isAborted(batch.header) { continue }
+      do throws(RecordError) {
+        for stored in try batch.records() where stored.offset >= start.value {
+          records.append(ConsumedRecord(topic: topic.text, partition: partition.id.index, stored: stored))
+          // Compressed records take more memory than their batch.
+          bytes += stored.record.contentBytes
+        }
+      } catch {
+        let cause = "the batch at offset \(batch.header.baseOffset) of \(partition.id) is malformed: \(error)"
+        unreadable.append(DeadLetter(Record(value: batch.bytes), cause: cause))
+      }
+    }
+    return ConsumerBatch(records, malformed: unreadable) { [position] in
+      _ = try partitions(of: id)
+      try await log.commit(consumer, partition.id, position: position)
+    }
+  }
+
+  /// Returns when one of the partitions has grown, or when it is time to look for new ones.
+  private func wait(for partitions: [Partition], after ends: [LogOffset]) async throws {
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      for (partition, end) in zip(partitions, ends) {
+        group.addTask { _ = try await partition.awaitRecords(from: end) }
+      }
+      group.addTask { try await time.sleep(for: Self.lookupInterval) }
+      try await group.next()
+      group.cancelAll()
+    }
+  }
+}

@@ -1,0 +1,39 @@
+public import Log
+public import Projections
+
+/// The events of a `TableDomain`, each once the tables contain it, for a `Consumer`.
+public struct TableEventSource: ConsumerSource {
+  private let domain: DomainService<TableDomain>
+  private let store: (log: EventLog, consumer: ConsumerName)?
+
+  /// The events from the position on that is stored in the log; all of them for a new consumer.
+  public init(_ domain: DomainService<TableDomain>, in log: EventLog, consumer: ConsumerName) {
+    self.domain = domain
+    store = (log, consumer)
+  }
+
+  /// The events from now on, for a cache, which stores no position. Each attempt begins with an empty batch: no later event is missed.
+  public init(following domain: DomainService<TableDomain>) {
+    self.domain = domain
+    store = nil
+  }
+
+  public func read(_ send: (ConsumerBatch<FeedEvent<CaptureEvent>>) async throws -> Void) async throws {
+    // The topic has one partition.
+    var start = domain.positions[0]
+    let partition = start.partition
+    if let (log, consumer) = store {
+      start = ConsistencyToken(partition, next: log.position(of: consumer, in: partition)?.position ?? .zero)
+    }
+    var feed = try domain.events(from: start)
+    if store == nil { try await send(.idle) }
+    while true {
+      let events = try await feed.next()
+      try await send(
+        ConsumerBatch(events) { [next = events.last?.position.next] in
+          guard let (log, consumer) = store, let next else { return }
+          try await log.commit(consumer, partition, position: next, durability: .written)
+        })
+    }
+  }
+}
