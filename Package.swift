@@ -334,7 +334,9 @@ let suites: [Target] = [
       "Capture", "CBOR", "Core", "Database", "DomainTestKit", "JSON", "Log", "Observability", "Projections",
       "Protobuf", "Runtime",
     ]),
-  tests("BangumiTests", in: "Projections", ["Bangumi", "Core", "JSON"]),
+  tests(
+    "BangumiTests", in: "Projections",
+    ["Bangumi", "Core", "Database", "DomainTestKit", "Log", "Projections", "TestKit"]),
   tests("BangumiGatewayTests", in: "Gateways", ["BangumiGateway", "Core", "HTTP", "JSON"]),
   tests("CBORTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
   tests(

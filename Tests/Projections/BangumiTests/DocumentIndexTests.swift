@@ -1,18 +1,20 @@
-import Bangumi
 import Core
+import TestKit
 import Testing
+
+@testable import Bangumi
 
 @Suite("Search index in memory") struct DocumentIndexTests {
   private static func index() throws -> DocumentIndex {
-    var builder = DocumentIndexBuilder(.subjects)
+    var index = DocumentIndex(.subjects)
     let documents = [
       #"{"id":1,"name":"コードギアス 反逆のルルーシュR2","aliases":["Code Geass 反叛的鲁路修R2"],"tag":["机战"],"score":8.2,"rank":21,"date":20080406,"type":2,"nsfw":false,"heat":5}"#,
       #"{"id":2,"name":"Lelouch","aliases":["反叛的鲁路修"],"tag":["机战","漫画"],"score":7,"rank":0,"type":1,"nsfw":false,"heat":9}"#,
       #"{"id":3,"name":"Cowboy Bebop","score":9,"rank":1,"date":19981023,"type":2,"nsfw":false,"heat":7}"#,
       #"{"id":4,"name":"反叛","score":1,"rank":99,"type":2,"nsfw":true,"heat":1}"#,
     ]
-    for document in documents { try builder.add(ByteBuffer(document)) }
-    return builder.finish()
+    for document in documents { try index.put(json: document) }
+    return index
   }
 
   @Test(
@@ -66,5 +68,98 @@ import Testing
     #expect(index.search(query).total == 4)
     query.offset = 9
     #expect(index.search(query).ids.isEmpty)
+  }
+
+  // MARK: Changes
+
+  @Test func aRenamedDocumentIsFoundByItsNewNameOnly() throws {
+    var index = try Self.index()
+    try index.put(json: #"{"id":3,"name":"Champloo"}"#)
+    #expect(index.search(DocumentIndex.Query("champloo")).ids == [3])
+    #expect(index.search(DocumentIndex.Query("cowboy")).ids == [])
+    #expect(index.count == 4)
+  }
+
+  @Test func aRemovedDocumentDoesNotHideThoseWithATypingError() throws {
+    var index = try Self.index()
+    try index.put(json: #"{"id":5,"name":"Cowbay"}"#)
+    #expect(index.search(DocumentIndex.Query("cowbay")).ids == [5])
+    index.remove(5)
+    #expect(index.removedCount == 1)
+    #expect(index.search(DocumentIndex.Query("cowbay")).ids == [3])
+  }
+
+  @Test func newNumbersTakeNoMemory() throws {
+    var index = try Self.index()
+    try index.put(json: #"{"id":3,"name":"Cowboy Bebop","heat":100}"#)
+    var query = DocumentIndex.Query("")
+    query.sort = ("heat", true)
+    #expect(index.search(query).ids == [3, 2, 1, 4])
+    #expect(index.removedCount == 0)
+  }
+
+  @Test(arguments: [1, 2] as [UInt64])
+  func aChangedIndexRespondsLikeANewOne(seed: UInt64) throws {
+    var random = SeededGenerator(seed: seed)
+    let words = ["cowboy", "cowbay", "bebop", "反叛", "反逆のル", "geass", "x"]
+    var (index, documents) = (DocumentIndex(.subjects), [Int64: String]())
+    for step in 1...300 {
+      func word() -> String { words[Int.random(in: words.indices, using: &random)] }
+      let id = Int64.random(in: 1...30, using: &random)
+      if Int.random(in: 0..<4, using: &random) == 0 {
+        documents[id] = nil
+        index.remove(id)
+      } else {
+        let json =
+          #"{"id":\#(id),"name":"\#(word())","aliases":["\#(word())"],"tag":["\#(word())"],"heat":\#(step)}"#
+        documents[id] = json
+        try index.put(json: json)
+      }
+      #expect(index.removedCount <= index.count / 4 + 1)
+      guard step % 25 == 0 else { continue }
+      var fresh = DocumentIndex(.subjects)
+      for json in documents.values { try fresh.put(json: json) }
+      #expect(index.documentIDs == Set(documents.keys))
+      for keyword in words + ["", "cowbey", "bebop geass"] {
+        var query = DocumentIndex.Query(keyword)
+        query.limit = 30
+        #expect(index.search(query) == fresh.search(query), "\(keyword) at step \(step)")
+        (query.sort, query.conditions) = (("heat", true), [[.text(attribute: "tag", word())]])
+        #expect(index.search(query) == fresh.search(query), "\(keyword) with a tag at step \(step)")
+      }
+    }
+  }
+}
+
+extension DocumentIndex {
+  fileprivate mutating func put(json: String) throws {
+    put(try IndexedDocument(ByteBuffer(json), in: .subjects))
+  }
+}
+
+@Suite("Outdated documents") struct OutdatedDocumentsTests {
+  @Test func editsComeFirstAndCountersTakeTurns() {
+    var outdated = OutdatedDocuments()
+    let counted = Set(Int64(100)..<200)
+    for id in counted { outdated.add(id, isEdited: false) }
+    outdated.add(1, isEdited: true)
+    var seen = outdated.takeTurn()
+    #expect(seen.contains(1) && seen.count == 1 + OutdatedDocuments.countedPerTurn)
+    // Counters that change again wait for those that have not had their turn.
+    for _ in 1..<counted.count / OutdatedDocuments.countedPerTurn {
+      for id in counted { outdated.add(id, isEdited: false) }
+      seen.formUnion(outdated.takeTurn())
+    }
+    #expect(seen == counted.union([1]))
+  }
+
+  @Test(arguments: [(true, OutdatedDocuments.editedMaximum), (false, OutdatedDocuments.countedMaximum)])
+  func aScanReplacesTooManyIDs(isEdited: Bool, maximum: Int) {
+    var outdated = OutdatedDocuments()
+    for id in 1...Int64(maximum) { outdated.add(id, isEdited: isEdited) }
+    let atTheLimit = outdated.takeScan()
+    outdated.add(0, isEdited: isEdited)
+    let (beyond, again, ids) = (outdated.takeScan(), outdated.takeScan(), outdated.takeTurn())
+    #expect(!atTheLimit && beyond && !again && ids.isEmpty)
   }
 }

@@ -169,5 +169,5 @@ def test_a_long_list_is_scanned_once_for_its_pages(folder, database):
 def test_searches_run_on_threads_of_their_own(world):
     before = cpu_nanoseconds(world.node, "search-")
     world.client.status(200, "POST", "/v0/search/subjects", {})
-    assert before > 0, "they have built the indexes"
+    assert cpu_nanoseconds(world.node, "index-") > 0, "another thread has built the indexes"
     wait("their time to grow", lambda: cpu_nanoseconds(world.node, "search-") > before)

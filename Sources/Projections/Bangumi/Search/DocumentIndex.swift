@@ -2,7 +2,10 @@ import Glibc
 
 /// A search index in memory, for installations without a search engine. It finds parts of names, in any script, and words with small
 /// typing errors.
-public final class DocumentIndex: Sendable {
+///
+/// Documents have numbers in the order in which they were added, so the lists of numbers stay sorted by appending. A removed
+/// document remains in these lists until enough have accumulated for a compaction.
+public struct DocumentIndex: Sendable {
   /// The number of results that can be paged through, as in Meilisearch.
   public static let resultsMaximum = 1000
   private static let wordsMaximum = 10
@@ -32,30 +35,100 @@ public final class DocumentIndex: Sendable {
     public init(_ keyword: String) { self.keyword = keyword }
   }
 
-  private let ids: [Int64]
-  /// The normalized names of all documents, each name followed by `DocumentIndexBuilder.end`.
-  private let names: [UInt8]
+  private var ids: [Int64] = []
+  private var isRemoved: [Bool] = []
+  private var fingerprints: [Int] = []
+  /// The numbers of the documents that are not removed, by their ids.
+  private var current: [Int64: UInt32] = [:]
+  /// The names of all documents, as `IndexedDocument` has them.
+  private var names: [UInt8] = []
   /// The offset of each document's names, and the end of the last.
-  private let starts: [Int]
+  private var starts = [0]
   /// Documents by two characters that follow each other in a name.
-  private let pairs: [UInt64: [UInt32]]
+  private var pairs: [UInt64: [UInt32]] = [:]
   /// Documents by whole words in Latin letters, for those with typing errors.
-  private let words: [String: [UInt32]]
-  private let numbers: [String: [Double]]
-  private let texts: [String: [String: [UInt32]]]
+  private var words: [String: [UInt32]] = [:]
+  private var numbers: [String: [Double]] = [:]
+  private var texts: [String: [String: [UInt32]]] = [:]
 
-  init(_ builder: DocumentIndexBuilder) {
-    (ids, names, starts) = (builder.ids, builder.names, builder.starts + [builder.names.count])
-    (pairs, words, numbers, texts) = (builder.pairs, builder.words, builder.numbers, builder.texts)
+  public init(_ index: SearchIndex) {
+    for attribute in index.filterableAttributes + index.sortableAttributes { numbers[attribute] = [] }
   }
 
-  public var count: Int { ids.count }
+  public var count: Int { current.count }
+
+  public var documentIDs: Set<Int64> { Set(current.keys) }
+
+  /// The removed documents that still take memory.
+  var removedCount: Int { ids.count - current.count }
+
+  // MARK: Changing
+
+  /// Adds a document, or replaces the one with its id.
+  public mutating func put(_ document: IndexedDocument) {
+    let fingerprint = document.fingerprint
+    if current[document.id].map({ fingerprints[Int($0)] }) != fingerprint {
+      remove(document.id)
+      append(document, fingerprint)
+    }
+    guard let number = current[document.id] else { preconditionFailure("the document was added") }
+    for attribute in Array(numbers.keys) {
+      numbers[attribute]?[Int(number)] = document.numbers[attribute] ?? .nan
+    }
+  }
+
+  private mutating func append(_ document: IndexedDocument, _ fingerprint: Int) {
+    let number = UInt32(ids.count)
+    current[document.id] = number
+    ids.append(document.id)
+    isRemoved.append(false)
+    fingerprints.append(fingerprint)
+    names += document.names
+    starts.append(names.count)
+    for pair in document.pairs { pairs[pair, default: []].append(number) }
+    for word in document.words { words[word, default: []].append(number) }
+    numbers.updateValues { $0.append(.nan) }
+    for (attribute, values) in document.texts {
+      for text in values { texts[attribute, default: [:]][text, default: []].append(number) }
+    }
+  }
+
+  /// Removes a document; a missing one is no error.
+  public mutating func remove(_ id: Int64) {
+    guard let number = current.removeValue(forKey: id) else { return }
+    isRemoved[Int(number)] = true
+    if removedCount > current.count / 4 { compact() }
+  }
+
+  /// Drops the removed documents and renumbers the others. It works in place, because a copy would double the memory.
+  private mutating func compact() {
+    var renumbered = [UInt32?](repeating: nil, count: ids.count)
+    var (kept, keptStarts) = ([Int](), [0])
+    var end = 0
+    for old in ids.indices where !isRemoved[old] {
+      renumbered[old] = UInt32(kept.count)
+      current[ids[old]] = UInt32(kept.count)
+      kept.append(old)
+      for offset in starts[old]..<starts[old + 1] {
+        names[end] = names[offset]
+        end += 1
+      }
+      keptStarts.append(end)
+    }
+    names.removeLast(names.count - end)
+    (ids, fingerprints, starts) = (kept.map { ids[$0] }, kept.map { fingerprints[$0] }, keptStarts)
+    isRemoved = [Bool](repeating: false, count: kept.count)
+    numbers.updateValues { values in values = kept.map { [values] in values[$0] } }
+    pairs.renumber(renumbered)
+    words.renumber(renumbered)
+    texts.updateValues { $0.renumber(renumbered) }
+  }
 
   // MARK: Searching
 
   /// The ids of a page of documents, the best first, and the number of all, which is limited.
   public func search(_ query: Query) -> (ids: [Int64], total: Int) {
-    let keyword = DocumentIndexBuilder.normalized(query.keyword)
+    let keyword = IndexedDocument.normalized(query.keyword)
     let words = keyword.split(separator: " ").prefix(Self.wordsMaximum).map(String.init)
     let accepted = accepted(by: query.conditions)
     let values = query.sort.flatMap { numbers[$0.attribute] }
@@ -65,7 +138,7 @@ public final class DocumentIndex: Sendable {
     var results = Results(limit: offset + min(query.limit, Self.resultsMaximum - offset))
     names.withUnsafeBufferPointer { names in
       func add(_ document: Int, typos: Int) {
-        if let accepted, !accepted[document] { return }
+        if isRemoved[document] || accepted?[document] == false { return }
         let value = values.map { $0[document] } ?? 0
         results.add(
           Result(
@@ -130,8 +203,8 @@ public final class DocumentIndex: Sendable {
     while let found = UnsafeBufferPointer(rebasing: names[next..<end]).firstOffset(of: pattern) {
       let offset = next + found
       var name = offset
-      while name > start && names[name - 1] != DocumentIndexBuilder.end { name -= 1 }
-      let isWhole = names[offset + pattern.count] == DocumentIndexBuilder.end
+      while name > start && names[name - 1] != IndexedDocument.end { name -= 1 }
+      let isWhole = names[offset + pattern.count] == IndexedDocument.end
       let exactness: UInt32 = offset != name ? 2 : isWhole ? 0 : 1
       best = min(best, exactness << 24 | (name == start ? 0 : 1) << 8 | UInt32(min(offset - name, 255)))
       next = offset + pattern.count
@@ -154,19 +227,20 @@ public final class DocumentIndex: Sendable {
     if scalars.count == 1 {
       found = (0..<UInt32(ids.count)).filter(hasWord)
     } else {
-      let lists = Set(zip(scalars, scalars.dropFirst()).map(DocumentIndexBuilder.pair)).map {
+      let lists = Set(zip(scalars, scalars.dropFirst()).map(IndexedDocument.pair)).map {
         pairs[$0] ?? []
       }
       found = scalars.count == 2 ? lists[0] : Self.intersection(lists).filter(hasWord)
     }
-    if !found.isEmpty || scalars.count < 5 { return (found, 0) }
+    func exists(_ document: UInt32) -> Bool { !isRemoved[Int(document)] }
+    if found.contains(where: exists) || scalars.count < 5 { return (found, 0) }
     // As Meilisearch: one error from five letters on, two from nine on.
     for typos in 1...(scalars.count < 9 ? 1 : 2) {
       var similar: Set<UInt32> = []
       for (known, documents) in words where EditDistance.isAtMost(typos, pattern, known) {
         similar.formUnion(documents)
       }
-      if !similar.isEmpty { return (similar.sorted(), typos) }
+      if similar.contains(where: exists) { return (similar.sorted(), typos) }
     }
     return ([], 0)
   }
@@ -227,6 +301,23 @@ public final class DocumentIndex: Sendable {
       }
     }
     return isMatching
+  }
+}
+
+extension Dictionary {
+  fileprivate mutating func updateValues(_ update: (inout Value) -> Void) {
+    // The collection `indices` would keep a reference to the storage, so that the first update would copy it.
+    var index = startIndex
+    while index != endIndex {
+      update(&values[index])
+      formIndex(after: &index)
+    }
+  }
+
+  /// Replaces the numbers of documents, and drops those that have no new one.
+  fileprivate mutating func renumber(_ numbers: [UInt32?]) where Value == [UInt32] {
+    updateValues { $0 = $0.compactMap { numbers[Int($0)] } }
+    for key in filter(\.value.isEmpty).keys { self[key] = nil }
   }
 }
 

@@ -42,6 +42,10 @@ extension SearchIndex {
     }
   }
 
+  public var tableNames: [String] {
+    self == .subjects ? ["chii_subjects", "chii_subject_fields"] : [tables]
+  }
+
   /// The tables with the rows, for FROM.
   public var tables: String {
     switch self {

@@ -20,6 +20,7 @@ public final class CatalogueLog: Sendable {
   let writes: Writes
   let details: DetailCache
   let lists = SubjectLists()
+  let search = SearchChanges()
   let recentWriters: RecentWriters
   private let logger: Logger
   private let time: any TimeSource
@@ -48,14 +49,21 @@ public final class CatalogueLog: Sendable {
     lists.removeAll()
   }
 
-  /// Drops responses that changes of others make outdated, until the task is cancelled.
+  /// Drops responses that changes of others make outdated, and notes the changes for the search, until the task is cancelled.
   public func run() async {
     let consumer = Consumer(
       "following changes", reading: TableEventSource(following: domain), logger: logger, time: time)
+    var reached: ConsistencyToken?
     await consumer.run { events in
       // Reading begins, perhaps after a failure. Nothing is known of the changes before.
-      if events.isEmpty { removeAll() }
+      if events.isEmpty {
+        removeAll()
+        // Attempts repeat while the log is unavailable, and a scan after each would keep a core busy.
+        let position = domain.positions.first
+        if exchange(&reached, with: position) != position { search.addAll() }
+      }
       for event in events {
+        reached = event.position
         switch event.event {
         case .rowChanged(let changed) where changed.destination != .snapshot:
           // The lists depend on tables of the details only.
@@ -64,7 +72,10 @@ public final class CatalogueLog: Sendable {
           let row = ChangedRow(changed, of: table)
           details.remove(row)
           lists.remove(row)
-        case .tableDescribed, .tableTruncated, .tableDropped, .tableSnapshotEnded: removeAll()
+          search.add(row)
+        case .tableDescribed, .tableTruncated, .tableDropped, .tableSnapshotEnded:
+          removeAll()
+          search.add(tableOf: event.event, domain.domain.description)
         default: break
         }
       }
