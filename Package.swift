@@ -203,7 +203,7 @@ let projections: [Target] = [
     ]),
   library(
     "Bangumi", in: "Projections", .size,
-    ["Core", "CUtf8proc", "CZlib", "Database", "JSON", "Log", "Projections", "Protobuf"]),
+    ["Capture", "Core", "CUtf8proc", "CZlib", "Database", "JSON", "Log", "Projections", "Protobuf"]),
   library("Cluster", in: "Projections", .off, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
     "Namespace", in: "Projections", .speed,
@@ -222,6 +222,9 @@ let services: [Target] = [
       "Chunks", "Cluster", "Core", "Database", "Disk", "FileInterface", "Log", "Namespace", "Observability",
       "Projections", "Runtime",
     ]),
+  library(
+    "BangumiStore", in: "Services", .size,
+    ["Bangumi", "Capture", "Core", "Database", "KafkaClient", "Log", "MySQL", "Projections", "Runtime"]),
   library(
     "BangumiWorkers", in: "Services", .size,
     [
@@ -247,8 +250,8 @@ let gateways: [Target] = [
   library(
     "BangumiGateway", in: "Gateways/Bangumi", .size,
     [
-      "Bangumi", "BangumiWorkers", "Capture", "Core", "Database", "GRPC", "HTTP", "HTTPServer", "JSON",
-      "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Redis", "Runtime",
+      "Bangumi", "BangumiStore", "BangumiWorkers", "Capture", "Core", "Database", "GRPC", "HTTP",
+      "HTTPServer", "JSON", "Log", "Observability", "Projections", "Protobuf", "Redis", "Runtime",
     ]),
   library("VolumeProtocol", in: "Gateways/Volume", .size, ["Core", "GRPC", "Protobuf"]),
   library(
@@ -296,13 +299,13 @@ let node: [Target] = [
   library(
     "Node", .off,
     [
-      "AdminGateway", "Bangumi", "BangumiGateway", "BangumiWorkers", "Capture", "Chunks", "Cluster",
-      "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "FileInterface", "FilesClient",
-      "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "HTTPServer",
-      "Identity", "KafkaBridge", "KafkaClient", "KafkaGateway", "KafkaLog", "Log", "LogClient", "LogGateway",
-      "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles", "Observability", "Projections", "Redis",
-      "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "VolumeProtocol",
-      "Volumes",
+      "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture", "Chunks",
+      "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "FileInterface",
+      "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC", "HTTP",
+      "HTTPClient", "HTTPServer", "Identity", "KafkaBridge", "KafkaClient", "KafkaGateway", "KafkaLog", "Log",
+      "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles", "Observability",
+      "Projections", "Redis", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway",
+      "VolumeProtocol", "Volumes",
     ])
 ]
 
@@ -311,8 +314,8 @@ let programs: [Target] = [
   library(
     "Commands", .off,
     [
-      "AdminGateway", "BangumiGateway", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration",
-      "Core", "Crypto", "Database", "Disk", "FileInterface", "FileService", "FilesProtocol", "GRPC", "HTTP",
+      "AdminGateway", "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core",
+      "Crypto", "Database", "Disk", "FileInterface", "FileService", "FilesProtocol", "GRPC", "HTTP",
       "HTTPServer", "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace",
       "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync", "SyncGateway",
       "TLS", "Volumes",

@@ -67,7 +67,7 @@ package struct NodeDependencies: Sendable {
       try ReadModelStorage(configuration),
       log: log, events: Self.events(configuration, logger: logs.logger("log")),
       parts: ProjectionService.Part.allCases.filter(configuration.enables),
-      syncPolicy: configuration.sync.policy,
+      syncPolicy: configuration.sync.policy, bangumiPolicy: try configuration.bangumi.catalogue.policy,
       hasGateways: !configuration.grpc.addresses.isEmpty, pool: group.pool,
       logger: logs.logger("projections"), metrics: metrics,
       health: health.component("projections"), time: time)

@@ -1,4 +1,4 @@
-import BangumiGateway
+import Bangumi
 import Capture
 import CommandLine
 import Configuration
@@ -65,7 +65,7 @@ struct CatalogueImportCommand: DataCommand {
         .configuration, "the catalogue does not work with event_log.engine: kafka",
         hint: "import into the data directory of a node with event_log.engine: segments")
     }
-    let domain = try CatalogueStore.domain()
+    let domain = try BangumiDomain()
     // Opening the tables first refuses a log that has lost events, whose offsets the import would take.
     try await WritableDomain.with(domain, configuration) { _ in }
     let progress = ProgressReporter(
@@ -88,7 +88,7 @@ struct CatalogueImportCommand: DataCommand {
     progress.stop()
     // Computes the tables, so that a node starts at once.
     let missing = try await WritableDomain.with(domain, configuration) { domain in
-      CatalogueStore.missingTables(in: domain.service.domain)
+      domain.service.domain.missingTables
     }
     if !missing.isEmpty {
       try console.note("varve: warning: the API also needs the tables \(missing.joined(separator: ", "))")

@@ -1,4 +1,4 @@
-import BangumiGateway
+import Bangumi
 import Capture
 import CommandLine
 import Core
@@ -33,7 +33,7 @@ struct CatalogueExportCommand: DataCommand {
     let creation = "`varve catalogue import` creates the tables"
     let noTables = CommandFailure(.data, "the log has no tables", hint: creation)
     let access = DomainAccess(
-      domain: try CatalogueStore.domain(), name: "the tables of the API", creation: creation,
+      domain: try BangumiDomain(), name: "the tables of the API", creation: creation,
       updater: "a node at start",
       missing: noTables)
     try await access.catchUp(options, console)

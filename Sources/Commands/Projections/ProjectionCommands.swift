@@ -1,4 +1,4 @@
-import BangumiGateway
+import Bangumi
 import Capture
 import Cluster
 import CommandLine
@@ -234,7 +234,7 @@ enum ProjectionCatalogue {
   /// Sorted by name.
   static func all() throws(LogError) -> [any Projection] {
     [
-      try CaptureProjection(), try CatalogueStore.domain(), try ClusterDomain(), try NamespaceDomain(),
+      try CaptureProjection(), try BangumiDomain(), try ClusterDomain(), try NamespaceDomain(),
       try SyncDomain(), try VolumesDomain(),
     ]
   }

@@ -1,4 +1,5 @@
-import BangumiGateway
+import Bangumi
+import BangumiStore
 import BangumiWorkers
 import CommandLine
 import Core
@@ -48,11 +49,14 @@ package struct BangumiServices: Sendable {
   }
 
   /// Connections for the API.
-  func catalogue(on group: EventLoopGroup, connectionsMaximum: Int = 4) -> MySQLDatabase {
+  func catalogue(
+    on group: EventLoopGroup, connectionsMaximum: Int = 4, policy: BangumiPolicy,
+    timeline: (any MessageSender)?
+  ) -> MySQLDatabase {
     MySQLDatabase(
       MySQLPool(
-        mysql, session: session + [CatalogueStore.mysqlSession], on: group,
-        connectionsMaximum: connectionsMaximum))
+        mysql, session: session + [MySQLDatabase.session], on: group,
+        connectionsMaximum: connectionsMaximum), policy: policy, timeline: timeline)
   }
 
   /// Opens the clients of the worker `canal`. Blocks, because it reads certificate files.

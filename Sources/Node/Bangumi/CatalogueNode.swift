@@ -1,5 +1,6 @@
 import Bangumi
 import BangumiGateway
+import BangumiStore
 import CommandLine
 import Core
 package import Disk
@@ -35,15 +36,17 @@ package struct CatalogueNode: Sendable {
     try CrashReport.install(logs: logs)
     let (time, metrics, group) = (SystemTime(), MetricRegistry(), try EventLoopGroup(.server))
     _ = ProcessMetrics(registry: metrics)
-    let database = bangumi.catalogue(
-      on: group,
-      connectionsMaximum: source.text("MYSQL_MAX_CONNECTION", key: "mysql.max-conn").flatMap { Int($0) } ?? 4)
     let timeline = try Self.timeline(source, logger: logs.logger("kafka"))
     let parts = CatalogueParts(
       searchURL: bangumi.searchURL, searchKey: bangumi.searchKey, redis: bangumi.redis,
       limits: try Self.limits(source), disabledWords: source.text(key: "disable-words"))
+    let database = bangumi.catalogue(
+      on: group,
+      connectionsMaximum: source.text("MYSQL_MAX_CONNECTION", key: "mysql.max-conn").flatMap { Int($0) } ?? 4,
+      policy: try parts.policy, timeline: timeline)
     let (api, search) = try parts.api(
-      on: .mysql(database), timeline: timeline, group: group, metrics: metrics, logger: logs.logger("search"),
+      on: CatalogueStore(.mysql(database), time: time), cache: nil, group: group, metrics: metrics,
+      logger: logs.logger("search"),
       time: time)
     var listener = HTTPServer.Configuration(
       name: "catalogue", address: try SocketAddress(resolving: .tcp(address), key: "HTTP_HOST"))

@@ -1,5 +1,8 @@
+import Bangumi
 import BangumiGateway
+import BangumiStore
 import Capture
+import Database
 import HTTPServer
 import Observability
 import Projections
@@ -68,16 +71,19 @@ package final class CatalogueNodeService: Service {
 
   package func start() async throws {
     guard let domain = projections.catalogue else { return }
-    let writes: CatalogueLog.Writes =
+    let location: CatalogueStore.Location =
       switch source {
-      case .log: .log
-      case .mysql(let services): .mysql(services.catalogue(on: group))
-      case .debezium: .refused
+      case .log: .log(domain)
+      case .mysql(let services):
+        .captured(
+          domain,
+          from: services.catalogue(
+            on: group, policy: try parts.policy, timeline: log?.log.map { TopicMessageSender($0) }))
+      case .debezium: .captured(domain, from: nil)
       }
-    let tables = CatalogueLog(
-      domain, writes: writes, cacheBytesMaximum: cacheBytesMaximum, logger: logger, time: time)
+    let tables = ResponseCache(of: domain, bytesMaximum: cacheBytesMaximum, logger: logger, time: time)
     let (api, search) = try parts.api(
-      on: .log(tables), timeline: log?.log.map { TopicMessageSender($0) }, group: group,
+      on: CatalogueStore(location, time: time), cache: tables, group: group,
       metrics: metrics, logger: logger, time: time)
     let server = HTTPService(http, on: group, handler: api, metrics: metrics, logger: logger, time: time)
     do {
@@ -107,9 +113,9 @@ package final class CatalogueNodeService: Service {
   }
 
   /// Not ready until all tables of the API exist and have their rows.
-  private func updateHealth(_ domain: DomainService<TableDomain>) async {
+  private func updateHealth(_ domain: DomainService<BangumiDomain>) async {
     let component = health.component(name)
-    let missing = CatalogueStore.missingTables(in: domain.domain)
+    let missing = domain.domain.missingTables
     if !missing.isEmpty {
       var reason = "\(missing.count) tables are missing, such as \(missing[0])"
       if case .log = source, log != nil { reason += ": import them with `varve catalogue import`" }
@@ -118,7 +124,9 @@ package final class CatalogueNodeService: Service {
     // A table that is read again keeps its rows meanwhile.
     if component.state == .ready { return }
     do throws(QueryError) {
-      let unread = try await CatalogueStore.unreadTables(in: domain)
+      let unread = try await domain.read { tables throws(DatabaseError) in
+        try await BangumiDomain.unreadTables(reading: tables)
+      }
       component.state = unread.first.map { .notReady(reason: "the rows of \($0) are being read") } ?? .ready
     } catch {
       component.state = .notReady(reason: "\(error)")

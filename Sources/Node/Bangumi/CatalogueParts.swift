@@ -1,4 +1,6 @@
+import Bangumi
 import BangumiGateway
+import BangumiStore
 import BangumiWorkers
 import CommandLine
 import HTTPClient
@@ -20,22 +22,28 @@ struct CatalogueParts: Sendable {
 
   /// - Returns: the API, and its own search index, if it has one.
   func api(
-    on store: CatalogueStore, timeline: (any MessageSender)?, group: EventLoopGroup, metrics: MetricRegistry,
+    on store: CatalogueStore, cache: ResponseCache?, group: EventLoopGroup, metrics: MetricRegistry,
     logger: Logger, time: some TimeSource
   ) throws -> (api: BangumiAPI, search: EmbeddedSearch?) {
-    let search = searchURL == nil ? try EmbeddedSearch(store, logger: logger, time: time) : nil
+    let search = searchURL == nil ? try EmbeddedSearch(store, cache: cache, logger: logger, time: time) : nil
     let engine: any SearchEngine =
       try search
       ?? Meilisearch(
         url: searchURL ?? "", key: searchKey,
         client: HTTPClient.forObjects(name: "search", on: group, metrics: metrics), time: time)
-    var rules = BangumiAPI.Rules()
-    if let disabledWords { rules.isDisabled = try Self.matcher(disabledWords) }
     let limiter = RateLimiter(limits, on: group, time: time, client: redis.map { redis in redis.client })
     let api = BangumiAPI(
-      store, engine: engine, timeline: timeline, limiter: limiter, rules: rules, version: VarveVersion.text,
-      metrics: metrics, time: time)
+      BangumiAPI.Backend(store: store, cache: cache, search: engine, codes: CodeTables(), time: time),
+      limiter: limiter, version: VarveVersion.text, metrics: metrics)
     return (api, search)
+  }
+
+  var policy: BangumiPolicy {
+    get throws {
+      var policy = BangumiPolicy()
+      if let disabledWords { policy.isDisabled = try Self.matcher(disabledWords) }
+      return policy
+    }
   }
 
   private static func matcher(_ pattern: String) throws(CommandFailure) -> @Sendable (String) -> Bool {

@@ -1,4 +1,4 @@
-import BangumiGateway
+package import Bangumi
 package import Capture
 package import Cluster
 import CommandLine
@@ -46,6 +46,7 @@ package final class ProjectionService: Service {
   private let events: EventLocation
   private let parts: [Part]
   private let syncPolicy: SyncPolicy
+  private let bangumiPolicy: BangumiPolicy
   private let hasGateways: Bool
   private let pool: BlockingPool
   private let logger: Logger
@@ -78,7 +79,7 @@ package final class ProjectionService: Service {
     var cluster: DomainService<ClusterDomain>?
     var sync: DomainService<SyncDomain>?
     var canal: CapturedTablesService?
-    var catalogue: DomainService<TableDomain>?
+    var catalogue: DomainService<BangumiDomain>?
     var files: DomainService<NamespaceDomain>?
   }
 
@@ -88,7 +89,8 @@ package final class ProjectionService: Service {
   ///   - hasGateways: true if other nodes may serve the same spaces and append to this node's log.
   package init(
     _ storage: ReadModelStorage, log: EventLogService, events: EventLocation, parts: [Part],
-    syncPolicy: SyncPolicy, hasGateways: Bool, pool: BlockingPool, logger: Logger, metrics: MetricRegistry,
+    syncPolicy: SyncPolicy, bangumiPolicy: BangumiPolicy, hasGateways: Bool, pool: BlockingPool,
+    logger: Logger, metrics: MetricRegistry,
     health: HealthComponent, time: any TimeSource
   ) {
     self.storage = storage
@@ -96,6 +98,7 @@ package final class ProjectionService: Service {
     self.events = events
     self.parts = parts
     self.syncPolicy = syncPolicy
+    self.bangumiPolicy = bangumiPolicy
     self.hasGateways = hasGateways
     self.pool = pool
     self.logger = logger
@@ -114,7 +117,7 @@ package final class ProjectionService: Service {
   package var canal: CapturedTablesService? { state.withLock { $0.canal } }
 
   /// The tables of Bangumi's API; nil before they are open.
-  package var catalogue: DomainService<TableDomain>? { state.withLock { $0.catalogue } }
+  package var catalogue: DomainService<BangumiDomain>? { state.withLock { $0.catalogue } }
 
   /// The names of the file system; nil before they are open.
   package var files: DomainService<NamespaceDomain>? { state.withLock { $0.files } }
@@ -337,7 +340,7 @@ package final class ProjectionService: Service {
       state.withLock { $0.canal = (projection, readModel) }
     case .catalogue:
       let catalogue = try await open(
-        try CatalogueStore.domain(), isShared: hasGateways || parts.contains(.canal))
+        try BangumiDomain(bangumiPolicy), isShared: hasGateways || parts.contains(.canal))
       state.withLock { $0.catalogue = catalogue }
     case .files:
       let files = try await open(try NamespaceDomain(time: time))

@@ -4,11 +4,19 @@ public import Log
 public import Projections
 import Protobuf
 
-/// The read model of the topic `canal`: the source's tables with their rows, their descriptions, and the position in the binlog.
+/// A topic with captured changes. Its read model has the same name.
+public enum CaptureTopic: String, CaseIterable, Sendable {
+  /// The usual topic, and the one from which Bangumi's tables are computed.
+  case canal
+  /// The topic for other databases, on a node that keeps Bangumi's tables in `canal`.
+  case capture
+}
+
+/// The read model of captured changes: the source's tables with their rows, their descriptions, and the position in the binlog.
 public struct CaptureProjection: Projection {
   public typealias Event = CaptureEvent
 
-  public static let topicText = "canal"
+  public static let topicText = CaptureTopic.canal.rawValue
 
   public let name: ProjectionName
   public let version = 1
@@ -19,10 +27,14 @@ public struct CaptureProjection: Projection {
   private let tables: DescribedTables
 
   /// The tables that the source's configuration mirrors.
-  public init() throws(LogError) { try self.init("canal", tables: nil) }
+  public init(_ topic: CaptureTopic = .canal) throws(LogError) {
+    name = ProjectionName(stringLiteral: topic.rawValue)
+    self.topic = try TopicName(topic.rawValue)
+    tables = DescribedTables(nil)
+  }
 
-  /// - Parameter selected: the tables for certain queries; nil: those that the events name.
-  init(_ name: ProjectionName, tables selected: IndexedTables?) throws(LogError) {
+  /// Certain tables of the topic `canal`, whatever the source's configuration mirrors.
+  public init(_ name: ProjectionName, tables selected: IndexedTables) throws(LogError) {
     self.name = name
     topic = try TopicName(Self.topicText)
     tables = DescribedTables(selected)
@@ -65,6 +77,9 @@ public struct CaptureProjection: Projection {
 
   /// The current columns of a mirrored table; nil if there is none of that name.
   func current(_ name: String) -> (id: UInt32, table: MirroredTable)? { tables.current(name) }
+
+  /// True if the source has described the table, and it is mirrored.
+  public func contains(table: String) -> Bool { current(table) != nil }
 
   /// The description of a table's rows; nil if the tables have not applied it.
   public func description(of table: UInt32) -> Varve_Canal_V1_TableDescribed? { tables.description(table) }

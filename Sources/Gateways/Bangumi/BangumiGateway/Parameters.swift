@@ -1,9 +1,10 @@
+import Bangumi
 import HTTP
 
 extension HTTPError {
   /// An entity that does not exist, or that the caller may not see.
   static func missing(
-    _ explanation: String = "resource can't be found in the database or has been removed"
+    _ explanation: String = "the requested entry does not exist"
   ) -> HTTPError {
     HTTPError(404, code: "missing", explanation)
   }
@@ -13,15 +14,9 @@ extension HTTPError {
 enum Parameter {
   /// The id of an entity.
   static func id(_ text: String) throws(HTTPError) -> Int64 {
-    if text.isEmpty { throw .badRequest("character ID is required") }
-    guard let id = UInt32(digits: text), id > 0 else { throw .badRequest("\(quoted(text)) is not valid ID") }
-    return Int64(id)
-  }
-
-  /// The id of a revision. The original quotes it in the errors of all kinds but persons.
-  static func revisionID(_ text: String, isQuoted: Bool = true) throws(HTTPError) -> Int64 {
+    if text.isEmpty { throw .badRequest("an ID is required") }
     guard let id = UInt32(digits: text), id > 0 else {
-      throw .badRequest("bad param id: \(isQuoted ? quoted(text) : text)")
+      throw .badRequest("\(quoted(text)) is not a valid ID")
     }
     return Int64(id)
   }
@@ -34,9 +29,8 @@ enum Parameter {
   /// Nil: all types.
   static func subjectType(_ text: String?) throws(HTTPError) -> Int64? {
     guard let text, !text.isEmpty else { return nil }
-    guard let type = Int64(text) else { throw .badRequest("bad subject type: \(quoted(text))") }
-    guard subjectTypes.contains(type) else {
-      throw .badRequest("\(quoted(text)) is not a valid subject type")
+    guard let type = Int64(text), subjectTypes.contains(type) else {
+      throw .badRequest("\(quoted(text)) is not a type of subjects")
     }
     return type
   }
@@ -44,17 +38,17 @@ enum Parameter {
   /// Nil: all types.
   static func collectionType(_ text: String?) throws(HTTPError) -> Int64? {
     guard let text, !text.isEmpty else { return nil }
-    guard let type = Int64(text) else { throw .badRequest("bad collection type: \(quoted(text))") }
-    guard (0...5).contains(type) else { throw .badRequest("\(quoted(text))is not a valid collection type") }
+    guard let type = Int64(text), (0...5).contains(type) else {
+      throw .badRequest("\(quoted(text)) is not a type of collections")
+    }
     return type == 0 ? nil : type
   }
 
   /// Nil: all types.
   static func episodeType(_ text: String?) throws(HTTPError) -> Int64? {
     guard let text, !text.isEmpty else { return nil }
-    guard let type = Int64(text) else { throw .badRequest("wrong value for query `type`") }
-    guard [0, 1, 2, 3, 4, 6].contains(type) else {
-      throw .badRequest("\(quoted(text)) is not valid episode type")
+    guard let type = Int64(text), [0, 1, 2, 3, 4, 6].contains(type) else {
+      throw .badRequest("\(quoted(text)) is not a type of episodes")
     }
     return type
   }
@@ -82,24 +76,24 @@ struct Page: Sendable {
     func number(_ name: String) throws(HTTPError) -> Int? {
       guard let text = query[name], !text.isEmpty else { return nil }
       guard let number = Int(text) else {
-        throw .badRequest("can't parse query args \(name) as int: \(Parameter.quoted(text))")
+        throw .badRequest("\(name) must be an integer, not \(Parameter.quoted(text))")
       }
       return number
     }
     let limit = try number("limit") ?? standard
-    if limit <= 0 { throw .badRequest("limit should be greater than zero") }
-    if limit > maximum && !isClamped { throw .badRequest("limit should less equal than \(maximum)") }
+    if limit <= 0 { throw .badRequest("limit must be at least 1") }
+    if limit > maximum && !isClamped { throw .badRequest("limit must be at most \(maximum)") }
     self.limit = min(limit, maximum)
     offset = try number("offset") ?? 0
-    if offset < 0 { throw .badRequest("offset should be greater than or equal to 0") }
+    if offset < 0 { throw .badRequest("offset must not be negative") }
     if offset > Self.offsetMaximum {
-      throw .badRequest("offset should be less than or equal to \(Self.offsetMaximum)")
+      throw .badRequest("offset must be at most \(Self.offsetMaximum)")
     }
   }
 
   func check(total: Int64) throws(HTTPError) {
     if total > 0 && Int64(offset) > total {
-      throw .badRequest("offset should be less than or equal to \(total)")
+      throw .badRequest("offset must be at most \(total)")
     }
   }
 

@@ -119,7 +119,7 @@ struct RateLimitMiddleware: Middleware {
     let user = context[ViewerKey.self]?.id ?? 0
     let client = user == 0 ? "ip:\(Self.client(exchange))" : "u:\(user)"
     if try await limiter.isRefused(client, on: exchange.loop) {
-      throw HTTPError(429, code: "rate_limit", "too many request, you have be rate limited")
+      throw HTTPError(429, code: "rate_limit", "the limit on requests is exceeded; try again later")
     }
     return try await next.respond(to: &exchange, in: &context)
   }

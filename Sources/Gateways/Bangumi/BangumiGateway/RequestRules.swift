@@ -46,9 +46,6 @@ struct ResponseRules: Middleware {
     ["x-process-time-ms": "\(time.monotonic.since(start).wholeNanoseconds / 1_000_000)"]
   }
 
-  private static let missingRoute =
-    "This is default response, if you see this response, please check your request"
-
   private static func body(_ error: HTTPError, _ request: HTTPRequestHead) -> HTTPError.Representation {
     // The router's own error has this code.
     let isRouteMissing = error.code == "not_found"
@@ -68,7 +65,8 @@ struct ResponseRules: Middleware {
     writer.member(
       "description",
       isRouteMissing
-        ? missingRoute : error.status == 500 ? "Unexpected Internal Server Error" : error.explanation)
+        ? "no operation has this method and path"
+        : error.status == 500 ? "the server could not complete the request" : error.explanation)
     writer.endObject()
     var body = writer.finish()
     body.append("\n")
@@ -84,16 +82,22 @@ struct ResponseRules: Middleware {
   }
 }
 
-/// Refuses clients that do not name themselves.
+/// Refuses clients that do not name themselves, so that an operator can tell which application causes a load.
 struct UserAgentRule: Middleware {
-  private static let names: Set<String> = ["undici", "database", "node-fetch"]
-  private static let prefixes = [
-    "Java/", "axios/", "okhttp/", "go-resty/", "Faraday v", "node-fetch/", "Go-http-client/",
-    "python-requests/",
-    "Apache-HttpClient/",
+  /// The beginnings of the agents that HTTP libraries send unless a program sets its own.
+  private static let libraries = [
+    // Go
+    "Go-http-client/", "go-resty/",
+    // Java
+    "Apache-HttpClient/", "Java/", "okhttp/",
+    // JavaScript
+    "axios/", "node-fetch/",
+    // Python and Ruby
+    "python-requests/", "Faraday v",
   ]
-  private static let library =
-    "using HTTP request library's default User-Agent is forbidden, please read the document for User-Agent suggestion https://github.com/bangumi/api/blob/master/docs-raw/user%20agent.md"
+  /// Such agents that have no version.
+  private static let bareNames: Set<String> = ["database", "node-fetch", "undici"]
+  private static let advice = "set the header User-Agent to the name and version of your application"
   private static let animeko = "open-ani/ani/"
 
   func respond(
@@ -107,15 +111,17 @@ struct UserAgentRule: Middleware {
 
   /// The reason for which a client is refused; nil if it is accepted.
   static func refusal(_ agent: String) -> String? {
-    if agent.isEmpty { return "Please set a 'User-Agent'" }
-    if names.contains(agent) || prefixes.contains(where: { agent.hasPrefix($0) }) { return library }
+    if agent.isEmpty { return advice }
+    if bareNames.contains(agent) || libraries.contains(where: { agent.hasPrefix($0) }) {
+      return "the User-Agent names only an HTTP library: \(advice)"
+    }
     // These versions of the client Animeko send too many requests.
     guard agent.hasPrefix(animeko) else { return nil }
     let version = agent.dropFirst(animeko.count).prefix { $0 != "/" && $0 != " " && $0 != "-" }
       .split(separator: ".", omittingEmptySubsequences: false).map { Int($0) }
     guard version.count == 3, let major = version[0], let minor = version[1], let patch = version[2],
       (major, minor, patch) > (4, 8, 1)
-    else { return "this version sends too many requests, please update to 4.8.2 or later" }
+    else { return "versions of this client before 4.8.2 send too many requests; update it" }
     return nil
   }
 }

@@ -1,3 +1,5 @@
+import Bangumi
+import BangumiStore
 import Core
 import HTTP
 import HTTPServer
@@ -64,35 +66,41 @@ struct AccessTokenMiddleware: Middleware {
 
   private func viewer(_ header: String, on loop: EventLoop) async throws(HTTPError) -> Viewer {
     func refused(_ reason: String) -> HTTPError { HTTPError(401, code: "token", reason) }
-    guard header.utf8.count <= Self.headerBytesMaximum else { throw refused("access token is too long") }
+    guard header.utf8.count <= Self.headerBytesMaximum else { throw refused("the access token is too long") }
     let parts = header.split(separator: " ", maxSplits: 1, omittingEmptySubsequences: false)
-    guard parts.count == 2 else {
-      throw refused("invalid http Authorization header, missing scope or missing token")
+    guard parts.count == 2, parts[0] == "Bearer" else {
+      throw refused("the header Authorization must have the form \"Bearer TOKEN\"")
     }
-    guard parts[0] == "Bearer" else { throw refused("http Authorization header has wrong scope") }
     let (token, now) = (String(parts[1]), time.wall.milliseconds / 1000)
     if let cached = cache.withLock({ $0[token] }), cached.until > now { return cached.viewer }
 
     let date = Timestamp(nanoseconds: now * 1_000_000_000).description.prefix(19).replacing("T", with: " ")
-    let found = try await store.read(on: loop) { tables throws(HTTPError) -> Viewer? in
-      let tokens = try await tables.rows(
-        "SELECT access_token, user_id, scope FROM chii_oauth_access_tokens WHERE access_token = \(token) AND expires > \(String(date))"
-      )
-      // The database may ignore the case.
-      guard let row = tokens.first(where: { $0.text("access_token") == token }) else { return nil }
-      let id = row.number("user_id")
-      let users = try await tables.rows("SELECT regdate FROM chii_members WHERE uid = \(id)")
-      return users.first.map { user in
-        Viewer(id: id, registeredAt: user.number("regdate"), scopes: Viewer.scopes(row.text("scope")))
-      }
+    let found: Viewer?
+    do { found = try await find(token, validAt: String(date), on: loop) } catch {
+      throw .response(toStore: error)
     }
     guard let viewer = found, viewer.id > 0 else {
-      throw refused("access token has been expired or doesn't exist")
+      throw refused("the access token is unknown or has expired")
     }
     cache.withLock { cache in
       if cache.count >= Self.cachedMaximum { cache.removeAll() }
       cache[token] = Cached(viewer: viewer, until: now + Self.cacheSeconds)
     }
     return viewer
+  }
+
+  private func find(_ token: String, validAt date: String, on loop: EventLoop) async throws -> Viewer? {
+    try await store.read(on: loop) { tables -> Viewer? in
+      let tokens = try await tables.rows(
+        "SELECT access_token, user_id, scope FROM chii_oauth_access_tokens WHERE access_token = \(token) AND expires > \(date)"
+      )
+      // The database may ignore the case.
+      guard let row = tokens.first(where: { $0.text(.access_token) == token }) else { return nil }
+      let id = row.number(.user_id)
+      let users = try await tables.rows("SELECT regdate FROM chii_members WHERE uid = \(id)")
+      return users.first.map { user in
+        Viewer(id: id, registeredAt: user.number(.regdate), scopes: Viewer.scopes(row.text(.scope)))
+      }
+    }
   }
 }

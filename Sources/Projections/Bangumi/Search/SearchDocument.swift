@@ -34,13 +34,15 @@ public enum SearchIndex: String, CaseIterable, Sendable {
 
 /// The source of an index in the database.
 extension SearchIndex {
-  public var keyColumn: String {
+  public var key: NumberColumn {
     switch self {
-    case .subjects: "subject_id"
-    case .characters: "crt_id"
-    case .persons: "prsn_id"
+    case .subjects: .subject_id
+    case .characters: .crt_id
+    case .persons: .prsn_id
     }
   }
+
+  public var keyColumn: String { key.rawValue }
 
   public var tableNames: [String] {
     self == .subjects ? ["chii_subjects", "chii_subject_fields"] : [tables]

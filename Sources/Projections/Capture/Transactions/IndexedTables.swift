@@ -25,6 +25,4 @@ public struct IndexedTables: Sendable {
   let indexes: [String: [Index]]
 
   public init(_ indexes: [String: [Index]]) { self.indexes = indexes }
-
-  public var names: [String] { indexes.keys.sorted() }
 }

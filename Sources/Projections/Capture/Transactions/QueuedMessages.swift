@@ -13,9 +13,9 @@ public struct QueuedMessages: Sendable {
   private let consumer: Consumer<FeedEvent<CaptureEvent>>
 
   /// - Parameter log: has the events of the domain, and the topics of the messages.
-  public init(
-    of domain: DomainService<TableDomain>, in log: EventLog, logger: Logger, time: any TimeSource
-  ) throws {
+  public init<Decider: Domain>(
+    of domain: DomainService<Decider>, in log: EventLog, logger: Logger, time: any TimeSource
+  ) throws where Decider.Event == CaptureEvent {
     self.log = log
     name = try ConsumerName("canal:messages")
     consumer = Consumer(

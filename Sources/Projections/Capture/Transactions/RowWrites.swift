@@ -1,6 +1,6 @@
 public import Core
 
-/// The changes of a transaction: rows, each at most once, and messages that follow from them.
+/// The changes of a transaction to rows, each at most once.
 public struct RowWrites: Sendable {
   public enum Value: Sendable, Hashable, ExpressibleByIntegerLiteral, ExpressibleByStringLiteral {
     case number(Int64)
@@ -46,8 +46,6 @@ public struct RowWrites: Sendable {
 
   public private(set) var changes: [Change] = []
   private var insertions = 0
-  /// Makes the messages from the ids of the inserted rows.
-  public var messages: @Sendable (_ ids: [Int64]) -> [QueuedMessage] = { _ in [] }
 
   public init() {}
 

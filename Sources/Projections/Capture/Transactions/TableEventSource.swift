@@ -1,19 +1,19 @@
 public import Log
 public import Projections
 
-/// The events of a `TableDomain`, each once the tables contain it, for a `Consumer`.
-public struct TableEventSource: ConsumerSource {
-  private let domain: DomainService<TableDomain>
+/// The events of a domain on captured tables, each once the tables contain it, for a `Consumer`.
+public struct TableEventSource<Decider: Domain>: ConsumerSource where Decider.Event == CaptureEvent {
+  private let domain: DomainService<Decider>
   private let store: (log: EventLog, consumer: ConsumerName)?
 
   /// The events from the position on that is stored in the log; all of them for a new consumer.
-  public init(_ domain: DomainService<TableDomain>, in log: EventLog, consumer: ConsumerName) {
+  public init(_ domain: DomainService<Decider>, in log: EventLog, consumer: ConsumerName) {
     self.domain = domain
     store = (log, consumer)
   }
 
   /// The events from now on, for a cache, which stores no position. Each attempt begins with an empty batch: no later event is missed.
-  public init(following domain: DomainService<TableDomain>) {
+  public init(following domain: DomainService<Decider>) {
     self.domain = domain
     store = nil
   }

@@ -47,6 +47,12 @@ extension Operation {
     responds(302, text, fields: [.optional("Location", EntitySchemas.text)])
   }
 
+  /// A redirect to an image, whose size is in the parameter `type`.
+  func image(sizes: String) -> Operation {
+    parameter("type", in: .query, EntitySchemas.text, isRequired: true, sizes)
+      .redirects("The image, or a standard one.")
+  }
+
   func refuses(_ statuses: HTTPStatus...) -> Operation {
     statuses.reduce(self) { operation, status in
       operation.responds(status, status.reason.description, .json(EntitySchemas.error))

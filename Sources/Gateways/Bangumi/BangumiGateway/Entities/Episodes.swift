@@ -9,29 +9,27 @@ struct Episode {
 
   let row: Row
 
-  var id: Int64 { row.number("ep_id") }
-  var subject: Int64 { row.number("ep_subject_id") }
-  var isMain: Bool { row.number("ep_type") == 0 }
-  /// The episode's place in the subject.
-  var place: (Int64, Float) { (row.number("ep_disc"), row.float("ep_sort")) }
+  var id: Int64 { row.number(.ep_id) }
+  var subject: Int64 { row.number(.ep_subject_id) }
+  var isMain: Bool { row.number(.ep_type) == 0 }
 
   /// - Parameter first: the number of the subject's first main episode.
   func write(first: Float, to writer: inout JSONWriter) {
-    let sort = row.float("ep_sort")
-    let duration = row.text("ep_duration")
+    let sort = row.float(.ep_sort)
+    let duration = row.text(.ep_duration)
     writer.beginObject()
-    writer.member("airdate", row.text("ep_airdate"))
-    writer.member("name", row.text("ep_name"))
-    writer.member("name_cn", row.text("ep_name_cn"))
+    writer.member("airdate", row.text(.ep_airdate))
+    writer.member("name", row.text(.ep_name))
+    writer.member("name_cn", row.text(.ep_name_cn))
     writer.member("duration", duration)
-    writer.member("desc", row.text("ep_desc"))
+    writer.member("desc", row.text(.ep_desc))
     writer.member("ep", float: isMain ? sort - first + 1 : 0)
     writer.member("sort", float: sort)
     writer.member("id", id)
     writer.member("subject_id", subject)
-    writer.member("comment", row.number("ep_comment"))
-    writer.member("type", row.number("ep_type"))
-    writer.member("disc", row.number("ep_disc"))
+    writer.member("comment", row.number(.ep_comment))
+    writer.member("type", row.number(.ep_type))
+    writer.member("disc", row.number(.ep_disc))
     writer.member("duration_seconds", EpisodeDuration.seconds(duration))
     writer.endObject()
   }

@@ -1,52 +1,52 @@
 import Bangumi
+import BangumiStore
 import HTTP
 import HTTPServer
 import JSON
 
+extension RouteTable {
+  mutating func addIndices() {
+    get(
+      "/indices/{index_id}",
+      Group.indices.operation("getIndexById", "An index").id("index_id").returns(EntitySchemas.index)
+        .refuses(400, 404).allowsUser()
+    ) { try await $0.getIndex(try $0.id("index_id")) }
+    get(
+      "/indices/{index_id}/subjects",
+      Group.indices.operation("getIndexSubjectsByIndexId", "Subjects of an index").id("index_id")
+        .parameter("type", in: .query, EntitySchemas.subjectType, "All without it.")
+        .limit().offset().returnsPage(of: "IndexSubject", EntitySchemas.indexSubject).refuses(400, 404)
+        .allowsUser()
+    ) { try await $0.getIndexSubjects() }
+  }
+}
+
 /// Indices: lists of subjects that users make.
 extension Call {
   /// An index that the user may see.
-  func existingIndex() async throws(HTTPError) -> (row: Row, isNSFW: Bool) {
-    let missing = HTTPError.missing("index not found")
-    let id = try id("index_id")
-    guard let index = try await tables.rows("SELECT * FROM chii_index WHERE idx_id = \(id)").first,
-      index.number("idx_ban") != 1, index.number("idx_ban") == 0 || index.number("idx_uid") == viewer.id
-    else { throw missing }
-    let hidden = try await tables.rows(
-      "SELECT 1 AS found FROM chii_index_related JOIN chii_subjects ON subject_id = idx_rlt_sid WHERE idx_rlt_rid = \(id) AND idx_rlt_cat = 0 AND idx_rlt_ban = 0 AND subject_nsfw = 1 LIMIT 1"
-    )
-    if !hidden.isEmpty && !allowsNSFW { throw missing }
-    return (index, !hidden.isEmpty)
-  }
-
-  func getIndex() async throws(HTTPError) -> HTTPResponse {
-    let (index, isNSFW) = try await existingIndex()
-    return try await response(index, isNSFW: isNSFW)
-  }
-
-  /// A new index.
-  func index(_ id: Int64) async throws(HTTPError) -> HTTPResponse {
-    guard let index = try await tables.rows("SELECT * FROM chii_index WHERE idx_id = \(id)").first else {
-      throw .missing("index not found")
+  private func existingIndex(_ id: Int64) async throws -> (row: Row, isNSFW: Bool) {
+    guard let index = try await tables.visibleIndex(id, to: viewer.id, allowsNSFW: allowsNSFW) else {
+      throw HTTPError(.notFound(entity: .index))
     }
-    return try await response(index, isNSFW: false)
+    return index
   }
 
-  private func response(_ index: Row, isNSFW: Bool) async throws(HTTPError) -> HTTPResponse {
-    let creator = try await users([index.number("idx_uid")])[index.number("idx_uid")] ?? Row.missing
+  func getIndex(_ id: Int64) async throws -> HTTPResponse {
+    let (index, isNSFW) = try await existingIndex(id)
+    let creator = try await users([index.number(.idx_uid)])[index.number(.idx_uid)] ?? Row.missing
     return json { writer in
       writer.beginObject()
-      writer.member("created_at", time: index.number("idx_dateline"))
-      writer.member("updated_at", time: index.number("idx_lasttouch"))
+      writer.member("created_at", time: index.number(.idx_dateline))
+      writer.member("updated_at", time: index.number(.idx_lasttouch))
       writer.member("creator", creator: creator)
-      writer.member("title", index.text("idx_title"))
-      writer.member("desc", index.text("idx_desc"))
-      writer.member("total", index.number("idx_subject_total"))
-      writer.member("id", index.number("idx_id"))
+      writer.member("title", index.text(.idx_title))
+      writer.member("desc", index.text(.idx_desc))
+      writer.member("total", index.number(.idx_subject_total))
+      writer.member("id", index.number(.idx_id))
       writer.key("stat")
       writer.beginObject()
-      writer.member("comments", index.number("idx_replies"))
-      writer.member("collects", index.number("idx_collects"))
+      writer.member("comments", index.number(.idx_replies))
+      writer.member("collects", index.number(.idx_collects))
       writer.endObject()
       writer.member("nsfw", isNSFW)
       writer.member("ban", false)
@@ -54,21 +54,21 @@ extension Call {
     }
   }
 
-  func getIndexSubjects() async throws(HTTPError) -> HTTPResponse {
+  func getIndexSubjects() async throws -> HTTPResponse {
     let type = try Parameter.subjectType(query["type"])
     let page = try Page(query)
-    let index = try await existingIndex().row
+    let index = try await existingIndex(try id("index_id")).row
     var condition: TableQuery =
-      "FROM chii_index_related WHERE idx_rlt_rid = \(index.number("idx_id")) AND idx_rlt_cat = 0 AND idx_rlt_ban = 0"
+      "FROM chii_index_related WHERE idx_rlt_rid = \(index.number(.idx_id)) AND idx_rlt_cat = 0 AND idx_rlt_ban = 0"
     if let type { condition = condition + " AND idx_rlt_type = \(type)" }
     let total = try await tables.count(condition)
-    return try await self.page(page, total: total) { () throws(HTTPError) in
+    return try await self.page(page, total: total) {
       let rows = try await tables.rows("SELECT * \(condition) ORDER BY idx_rlt_order, idx_rlt_id\(page.sql)")
-      let subjects = try await subjects(rows.map { $0.number("idx_rlt_sid") })
-      return rows.map { ($0, subjects[$0.number("idx_rlt_sid")] ?? Subject(row: .missing)) }
+      let subjects = try await subjects(rows.map { $0.number(.idx_rlt_sid) })
+      return rows.map { ($0, subjects[$0.number(.idx_rlt_sid)] ?? Subject(row: .missing)) }
     } _: { pair, writer in
       writeIndexSubject(
-        addedAt: pair.0.number("idx_rlt_dateline"), pair.1, comment: pair.0.text("idx_rlt_comment"),
+        addedAt: pair.0.number(.idx_rlt_dateline), pair.1, comment: pair.0.text(.idx_rlt_comment),
         to: &writer)
     }
   }
@@ -94,8 +94,8 @@ extension JSONWriter {
   mutating func member(_ name: StaticString, creator: Row) {
     key(name)
     beginObject()
-    member("username", creator.text("username"))
-    member("nickname", creator.text("nickname"))
+    member("username", creator.text(.username))
+    member("nickname", creator.text(.nickname))
     endObject()
   }
 }

@@ -1,4 +1,5 @@
 import Bangumi
+public import BangumiStore
 public import HTTP
 public import Observability
 public import Runtime
@@ -9,6 +10,7 @@ public final class EmbeddedSearch: SearchEngine {
   private static let waitingSearchesMaximum = 128
 
   private let store: CatalogueStore
+  private let cache: ResponseCache?
   /// Searches need no token, so the log and other services must never wait for these threads.
   private let searching: BlockingPool
   /// A thread of its own, so that changes do not wait behind the searches.
@@ -17,8 +19,12 @@ public final class EmbeddedSearch: SearchEngine {
   private let time: any TimeSource
   private let indexes = SearchIndex.allCases.map(LiveIndex.init)
 
-  public init(_ store: CatalogueStore, logger: Logger, time: any TimeSource) throws(ThreadError) {
+  /// - Parameter cache: follows the events of the tables; nil if they have none.
+  public init(_ store: CatalogueStore, cache: ResponseCache?, logger: Logger, time: any TimeSource)
+    throws(ThreadError)
+  {
     self.store = store
+    self.cache = cache
     searching = try BlockingPool(
       name: "search", threads: Self.threads, queueLimit: Self.waitingSearchesMaximum)
     indexing = try BlockingPool(name: "index", threads: 1, queueLimit: 1)
@@ -28,7 +34,9 @@ public final class EmbeddedSearch: SearchEngine {
 
   /// Builds the indexes and keeps them current, until the task is cancelled. Call it on `loop`.
   public func run(on loop: EventLoop) async {
-    await SearchIndexer(indexes, of: store, on: loop, pool: indexing, logger: logger, time: time).run()
+    await SearchIndexer(
+      indexes, of: store, cache: cache, on: loop, pool: indexing, logger: logger, time: time
+    ).run()
   }
 
   public func search(_ search: CatalogueSearch) async throws(HTTPError) -> (ids: [Int64], total: Int64) {

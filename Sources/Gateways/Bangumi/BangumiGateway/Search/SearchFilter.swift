@@ -51,10 +51,7 @@ struct SearchFilter {
     for (member, name) in [("rank", "rank"), ("rating", "score"), ("rating_count", "rating_count")] {
       for text in try members.conditions(member) {
         guard let (comparison, number) = comparison(text, hasFraction: member == "rating") else {
-          let digits = member == "rating" ? #"\d+(\.\d)?$"# : #"\d+$"#
-          throw .badRequest(
-            "invalid \(name) filter: \(Parameter.quoted(text)), should be in the format of \"^(>|<|>=|<=|=) *\(digits)\""
-          )
+          throw .badRequest("\(Parameter.quoted(text)) in \(member) is not a comparison such as \">=8\"")
         }
         filter.add("\(name) \(text)", .number(attribute: name, comparison, number))
       }
@@ -102,10 +99,7 @@ struct SearchFilter {
     let parts = text.dropFirst(symbols.count).prefix(10).split(
       separator: "-", omittingEmptySubsequences: false)
     guard parts.map(\.count) == [4, 2, 2], isDigits(parts.joined()), let date = Int64(parts.joined()) else {
-      let format = symbols.isEmpty ? "YYYY-MM-DD" : "\(symbols) YYYY-MM-DD"
-      throw .badRequest(
-        "invalid date filter: \(Parameter.quoted(text)), date should be in the format of \(Parameter.quoted(format))"
-      )
+      throw .badRequest("\(Parameter.quoted(text)) in air_date is not a comparison such as \">=2020-07-01\"")
     }
     return (Query.Comparison(rawValue: symbols) ?? .equal, date)
   }

@@ -1,5 +1,5 @@
 import Bangumi
-import Capture
+import BangumiStore
 import HTTP
 import Observability
 import Projections
@@ -25,6 +25,8 @@ final class SearchIndexer {
 
   private let indexes: [LiveIndex]
   private let store: CatalogueStore
+  /// Nil for tables on a MySQL server.
+  private let domain: DomainService<BangumiDomain>?
   private let changes: SearchChanges
   private let loop: EventLoop
   private let pool: BlockingPool
@@ -35,7 +37,8 @@ final class SearchIndexer {
   private var generation: Generation?
 
   init(
-    _ indexes: [LiveIndex], of store: CatalogueStore, on loop: EventLoop, pool: BlockingPool, logger: Logger,
+    _ indexes: [LiveIndex], of store: CatalogueStore, cache: ResponseCache?, on loop: EventLoop,
+    pool: BlockingPool, logger: Logger,
     time: any TimeSource
   ) {
     self.indexes = indexes
@@ -45,10 +48,9 @@ final class SearchIndexer {
     self.logger = logger
     self.time = time
     nextMySQLScan = time.monotonic
-    switch store {
-    case .mysql: changes = SearchChanges()
-    case .log(let log): (changes, generation) = (log.search, log.domain.generation)
-    }
+    domain = cache?.domain
+    changes = cache?.search ?? SearchChanges()
+    generation = domain?.generation
   }
 
   /// Runs until the task is cancelled.
@@ -88,27 +90,25 @@ final class SearchIndexer {
 
   /// Notices the changes that have no events.
   private func requestScans() {
-    switch store {
-    case .mysql:
+    if let current = domain?.generation {
+      // Rebuilt tables differ from the old ones if those were damaged, or if the log has lost events.
+      if exchange(&generation, with: current) != current { changes.addAll() }
+    } else {
       let isDue = scan == nil && time.monotonic >= nextMySQLScan
       if isDue { changes.addAll() }
       // The interval counts from the end of a scan, which may be long.
       if isDue || scan != nil { nextMySQLScan = time.monotonic.advanced(by: Self.mysqlScanInterval) }
-    case .log(let log):
-      // Rebuilt tables differ from the old ones if those were damaged, or if the log has lost events.
-      let current = log.domain.generation
-      if exchange(&generation, with: current) != current { changes.addAll() }
     }
   }
 
   /// False on a node whose tables have not been imported yet.
   private func hasTables(_ index: SearchIndex) -> Bool {
-    guard case .log(let log) = store else { return true }
-    return index.tableNames.allSatisfy { log.domain.domain.contains(table: $0) }
+    guard let domain else { return true }
+    return index.tableNames.allSatisfy { domain.domain.contains(table: $0) }
   }
 
   private func updateChanged(_ index: LiveIndex) async throws {
-    let (name, key) = (index.name, TableQuery(stringLiteral: index.name.keyColumn))
+    let (name, key) = (index.name, index.name.key)
     let ids = changes.update(name) { $0.takeTurn() }
     if ids.isEmpty { return }
     do {
@@ -120,9 +120,9 @@ final class SearchIndexer {
   }
 
   private func scanPage(of index: LiveIndex, after lastID: Int64) async throws {
-    let (name, key) = (index.name, TableQuery(stringLiteral: index.name.keyColumn))
+    let (name, key) = (index.name, index.name.key)
     let page = try await rows(of: name, where: "\(key) > \(lastID) ORDER BY \(key) LIMIT \(Self.pageRows)")
-    guard let next = page.last?.number(name.keyColumn) else { return try await finishScan(of: index) }
+    guard let next = page.last?.number(name.key) else { return try await finishScan(of: index) }
     guard next > lastID else { throw HTTPError.unavailable("the database has returned rows out of order") }
     try await update(index, from: page, expecting: [])
     scan?.lastID = next
@@ -139,7 +139,7 @@ final class SearchIndexer {
 
   private func rows(of index: SearchIndex, where condition: TableQuery) async throws -> [Row] {
     let source = TableQuery(stringLiteral: index.tables)
-    return try await store.read(on: loop) { tables throws(HTTPError) in
+    return try await store.read(on: loop) { tables in
       try await tables.rows("SELECT * FROM \(source) WHERE \(condition)")
     }
   }
@@ -152,9 +152,9 @@ final class SearchIndexer {
       for row in rows {
         if let document = name.document(row.texts) {
           documents.append(try IndexedDocument(document, in: name))
-          removed.remove(row.number(name.keyColumn))
+          removed.remove(row.number(name.key))
         } else {
-          removed.insert(row.number(name.keyColumn))
+          removed.insert(row.number(name.key))
         }
       }
       index.documents.write { index in
@@ -163,6 +163,6 @@ final class SearchIndexer {
       }
     }
     guard scan?.index === index else { return }
-    for row in rows { scan?.unconfirmed.remove(row.number(name.keyColumn)) }
+    for row in rows { scan?.unconfirmed.remove(row.number(name.key)) }
   }
 }

@@ -1,3 +1,4 @@
+import Bangumi
 import Capture
 import Core
 import HTTP
@@ -137,23 +138,11 @@ final class DetailCache: Sendable {
   /// The table with the names of tags, which any subject may have.
   private static let tags = (table: "chii_tag_neue_index", column: "tag_name")
 
-  /// Removes what depends on the rows that a transaction has written.
-  func remove(_ changes: [RowWrites.Change]) {
-    for change in changes {
-      let (table, condition, values): (String, RowWrites.Values, RowWrites.Values) =
-        switch change {
-        case .insert(let table, _, let values): (table, [:], values)
-        case .update(let table, let condition, let values): (table, condition, values)
-        case .delete(let table, let condition): (table, condition, [:])
-        }
-      if table == Self.tags.table && !condition.isEmpty && values[Self.tags.column] != nil { removeAll() }
-      guard let source = Self.sources[table] else { continue }
-      if case .number(let id)? = condition[source.column] ?? values[source.column] {
-        for kind in source.kinds { remove(kind, id) }
-      } else {
-        removeAll()
-      }
-    }
+  /// Removes the responses that a command has made outdated, so that its user need not wait for the events.
+  func remove(changedBy reply: BangumiReply) {
+    if reply.changedSubject != 0 { remove(.subject, reply.changedSubject) }
+    if reply.changedCharacter != 0 { remove(.character, reply.changedCharacter) }
+    if reply.changedPerson != 0 { remove(.person, reply.changedPerson) }
   }
 
   /// True if responses depend on rows of the table.

@@ -1,3 +1,4 @@
+import Bangumi
 import Capture
 import Database
 import Runtime
@@ -62,18 +63,7 @@ final class SubjectLists: Sendable {
     }
   }
 
-  /// Removes the lists if the rows that a transaction has written belong to them.
-  func remove(_ changes: [RowWrites.Change]) {
-    let isChanged = changes.contains { change in
-      switch change {
-      case .insert(let table, _, _), .delete(let table, _): Self.columns[table] != nil
-      case .update(let table, _, let values): Self.columns[table]?.isDisjoint(with: values.keys) == false
-      }
-    }
-    if isChanged { removeAll() }
-  }
-
-  /// Removes the lists if others have changed a row that belongs to them.
+  /// Removes the lists if a changed row belongs to them. No command changes these columns.
   func remove(_ row: ChangedRow) {
     if let columns = Self.columns[row.table.name], row.isChanged(in: columns) { removeAll() }
   }

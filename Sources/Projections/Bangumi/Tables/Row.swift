@@ -1,15 +1,15 @@
-import Core
-import Database
+public import Core
+public import Database
 
-/// A row of a query, by the names of its columns.
-struct Row: Sendable {
+/// A row of a query. NULL is read as zero or as an empty string, as Bangumi's own server reads it.
+public struct Row: Sendable {
   /// Stands for a joined row that is missing.
-  static let missing = Row(ColumnNames([]), [])
+  public static let missing = Row(ColumnNames([]), [])
 
   private let columns: ColumnNames
   private let values: [SQLValue]
 
-  init(_ columns: ColumnNames, _ values: [SQLValue]) {
+  public init(_ columns: ColumnNames, _ values: [SQLValue]) {
     self.columns = columns
     self.values = values
   }
@@ -18,9 +18,10 @@ struct Row: Sendable {
     columns[name].map { values[$0] } ?? .null
   }
 
-  /// Empty for NULL, and for a column that the row does not have.
-  func text(_ name: String) -> String {
-    switch self[name] {
+  public func text(_ column: TextColumn) -> String { Self.text(self[column.rawValue]) }
+
+  private static func text(_ value: SQLValue) -> String {
+    switch value {
     case .text(let text): text
     case .integer(let number): "\(number)"
     case .real(let number): "\(number)"
@@ -28,8 +29,8 @@ struct Row: Sendable {
     }
   }
 
-  func number(_ name: String) -> Int64 {
-    switch self[name] {
+  public func number(_ column: NumberColumn) -> Int64 {
+    switch self[column.rawValue] {
     case .integer(let number): number
     case .text(let text): Int64(text) ?? 0
     case .real(let number): Int64(exactly: number) ?? 0
@@ -38,12 +39,12 @@ struct Row: Sendable {
   }
 
   /// A counter, limited to the range of Bangumi's own columns so that sums cannot overflow.
-  func count(_ name: String) -> Int64 { Int64(UInt32(clamping: number(name))) }
+  public func count(_ column: NumberColumn) -> Int64 { Int64(UInt32(clamping: number(column))) }
 
-  func flag(_ name: String) -> Bool { number(name) != 0 }
+  public func flag(_ column: NumberColumn) -> Bool { number(column) != 0 }
 
-  func float(_ name: String) -> Float {
-    switch self[name] {
+  public func float(_ column: NumberColumn) -> Float {
+    switch self[column.rawValue] {
     case .real(let number): Float(number)
     case .integer(let number): Float(number)
     case .text(let text): Float(text) ?? 0
@@ -52,18 +53,18 @@ struct Row: Sendable {
   }
 
   /// A column that the query selects by `TableQuery.bytes`. Empty if it has something else.
-  func bytes(_ name: String) -> ByteBuffer {
-    switch self[name] {
+  public func bytes(_ column: TextColumn) -> ByteBuffer {
+    switch self[column.rawValue] {
     case .bytes(let bytes): bytes
     case .text(let text): (try? Hex.decode(text)) ?? ByteBuffer()
     case .null, .integer, .real: ByteBuffer()
     }
   }
 
-  /// All values that are not NULL, as texts.
-  var texts: [String: String] {
+  /// All values that are not NULL, as strings.
+  public var texts: [String: String] {
     var texts: [String: String] = [:]
-    for (name, value) in zip(columns.names, values) where value != .null { texts[name] = text(name) }
+    for (name, value) in zip(columns.names, values) where value != .null { texts[name] = Self.text(value) }
     return texts
   }
 }

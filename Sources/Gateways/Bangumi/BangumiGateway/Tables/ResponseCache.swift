@@ -1,47 +1,27 @@
-public import Capture
-import HTTP
+public import Bangumi
+import Capture
 import Log
 public import Observability
 public import Projections
 public import Runtime
 
-/// The API's tables as the topic `canal` has them.
-public final class CatalogueLog: Sendable {
-  /// The destination of changes.
-  public enum Writes: Sendable {
-    case log
-    /// The server whose changes are captured.
-    case mysql(MySQLDatabase)
-    /// The source cannot be changed from here.
-    case refused
-  }
-
-  let domain: DomainService<TableDomain>
-  let writes: Writes
+/// Responses and lists that are kept in memory until the events of the log change their rows.
+public final class ResponseCache: Sendable {
   let details: DetailCache
   let lists = SubjectLists()
   let search = SearchChanges()
-  let recentWriters: RecentWriters
+  let domain: DomainService<BangumiDomain>
   private let logger: Logger
   private let time: any TimeSource
 
-  /// - Parameter cacheBytesMaximum: the memory for responses.
+  /// - Parameter bytesMaximum: the memory for responses.
   public init(
-    _ domain: DomainService<TableDomain>, writes: Writes, cacheBytesMaximum: Int, logger: Logger,
-    time: some TimeSource
+    of domain: DomainService<BangumiDomain>, bytesMaximum: Int, logger: Logger, time: any TimeSource
   ) {
     self.domain = domain
-    self.writes = writes
-    details = DetailCache(bytesMaximum: cacheBytesMaximum)
-    recentWriters = RecentWriters(time: time)
+    details = DetailCache(bytesMaximum: bytesMaximum)
     self.logger = logger
     self.time = time
-  }
-
-  /// Drops what a transaction has made outdated.
-  func remove(_ changes: [RowWrites.Change]) {
-    details.remove(changes)
-    lists.remove(changes)
   }
 
   private func removeAll() {
@@ -110,25 +90,4 @@ struct ChangedRow {
       before[index] != after[index] && columns.contains(table.columns[index].name)
     }
   }
-}
-
-/// The users whose changes may not have come back from the MySQL server yet. They read from the server.
-final class RecentWriters: Sendable {
-  private static let keptSeconds = Duration.seconds(10)
-  private static let usersMaximum = 100_000
-
-  private let time: any TimeSource
-  private let users = LockedValue<[Int64: MonotonicInstant]>([:])
-
-  init(time: some TimeSource) { self.time = time }
-
-  func add(_ user: Int64) {
-    let now = time.monotonic
-    users.withLock { users in
-      if users.count >= Self.usersMaximum { users = users.filter { $0.value > now } }
-      users[user] = now.advanced(by: Self.keptSeconds)
-    }
-  }
-
-  func contains(_ user: Int64) -> Bool { users.withLock { $0[user] }.map { $0 > time.monotonic } ?? false }
 }

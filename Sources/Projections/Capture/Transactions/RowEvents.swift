@@ -1,99 +1,21 @@
-public import Core
+import Core
 public import Database
-public import Log
 public import Projections
 
-/// Tables that this program has taken over from a MySQL server: transactions on them are commands, and the changed rows are events of
-/// the topic `canal`, like those that were captured before.
-public struct TableDomain: Domain {
-  public typealias Event = CaptureEvent
-  public typealias Reply = Varve_Canal_Api_V1_RowsWritten
-  public typealias DomainError = TransactionRefused
-
-  public struct Command: Sendable {
-    let key: ByteBuffer
-    let decide: @Sendable (TableReader) async throws(DatabaseError) -> Result<RowWrites, TransactionRefused>
-
-    /// - Parameters:
-    ///   - key: transactions with the same key are decided in order.
-    ///   - decide: returns the changes, on the tables as they are. It may be called again.
-    public init(
-      key: ByteBuffer,
-      _ decide:
-        @escaping @Sendable (TableReader) async throws(DatabaseError) -> Result<
-          RowWrites, TransactionRefused
-        >
-    ) {
-      self.key = key
-      self.decide = decide
+extension CaptureProjection {
+  /// The first value of a transaction that its column cannot hold; nil if all fit.
+  public func violation(by writes: RowWrites) -> ColumnViolation? {
+    for change in writes.changes {
+      let columns = current(change.table)?.table.columns.map { ColumnLimits($0) } ?? []
+      if let violation = change.violation(of: columns) { return violation }
     }
-  }
-
-  private let projection: CaptureProjection
-
-  /// - Parameter tables: the tables that queries and transactions need.
-  public init(_ name: ProjectionName, _ tables: IndexedTables) throws(LogError) {
-    projection = try CaptureProjection(name, tables: tables)
-  }
-
-  /// The description of a table's rows; nil if the tables have not applied it.
-  public func description(of table: UInt32) -> Varve_Canal_V1_TableDescribed? {
-    projection.description(of: table)
-  }
-
-  /// True if the source has described the table.
-  public func contains(table: String) -> Bool { projection.current(table) != nil }
-
-  public var name: ProjectionName { projection.name }
-  public var version: Int { projection.version }
-  public var topic: TopicName { projection.topic }
-  public var schema: Schema { projection.schema }
-  public var topicSettings: TopicSettings { projection.topicSettings }
-
-  public func prepare(reading tables: TableReader) async throws(DatabaseError) {
-    try await projection.prepare(reading: tables)
-  }
-
-  public func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
-    try await projection.dynamicTables(reading: tables)
-  }
-
-  public func apply(
-    _ event: CaptureEvent, at position: EventPosition, to tables: TableWriter
-  ) throws(DatabaseError) {
-    try projection.apply(event, at: position, to: tables)
-  }
-
-  public func key(of command: Command) -> ByteBuffer { command.key }
-
-  public func decide(
-    _ command: Command, in context: DecisionContext, reading tables: TableReader
-  ) async throws(DatabaseError) -> Decision<Self> {
-    switch try await command.decide(tables) {
-    case .failure(let refusal): return .refused(refusal)
-    case .success(let writes):
-      for change in writes.changes {
-        let columns = projection.current(change.table)?.table.columns.map { ColumnLimits($0) } ?? []
-        if let violation = change.violation(of: columns) { return .refused(TransactionRefused(violation)) }
-      }
-      var events = RowEvents(projection, tables, at: context.now)
-      var reply = Reply()
-      reply.ids = try await events.append(writes)
-      return .accepted(try await events.finish(), reply: reply)
-    }
+    return nil
   }
 }
 
-/// The refusal of a transaction.
-public struct TransactionRefused: Error, Equatable, Sendable {
-  /// Nil if the transaction's own code has refused it, and knows the reason.
-  public let violation: ColumnViolation?
-
-  public init(_ violation: ColumnViolation? = nil) { self.violation = violation }
-}
-
-/// The events of a transaction.
-private struct RowEvents {
+/// The events of a transaction on tables that this program has taken over from a MySQL server. They are like those that were captured
+/// before.
+public struct RowEvents {
   private let projection: CaptureProjection
   private let tables: TableReader
   private let time: Int64
@@ -102,14 +24,14 @@ private struct RowEvents {
   /// The last number of each table in which rows were inserted.
   private var lastIDs: [String: Int64] = [:]
 
-  init(_ projection: CaptureProjection, _ tables: TableReader, at time: Int64) {
+  public init(_ projection: CaptureProjection, _ tables: TableReader, at time: Int64) {
     self.projection = projection
     self.tables = tables
     self.time = time
   }
 
   /// Returns the ids of the inserted rows.
-  mutating func append(_ writes: RowWrites) async throws(DatabaseError) -> [Int64] {
+  public mutating func append(_ writes: RowWrites) async throws(DatabaseError) -> [Int64] {
     for change in writes.changes {
       switch change {
       case .insert(let table, let idColumn, let values): try await insert(into: table, idColumn, values)
@@ -126,16 +48,19 @@ private struct RowEvents {
         for row in try await rows(of: mirror, where: condition) { append(id, before: row, after: nil) }
       }
     }
-    for message in writes.messages(ids) {
+    return ids
+  }
+
+  public mutating func append(_ messages: [RowWrites.QueuedMessage]) {
+    for message in messages {
       var event = Varve_Canal_V1_MessageQueued()
       (event.topic, event.key, event.value) = (message.topic, message.key, message.value)
       events.append(.messageQueued(event))
     }
-    return ids
   }
 
   /// Frames the rows as those of a captured transaction are.
-  func finish() async throws(DatabaseError) -> [NewEvent<CaptureEvent>] {
+  public func finish() async throws(DatabaseError) -> [NewEvent<CaptureEvent>] {
     if events.isEmpty { return [] }
     var began = Varve_Canal_V1_TransactionBegan()
     began.timeUs = time * 1000

@@ -1,4 +1,3 @@
-import Bangumi
 import Core
 import HTTP
 import JSON
@@ -62,9 +61,6 @@ struct RequestBody: Sendable {
     return elements
   }
 
-  /// The number of elements of a list; 0 for any other value.
-  func count(of name: String) -> Int { values[name]?.array?.count ?? 0 }
-
   // MARK: Numbers
 
   func number(
@@ -115,21 +111,18 @@ struct RequestBody: Sendable {
       let normalized = normalize(text)
       if normalized.unicodeScalars.count <= charactersMaximum { return normalized }
     }
-    throw .badRequest("\(name) too long, only allow less equal than \(charactersMaximum) characters")
+    throw .badRequest("\(name) has more than \(charactersMaximum) characters")
   }
 
   /// The title or description of an index, or a comment in it.
   func indexText(_ name: String) throws(HTTPError) -> String {
-    let text = try text(name, charactersMaximum: Self.indexTextCharactersMaximum) ?? ""
-    guard UserText.isPrintable(text) else { throw .badRequest("invalid string") }
-    return text
+    try text(name, charactersMaximum: Self.indexTextCharactersMaximum) ?? ""
   }
 }
 
 extension HTTPError {
   /// A body that is not JSON, or in which a member has another type.
   static func malformedJSON(_ member: String) -> HTTPError {
-    HTTPError(
-      400, code: "json", "can't decode request body as json or value doesn't match expected type: \(member)")
+    HTTPError(400, code: "json", "malformed JSON, or an unexpected member or value: \(member)")
   }
 }
