@@ -31,8 +31,7 @@ struct CrashRecovery {
     try await service.readEvents(min(verified, end)..<end) { events.add($0, at: $1.offset) }
     if isLogCurrent { checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end } }
 
-    let conditions = try await examine(events)
-    let plan = RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
+    let plan = try await examine(events)
     checkpointer.hasUndecidedWrites = !plan.undecided.isEmpty
     try await changeNames(plan.names)
     for (inode, rollback) in plan.files.sorted(by: { $0.key < $1.key }) {
@@ -64,20 +63,25 @@ struct CrashRecovery {
 
   // MARK: Examining
 
-  private func examine(_ events: UnsyncedEvents) async throws(FileOperationError) -> Conditions {
+  private func examine(_ events: UnsyncedEvents) async throws(FileOperationError) -> RollbackPlan {
     var conditions = Conditions()
-    for (inode, history) in events.files {
-      let file = try await service.inode(inode)
-      var found: [FileStripe: StripeCondition] = [:]
-      for stripe in history.stripes { found[stripe] = await condition(of: stripe, in: file) }
-      if history.needsRollback(isKept: events.isKept, condition: { found[$0] ?? .unknown }) {
-        for stripe in history.formerStripes where found[stripe] == nil {
-          found[stripe] = await condition(of: stripe, in: file)
-        }
-      }
-      conditions[inode] = found
+    for (inode, history) in events.files { try await examine(history.stripes, of: inode, into: &conditions) }
+    // A draft tells whose former stripes matter. Their damage can only keep files from going back.
+    let draft = RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
+    for (inode, history) in events.files where draft.affected.contains(inode) {
+      try await examine(history.formerStripes, of: inode, into: &conditions)
     }
-    return conditions
+    return RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
+  }
+
+  private func examine(_ stripes: [FileStripe], of inode: InodeNumber, into conditions: inout Conditions)
+    async throws(FileOperationError)
+  {
+    let file = try await service.inode(inode)
+    for stripe in stripes where conditions[inode]?[stripe] == nil {
+      let found = await condition(of: stripe, in: file)
+      conditions[inode, default: [:]][stripe] = found
+    }
   }
 
   private func condition(of stripe: FileStripe, in file: StoredInode) async -> StripeCondition {

@@ -19,7 +19,15 @@ struct NameHistory {
     var to: InodeNumber?
   }
 
-  private var events: [(offset: Int64, changes: [Change])] = []
+  struct Reversal {
+    var changes: [Change] = []
+    /// The files that get names back, each with the offset at which it first lost one of them.
+    var returning: [InodeNumber: Int64] = [:]
+  }
+
+  private typealias Event = (offset: Int64, changes: [Change])
+
+  private var events: [Event] = []
   /// Inodes whose names are never changed back: directories, and those that were removed for good.
   private var fixed: Set<InodeNumber> = []
   private var removedDirectories: Set<InodeNumber> = []
@@ -60,24 +68,26 @@ struct NameHistory {
     if !changes.isEmpty { events.append((offset, changes)) }
   }
 
-  /// Returns the changes that take back the names which files with torn content have taken from others.
-  func changes(undoing torn: Set<InodeNumber>, isKept: (Int64) -> Bool) -> [Change] {
+  /// Takes back the names that files whose writes are undone have taken from others.
+  func reversal(for undone: Set<InodeNumber>, isKept: (Int64) -> Bool) -> Reversal {
     // For each name the change from its present file to that of the last sync.
     var reversals: [Name: Change] = [:]
     var neighbours: [Name: [Name]] = [:]
+    var firstChanges: [Name: Int64] = [:]
     var taken: [Name] = []
-    for changes in undoable(isKept: isKept) {
+    for (offset, changes) in undoable(isKept: isKept) {
       for change in changes {
+        if firstChanges[change.name] == nil { firstChanges[change.name] = offset }
         let original = reversals[change.name].map(\.to) ?? change.from
         reversals[change.name] = Change(name: change.name, from: change.to, to: original)
         neighbours[change.name, default: []] += changes.map(\.name).filter { $0 != change.name }
-        guard let file = change.to, torn.contains(file), let former = original ?? change.from else {
+        guard let file = change.to, undone.contains(file), let former = original ?? change.from else {
           continue
         }
         if former != file { taken.append(change.name) }
       }
     }
-    var (result, visited) = ([Change](), Set<Name>())
+    var (result, visited) = (Reversal(), Set<Name>())
     for name in taken where visited.insert(name).inserted {
       var (connected, next) = ([name], 0)
       while next < connected.count {
@@ -85,19 +95,25 @@ struct NameHistory {
         next += 1
       }
       let changes = connected.compactMap { reversals[$0] }.filter { $0.from != $0.to }
-      if changes.allSatisfy(isPossible) { result += changes }
+      guard changes.allSatisfy(isPossible) else { continue }
+      result.changes += changes
+      // This includes names that have their files already, since an interrupted rollback may have given them back.
+      for name in connected {
+        guard let file = reversals[name]?.to, let offset = firstChanges[name] else { continue }
+        result.returning[file] = min(offset, result.returning[file] ?? offset)
+      }
     }
     return result
   }
 
   /// Returns the events that were not synced, and on whose names no synced event builds.
-  private func undoable(isKept: (Int64) -> Bool) -> [[Change]] {
-    var (undoable, settled) = ([[Change]](), Set<Name>())
+  private func undoable(isKept: (Int64) -> Bool) -> [Event] {
+    var (undoable, settled) = ([Event](), Set<Name>())
     for (offset, changes) in events.reversed() {
       if isKept(offset) || changes.contains(where: { settled.contains($0.name) }) {
         settled.formUnion(changes.map(\.name))
       } else {
-        undoable.append(changes)
+        undoable.append((offset, changes))
       }
     }
     return undoable.reversed()

@@ -41,7 +41,8 @@ enum StripeCondition: Hashable {
 ///
 /// A file with a torn stripe goes back to its state at the last sync as a whole. Later states may be readable too, but they may
 /// also be the middle of a save, such as the empty file after a truncation. If the file has taken the name of another one,
-/// that one gets it back. Nothing changes unless a stripe is torn.
+/// that one gets it back. If that one was written in the meantime, it goes back too, or the name would get a content that it
+/// has never had. It may in turn have taken a name, and so on. Nothing changes unless a stripe is torn.
 ///
 /// A plan is applied with ordinary events, the names first. If the power fails again, the next plan finds these events among
 /// the unsynced ones, and leads to the same state.
@@ -50,17 +51,33 @@ struct RollbackPlan: Equatable {
   var files: [InodeNumber: ContentHistory.Rollback] = [:]
   /// Files that may be torn.
   var undecided: Set<InodeNumber> = []
+  /// Files that are to go back, as far as their former stripes allow it.
+  var affected: Set<InodeNumber> = []
 
-  /// - Parameter condition: is called for the `stripes` of each file, and for the `formerStripes` of those that `needsRollback`.
+  /// - Parameter condition: is called for the `stripes` of each file, and for the `formerStripes` of the `affected` ones.
   init(_ events: UnsyncedEvents, condition: (InodeNumber, FileStripe) -> StripeCondition) {
     var undone: Set<InodeNumber> = []
-    for (inode, history) in events.files {
-      let decision = history.decide(isKept: events.isKept) { condition(inode, $0) }
-      files[inode] = decision.rollback
-      if decision.isUndone { undone.insert(inode) }
-      if decision.isUndecided { undecided.insert(inode) }
+    var pending = events.files.filter { inode, history in
+      history.needsRollback(isKept: events.isKept) { condition(inode, $0) }
     }
-    if !undone.isEmpty { names = events.names.changes(undoing: undone, isKept: events.isKept) }
+    while !pending.isEmpty {
+      for (inode, history) in pending {
+        let decision = history.decide(isKept: events.isKept) { condition(inode, $0) }
+        affected.insert(inode)
+        files[inode] = decision.rollback
+        if decision.isUndone { undone.insert(inode) }
+        if decision.isUndecided { undecided.insert(inode) }
+      }
+      let reversal = events.names.reversal(for: undone, isKept: events.isKept)
+      names = reversal.changes
+      pending = events.files.filter { inode, history in
+        guard !affected.contains(inode), let lost = reversal.returning[inode] else { return false }
+        return history.isWritten(after: lost)
+      }
+    }
+    for (inode, history) in events.files where !affected.contains(inode) {
+      if history.stripes.contains(where: { condition(inode, $0) == .unknown }) { undecided.insert(inode) }
+    }
   }
 }
 
@@ -108,22 +125,28 @@ struct ContentHistory {
     }
   }
 
+  func isWritten(after offset: Int64) -> Bool { writes.last.map { $0.offset > offset } ?? false }
+
   /// True if a stripe is torn, or if the power has failed again during a rollback.
   func needsRollback(isKept: (Int64) -> Bool, condition: (FileStripe) -> StripeCondition) -> Bool {
     stripes.contains { condition($0) == .torn }
       || writes.contains { $0.event.isRollback && !isKept($0.offset) }
   }
 
+  /// Takes the file back to its state at the last sync, or as near to it as can be read.
   func decide(
     isKept: (Int64) -> Bool, condition: (FileStripe) -> StripeCondition
   ) -> (rollback: Rollback?, isUndone: Bool, isUndecided: Bool) {
-    guard needsRollback(isKept: isKept, condition: condition) else {
-      return (nil, false, stripes.contains { condition($0) == .unknown })
-    }
     var (content, remaining) = (current, writes[...])
     while let (offset, event) = remaining.last, event.hasFormer, !isKept(offset) {
       content.undo(event)
       remaining.removeLast()
+    }
+    // An intact file is never given up for a damaged one.
+    if !needsRollback(isKept: isKept, condition: condition),
+      content.stripes.values.contains(where: { condition($0) == .torn })
+    {
+      return (nil, false, stripes.contains { condition($0) == .unknown })
     }
     // If the old content is damaged too, a stripe of the new one may be all that can be read.
     let isNewNeeded = stripes.contains { new in

@@ -1,5 +1,6 @@
 import Core
 import Namespace
+import TestKit
 import Testing
 
 @testable import FileService
@@ -13,6 +14,7 @@ private struct Script {
     case truncate(String, UInt64)
     case rename(String, String)
     case exchange(String, String)
+    case link(String, String)
     case unlink(String)
     /// Removes the deleted files for good.
     case purge
@@ -25,9 +27,10 @@ private struct Script {
   }
 
   private var log: [NamespaceEvent] = []
-  private var names: [String: UInt64] = [:]
+  private(set) var names: [String: UInt64] = [:]
   private var files: [UInt64: ContentHistory.Content] = [:]
-  private var (version, nextInode, listsFormer) = (UInt64(0), UInt64(2), true)
+  private(set) var version: UInt64 = 0
+  private var (nextInode, listsFormer) = (UInt64(2), true)
 
   init(_ steps: [Step]) { for step in steps { take(step) } }
 
@@ -72,7 +75,7 @@ private struct Script {
     return log.count < end
   }
 
-  private mutating func take(_ step: Step) {
+  mutating func take(_ step: Step) {
     switch step {
     case .write(let name, let indexes):
       let inode = names[name] ?? create(name)
@@ -104,6 +107,11 @@ private struct Script {
       (event.otherInode, event.otherDirectory, event.otherName) = (names[other] ?? 0, 1, ByteBuffer(other))
       log.append(.exchanged(event))
       (names[name], names[other]) = (event.otherInode, event.inode)
+    case .link(let name, let new):
+      var event = Varve_Files_V1_Linked()
+      (event.inode, event.directory, event.name) = (names[name] ?? 0, 1, ByteBuffer(new))
+      log.append(.linked(event))
+      names[new] = event.inode
     case .unlink(let name):
       var event = Varve_Files_V1_Unlinked()
       (event.inode, event.directory, event.name) = (names.removeValue(forKey: name) ?? 0, 1, ByteBuffer(name))
@@ -148,6 +156,66 @@ private struct Script {
     (file.size, listsFormer) = (size, true)
     files[inode] = file
     log.append(.written(event))
+  }
+}
+
+/// Random steps, and the contents that each name has had since the last sync.
+private struct RandomHistory {
+  static let names = ["a", "b", "c", "d", "e"]
+
+  private(set) var script = Script([])
+  private(set) var steps: [Script.Step] = []
+  /// Nil is a free name.
+  private(set) var possible: [String: Set<[UInt64]?>] = [:]
+  private(set) var syncedVersion: UInt64 = 0
+  /// The contents of files at the last sync. Newer files were empty.
+  private var synced: [UInt64: [UInt64]] = [:]
+
+  init(using random: inout SeededGenerator) {
+    for _ in 0..<6 { step(using: &random) }
+    sync(.sync)
+    for _ in 0..<Int.random(in: 1...20, using: &random) { step(using: &random) }
+  }
+
+  private mutating func step(using random: inout SeededGenerator) {
+    let names = Self.names.shuffled(using: &random)
+    let (name, other) = (names[0], names[1])
+    let (file, otherFile) = (script.names[name], script.names[other])
+    let indexes = Array(UInt64.random(in: 0...1, using: &random)...UInt64.random(in: 1...2, using: &random))
+    switch Int.random(in: 0..<20, using: &random) {
+    case 0: sync(Bool.random(using: &random) ? .sync : .keep(from: 0))
+    case 1...4 where file != nil && file != otherFile: take(.rename(name, other))
+    case 5...6 where file != nil && otherFile != nil: take(.exchange(name, other))
+    case 5...9 where file != nil && otherFile == nil: take(.link(name, other))
+    case 10...11 where file != nil: take(.unlink(name))
+    case 12...13 where file != nil: take(.truncate(name, .random(in: 0...3, using: &random)))
+    case 14...16 where file == nil || file != otherFile:
+      take(.write(name, indexes))
+      take(.rename(name, other))
+    default: take(.write(name, indexes))
+    }
+  }
+
+  private mutating func take(_ step: Script.Step) {
+    let before = script.names
+    script.take(step)
+    steps.append(step)
+    let state = script.state
+    for name in Self.names {
+      possible[name, default: []].insert(state[name])
+      // A name that was free keeps its file, even if that goes back.
+      if before[name] == nil, let file = script.names[name] {
+        possible[name, default: []].insert(synced[file] ?? [])
+      }
+    }
+  }
+
+  private mutating func sync(_ step: Script.Step) {
+    take(step)
+    let state = script.state
+    for name in Self.names { possible[name] = [state[name]] }
+    for (name, file) in script.names { synced[file] = state[name] }
+    syncedVersion = script.version
   }
 }
 
@@ -222,6 +290,29 @@ private struct Script {
       "a later run has synced the name",
       [.write("t", [0]), .rename("t", "f"), .rename("f", "g"), .keep(from: 3)], torn: [3], ["g": []]),
     Case("the old file is purged", [.write("t", [0]), .rename("t", "f"), .purge], torn: [3], ["f": []]),
+    Case(
+      "the old file is written under another name",
+      [.rename("f", "g"), .write("g", [0]), .write("f", [0])], torn: [4]),
+    Case(
+      "the old file is written through a link",
+      [.link("f", "g"), .write("t", [0]), .rename("t", "f"), .write("g", [0])], torn: [3],
+      ["f": [1, 2], "g": [1, 2]]),
+    Case(
+      "the old file is written, and takes a third name",
+      [
+        .write("h", [0]), .link("f", "g"), .sync, .unlink("f"), .write("g", [0]), .rename("g", "h"),
+        .write("f", [0]),
+      ], torn: [5], ["f": [1, 2], "g": [1, 2], "h": [3]]),
+    Case(
+      "the old file was written under its own name", [.write("f", [0]), .write("t", [0]), .rename("t", "f")],
+      torn: [4], ["f": [3, 2]]),
+    Case(
+      "a later run has synced the old file",
+      [.link("f", "g"), .unlink("f"), .write("f", [0]), .write("g", [0]), .keep(from: 4)], torn: [3],
+      ["f": [4, 2], "g": [4, 2]]),
+    Case(
+      "the old file is intact only as it is now",
+      [.rename("f", "g"), .truncate("g", 1), .write("f", [0])], torn: [2, 3], ["f": [1]]),
   ]
 
   @Test(arguments: content + names) fileprivate func outcome(_ row: Case) {
@@ -239,6 +330,26 @@ private struct Script {
       script.apply(script.plan(torn: row.torn, unknown: row.unknown))
       #expect(script.state == row.expected, "after \(limit) events")
       if isComplete { break }
+    }
+  }
+
+  @Test func eachNameGetsAContentThatItHasHad() throws {
+    for seed in UInt64(0)..<1000 {
+      var random = SeededGenerator(seed: seed)
+      let history = RandomHistory(using: &random)
+      let unsynced = history.syncedVersion + 1..<history.script.version + 1
+      let torn = Set(unsynced.filter { _ in Int.random(in: 0..<5, using: &random) == 0 })
+      var (script, interrupted) = (history.script, history.script)
+      script.apply(script.plan(torn: torn, unknown: []))
+      for limit in [Int.random(in: 1...8, using: &random), .random(in: 1...4, using: &random), .max] {
+        interrupted.apply(interrupted.plan(torn: torn, unknown: []), limit: limit)
+      }
+      let state = script.state
+      let isPossible = history.possible.allSatisfy { $1.contains(state[$0]) }
+      try #require(
+        isPossible && torn.isDisjoint(with: state.values.joined()) && interrupted.state == state,
+        "seed \(seed): \(state), or \(interrupted.state) if interrupted, after \(history.steps) with \(torn) torn"
+      )
     }
   }
 }
