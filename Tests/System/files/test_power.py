@@ -323,8 +323,10 @@ def test_chunks_that_are_newer_than_a_backup_are_not_taken_for_leaks(folder):
 
 @pytest.mark.long
 @pytest.mark.needs("loop")
-def test_power_cuts_at_random_moments(folder, seed, pytestconfig):
-    """500 cuts, or one for each of the seconds in --seconds."""
+@pytest.mark.parametrize("series", range(4))
+def test_power_cuts_at_random_moments(folder, seed, series, pytestconfig):
+    """500 cuts in four series, which run side by side. With --seconds, each has one cut for each of the seconds."""
+    seed += series
     rng, machine = random.Random(seed), Machine(folder, {"files.keep_deleted": "1s", "files.stripe": 16 << 10})
     node = machine.node.start()
     trees = [UnsyncedTree(machine.mount / f"worker-{number}", f"{seed} {number}") for number in range(3)]
@@ -346,7 +348,7 @@ def test_power_cuts_at_random_moments(folder, seed, pytestconfig):
         disks = [disk for disk in machine.disks if rng.random() < 0.3]
         machine.cut(disks + [machine.data] * (rng.random() < 0.8))
 
-    for _ in range(pytestconfig.option.seconds or 500):
+    for _ in range(pytestconfig.option.seconds or 125):
         done = threading.Semaphore(0)
         with concurrent.futures.ThreadPoolExecutor() as pool:
             workers = [pool.submit(work, tree, done) for tree in trees]
