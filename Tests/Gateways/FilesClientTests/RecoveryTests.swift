@@ -74,7 +74,8 @@ import Testing
     /// Runs a call whose response the client reads only after it has restored its files in the next session.
     func withLateResponse(
       to step: ModelFileSystem.Step, isDone: () async throws -> Bool,
-      _ call: @escaping @Sendable () async throws(FileOperationError) -> Void
+      _ call: @escaping @Sendable () async throws(FileOperationError) -> Void,
+      afterRestart: () async throws -> Void = {}
     ) async throws {
       let (loop, resume, isStalled) = (group.loops[1], ThreadSemaphore(), LockedValue(false))
       rival.hook.withLock {
@@ -98,6 +99,7 @@ import Testing
         for loop in node.group.loops { await loop.run {} }
         try await reconnect()
         try await restart()
+        try await afterRestart()
         try await reconnect()
       }
       try await called
@@ -209,6 +211,37 @@ import Testing
     }
   }
 
+  @Test func executesAWriteOnceDuringWhichTheConnectionIsLost() async throws {
+    try await Scene.with { scene in
+      try await scene.node.withClient("admin", { $0.keepalive = .milliseconds(200) }) { client in
+        let handle = try await client.open(scene.inode, .write, as: .root).handle
+        let (writes, resume) = (LockedValue(0), ThreadSemaphore())
+        scene.rival.hook.withLock {
+          $0 = { step in
+            guard step == .write else { return }
+            writes.withLock { $0 += 1 }
+            guard writes.withLock({ $0 }) == 1 else { return }
+            for loop in scene.node.group.loops where loop !== EventLoop.current {
+              loop.post { _ in resume.wait() }
+            }
+            resume.wait()
+          }
+        }
+        async let written: Void = client.write(ByteBuffer("once"), to: handle, at: 0)
+        do {
+          defer { for _ in scene.node.group.loops { resume.signal() } }
+          try await waitUntil { writes.withLock { $0 } > 0 }
+          // The node hangs until a more patient client has given up.
+          let other = try scene.node.client { $0.outageTimeout = .seconds(1) }
+          _ = await errorNumber { () throws(FileOperationError) in try await other.attributes(of: .root) }
+          await other.close()
+        }
+        try await written
+        #expect(writes.withLock { $0 } == 1)
+      }
+    }
+  }
+
   // MARK: Changes of other clients
 
   /// The content is "the old content" before. A write with the offset nil is a flush by another client, like a checkpoint.
@@ -276,6 +309,41 @@ import Testing
         await errorNumber { () throws(FileOperationError) in try await scene.client.close(handle) }
           == expected)
       #expect(try await scene.content(of: scene.inode) == ByteBuffer(row.result))
+    }
+  }
+
+  /// Before its response is read, the node restarts, and another client may store something.
+  @Test(arguments: [false, true], [nil, "the new content"])
+  func sendsAChangeAgainOnlyIfThatHarmsNobody(truncates: Bool, theirs: String?) async throws {
+    try await Scene.with { scene in
+      try await prepareOld(scene)
+      let (client, handle) = (scene.client, try await scene.open())
+      // The client has to learn the generation that its own flush gives the file.
+      try await client.write(ByteBuffer("THE"), to: handle, at: 0)
+      try await client.write(ByteBuffer("!"), to: handle, at: 15)
+      try await client.sync(handle)
+      let failure = LockedValue<ErrorNumber?>(nil)
+      try await scene.withLateResponse(
+        to: truncates ? .setAttributes : .write, isDone: { scene.node.model.hasUnflushedWrites },
+        {
+          let error = await errorNumber { () throws(FileOperationError) in
+            guard truncates else { return try await client.write(ByteBuffer("own"), to: handle, at: 4) }
+            _ = try await client.setAttributes(
+              AttributeChange(size: 0), of: scene.inode, through: handle, as: .root)
+          }
+          failure.withLock { $0 = error }
+        },
+        afterRestart: {
+          guard let theirs else { return }
+          let other = scene.node.model.anotherClient()
+          let opened = try await other.open(scene.inode, [.write, .truncate], as: .root).handle
+          try await other.write(ByteBuffer(theirs), to: opened, at: 0)
+          try await other.sync(opened)
+        })
+      #expect(failure.withLock { $0 } == (theirs == nil ? nil : .inputOutput))
+      #expect(
+        try await scene.content(of: scene.inode)
+          == ByteBuffer(theirs ?? (truncates ? "" : "THE own content!")))
     }
   }
 

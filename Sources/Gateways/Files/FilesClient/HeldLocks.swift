@@ -19,6 +19,8 @@ final class HeldLocks: Sendable {
 
   var all: [Entry] { entries.withLock { Array($0.values.joined()) } }
 
+  func hasLock(on inode: InodeNumber) -> Bool { entries.withLock { $0[inode]?.isEmpty == false } }
+
   /// Sets a lock, in place of those that the owner has in its range.
   ///
   /// - Returns: false if the response came too late: the locks of the session may have been reclaimed already.

@@ -17,6 +17,11 @@ enum CallError: Error {
   case sessionEnded
   /// The node is away. If `mayBeDone`, it has received the call.
   case disconnected(GRPCStatus, mayBeDone: Bool)
+
+  /// The response has come after the open files were restored in the next session.
+  static var lateResponse: CallError {
+    .disconnected(GRPCStatus(.unavailable, "the session has ended"), mayBeDone: true)
+  }
 }
 
 /// A session with a node: the context of calls.

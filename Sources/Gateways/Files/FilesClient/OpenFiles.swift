@@ -73,12 +73,9 @@ final class OpenFiles: Sendable {
     for file in files(of: inode) { file.end = size }
   }
 
-  /// The size that a file would have again if a truncation were lost, together with an unflushed one before it.
-  func sizeBeforeTruncation(of inode: InodeNumber, in session: NodeSession) async throws(CallError) -> UInt64
-  {
-    let size = try await session.size(of: inode)
-    return size > 0
-      ? size : writers(of: inode).flatMap(\.writes).first(where: \.isTruncation)?.formerSize ?? 0
+  /// Notes the attributes in the response to a change for the handles of the file.
+  func noteVersion(_ attributes: FileAttributes) {
+    for file in files(of: attributes.inode) { file.version = ContentVersion(attributes) }
   }
 
   /// Notes that a file was emptied through a handle. The node commits that with the handle's next flush.
@@ -189,10 +186,10 @@ final class OpenFiles: Sendable {
 }
 
 extension NodeSession {
-  func size(of inode: InodeNumber) async throws(CallError) -> UInt64 {
+  func attributes(of inode: InodeNumber) async throws(CallError) -> FileAttributes {
     var request = Wormfs_GetAttrRequest()
     request.ref.ino = inode.rawValue
-    return try await call(Wormfs_WormFSService.Methods.getAttr, request).attr.size
+    return try FileAttributes(received: try await call(Wormfs_WormFSService.Methods.getAttr, request).attr)
   }
 
   func read(_ handle: ByteBuffer, at offset: UInt64, count: Int) async throws(CallError) -> ByteBuffer {

@@ -42,6 +42,7 @@ final class RemoteFile: Sendable {
     var end: UInt64
     /// The last generation that the node has reported.
     var generation: UInt64
+    var version: ContentVersion
   }
 
   let inode: InodeNumber
@@ -63,7 +64,9 @@ final class RemoteFile: Sendable {
     self.caller = caller
     self.kept = kept
     state = LockedValue(
-      State(session: session, handle: handle, end: attributes.size, generation: attributes.generation))
+      State(
+        session: session, handle: handle, end: attributes.size, generation: attributes.generation,
+        version: ContentVersion(attributes)))
   }
 
   deinit { drop { _ in true } }
@@ -108,6 +111,12 @@ final class RemoteFile: Sendable {
   var end: UInt64 {
     get { state.withLock { $0.end } }
     set { state.withLock { $0.end = newValue } }
+  }
+
+  /// The content as the node has last reported it to this client.
+  var version: ContentVersion {
+    get { state.withLock { $0.version } }
+    set { state.withLock { $0.version = newValue } }
   }
 
   /// Keeps a write, or without bytes a truncation, until the file is flushed.

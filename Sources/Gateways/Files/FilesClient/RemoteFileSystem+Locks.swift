@@ -48,7 +48,7 @@ extension RemoteFileSystem {
       if !response.granted { throw .failed(FileOperationError(.wouldBlock)) }
       // Others may have appended. After a crash, the end tells whether an append was done.
       if self.files.files(of: file.inode).contains(where: { $0.mode.contains(.append) }) {
-        self.files.resize(file.inode, to: try await attempt.session.size(of: file.inode))
+        self.files.resize(file.inode, to: try await attempt.session.attributes(of: file.inode).size)
       }
       if !self.files.locks.set(lock, through: file, grantedIn: attempt.session) { throw .sessionEnded }
     }

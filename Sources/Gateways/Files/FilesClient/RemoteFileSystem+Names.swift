@@ -67,7 +67,7 @@ extension RemoteFileSystem {
   }
 
   /// The attributes of a name; nil if there is none.
-  private func find(
+  func find(
     _ name: ByteBuffer, in directory: InodeNumber, as caller: Caller, _ attempt: Attempt
   ) async throws(CallError) -> FileAttributes? {
     do throws(CallError) { return try await lookUp(name, in: directory, as: caller, attempt) } catch {
@@ -77,11 +77,7 @@ extension RemoteFileSystem {
   }
 
   public func attributes(of inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
-    try await perform { attempt throws(CallError) in
-      var request = Wormfs_GetAttrRequest()
-      request.ref.ino = inode.rawValue
-      return try FileAttributes(received: try await attempt.session.call(Methods.getAttr, request).attr)
-    }
+    try await perform { attempt throws(CallError) in try await attempt.session.attributes(of: inode) }
   }
 
   public func setAttributes(
@@ -90,27 +86,28 @@ extension RemoteFileSystem {
     var file: RemoteFile?
     if let handle { file = try files.file(handle) }
     if let size = change.size { try await storeWrites(of: inode, beforeResizingTo: size) }
+    let before = LockedValue<ContentVersion?>(nil)
     let attributes = try await performChange { [file] attempt throws(CallError) in
       var request = Wormfs_SetAttrRequest(change)
       request.ref.ino = inode.rawValue
       request.set(caller, attempt)
       if let file { request.lockID = try await self.files.handle(of: file, in: attempt.session) }
-      if change.size != nil {
+      var formerSize: UInt64 = 0
+      if let size = change.size {
         request.request = attempt.request
         try file?.checkWritable()
+        formerSize = try await self.prepareTruncation(of: inode, to: size, before: before, attempt)
       }
-      let formerSize =
-        file != nil && change.size == 0
-        ? try await self.files.sizeBeforeTruncation(of: inode, in: attempt.session) : 0
       let attributes = try FileAttributes(
         received: try await attempt.session.call(Methods.setAttr, request).attr)
       if let file, change.size == 0 {
         self.files.noteTruncation(through: file, formerSize: formerSize, generation: attributes.generation)
         // The files may have been restored without it.
-        if attempt.session.isAbandoned { throw .sessionEnded }
+        if attempt.session.isAbandoned { throw .lateResponse }
       }
       return attributes
     }
+    files.noteVersion(attributes)
     if let size = change.size {
       files.resize(inode, to: size)
     } else if change != AttributeChange() {

@@ -22,6 +22,11 @@ extension RemoteFileSystem {
       {
         return try await self.open(file.inode, mode, as: caller, attempt, reopens: true)
       }
+      if mode.contains(.truncate), !mode.contains(.exclusive), !attempt.doubtful.isEmpty,
+        let file = try await self.find(name, in: directory, as: caller, attempt), file.size > 0
+      {
+        throw Self.doubtfulChange
+      }
       var request = Wormfs_CreateRequest()
       request.parent = directory.rawValue
       request.name = name
@@ -45,22 +50,24 @@ extension RemoteFileSystem {
     -> OpenedFile
   {
     if mode.contains(.truncate) { try await storeWrites(of: inode, beforeResizingTo: 0) }
+    let before = LockedValue<ContentVersion?>(nil)
     let body: @Sendable (Attempt) async throws(CallError) -> OpenedFile = { attempt throws(CallError) in
-      try await self.open(inode, mode, as: caller, attempt)
+      try await self.open(inode, mode, as: caller, attempt, before: before)
     }
     if mode.isDisjoint(with: [.write, .truncate]) { return try await perform(body) }
     return try await performChange(body)
   }
 
   private func open(
-    _ inode: InodeNumber, _ mode: OpenMode, as caller: Caller, _ attempt: Attempt, reopens: Bool = false
+    _ inode: InodeNumber, _ mode: OpenMode, as caller: Caller, _ attempt: Attempt, reopens: Bool = false,
+    before: LockedValue<ContentVersion?> = LockedValue(nil)
   ) async throws(CallError) -> OpenedFile {
     var request = Wormfs_OpenRequest(mode, of: inode)
     request.reopens = reopens
     request.request = attempt.request
     if let caller = attempt.caller(caller) { request.caller = caller }
     let formerSize =
-      mode.contains(.truncate) ? try await files.sizeBeforeTruncation(of: inode, in: attempt.session) : 0
+      mode.contains(.truncate) ? try await prepareTruncation(of: inode, to: 0, before: before, attempt) : 0
     let response = try await attempt.session.call(Methods.open, request)
     return opened(
       try FileAttributes(received: response.attr), mode, formerSize: formerSize, caller, response.handle,
@@ -76,6 +83,7 @@ extension RemoteFileSystem {
     let file = RemoteFile(attributes, mode, caller, handle: handle, in: session, files.kept)
     if mode.contains(.truncate) {
       files.noteTruncation(through: file, formerSize: formerSize, generation: attributes.generation)
+      files.noteVersion(attributes)
     }
     return OpenedFile(handle: files.add(file), attributes: attributes)
   }
@@ -117,7 +125,7 @@ extension RemoteFileSystem {
   private func write(_ bytes: ByteBuffer, to file: RemoteFile, at offset: UInt64)
     async throws(FileOperationError)
   {
-    let end = file.end
+    let (end, version) = (file.end, file.version)
     // Writes that only continue the file can be repeated without their generation, which costs the node a query.
     let continues = offset == end && file.hasWrites
     // Kept before the node has it, so that it is not taken for the content of another client.
@@ -129,13 +137,19 @@ extension RemoteFileSystem {
         request.offset = offset
         request.data = bytes
         request.brief = continues
+        request.request = attempt.request
         try file.checkWritable()
-        let response = try await attempt.session.call(Methods.write, request)
-        file.finish(write, continues ? nil : response.attr)
+        var attributes: Wormfs_Attr?
+        if try await self.needsWrite(bytes, to: file, at: offset, before: (version, end), attempt) {
+          let response = try await attempt.session.call(Methods.write, request)
+          if !continues { attributes = response.attr }
+        }
+        file.finish(write, attributes)
+        if let attributes { self.files.noteVersion(try FileAttributes(received: attributes)) }
         // The files may have been restored without it.
         if attempt.session.isAbandoned {
           file.resume(write)
-          throw .sessionEnded
+          throw .lateResponse
         }
       }
     } catch {
@@ -159,11 +173,12 @@ extension RemoteFileSystem {
       if earlier == nil {
         let response = try await attempt.session.call(Methods.write, request)
         (offset, generation) = (response.offset, response.attr.generation)
+        self.files.noteVersion(try FileAttributes(received: response.attr))
       }
       let write = file.keep(bytes, at: offset, formerSize: offset, doneIn: generation)
       if attempt.session.isAbandoned {
         file.drop { $0 == write }
-        throw .disconnected(GRPCStatus(.unavailable, "the session has ended"), mayBeDone: true)
+        throw .lateResponse
       }
       self.files.resize(file.inode, to: offset + UInt64(bytes.count))
     }
@@ -175,7 +190,7 @@ extension RemoteFileSystem {
   private func appended(
     _ bytes: ByteBuffer, to file: RemoteFile, after end: UInt64, _ attempt: Attempt
   ) async throws(CallError) -> UInt64? {
-    if try await attempt.session.size(of: file.inode) <= end { return nil }
+    if try await attempt.session.attributes(of: file.inode).size <= end { return nil }
     // The file may be open for writing only.
     let found = try await files.withHandle(of: file, .read, in: attempt.session) { reader throws(CallError) in
       try await attempt.session.read(reader, at: end, count: bytes.count)
@@ -211,8 +226,8 @@ extension RemoteFileSystem {
       request.offset = range.lowerBound
       request.size = range.upperBound - range.lowerBound
       request.mode = UInt32(bitPattern: mode)
-      request.brief = true
-      _ = try await attempt.session.call(Methods.fallocate, request)
+      let response = try await attempt.session.call(Methods.fallocate, request)
+      self.files.noteVersion(try FileAttributes(received: response.attr))
     }
   }
 
@@ -242,8 +257,9 @@ extension RemoteFileSystem {
     let boot = try await perform { attempt throws(CallError) in
       var request = Wormfs_HandleRequest()
       request.handle = try await self.files.handle(of: file, in: attempt.session)
-      request.brief = true
-      _ = try await attempt.session.call(syncs ? Methods.fsync : Methods.flush, request)
+      request.brief = writes.isEmpty
+      let response = try await attempt.session.call(syncs ? Methods.fsync : Methods.flush, request)
+      if !request.brief { self.files.noteVersion(try FileAttributes(received: response.attr)) }
       return attempt.session.bootID
     }
     if !syncs && !writes.isEmpty { file.noteFlush(inBoot: boot) }

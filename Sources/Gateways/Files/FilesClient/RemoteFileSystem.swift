@@ -161,6 +161,10 @@ public final class RemoteFileSystem: FileOperations {
       let began = loop.now
       do throws(CallError) { return try await body(attempt) } catch {
         switch error {
+        case .failed(FileOperationError.requestTooOld) where doubtful.last?.session !== session:
+          // Other calls have overtaken this one, which was not executed. It gets a new number.
+          last = nil
+          continue
         case .failed(let cause): throw cause
         case .sessionEnded: break
         case .disconnected(_, let mayBeDone):

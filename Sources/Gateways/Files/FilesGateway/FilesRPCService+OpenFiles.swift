@@ -186,7 +186,7 @@ extension FilesRPCService {
     }
   }
 
-  /// Writes to a file that was opened for appending, where a repetition would append the data again.
+  /// Executes a numbered write. A repetition would append the data again, or replace what others have written since.
   private func writeOnce(
     _ request: Wormfs_WriteRequest, to open: FileSession.OpenHandle, _ client: Client, _ call: GRPCCall,
     _ iterator: inout GRPCRequestStream<Wormfs_WriteRequest>.AsyncIterator
@@ -198,14 +198,14 @@ extension FilesRPCService {
       try await client.session.requests.once(request.request, on: call.loop) {
         () throws(FileOperationError) in
         // Appends of other clients must not come between the write and the question where it ends.
-        await self.appending.lock(open.inode)
-        defer { self.appending.unlock(open.inode) }
+        if open.isAppending { await self.appending.lock(open.inode) }
+        defer { if open.isAppending { self.appending.unlock(open.inode) } }
         try await client.files.write(request.data, to: open.handle, at: request.offset)
-        let attributes = try await client.files.attributes(of: open.inode)
         var response = Wormfs_WriteResponse()
-        response.written = UInt64(request.data.count)
-        response.offset =
-          open.isAppending ? attributes.size - min(attributes.size, response.written) : request.offset
+        (response.written, response.offset) = (UInt64(request.data.count), request.offset)
+        if request.brief && !open.isAppending { return response }
+        let attributes = try await client.files.attributes(of: open.inode)
+        if open.isAppending { response.offset = attributes.size - min(attributes.size, response.written) }
         if !request.brief { response.attr = Wormfs_Attr(attributes) }
         return response
       }

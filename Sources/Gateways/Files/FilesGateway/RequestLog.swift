@@ -1,4 +1,5 @@
 import Disk
+import FilesProtocol
 import Namespace
 import Runtime
 
@@ -58,7 +59,7 @@ final class RequestLog: Sendable {
         }
         return output
       case .waiting: await wait(for: number)
-      case .forgotten: throw FileOperationError(.invalid, "request \(number) is too old to be repeated")
+      case .forgotten: throw .requestTooOld
       }
     }
   }

@@ -8,6 +8,9 @@ extension FileOperationError {
   /// The trailer with the errno as a decimal number.
   public static let trailer = "wormfs-errno"
 
+  /// The node no longer knows whether it has executed a request with this number, and does not execute it now.
+  public static let requestTooOld = FileOperationError(.invalid, "the request is too old to be repeated")
+
   /// The status that the API defines for the errno.
   public var status: GRPCStatus { GRPCStatus(Self.code(of: number), reason ?? number.description) }
 
