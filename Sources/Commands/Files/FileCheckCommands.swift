@@ -74,7 +74,7 @@ struct FileRecoverCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     var node = try configuration.load(console).value
-    (node.files.addresses, node.files.mounts, node.files.adoptsDisks) = ([], [], true)
+    (node.files.addresses, node.files.skipsMounts, node.files.adoptsDisks) = ([], true, true)
     node.log.level = LogLevels(.warning)
     let dependencies = try NodeDependencies(node)
     try await dependencies.files.replaceDamagedPartitions(isForced: isForced)
@@ -132,6 +132,8 @@ struct FileCheckRun: ArgumentGroup {
   var isDeep = false
   var file: String?
 
+  private static let remountHint = "if disks were mounted again while the node was running, restart it"
+
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.flag("quick", \.isQuick, "Check only that chunk files exist.")
@@ -188,14 +190,16 @@ struct FileCheckRun: ArgumentGroup {
         "\(last.lostStripes) stripes have lost more chunks than their parity can replace"
           + (removesOrphans ? "; no orphans were removed, since they may be these chunks" : ""),
         hint:
-          "bring back missing disks; if the log was damaged or restored, stop the node and run: varve files recover"
+          "bring back missing disks; \(Self.remountHint); if the log was damaged or restored, stop the node and run: varve files recover"
       )
     }
     if unrepaired == 0 { return }
     let hint =
       isLogUnreadable
       ? "the log in the data directory cannot be read: stop the node and run: varve files recover"
-      : repairs ? "add a disk or retire the failed one: varve files disk" : "run: varve files repair"
+      : repairs
+        ? "\(Self.remountHint); otherwise add a disk or retire the failed one: varve files disk"
+        : "run: varve files repair"
     throw CommandFailure(.found, "\(unrepaired) issues\(repairs ? " remain" : "")", hint: hint)
   }
 

@@ -50,7 +50,7 @@ struct FilesOptions: ArgumentGroup {
         .configuration, "there is no file system", hint: "set files.disks, or name a node with --node")
     }
     node.files.addresses = [.tcp(HostPort(host: "127.0.0.1", port: 0))]
-    node.files.mounts = []
+    node.files.skipsMounts = true
     node.log.level = LogLevels(.warning)
     let configuration = node
     return try await NodeDependencies(configuration).withFiles { files in

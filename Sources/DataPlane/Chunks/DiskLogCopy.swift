@@ -31,6 +31,8 @@ public struct DiskLogCopy: Sendable {
   public static let directoryName = "log-copy"
 
   private let disk: LocalChunkDisk
+  /// Called before a segment takes an inode.
+  fileprivate var willCreate: @Sendable () -> Void = {}
   private var directory: LogCopyDirectory { LogCopyDirectory(onDisk: disk.root, in: disk.files) }
 
   init(_ disk: LocalChunkDisk) { self.disk = disk }
@@ -57,6 +59,7 @@ public struct DiskLogCopy: Sendable {
   /// - Parameter segmentBytes: the space to allocate for a new segment, and again for the one after it.
   public func write(_ write: SegmentWrite, to topic: CopiedTopic, segmentBytes: Int) async throws(ChunkError)
   {
+    if write.position == 0 { willCreate() }
     try await disk.run(write.position == 0 ? .sync : .change, bytes: write.bytes.count) {
       _ throws(FileError) in
       try directory.write(write, to: topic, segmentBytes: segmentBytes)
@@ -90,7 +93,12 @@ extension LocalChunkDisk {
 }
 
 extension ChunkStore {
-  public func logCopy(on number: DiskNumber) throws(ChunkError) -> DiskLogCopy { try disk(number).logCopy }
+  public func logCopy(on number: DiskNumber) throws(ChunkError) -> DiskLogCopy {
+    var copy = try disk(number).logCopy
+    // Between two checks of the disk, chunks would otherwise take the inodes that are to stay free.
+    copy.willCreate = { [weak self] in self?.state.withLock { $0.monitor.used(0, on: number) } }
+    return copy
+  }
 }
 
 /// The files of the log's copy on one disk, as docs/reference/formats/log-copy.md describes them. All calls block.

@@ -102,7 +102,8 @@ extension DiskMarkerError: CustomStringConvertible {
     case .foreign(let found, let expected):
       "the disk belongs to another configuration: its marker says disk \(found.diskID) of node \(found.nodeID) "
         + "in cluster \(found.clusterID), expected \(expected.diskID) of \(expected.nodeID) in \(expected.clusterID)"
-    case .malformed(let reason): "invalid \(DiskMarker.fileName): \(reason)"
+    case .malformed(let reason):
+      "invalid \(DiskMarker.fileName): \(reason); delete that file, and `varve files repair` writes it again"
     case .file(let error): "\(error)"
     }
   }

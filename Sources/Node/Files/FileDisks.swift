@@ -34,7 +34,8 @@ struct FileDisks {
       throw CommandFailure(.internalError, "the cluster was not created")
     }
     let registry = DiskRegistry(
-      cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id)
+      cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
+      mounts: try configuration.mounts.map { try FilePath(absolute: $0) })
     let known = try await registry.disks(includingRetired: true)
     for (name, disk) in configuration.disks.sorted(by: { $0.key < $1.key }) {
       try await register(name.text, disk, known.filter { $0.name == name.text }, in: registry)
@@ -72,7 +73,25 @@ struct FileDisks {
       paths[disk.name] = FilePath(disk.path)
     }
     try await FileLogCopies(on: paths, time: time, logger: logger).requireCurrent(log)
+    try await requireOwnMarkers(paths.filter { name, _ in !known.contains { $0.name == name } })
   }
+
+  /// Refuses new disks of which one belongs to another cluster. The others may be the empty mount points of its disks.
+  private func requireOwnMarkers(_ paths: [String: FilePath]) async throws {
+    let cluster = try await summary().map { "\($0.id.uuid)" }
+    for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
+      // A marker that cannot be read is reported when its disk is added.
+      let marker = try await readUnlessStalled { try? DiskMarker(at: path, in: LocalFileSystem()) }
+      guard let found = marker??.clusterID, found != cluster else { continue }
+      throw CommandFailure(
+        .configuration,
+        "files.disks.\(name): \(path) belongs to another configuration, with the cluster \(found)",
+        hint: Self.foreignDiskHint)
+    }
+  }
+
+  private static let foreignDiskHint =
+    "is --data the directory that belongs to these disks? Only if that is lost, run: varve files recover"
 
   private func summary() async throws -> ClusterSummary? {
     try await cluster.read { tables throws(DatabaseError) in try await ClusterQueries(tables).summary() }
@@ -149,9 +168,7 @@ struct FileDisks {
     } catch {
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(error.reason ?? "\(error)")",
-        hint: error.number == .exists
-          ? "is --data the directory that belongs to these disks? Only if that is lost, run: varve files recover"
-          : nil)
+        hint: error.number == .exists ? Self.foreignDiskHint : nil)
     }
   }
 

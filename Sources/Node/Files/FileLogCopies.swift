@@ -146,8 +146,13 @@ struct FileLogCopies {
         hint: "name that directory with --data; if it is beyond repair, move it away first")
     }
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) where hasCopy || !isForced {
+      let renewal = "delete \(path / DiskMarker.fileName), run this again, and then `varve files repair`"
       let marker: DiskMarker
       do throws(DiskMarkerError) { marker = try DiskMarker(at: path, in: files) } catch {
+        if case .malformed(let reason) = error {
+          throw CommandFailure(
+            .configuration, "files.disks.\(name): invalid \(DiskMarker.fileName): \(reason)", hint: renewal)
+        }
         // The disk is lost, and the file system reports that.
         if hasCopy { continue }
         throw CommandFailure(
@@ -157,7 +162,7 @@ struct FileLogCopies {
       if !hasCopy || marker.diskID == name { continue }
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(path) is the disk \(marker.diskID)",
-        hint: "give the disks the names that they had")
+        hint: "give the disks the names that they had; if they have them, the marker is damaged: \(renewal)")
     }
   }
 

@@ -36,6 +36,8 @@ package struct FilesConfiguration: ConfigurationSection {
   package var scrub = ScrubConfiguration()
   /// Takes over the disks of a lost data directory. Only `varve files recover` sets it.
   package var adoptsDisks = false
+  /// Set by commands that open the file system themselves.
+  package var skipsMounts = false
 
   package init() {}
 

@@ -147,7 +147,9 @@ package final class FilesNodeService: Service {
     var server: FilesServer?
     do {
       server = try await serve(service, administrator)
-      for directory in configuration.mounts { mounts.append(try await mount(service, at: directory)) }
+      for directory in configuration.mounts where !configuration.skipsMounts {
+        mounts.append(try await mount(service, at: directory))
+      }
     } catch {
       for mount in mounts { await mount.unmount() }
       await server?.stop(deadline: time.monotonic)

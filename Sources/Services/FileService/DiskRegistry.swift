@@ -2,7 +2,7 @@ public import Chunks
 public import Cluster
 import Core
 import Database
-import Disk
+public import Disk
 import FileInterface
 public import Namespace
 public import Projections
@@ -14,11 +14,14 @@ public struct DiskRegistry: Sendable {
   private let namespace: DomainService<NamespaceDomain>
   public let node: NodeID
   public let clusterID: ClusterID
+  /// The directories in which the node mounts the file system.
+  private let mounts: [FilePath]
 
   public init(
     cluster: DomainService<ClusterDomain>, namespace: DomainService<NamespaceDomain>, node: NodeID,
-    clusterID: ClusterID
+    clusterID: ClusterID, mounts: [FilePath]
   ) {
+    self.mounts = mounts
     self.cluster = cluster
     self.namespace = namespace
     self.node = node
@@ -41,7 +44,10 @@ public struct DiskRegistry: Sendable {
     let prepared: Result<Void, FileOperationError>?
     do throws(ChunkError) {
       prepared = try await writeUnlessStalled {
-        Result { () throws(FileOperationError) in try Self.prepare(disk, with: marker, adopts: adopts) }
+        Result { () throws(FileOperationError) in
+          try checkOutsideMounts(FilePath(disk.path))
+          try Self.prepare(disk, with: marker, adopts: adopts)
+        }
       }
     } catch {
       throw FileOperationError(error)
@@ -53,6 +59,25 @@ public struct DiskRegistry: Sendable {
     while true {
       if let known = try await disks().first(where: { $0.name == disk.name }) { return known }
       try await cluster.change(.addDisk(node, disk))
+    }
+  }
+
+  /// Refuses a disk whose chunks would be files of the file system itself. Blocks.
+  private func checkOutsideMounts(_ path: FilePath) throws(FileOperationError) {
+    let files = LocalFileSystem()
+    // The directories that do not exist yet have no status.
+    let above = sequence(first: path) { $0.parent == $0 ? nil : $0.parent }.compactMap {
+      try? files.status(of: $0)
+    }
+    for mount in mounts {
+      guard let root = try? files.status(of: mount) else { continue }
+      // A symbolic link may lead past the root of a mount, which has a device of its own.
+      let isMounted = (try? files.status(of: FilePath("\(mount)/..")))?.device != root.device
+      if above.contains(where: { $0.device == root.device && (isMounted || $0.inode == root.inode) }) {
+        throw FileOperationError(
+          .invalid,
+          "\(path) is inside \(mount), where the node mounts the file system: choose another directory")
+      }
     }
   }
 

@@ -328,3 +328,23 @@ def test_recovery_rebuilds_a_lost_data_directory(folder):
         assert node.retrieve(identity) == files["stored/whole"]
         [name] = os.listdir(f"{folder}/mnt/lost+found")
         finish(node, files | {f"lost+found/{name}": replaced})
+
+
+def test_a_disk_inside_the_mount_of_its_node_is_refused(folder):
+    with start(folder, 3) as node:
+        os.mkdir(folder / "mnt/directory")
+        os.symlink(folder / "mnt/directory", folder / "link")
+        for path in ("mnt", "mnt/new/chunks", "link/chunks"):
+            assert "is inside" in node.command("files", "disk", "add", "new", folder / path, code=None).stderr
+        assert [path.name for path in (folder / "mnt").rglob("*")] == ["directory"]
+        node.stop()
+        assert "is inside" in node.command("files", "disk", "add", "new", folder / "mnt/chunks", code=None).stderr
+        node.files("disk", "add", "new", folder / "mnt2")
+
+
+def test_repair_advises_a_restart_for_disks_that_were_mounted_again(folder):
+    with start(folder, 3) as node:
+        write(folder / "mnt/file", b"content")
+        os.rename(folder / "d0", folder / "away")
+        os.mkdir(folder / "d0")
+        assert "mounted again while the node was running, restart it" in node.files("repair", code=ISSUES_FOUND)

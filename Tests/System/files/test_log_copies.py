@@ -404,3 +404,27 @@ def test_neither_a_full_nor_a_frozen_disk_stops_the_copies(folder, mount):
         replace(node.start(), disks[1])
         assert tree(mount) == before
         node.verify_and_stop()
+
+
+def test_an_empty_data_directory_initializes_no_mount_point_beside_a_disk_that_is_in_use(folder):
+    node = FilesNode.with_disks(folder, 3, SETTINGS)
+    node.store("/file", b"content")
+    node.remove_log_copies()
+    lose(folder, "data", "d0")
+    (folder / "d0").mkdir()
+    assert "is --data the directory" in node.files("list", code=BAD_CONFIGURATION)
+    assert os.listdir(folder / "d0") == []
+
+
+@pytest.mark.parametrize("damage", [(b"{", b"z"), (b'"d1"', b'"e1"')], ids=["syntax", "name"])
+def test_the_advice_of_recover_leads_past_a_damaged_marker(folder, damage):
+    node, marker = FilesNode.with_disks(folder, 3, SETTINGS), folder / "d1/.wormfs_disk.json"
+    content = randbytes(3 * STRIPE)
+    node.store("/file", content)
+    lose(folder, "data")
+    write(marker, read(marker).replace(*damage))
+    assert f"delete {marker}, run this again, and then `varve files repair`" in node.files("recover", code=BAD_CONFIGURATION)
+    marker.unlink()
+    node.files("recover")
+    node.files("repair")
+    assert "no issues" in node.files("verify", "--deep") and node.retrieve("/file") == content

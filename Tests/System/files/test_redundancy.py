@@ -138,6 +138,16 @@ def test_df_shows_inodes_and_a_disk_without_them_is_full(folder):
         assert spare_disks(node) == {1: len(files)}
 
 
+def test_chunks_leave_inodes_for_the_copies_of_the_log(folder):
+    with start(folder, ["size=16m,nr_inodes=1300"] * 3, {"files.disk_check_interval": "1h"}) as node:
+        # Many segments of the log, which no check of the disks counts.
+        for _ in range(40):
+            os.setxattr(folder / "mnt", "user.filler", randbytes(15_000))
+        fill(node, 100)
+        assert min(os.statvfs(folder / f"d{number}").f_favail for number in range(3)) > 0
+        node.verify_and_stop()
+
+
 def test_a_lost_disk_is_reported_at_once_and_new_files_are_narrow_until_it_returns(folder):
     with start(folder, [None] * 3) as node:
         files = store(node, 2)
