@@ -316,9 +316,9 @@ let programs: [Target] = [
     [
       "AdminGateway", "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core",
       "Crypto", "Database", "Disk", "FileInterface", "FileService", "FilesProtocol", "GRPC", "HTTP",
-      "HTTPServer", "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace",
-      "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync", "SyncGateway",
-      "TLS", "Volumes",
+      "HTTPServer", "JSON", "KafkaBridge", "KafkaGateway", "Log", "LogClient", "Mount", "MySQL",
+      "MySQLCapture", "Namespace", "Node", "Observability", "Projections", "Protobuf", "RecordStreams",
+      "Runtime", "Sync", "SyncGateway", "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
@@ -389,7 +389,7 @@ let suites: [Target] = [
     "KafkaGatewayTests", in: "Gateways",
     [
       "Core", "Crypto", "Disk", "KafkaGateway", "KafkaProtocol", "KafkaTestKit", "Log", "Observability",
-      "Runtime", "TestKit",
+      "Runtime", "SimulatedDisk", "TestKit",
     ]),
   tests(
     "KafkaLogTests", in: "Log",

@@ -1,6 +1,7 @@
 import CommandLine
 import Configuration
 import JSON
+import KafkaGateway
 import Log
 import RecordStreams
 
@@ -10,34 +11,38 @@ extension ConsumerState {
       .text("CONSUMER"), .text("KIND"), .text("TOPIC"), .number("PARTITION"), .number("POSITION"),
       .number("LAG"), .text("COMMITTED"))
     for consumer in consumers {
-      let position = consumer.position
+      let members = consumer.members.map { "\($0) \($0 == 1 ? "member" : "members")" }
+      let details = [consumer.state, members].compactMap(\.self).joined(separator: ", ")
       table.append(
-        position.name.text, position.kind.rawValue, position.partition.topic.text,
-        String(position.partition.index), position.position.description,
-        consumer.lag.map { String($0) } ?? "?", RecordFormatter.time(position.committedAt))
+        consumer.name, details.isEmpty ? consumer.kind : "\(consumer.kind) (\(details))",
+        consumer.partition?.topic.text ?? "-", consumer.partition.map { String($0.index) } ?? "-",
+        consumer.position.map { String($0) } ?? "-", consumer.lag.map { String($0) } ?? "?",
+        consumer.committedAt.map { RecordFormatter.time($0) } ?? "-")
     }
     return table
   }
 
   func write(to writer: inout JSONWriter) {
     writer.beginObject()
-    writer.member("consumer", position.name.text)
-    writer.member("kind", position.kind.rawValue)
-    writer.member("topic", position.partition.topic.text)
-    writer.member("partition", position.partition.index)
-    writer.member("position", position.position.value)
+    writer.member("consumer", name)
+    writer.member("kind", kind)
+    writer.member("topic", partition?.topic.text)
+    writer.member("partition", partition?.index)
+    writer.member("position", position)
     writer.member("lag", lag)
-    writer.member("committed_at", position.committedAt)
+    writer.member("committed_at", committedAt)
+    writer.member("state", state)
+    writer.member("members", members)
     writer.endObject()
   }
 }
 
 struct ConsumerListCommand: DataCommand {
   static let about = CommandDescription(
-    "list", "List the consumers with position and lag.",
+    "list", "List the consumers and Kafka's consumer groups with position and lag.",
     purpose: """
-      Works beside a running node. The lag counts durable records only. Kafka's consumer groups are not \
-      among them: list those with Kafka's tools.
+      Works beside a running node. The lag counts durable records only. Kafka's consumer groups have the kind \
+      `group`; with --node they are not listed.
       """,
     examples: [CommandExample("varve log consumers list --json", "List all positions for programs.")],
     exitCodes: ExitCodes.readingLog)

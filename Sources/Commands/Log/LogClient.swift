@@ -1,3 +1,4 @@
+import KafkaGateway
 import Log
 import LogClient
 import Node
@@ -105,20 +106,13 @@ extension RemoteLog: LogClient {
 protocol LogCatalog: Sendable {
   func topicDescriptions() async throws(LogError) -> [TopicDescription]
   func topicState(_ name: TopicName) async throws(LogError) -> TopicState
-  func consumerStates() async throws(LogError) -> [ConsumerState]
+  func consumerStates() async throws -> [ConsumerState]
 }
 
 /// A topic with the offset ranges of its partitions.
 struct TopicState: Sendable {
   let topic: TopicDescription
   let extents: [(id: PartitionID, extent: OffsetRange)]
-}
-
-/// A consumer's position and its lag.
-struct ConsumerState: Sendable {
-  let position: ConsumerPosition
-  /// nil when the partition cannot be read.
-  let lag: Int?
 }
 
 extension LogDirectory: LogCatalog {
@@ -132,16 +126,7 @@ extension LogDirectory: LogCatalog {
     return TopicState(topic: topic, extents: extents)
   }
 
-  func consumerStates() async throws(LogError) -> [ConsumerState] {
-    let topics = Dictionary(uniqueKeysWithValues: try topics().map { ($0.name, $0) })
-    return try consumers().map { position throws(LogError) in
-      let id = position.partition
-      guard let topic = topics[id.topic] else { throw .unknownTopic(id.topic) }
-      let extent = try partition(id, of: topic).extent()
-      let next = max(position.position, extent.first)
-      return ConsumerState(position: position, lag: Int(max(0, extent.end.value - next.value)))
-    }
-  }
+  func consumerStates() async throws -> [ConsumerState] { try ConsumerList.read(self) }
 }
 
 extension RemoteLog: LogCatalog {
@@ -157,7 +142,7 @@ extension RemoteLog: LogCatalog {
     return TopicState(topic: topic.description, extents: extents)
   }
 
-  func consumerStates() async throws(LogError) -> [ConsumerState] {
-    try await consumers().map { ConsumerState(position: $0.position, lag: $0.lag) }
+  func consumerStates() async throws -> [ConsumerState] {
+    try await consumers().map { ConsumerState($0.position, lag: $0.lag) }
   }
 }

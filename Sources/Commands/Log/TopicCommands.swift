@@ -1,6 +1,7 @@
 import CommandLine
 import Configuration
 import JSON
+import KafkaGateway
 import Log
 import Node
 
@@ -181,7 +182,7 @@ struct TopicDescribeCommand: DataCommand {
       let consumers = try await log.consumerStates()
       return (state, consumers)
     }
-    let consumers = allConsumers.filter { $0.position.partition.topic == name }
+    let consumers = allConsumers.filter { $0.partition?.topic == name }
     if isJSON {
       return try console.printJSON { writer in
         Self.write(state.topic, state.extents, consumers, to: &writer)

@@ -76,6 +76,26 @@ struct CommittedOffsets: Sendable {
     count(nil, replacing: known, of: group, partition)
   }
 
+  /// Applies a record of `__consumer_offsets`; false if it is not about an offset.
+  ///
+  /// - Parameter producerID: whose open transaction has the record, if any.
+  mutating func apply(_ stored: StoredRecord, stagedBy producerID: Int64?) throws(MessageCodingError) -> Bool
+  {
+    guard let key = stored.record.key, let key = try OffsetCommitKey(decoding: key) else { return false }
+    let partition = TopicPartition(topic: key.topic, partition: key.partition)
+    guard let value = stored.record.value, let value = try OffsetCommitValue(decoding: value) else {
+      remove(partition, of: key.group, position: stored.offset)
+      return true
+    }
+    let entry = Entry(value, position: stored.offset)
+    if let producerID {
+      stage(entry, of: key.group, partition, producerID: producerID)
+    } else {
+      set(entry, of: key.group, partition)
+    }
+    return true
+  }
+
   // MARK: Memory
 
   /// The memory of a group's offsets, with those of open transactions.

@@ -103,7 +103,12 @@ struct GroupStorage: Sendable {
       try await partition.forEachRecord { record, producer in
         do throws(MessageCodingError) {
           if try consumerGroups.apply(record) { return }
-          try Self.apply(record, openTransactionOf: producer, to: &state, &groups)
+          if try state.offsets.apply(record, stagedBy: producer) { return }
+          // Unknown records, which Kafka may have written, are ignored.
+          guard let key = record.record.key, let key = try GroupMetadataKey(decoding: key) else { return }
+          groups[key.group] = try record.record.value.flatMap { value throws(MessageCodingError) in
+            try GroupMetadataValue(decoding: value)
+          }
         } catch {
           logger.warning(
             "unreadable record of a consumer group ignored",
@@ -127,33 +132,6 @@ struct GroupStorage: Sendable {
       if state.consumerGroups[id] == nil { state.emptySince[id] = offsets.values.map(\.committedAt).max() }
     }
     return state
-  }
-
-  /// Applies a record. Unknown ones, which Kafka may have written, are ignored.
-  private static func apply(
-    _ stored: StoredRecord, openTransactionOf producer: Int64?, to state: inout GroupCoordinator.State,
-    _ groups: inout [String: GroupMetadataValue]
-  ) throws(MessageCodingError) {
-    guard let key = stored.record.key else { return }
-    if let key = try OffsetCommitKey(decoding: key) {
-      let partition = TopicPartition(topic: key.topic, partition: key.partition)
-      if let value = try stored.record.value.flatMap({ value throws(MessageCodingError) in
-        try OffsetCommitValue(decoding: value)
-      }) {
-        let entry = CommittedOffsets.Entry(value, position: stored.offset)
-        if let producer {
-          state.offsets.stage(entry, of: key.group, partition, producerID: producer)
-        } else {
-          state.offsets.set(entry, of: key.group, partition)
-        }
-      } else {
-        state.offsets.remove(partition, of: key.group, position: stored.offset)
-      }
-    } else if let key = try GroupMetadataKey(decoding: key) {
-      groups[key.group] = try stored.record.value.flatMap { value throws(MessageCodingError) in
-        try GroupMetadataValue(decoding: value)
-      }
-    }
   }
 }
 

@@ -1,0 +1,133 @@
+import Core
+import KafkaProtocol
+public import Log
+import Runtime
+
+/// The position of a consumer of the log, or of one of Kafka's consumer groups, in one partition.
+public struct ConsumerState: Hashable, Sendable {
+  /// The `kind` of Kafka's groups. The others are those of `ConsumerKind`.
+  public static let groupKind = "group"
+
+  public let name: String
+  public let kind: String
+  /// Nil for a group that has members, but no committed offset.
+  public private(set) var partition: PartitionID?
+  /// The offset of the first record that is not processed.
+  public private(set) var position: Int64?
+  /// The durable records from the position on; nil if the partition cannot be read.
+  public private(set) var lag: Int?
+  /// In milliseconds since 1970.
+  public private(set) var committedAt: Int64?
+  /// The state of a group as Kafka's tools name it. Only a running broker knows it, and the number of members.
+  public fileprivate(set) var state: String?
+  public fileprivate(set) var members: Int?
+
+  public init(_ stored: ConsumerPosition, lag: Int?) {
+    (name, kind, partition) = (stored.name.text, stored.kind.rawValue, stored.partition)
+    (position, self.lag, committedAt) = (stored.position.value, lag, stored.committedAt)
+  }
+
+  fileprivate init(group: String) { (name, kind) = (group, Self.groupKind) }
+
+  fileprivate init(group: String, in partition: PartitionID, _ commit: CommittedOffsets.Entry, lag: Int?) {
+    self.init(group: group)
+    (self.partition, position, self.lag, committedAt) = (partition, commit.offset, lag, commit.committedAt)
+  }
+}
+
+/// One list for operators: the log's consumers, followed by Kafka's consumer groups.
+public enum ConsumerList {
+  private typealias Membership = (state: String, members: Int)
+
+  /// The consumers of an open log.
+  ///
+  /// - Parameter broker: nil if the Kafka port is off. The groups' offsets are then read from their topic.
+  public static func read(_ log: EventLog, broker: KafkaBroker?) async throws -> [ConsumerState] {
+    var (offsets, groups) = (CommittedOffsets(), [String: Membership]())
+    if let coordinator = broker?.groups {
+      if let failure = coordinator.failure { throw failure }
+      coordinator.state.withLock { state in
+        offsets = state.offsets
+        groups = state.groups.mapValues { ($0.state.rawValue, $0.members.count) }
+        for (id, group) in state.consumerGroups { groups[id] = (group.stateName, group.members.count) }
+      }
+    } else if let topic = log.topics.first(where: { $0.name.text == GroupStorage.topicName }) {
+      for partition in topic.partitions {
+        var subscription = try await partition.subscribe(from: .beginning, options: readerOptions)
+        while let batch = try await subscription.nextIfAny() { try offsets.replay(batch) }
+      }
+    }
+    let topics = log.topics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
+    return list(log.consumers, offsets, groups, topics) { id, _ in try log.partition(id).extent() }
+  }
+
+  /// The consumers of a log that another process may have open. It blocks.
+  public static func read(_ directory: LogDirectory) throws -> [ConsumerState] {
+    var offsets = CommittedOffsets()
+    let topics = try directory.topics()
+    if let topic = topics.first(where: { $0.name.text == GroupStorage.topicName }) {
+      for id in topic.partitions {
+        var reader = try directory.partition(id, of: topic).reader(from: .beginning, options: readerOptions)
+        while let batch = try reader.next() { try offsets.replay(batch) }
+      }
+    }
+    return list(try directory.consumers(), offsets, [:], topics) { id, topic in
+      try directory.partition(id, of: topic ?? directory.topic(id.topic)).extent()
+    }
+  }
+
+  private static var readerOptions: BatchReader.Options {
+    var options = BatchReader.Options()
+    options.controlBatches = true
+    return options
+  }
+
+  private static func list(
+    _ consumers: [ConsumerPosition], _ offsets: CommittedOffsets, _ groups: [String: Membership],
+    _ descriptions: [TopicDescription], extent: (PartitionID, TopicDescription?) throws -> OffsetRange
+  ) -> [ConsumerState] {
+    let topics = Dictionary(uniqueKeysWithValues: descriptions.map { ($0.name.text, $0) })
+    func lag(of position: Int64, in partition: PartitionID) -> Int? {
+      // One partition that cannot be read must not hide the consumers of all others.
+      guard let extent = try? extent(partition, topics[partition.topic.text]) else { return nil }
+      // Clients may commit any offset.
+      return Int(extent.end.value - min(max(position, extent.first.value), extent.end.value))
+    }
+    var list = consumers.map { ConsumerState($0, lag: lag(of: $0.position.value, in: $0.partition)) }
+    for group in Set(offsets.groups.keys).union(groups.keys).sorted() {
+      var commits: [(partition: PartitionID, commit: CommittedOffsets.Entry)] = []
+      for (key, commit) in offsets.groups[group] ?? [:] where key.partition >= 0 {
+        // As for clients, the offsets of a deleted topic are gone, even if there is a new one of the same name.
+        guard let topic = topics[key.topic], commit.topicID ?? topic.id == topic.id else { continue }
+        commits.append((PartitionID(topic.name, Int(key.partition)), commit))
+      }
+      var states = commits.sorted { $0.partition < $1.partition }.map { partition, commit in
+        ConsumerState(group: group, in: partition, commit, lag: lag(of: commit.offset, in: partition))
+      }
+      if states.isEmpty && groups[group]?.members ?? 0 > 0 { states = [ConsumerState(group: group)] }
+      for var state in states {
+        (state.state, state.members) = (groups[group]?.state, groups[group]?.members)
+        list.append(state)
+      }
+    }
+    return list
+  }
+}
+
+extension CommittedOffsets {
+  /// Applies a batch of `__consumer_offsets`. The offsets of a transaction take effect with its end marker.
+  fileprivate mutating func replay(_ batch: RecordBatch) throws {
+    let header = batch.header
+    for stored in try batch.records() {
+      if header.attributes.isControl {
+        guard let key = stored.record.key, let value = stored.record.value else { continue }
+        let kind = try ControlRecord(parsing: key.readable, value: value.readable).kind
+        if case .other = kind { continue }
+        _ = endTransaction(header.producerID, committing: kind == .commit)
+      } else {
+        // The coordinator ignores an unreadable record too, and warns of it when it starts.
+        _ = try? apply(stored, stagedBy: header.attributes.isTransactional ? header.producerID : nil)
+      }
+    }
+  }
+}
