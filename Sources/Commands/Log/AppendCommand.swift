@@ -4,6 +4,7 @@ import Core
 import Log
 import Node
 import RecordStreams
+import Runtime
 
 struct AppendCommand: DataCommand {
   enum DurabilityChoice: String, CaseIterable, Sendable {
@@ -117,17 +118,18 @@ struct AppendCommand: DataCommand {
     var reader = try LineReader(path: "-")
     let progress = ProgressReporter(
       ProgressState("append", unit: .items("records"), total: nil), console: console)
-    let limiter = rate.map { RateLimiter($0) }
+    let throttle = Throttle(perSecond: rate, time: SystemTime())
     var parser = RecordParser(
       key: key.map { ByteBuffer($0) }, separator: keySeparator.map { ByteBuffer($0 == "\\t" ? "\t" : $0) },
       headers: headers.map(\.header))
-    let batch = min(batch, limiter?.stepMaximum ?? batch)
+    // Small batches keep the rate accurate to 0.1 s.
+    let step = rate.map { min(batch, max(1, $0 / 10)) } ?? batch
     do {
-      while let lines = try reader.next(batch) {
+      while let lines = try reader.next(step) {
         let records = try parser.records(of: lines)
         try await appender.append(records)
         progress.advance(by: records.count)
-        try await limiter?.wait(after: parser.lineCount)
+        try await throttle.wait(after: parser.lineCount)
       }
     } catch {
       progress.stop()

@@ -124,22 +124,3 @@ struct AckWriter {
     }
   }
 }
-
-/// Limits the rate of records.
-struct RateLimiter {
-  private let perSecond: Int
-  private let time = SystemTime()
-  private let start: MonotonicInstant
-
-  init(_ perSecond: Int) {
-    self.perSecond = perSecond
-    start = time.monotonic
-  }
-
-  /// The maximum number of records at once, which keeps the rate accurate to 0.1 s.
-  var stepMaximum: Int { max(1, perSecond / 10) }
-
-  func wait(after count: Int) async throws(CancellationError) {
-    try await time.sleep(until: start.advanced(by: .seconds(Double(count) / Double(perSecond))))
-  }
-}

@@ -81,10 +81,8 @@ extension ChunkStore {
   public func monitorDisks() async {
     await withDiscardingTaskGroup { group in
       group.addTask { [self] in
-        while true {
-          await checkDisks()
-          do { try await time.sleep(for: configuration.monitoring.checkInterval) } catch { return }
-        }
+        let interval = configuration.monitoring.checkInterval
+        await PeriodicJob("disk-checks", every: interval, after: .zero, time: time).run { await checkDisks() }
       }
       for await number in checkRequests.stream {
         group.addTask { [self] in

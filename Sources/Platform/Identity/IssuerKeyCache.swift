@@ -1,4 +1,5 @@
 public import Crypto
+import Runtime
 
 /// The JWKS cache of one issuer. It does no I/O: it decides when to fetch the keys, and is given the result.
 ///
@@ -103,11 +104,9 @@ public struct IssuerKeyCache: Sendable {
 
   public mutating func fetchFailed(now: Duration) {
     isFetching = false
-    // Doubling a delay beyond the maximum would only overflow.
-    var wait = timing.backoff
-    for _ in 0..<failures where wait < timing.backoffMaximum { wait = wait * 2 }
     failures += 1
-    nextFetch = max(nextFetch ?? now, now + min(wait, timing.backoffMaximum))
+    let wait = Backoff(timing.backoff, upTo: timing.backoffMaximum).delay(after: failures)
+    nextFetch = max(nextFetch ?? now, now + wait)
   }
 
   /// Returns true if the caller has to fetch the keys.

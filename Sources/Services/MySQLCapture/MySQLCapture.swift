@@ -60,8 +60,7 @@ public struct MySQLCapture: Sendable {
     }
   }
 
-  private static let firstDelay = Duration.milliseconds(500)
-  private static let lastDelay = Duration.seconds(15)
+  private static let backoff = Backoff(.milliseconds(500), upTo: .seconds(15))
 
   private let configuration: Configuration
   private let captured: @Sendable () async throws -> CapturedTables
@@ -87,7 +86,7 @@ public struct MySQLCapture: Sendable {
 
   /// Captures changes until the task is cancelled. Call it on `loop`.
   public func run(on loop: EventLoop) async {
-    var delay = Self.firstDelay
+    var backoff = Self.backoff
     var lastCause = ""
     while !Task.isCancelled {
       let rows = progress.state.rows
@@ -118,10 +117,9 @@ public struct MySQLCapture: Sendable {
             isTransient ? .warning : .error, "capturing changes failed, retrying", ["cause": .string(cause)])
         }
         lastCause = cause
-        if progress.state.rows > rows { delay = Self.firstDelay }
+        if progress.state.rows > rows { backoff.reset() }
       }
-      do throws(CancellationError) { try await time.sleep(for: delay) } catch { return }
-      delay = min(delay * 2, Self.lastDelay)
+      do throws(CancellationError) { try await time.sleep(for: backoff.next()) } catch { return }
     }
   }
 }

@@ -207,15 +207,15 @@ public struct BackgroundRateLimiter: Sendable {
   private let bytesPerSecond: Int?
   private let time: any TimeSource
   private let threads: BlockingPool?
-  /// Start of the current work item.
-  private var startedAt: MonotonicInstant
+  /// Begins with the current work item, so that a long pause earns no burst.
+  private var throttle: Throttle
 
   /// - Parameters:
   ///   - bytesPerSecond: rate limit; nil for none.
   ///   - threads: low-priority threads for the work; nil for those of the volume.
   public init(bytesPerSecond: Int?, _ time: any TimeSource, on threads: BlockingPool? = nil) {
     (self.bytesPerSecond, self.time, self.threads) = (bytesPerSecond, time, threads)
-    startedAt = time.monotonic
+    throttle = Throttle(perSecond: bytesPerSecond, time: time)
   }
 
   /// Runs a work item.
@@ -237,14 +237,12 @@ public struct BackgroundRateLimiter: Sendable {
     let due = due(after: bytes, now: time.monotonic, isBusy: requests.running + requests.queued > 0)
     if due > time.monotonic { try await time.sleep(until: due) }
     if Task.isCancelled { throw CancellationError() }
-    startedAt = time.monotonic
+    throttle = Throttle(perSecond: bytesPerSecond, time: time)
   }
 
   /// Earliest start of the next work item. While requests use their pool, the pause is as long as the last
   /// item took.
   func due(after bytes: Int, now: MonotonicInstant, isBusy: Bool) -> MonotonicInstant {
-    let due = isBusy ? now.advanced(by: now.since(startedAt)) : now
-    guard let bytesPerSecond, bytesPerSecond > 0 else { return due }
-    return max(due, startedAt.advanced(by: .seconds(Double(bytes) / Double(bytesPerSecond))))
+    max(isBusy ? now.advanced(by: now.since(throttle.start)) : now, throttle.due(after: bytes))
   }
 }

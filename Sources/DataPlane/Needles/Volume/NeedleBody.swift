@@ -152,13 +152,12 @@ extension NeedleVolume {
 /// without verifying them, so their data is read once before. Later it may have left the page cache, and be
 /// read again from a faulty disk.
 final class VerifiedChecksumCache: Sendable {
-  /// Limit of entries, at which all are dropped.
   static let countMaximum = 4096
   static let lifetime = Duration.seconds(3600)
   /// Longer data is not verified, because its reader would wait too long for the first byte.
   static let dataBytesMaximum = 16 << 20
 
-  private let verifiedAt = LockedValue<[Int: MonotonicInstant]>([:])
+  private let verifiedAt = LockedValue(BoundedCache<Int, MonotonicInstant>(capacity: countMaximum))
 
   /// True when the data was verified recently, or is too long to verify.
   func contains(_ body: NeedleBody, now: MonotonicInstant) -> Bool {
@@ -172,9 +171,6 @@ final class VerifiedChecksumCache: Sendable {
   func check(_ body: NeedleBody, now: MonotonicInstant) throws(NeedleError) {
     if contains(body, now: now) { return }
     try body.check()
-    verifiedAt.withLock { verifiedAt in
-      if verifiedAt.count >= Self.countMaximum { verifiedAt.removeAll() }
-      verifiedAt[body.offset] = now
-    }
+    verifiedAt.withLock { $0[body.offset] = now }
   }
 }

@@ -51,17 +51,12 @@ extension NeedleVolume {
       let copy = try await onPool { [self] () throws(NeedleError) in
         try CompactionWriter(self, minimumFreeBytes: minimumFreeBytes)
       }
-      let start = parts.time.monotonic
+      let throttle = Throttle(perSecond: bytesPerSecondMaximum, time: parts.time)
       while try await onPool({ () throws(NeedleError) in try copy.copyNextSlice() }) {
         try await onProgress(copy.doneBytes)
         if Task.isCancelled { throw .notRun(.cancelled) }
-        if bytesPerSecondMaximum > 0 {
-          let due = Duration.seconds(Double(copy.doneBytes) / Double(bytesPerSecondMaximum))
-          do throws(CancellationError) {
-            try await parts.time.sleep(until: start.advanced(by: due))
-          } catch {
-            throw .notRun(.cancelled)
-          }
+        do throws(CancellationError) { try await throttle.wait(after: copy.doneBytes) } catch {
+          throw .notRun(.cancelled)
         }
       }
       let report = try await onPool { () throws(NeedleError) in try copy.finish() }

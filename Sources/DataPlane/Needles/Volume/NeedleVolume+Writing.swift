@@ -160,12 +160,11 @@ extension PendingChange {
 final class InlineWriteGuard: Sendable {
   /// A write that takes longer was blocked by the disk.
   static let durationMaximum = Duration.milliseconds(1)
-  /// The shortest and the longest pause.
-  static let pauses = Duration.seconds(1)...Duration.seconds(64)
 
   private struct State {
     var resumesAt = MonotonicInstant(nanoseconds: 0)
-    var pause = pauses.lowerBound
+    var backoff = Backoff(.seconds(1), upTo: .seconds(64))
+    var pause = Duration.zero
   }
 
   private let state = LockedValue(State())
@@ -181,8 +180,8 @@ final class InlineWriteGuard: Sendable {
     if end.since(start) <= Self.durationMaximum { return }
     state.withLock { state in
       // The pause is short again after a period as long as the last one without a slow write.
-      let isAgain = state.resumesAt.nanoseconds > 0 && start.since(state.resumesAt) < state.pause
-      state.pause = isAgain ? min(state.pause * 2, Self.pauses.upperBound) : Self.pauses.lowerBound
+      if start.since(state.resumesAt) >= state.pause { state.backoff.reset() }
+      state.pause = state.backoff.next()
       state.resumesAt = end.advanced(by: state.pause)
       resumesAt.store(state.resumesAt.nanoseconds, ordering: .relaxed)
     }

@@ -33,7 +33,7 @@ final class NodeConnector: Sendable {
   }
 
   private enum Limit {
-    static let retryDelay = Duration.milliseconds(50)...Duration.seconds(1)
+    static let backoff = Backoff(.milliseconds(50), upTo: .seconds(1))
     /// After this time the next node is tried.
     static let failoverDelay = Duration.seconds(1)
     static let callTimeout = Duration.seconds(5)
@@ -150,13 +150,14 @@ final class NodeConnector: Sendable {
   // MARK: Connecting
 
   private func run() async {
-    var (node, delay, last) = (0, Limit.retryDelay.lowerBound, NodeSession?.none)
+    var (node, backoff, last) = (0, Limit.backoff, NodeSession?.none)
     var interruptedAt: MonotonicInstant?
     while !Task.isCancelled {
       switch state.withLock({ $0.stage }) {
       case .closed: return
       case .connected(let session):
-        (node, delay, interruptedAt) = (session.node, Limit.retryDelay.lowerBound, nil)
+        (node, interruptedAt) = (session.node, nil)
+        backoff.reset()
         if await changed.wait(until: loop.deadline(in: session.lifetime / 3)) != .timedOut { continue }
         await renew(session)
       case .unconfirmed(let session):
@@ -167,20 +168,19 @@ final class NodeConnector: Sendable {
           node = (session.node + 1) % nodes.count
           set(.connecting, if: session)
         }
-        await pause(&delay)
+        await pause(for: backoff.next())
       case .connecting:
         interruptedAt = nil
         if await connect(to: node, replacing: &last) { continue }
         node = (node + 1) % nodes.count
-        await pause(&delay)
+        await pause(for: backoff.next())
       }
     }
   }
 
-  private func pause(_ delay: inout Duration) async {
+  private func pause(for delay: Duration) async {
     // Ended by cancellation, which `run` checks.
     do throws(CancellationError) { try await loop.sleep(for: delay) } catch { return }
-    delay = min(delay * 2, Limit.retryDelay.upperBound)
   }
 
   /// Renews a session, and returns whether it goes on. The first renewal ends the client's grace period.

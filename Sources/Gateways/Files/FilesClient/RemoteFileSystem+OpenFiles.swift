@@ -269,8 +269,7 @@ extension RemoteFileSystem {
 
   /// Stores kept writes until the task is cancelled. The longer they wait, the likelier others change the file.
   func storeRegularly(on loop: EventLoop) async {
-    while true {
-      do throws(CancellationError) { try await loop.sleep(for: configuration.keptTime) } catch { return }
+    await PeriodicJob("files-kept-writes", every: configuration.keptTime, time: loop.time, on: loop).run {
       for file in files.kept.count == 0 ? [] : files.all where file.hasWrites && !file.postponeFlush() {
         do throws(FileOperationError) { try await store(file) } catch {
           logger.debug("storing writes failed; they are kept", ["cause": .error(error)])

@@ -148,7 +148,8 @@ public final class RemoteFileSystem: FileOperations {
     on loop: EventLoop, _ body: @Sendable (Attempt) async throws(CallError) -> Output
   ) async throws(FileOperationError) -> Output {
     var deadline: MonotonicInstant?
-    var (last, doubtful, delay) = (Attempt?.none, [Doubt](), Duration.milliseconds(5))
+    var (last, doubtful) = (Attempt?.none, [Doubt]())
+    var backoff = Backoff(.milliseconds(5), upTo: .seconds(1))
     while true {
       let session = try await connector.session {
         let end = deadline ?? configuration.outageTimeout.map { loop.deadline(in: $0) } ?? .never
@@ -179,10 +180,9 @@ public final class RemoteFileSystem: FileOperations {
         last = attempt
       }
       // Another event loop may still have its connection.
-      do throws(CancellationError) { try await loop.sleep(for: delay) } catch {
+      do throws(CancellationError) { try await loop.sleep(for: backoff.next()) } catch {
         throw FileOperationError(.interrupted)
       }
-      delay = min(delay * 2, .seconds(1))
     }
   }
 }

@@ -142,13 +142,14 @@ final class FileSessions: Sendable {
 
   /// Ends sessions without calls, while there are any sessions.
   private func expire(on loop: EventLoop) async {
-    while !Task.isCancelled {
-      do throws(CancellationError) { try await loop.sleep(for: configuration.lifetime / 10) } catch { return }
+    let job = PeriodicJob(
+      "files-session-expiry", every: configuration.lifetime / 10, time: loop.time, on: loop)
+    await job.run(logger: logger) {
       let sessions = state.withLock { state -> [FileSession]? in
         if state.named.isEmpty || state.isDraining { state.isExpiring = false }
         return state.isExpiring ? Array(state.named.values) : nil
       }
-      guard let sessions else { return }
+      guard let sessions else { throw CancellationError() }
       for session in sessions where session.isExpired(loop.now, lifetime: configuration.lifetime) {
         logger.info("session expired", ["user": .string(session.user)])
         await remove(session)

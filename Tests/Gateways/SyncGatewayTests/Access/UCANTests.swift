@@ -337,15 +337,3 @@ import TokenTestKit
     }
   }
 }
-
-@Suite struct GenerationalCacheTests {
-  @Test func keepsRecentKeysWithinLimit() {
-    var table = GenerationalCache<Int, Int>(minimum: 10)
-    for key in 0..<1000 {
-      table[key] = -key
-      #expect(table[0] == 0, "a key that is read often is kept")
-      #expect((max(0, key - 4)...key).allSatisfy { table[$0] == -$0 })
-    }
-    #expect((0..<1000).filter { table[$0] != nil }.count <= 20)
-  }
-}

@@ -26,11 +26,11 @@ import VolumeProtocol
     #expect(locations.remove(3, olderThan: .zero) && locations.addresses(of: 3) == nil)
   }
 
-  @Test func evictsAllLocationsBeyondLimit() {
+  @Test func evictsOldLocationsBeyondLimit() {
     let locations = VolumeLookupCache(time: ManualTime())
     for volume in 0..<UInt32(VolumeLookupCache.countMaximum) { locations.store(here, of: volume) }
-    #expect(locations.addresses(of: 0) == here)
     locations.store(here, of: .max)
+    #expect(locations.addresses(of: UInt32(VolumeLookupCache.countMaximum / 2)) == here)
     #expect(locations.addresses(of: 0) == nil && locations.addresses(of: .max) == here)
   }
 

@@ -26,7 +26,8 @@ final class ShardReconstructor: Sendable {
   }
 
   private let code: ReedSolomon
-  private let recoveries = LockedValue<[PlanKey: ReedSolomon.Recovery]>([:])
+  private let recoveries = LockedValue(
+    BoundedCache<PlanKey, ReedSolomon.Recovery>(capacity: recoveriesMaximum))
   private let freeBuffers = LockedValue<[StripeBuffer]>([])
 
   init(_ code: ReedSolomon) { self.code = code }
@@ -113,10 +114,7 @@ final class ShardReconstructor: Sendable {
     if let known = recoveries.withLock({ $0[key] }) { return known }
     do throws(ReedSolomonError) {
       let recovery = try code.recovery(of: [shard], from: sources)
-      recoveries.withLock { recoveries in
-        if recoveries.count >= Self.recoveriesMaximum { recoveries = [:] }
-        recoveries[key] = recovery
-      }
+      recoveries.withLock { $0[key] = recovery }
       return recovery
     } catch {
       throw .unusable(error)

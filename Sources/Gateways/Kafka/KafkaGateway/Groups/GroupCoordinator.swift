@@ -35,7 +35,7 @@ final class GroupCoordinator: Sendable {
   let loop: EventLoop
   /// Woken when a rebalance gets a deadline.
   private let timer: AsyncCondition
-  private let timerTask = LockedValue<Task<Void, Never>?>(nil)
+  private let tasks = LockedValue<[Task<Void, Never>]>([])
 
   /// Reads the groups and offsets that the log has.
   init(
@@ -71,22 +71,19 @@ final class GroupCoordinator: Sendable {
 
   // MARK: Timer
 
-  /// Starts the timer of sessions and rebalances.
+  /// Starts the timer of sessions and rebalances, and the deletion of expired offsets.
   func start() {
     let task = loop.spawn { [self] in
-      var nextDeletion = time.monotonic.advanced(by: Self.deletionInterval)
-      while true {
-        let delay = expire()
-        if await timer.wait(until: loop.deadline(in: delay)) == .cancelled { return }
-        if time.monotonic < nextDeletion { continue }
-        await deleteExpiredOffsets()
-        nextDeletion = time.monotonic.advanced(by: Self.deletionInterval)
-      }
+      while await timer.wait(until: loop.deadline(in: expire())) != .cancelled {}
     }
-    timerTask.withLock { $0 = task }
+    let deletion = loop.spawn { [self] in
+      let job = PeriodicJob("kafka-offset-expiry", every: Self.deletionInterval, time: time, on: loop)
+      await job.run { await deleteExpiredOffsets() }
+    }
+    tasks.withLock { $0 = [task, deletion] }
   }
 
-  func stop() { timerTask.withLock { $0 }?.cancel() }
+  func stop() { for task in tasks.withLock({ $0 }) { task.cancel() } }
 
   /// The delay after which sessions are checked again.
   private static let sessionCheckInterval = Duration.seconds(1)

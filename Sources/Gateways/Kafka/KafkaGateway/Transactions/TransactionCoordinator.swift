@@ -76,10 +76,9 @@ final class TransactionCoordinator: Sendable {
     if failure != nil { return }
     let task = loop.spawn { [self] in
       await abortUnknownTransactions()
-      while true {
-        await finishDue()
-        do throws(CancellationError) { try await loop.sleep(for: Self.checkInterval) } catch { return }
-      }
+      let job = PeriodicJob(
+        "kafka-transactions", every: Self.checkInterval, after: .zero, time: time, on: loop)
+      await job.run { await finishDue() }
     }
     timer.withLock { $0 = task }
   }

@@ -2,6 +2,7 @@ import Core
 public import Crypto
 import Identity
 import JSON
+import Runtime
 public import Sync
 
 /// The reason to reject a UCAN.
@@ -184,8 +185,8 @@ public struct UCANCache: Sendable {
   /// The number of most recently used keys that are never evicted.
   public static let keysMinimum = 1024
 
-  private var tokens = GenerationalCache<UCANIdentifier, FixedBytes<33>>(minimum: tokensMinimum)
-  private var keys = GenerationalCache<FixedBytes<33>, P256.PublicKey>(minimum: keysMinimum)
+  private var tokens = BoundedCache<UCANIdentifier, FixedBytes<33>>(capacity: 2 * tokensMinimum)
+  private var keys = BoundedCache<FixedBytes<33>, P256.PublicKey>(capacity: 2 * keysMinimum)
 
   public init() {}
 
@@ -208,32 +209,6 @@ public struct UCANCache: Sendable {
       return key
     } catch {
       return nil
-    }
-  }
-}
-
-/// An approximate LRU cache of two generations: a full young generation replaces the old one.
-struct GenerationalCache<Key: Hashable & Sendable, Value: Sendable>: Sendable {
-  private let minimum: Int
-  private var young: [Key: Value] = [:]
-  private var old: [Key: Value] = [:]
-
-  /// - Parameter minimum: the number of most recently used keys that are never evicted.
-  init(minimum: Int) { self.minimum = minimum }
-
-  subscript(key: Key) -> Value? {
-    mutating get {
-      if let value = young[key] { return value }
-      guard let value = old[key] else { return nil }
-      self[key] = value
-      return value
-    }
-    set {
-      if young.count >= minimum && young[key] == nil {
-        old = young
-        young = [:]
-      }
-      young[key] = newValue
     }
   }
 }

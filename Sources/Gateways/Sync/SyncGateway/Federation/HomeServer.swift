@@ -23,7 +23,7 @@ public final class HomeServer: @unchecked Sendable {
   }
 
   /// Delay before subscriptions are restored, doubled after each failure.
-  private static let restoreDelay = (first: Duration.milliseconds(100), maximum: Duration.seconds(60))
+  private static let restoreBackoff = Backoff(.milliseconds(100), upTo: .seconds(60))
 
   private let address: PeerAddress
   private let loop: EventLoop
@@ -175,9 +175,9 @@ public final class HomeServer: @unchecked Sendable {
 
   /// Subscribes again after the connection was lost.
   private func restore() async {
-    var delay = Self.restoreDelay.first
+    var backoff = Self.restoreBackoff
     while !confirmed.isEmpty, !isClosed {
-      do throws(CancellationError) { try await loop.sleep(for: delay) } catch { return }
+      do throws(CancellationError) { try await loop.sleep(for: backoff.next()) } catch { return }
       do throws(PeerError) {
         let spaces = confirmed
         for start in stride(from: 0, to: spaces.count, by: SyncLimits.subscribedSpacesMaximum) {
@@ -188,7 +188,6 @@ public final class HomeServer: @unchecked Sendable {
         logger.warning(
           "restoring subscriptions at another server failed",
           ["server": .string(address.domain.name), "cause": .string("\(error)")])
-        delay = min(delay * 2, Self.restoreDelay.maximum)
       }
     }
   }
@@ -285,8 +284,7 @@ public final class HomeServers: Sendable {
 
   /// Ends unused subscriptions and connections at intervals, until the task is cancelled.
   public func runMaintenance(_ time: any TimeSource) async {
-    while true {
-      do throws(CancellationError) { try await time.sleep(for: Self.maintenanceInterval) } catch { return }
+    await PeriodicJob("sync-idle-peers", every: Self.maintenanceInterval, time: time).run {
       for server in all { await server.removeIdle() }
     }
   }

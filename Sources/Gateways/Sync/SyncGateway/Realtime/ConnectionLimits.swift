@@ -1,4 +1,4 @@
-import Runtime
+public import Runtime
 import Sync
 import SyncProtocol
 
@@ -20,7 +20,8 @@ public struct ConnectionLimits: Equatable, Sendable {
   public var backlogFrames = 64
   /// Their size. A frame is accepted while the backlog is smaller.
   public var backlogBytes = 1 << 20
-  public var rate = MessageRateLimit()
+  /// The rate at which a connection may send messages. Faulty clients send without a pause.
+  public var rate = RateLimit(burst: 2000, perSecond: 200)
   /// Subscriptions per connection.
   public var subscriptions = 10_000
   /// Number of frames that wait to be sent. One half is for responses, whose senders wait for capacity, the
@@ -30,36 +31,6 @@ public struct ConnectionLimits: Equatable, Sendable {
   public var outputBytes = 1 << 20
 
   public init() {}
-}
-
-/// The rate at which a connection may send messages. Faulty clients send without a pause.
-public struct MessageRateLimit: Equatable, Sendable {
-  public var burst = 2000
-  public var perSecond = 200
-
-  public init() {}
-}
-
-/// A token bucket, stored as the time at which it is full again.
-struct TokenBucket {
-  private let interval: UInt64
-  private let capacity: UInt64
-  /// Each message moves this by an interval.
-  private var fullAt: UInt64 = 0
-
-  init(_ rate: MessageRateLimit) {
-    precondition(rate.burst > 0 && rate.perSecond > 0, "a rate is positive")
-    interval = 1_000_000_000 / UInt64(rate.perSecond)
-    capacity = interval * UInt64(rate.burst)
-  }
-
-  /// Takes one token; false when the bucket is empty.
-  mutating func take(_ now: MonotonicInstant) -> Bool {
-    let next = max(fullAt, now.nanoseconds) + interval
-    guard next - now.nanoseconds <= capacity else { return false }
-    fullAt = next
-    return true
-  }
 }
 
 /// The connections of each mailbox, in limited number: enough for the devices of a user, but not for the

@@ -85,7 +85,7 @@ public struct ConnectionStateMachine: Sendable {
   public mutating func received(_ payload: ByteBuffer?, now: MonotonicInstant) -> Step {
     // Messages after the reason to close are ignored.
     if phase == .closed || pendingClose != nil { return .wait }
-    guard rateLimit.take(now) else { return end(.tooManyFrames) }
+    guard rateLimit.take(at: now) else { return end(.tooManyFrames) }
     do throws(CloseReason) {
       return phase == .awaitingToken ? try authenticate(payload, now) : try read(payload)
     } catch {

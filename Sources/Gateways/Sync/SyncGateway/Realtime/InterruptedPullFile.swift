@@ -43,10 +43,7 @@ public final class InterruptedPullFile: Sendable {
 
   /// Stores changes until the task is cancelled.
   public func run(_ time: any TimeSource) async {
-    while !Task.isCancelled {
-      do throws(CancellationError) { try await time.sleep(for: Self.interval) } catch { return }
-      await store()
-    }
+    await PeriodicJob("sync-interrupted-pulls", every: Self.interval, time: time).run { await store() }
   }
 
   /// Stores the pulls if they have changed.

@@ -1,4 +1,5 @@
 import Core
+import Observability
 import Runtime
 import Sync
 import SyncProtocol
@@ -161,9 +162,8 @@ extension ConnectionHub {
 
   /// Removes expired presence at intervals, until none is left.
   private func sweepPresence(on loop: EventLoop) async {
-    repeat {
-      do { try await loop.sleep(for: PresenceRegistry.sweepInterval) } catch { return }
-    } while sweepPresence(now: loop.now)
+    let job = PeriodicJob("sync-presence", every: PresenceRegistry.sweepInterval, time: loop.time, on: loop)
+    await job.run(logger: .disabled) { if !sweepPresence(now: loop.now) { throw CancellationError() } }
   }
 
   /// Removes expired presence; false when none is left.

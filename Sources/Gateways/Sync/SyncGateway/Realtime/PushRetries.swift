@@ -8,24 +8,21 @@ import SyncProtocol
 /// A client repeats a refused push only when its user writes again or when it has a new connection. So the server closes
 /// the connection. Each refusal of a record doubles the delay, because some pushes can never succeed.
 struct PushRetries {
-  /// Enough for a client whose user goes on writing.
-  static let firstDelay = Duration.seconds(3)
+  /// The first delay is enough for a client whose user goes on writing.
+  static let backoff = Backoff(.seconds(3), upTo: .seconds(600))
   /// For keys of an old generation, which the user's next push would have as well.
   static let staleKeyDelay = Duration.seconds(1)
-  static let delayMaximum = Duration.seconds(600)
   static let recordsMaximum = 10_000
 
-  private var refusals: [UUID: Int] = [:]
+  /// Forgetting a count only changes delays.
+  private var refusals = BoundedCache<UUID, Int>(capacity: recordsMaximum)
 
   /// The delay after a refusal; nil if the same push cannot succeed later.
   mutating func delay(after error: ErrorCode, of record: UUID) -> Duration? {
     guard [.conflict, .keyGenerationStale, .rateLimited, .internal].contains(error) else { return nil }
-    // Forgetting the counts only changes delays.
-    if refusals.count >= Self.recordsMaximum, refusals[record] == nil { refusals = [:] }
-    let count = refusals[record, default: 0]
-    refusals[record] = count + 1
-    if count == 0, error == .keyGenerationStale { return Self.staleKeyDelay }
-    return min(Self.firstDelay * (1 << min(count, 10)), Self.delayMaximum)
+    let count = (refusals[record] ?? 0) + 1
+    refusals[record] = count
+    return count == 1 && error == .keyGenerationStale ? Self.staleKeyDelay : Self.backoff.delay(after: count)
   }
 
   mutating func accepted(_ record: UUID) { refusals[record] = nil }

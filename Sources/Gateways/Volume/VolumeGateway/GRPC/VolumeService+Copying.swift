@@ -148,7 +148,7 @@ private struct VolumeCopy {
     copyRequest.ignoreSourceFileNotFound = isOptional
     let pieces = try await peer.copyFile(copyRequest, .betweenServers())
     var incoming: IncomingFile?
-    let rateLimiter = RateLimiter(bytesPerSecond: bytesPerSecond, time)
+    let throttle = Throttle(perSecond: bytesPerSecond, time: time)
     var reported = 0
     var modified: Timestamp?
     while let piece = try await pieces.next() {
@@ -164,7 +164,7 @@ private struct VolumeCopy {
         progress.processedBytes = Int64(count)
         try await responses.send(progress)
       }
-      try await rateLimiter.wait(afterBytes: count)
+      try await throttle.wait(afterBytes: count)
     }
     if incoming == nil && !isOptional { incoming = try await IncomingFile(service, at: paths.path(file)) }
     try await incoming?.finish(modified: modified)
@@ -193,26 +193,10 @@ private struct VolumeCopy {
   }
 }
 
-/// A limit on the rate of a transfer.
-struct RateLimiter {
-  let bytesPerSecond: Int?
-  let time: any TimeSource
-  let start: MonotonicInstant
-
-  init(bytesPerSecond: Int?, _ time: any TimeSource) {
-    self.bytesPerSecond = bytesPerSecond
-    self.time = time
-    start = time.monotonic
-  }
-
-  /// Waits until a total of `count` bytes conforms to the rate.
+extension Throttle {
+  /// Waits until a transfer may go on after a total of `count` bytes.
   func wait(afterBytes count: Int) async throws(GRPCStatus) {
-    guard let bytesPerSecond, bytesPerSecond > 0 else { return }
-    let due = start.advanced(by: .seconds(Double(count) / Double(bytesPerSecond)))
-    guard time.monotonic < due else { return }
-    do throws(CancellationError) {
-      try await time.sleep(until: due)
-    } catch {
+    do throws(CancellationError) { try await wait(after: count) } catch {
       throw GRPCStatus(.cancelled, "the call was cancelled")
     }
   }

@@ -25,7 +25,7 @@ extension VolumeService {
         peer throws(GRPCStatus) in
         var incoming = IncomingShards(
           self, from: peer, id, collection: request.collection, to: location,
-          rateLimiter: RateLimiter(bytesPerSecond: bytesPerSecond, call.loop.time))
+          throttle: Throttle(perSecond: bytesPerSecond, time: call.loop.time))
         let info = request.copyVifFile ? try await incoming.readInfo() : ByteBuffer()
         await unmountShards(of: id, olderThan: info)
         for shard in request.shardIds { try await incoming.fetch(Self.ending(ofShard: shard)) }
@@ -108,8 +108,8 @@ struct ShardIndexRecovery {
           peer throws(GRPCStatus) in
           var incoming = IncomingShards(
             service, from: peer, id, collection: collection, to: location,
-            rateLimiter: RateLimiter(
-              bytesPerSecond: server.configuration.maintenanceBytesPerSecond, server.store.parts.time))
+            throttle: Throttle(
+              perSecond: server.configuration.maintenanceBytesPerSecond, time: server.store.parts.time))
           try await incoming.fetchDeletions()
           try await incoming.fetch(VolumeFile.info.rawValue, isOptional: true)
           // The index comes last, because shards that have one count as complete.
@@ -155,15 +155,15 @@ struct IncomingShards {
   let collection: String
   let location: DiskLocation
   /// The rate limit of all files together.
-  let rateLimiter: RateLimiter
+  let throttle: Throttle
   private var count = 0
 
   init(
     _ service: VolumeService, from source: VolumeServerPb_VolumeServerServiceClient, _ id: VolumeID,
-    collection: String, to location: DiskLocation, rateLimiter: RateLimiter
+    collection: String, to location: DiskLocation, throttle: Throttle
   ) {
     (self.service, self.source, self.id, self.collection) = (service, source, id, collection)
-    (self.location, self.rateLimiter) = (location, rateLimiter)
+    (self.location, self.throttle) = (location, throttle)
   }
 
   /// Copies the file with the extension `ending`.
@@ -178,7 +178,7 @@ struct IncomingShards {
       while let piece = try await pieces.next() {
         try await incoming.append(piece.fileContent)
         count += piece.fileContent.count
-        try await rateLimiter.wait(afterBytes: count)
+        try await throttle.wait(afterBytes: count)
       }
       if incoming.count > 0 { return try await incoming.finish() }
     } catch {
@@ -210,7 +210,7 @@ struct IncomingShards {
       }
       buffered = buffered.slice(from: completeBytes, count: buffered.count - completeBytes)
       count += piece.fileContent.count
-      try await rateLimiter.wait(afterBytes: count)
+      try await throttle.wait(afterBytes: count)
     }
     try await apply(deletions)
   }

@@ -38,7 +38,7 @@ extension VolumeAddress {
 final class VolumeLookupCache: Sendable {
   /// The lifetime of an entry.
   static let lifetime = Duration.seconds(600)
-  /// The maximum number of entries. One more removes all others.
+  /// The maximum number of entries.
   static let countMaximum = 65_536
 
   private struct Entry {
@@ -47,7 +47,7 @@ final class VolumeLookupCache: Sendable {
   }
 
   private let time: any TimeSource
-  private let entries = LockedValue<[UInt32: Entry]>([:])
+  private let entries = LockedValue(BoundedCache<UInt32, Entry>(capacity: countMaximum))
 
   init(time: any TimeSource) { self.time = time }
 
@@ -65,10 +65,7 @@ final class VolumeLookupCache: Sendable {
 
   func store(_ addresses: [VolumeAddress], of volume: UInt32) {
     let expiry = time.monotonic.advanced(by: Self.lifetime)
-    entries.withLock { entries in
-      if entries.count >= Self.countMaximum && entries[volume] == nil { entries = [:] }
-      entries[volume] = Entry(addresses: addresses, expiry: expiry)
-    }
+    entries.withLock { $0[volume] = Entry(addresses: addresses, expiry: expiry) }
   }
 
   /// Removes an entry unless it is younger than `age`.
@@ -95,7 +92,7 @@ final class ShardLookupCache: Sendable {
   static let lifetimeOfEnough = Duration.seconds(7 * 60)
   /// The lifetime of an entry with too few shards, or one that a failed read has shown to be outdated.
   static let lifetimeOfUnreliable = Duration.seconds(11)
-  /// The maximum number of entries. One more removes all others.
+  /// The maximum number of entries.
   static let countMaximum = 65_536
 
   private struct Entry {
@@ -105,7 +102,7 @@ final class ShardLookupCache: Sendable {
   }
 
   private let time: any TimeSource
-  private let entries = LockedValue<[UInt32: Entry]>([:])
+  private let entries = LockedValue(BoundedCache<UInt32, Entry>(capacity: countMaximum))
 
   init(time: any TimeSource) { self.time = time }
 
@@ -128,10 +125,7 @@ final class ShardLookupCache: Sendable {
 
   func store(_ addresses: [Int: [VolumeAddress]], of volume: UInt32) {
     let now = time.monotonic
-    entries.withLock { entries in
-      if entries.count >= Self.countMaximum && entries[volume] == nil { entries = [:] }
-      entries[volume] = Entry(addresses: addresses, created: now)
-    }
+    entries.withLock { $0[volume] = Entry(addresses: addresses, created: now) }
   }
 
   /// Removes a server that failed to return a shard.
@@ -143,5 +137,5 @@ final class ShardLookupCache: Sendable {
     }
   }
 
-  func remove(_ volume: UInt32) { entries.withLock { _ = $0.removeValue(forKey: volume) } }
+  func remove(_ volume: UInt32) { entries.withLock { $0[volume] = nil } }
 }
