@@ -339,8 +339,8 @@ let suites: [Target] = [
     ]),
   tests(
     "BangumiTests", in: "Projections",
-    ["Bangumi", "Core", "Database", "DomainTestKit", "Log", "Projections", "TestKit"]),
-  tests("BangumiGatewayTests", in: "Gateways", ["BangumiGateway", "Core", "HTTP", "JSON"]),
+    ["Bangumi", "Capture", "CBOR", "Core", "Database", "DomainTestKit", "Log", "MySQL", "MySQLCapture", "Projections", "Runtime", "TestKit"]),
+  tests("BangumiGatewayTests", in: "Gateways", ["Bangumi", "BangumiGateway", "Core", "HTTP"]),
   tests("CBORTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
   tests(
     "ChunksTests", in: "DataPlane",

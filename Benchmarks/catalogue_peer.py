@@ -23,21 +23,6 @@ EPISODES = "SELECT COUNT(*) AS total FROM chii_episodes WHERE ep_subject_id = %s
 META_TAGS = """SELECT tag_name FROM chii_tag_neue_list JOIN chii_tag_neue_index ON tag_id = tlt_tid
     WHERE tlt_uid = 0 AND tlt_cat = 0 AND tlt_mid = %s AND tag_cat = tlt_cat AND tag_type = tlt_type AND tlt_type = %s
     ORDER BY tlt_tid"""
-PLATFORMS = {
-    (1, 1001): "漫画",
-    (1, 1002): "小说",
-    (1, 1003): "画集",
-    (2, 1): "TV",
-    (2, 2): "OVA",
-    (2, 3): "剧场版",
-    (2, 5): "WEB",
-    (3, 0): "",
-    (4, 4001): "游戏",
-    (4, 4002): "软件",
-    (6, 1): "日剧",
-    (6, 2): "欧美剧",
-    (6, 3): "华语剧",
-}
 IMAGES = {"small": "/r/200", "grid": "/r/100", "large": "", "medium": "/r/800", "common": "/r/400"}
 TAG = re.compile(r's:8:"tag_name";s:\d+:"(.*?)";s:6:"result";s:\d+:"(\d+)";')
 connections = threading.local()
@@ -77,7 +62,7 @@ def subject(number):
     total = sum(rates)
     return {
         "date": None if row["date"].startswith("0000") else row["date"],
-        "platform": PLATFORMS.get((row["subject_type_id"], row["subject_platform"])),
+        "platform": str(row["subject_platform"]),
         "images": {size: f"https://lain.bgm.tv{folder}/pic/cover/l/{row['subject_image']}" for size, folder in IMAGES.items()},
         "summary": row["field_summary"],
         "name": html.unescape(row["subject_name"]),

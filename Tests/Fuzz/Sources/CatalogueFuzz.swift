@@ -28,6 +28,13 @@ let timelineActionFuzz = FuzzTarget(name: "timeline-action") { bytes in
   }
 }
 
+/// Files with the names of codes: no position and no relation is left without a name.
+let codeTablesFuzz = FuzzTarget(name: "code-tables") { bytes in
+  var codes = CodeTables()
+  for file in CodeTables.File.allCases { try? codes.read(file, from: ByteBuffer(copying: bytes)) }
+  law(!codes.staff(1, of: 2).isEmpty && !codes.relation(2, to: 2).isEmpty, "a name is empty")
+}
+
 /// Replies of Redis: a reply does not depend on the bytes that follow it.
 let redisReplyFuzz = FuzzTarget(name: "redis-reply") { bytes in
   var input = ByteBuffer(copying: bytes)

@@ -71,6 +71,7 @@ let allTargets: [FuzzTarget] = [
   segmentFuzz,
   tableStatementFuzz,
   timelineActionFuzz,
+  codeTablesFuzz,
   uuidFuzz,
   telemetryFuzz,
   shardChecksumsFuzz,

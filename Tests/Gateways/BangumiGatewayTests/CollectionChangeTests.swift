@@ -1,3 +1,4 @@
+import Bangumi
 import Core
 import HTTP
 import Testing
@@ -5,11 +6,13 @@ import Testing
 @testable import BangumiGateway
 
 @Suite("Bodies that change a collection") struct CollectionChangeTests {
-  private static let tooLong = "comment too long, only allow less equal than 380 characters"
-  private static let invisible = "invisible character are included in comment"
+  private static let tooLong = "comment has more than 380 characters"
+  private static let invisible = "comment has invisible characters"
 
   private static func change(_ json: String) throws(HTTPError) -> CollectionChange {
-    try CollectionChange(try RequestBody(parsing: ByteBuffer(json), members: CollectionChange.members))
+    let change = try CollectionChange(try RequestBody(parsing: ByteBuffer(json), members: CollectionChange.members))
+    if let refusal = change.refusal { throw HTTPError(refusal) }
+    return change
   }
 
   @Test(
@@ -35,10 +38,10 @@ import Testing
   @Test(
     arguments: [
       (#"{"comment":"MARKS"}"#, tooLong), (#"{"comment":"\#(String(repeating: "a", count: 381))"}"#, tooLong),
-      (#"{"tags":["MARKS"]}"#, "tags too long, only allow less equal than 255 characters"),
-      (#"{"MARKS":1}"#, "can't decode request body as json"), (#"{"comment":"a\u3000b"}"#, invisible),
-      (#"{"comment":"a\u00a0b"}"#, invisible), (#"{"tags":["a\u0000b"]}"#, "invalid tag"),
-      (#"{"ep_status":4294967296}"#, "can't decode request body as json"),
+      (#"{"tags":["MARKS"]}"#, "tags has more than 255 characters"),
+      (#"{"MARKS":1}"#, "malformed JSON"), (#"{"comment":"a\u3000b"}"#, invisible),
+      (#"{"comment":"a\u00a0b"}"#, invisible), (#"{"tags":["a\u0000b"]}"#, "the tag"),
+      (#"{"ep_status":4294967296}"#, "malformed JSON"),
       (#"{"tags":[ZEROS0]}"#, "the body has more than 16384 values"),
     ] as [(String, String)])
   func refusals(_ template: String, _ explanation: String) {

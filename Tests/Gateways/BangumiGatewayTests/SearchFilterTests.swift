@@ -1,3 +1,4 @@
+import Bangumi
 import Core
 import HTTP
 import Testing

@@ -40,13 +40,4 @@ import Testing
     #expect(states.json == "{}")
     #expect(states.count == 0)
   }
-
-  @Test func namesNumbers() {
-    #expect(CodeTables.platform(1, of: 2) == "TV")
-    #expect(CodeTables.platform(0, of: 3) == "")
-    #expect(CodeTables.platform(999, of: 2) == nil)
-    #expect(CodeTables.relation(1, to: 1) == "书籍")
-    #expect(CodeTables.relation(999, to: 2) == "动画")
-    #expect(CodeTables.staff(999_999, of: 2) == "unknown")
-  }
 }

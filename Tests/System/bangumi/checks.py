@@ -6,7 +6,7 @@ def check_reads(client):
         return client.status(expected, "GET", f"/v0/{path}", **options)
 
     subject = get(200, "subjects/7")
-    assert (subject["id"], subject["name"], subject["total_episodes"], subject["platform"]) == (7, "a&b", 3, "TV"), "the subject"
+    assert (subject["id"], subject["name"], subject["total_episodes"], subject["platform"]) == (7, "a&b", 3, "platform 2.1")
     assert subject["tags"] == [{"name": "tag", "count": 10, "total_count": 100}], "its tags"
     assert (subject["rating"]["score"], subject["rating"]["total"], subject["rating"]["rank"]) == (8.3, 3, 5), "its rating"
     assert subject["infobox"] == [{"key": "a", "value": "b"}], "its infobox"

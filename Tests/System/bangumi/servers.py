@@ -2,11 +2,14 @@
 
 import http.client
 import json
+from pathlib import Path
 
 from ..harness import PATIENCE, VARVE, Node, Process, free_port, is_listening
 
 # Tests send more requests than the standard limit allows.
 MANY_REQUESTS = 100_000_000
+# Invented names of codes, which say their table, the type of subjects and the number.
+CODES = Path(__file__).parent / "codes"
 
 
 class Client:
@@ -44,6 +47,7 @@ class BangumiNode(Node):
         self.port = free_port()
         self.client = Client(self.port)
         own = {"bangumi.http.listen": f"127.0.0.1:{self.port}", "bangumi.requests.maximum": MANY_REQUESTS}
+        own |= {"bangumi.codes": str(CODES)}
         # Tests play a proxy when they need requests from several addresses.
         own |= {"bangumi.http.proxies.trusted": ["127.0.0.1"], "bangumi.http.proxies.field": "x-forwarded"}
         super().__init__(folder, own | (settings or {}))
@@ -67,7 +71,7 @@ class APIServer:
         self.log, self.port, self.process = log, free_port(), None
         self.client = Client(self.port)
         self.env = {"MYSQL_DSN": database.url, "HTTP_PORT": self.port, "RATE_LIMIT_COUNT": MANY_REQUESTS}
-        self.env |= {"RUST_TRUSTED_PROXIES": "127.0.0.1"} | env
+        self.env |= {"RUST_TRUSTED_PROXIES": "127.0.0.1", "VARVE_BANGUMI_CODES": CODES} | env
 
     def start(self):
         self.process = Process([VARVE, "server"], self.log, env=self.env, cwd=self.log.parent)

@@ -22,7 +22,7 @@ AVATARS = {"large": "/pic/user/l", "medium": "/r/200/pic/user/l", "small": "/r/1
 # Lists of related entities.
 MONO_LISTS = ("characters/{}/subjects", "characters/{}/persons", "persons/{}/subjects", "persons/{}/characters")
 SUBJECT_LISTS = ("subjects/{}/persons", "subjects/{}/characters", "subjects/{}/subjects")
-MISSING = "resource can't be found in the database or has been removed"
+MISSING = "the requested entry does not exist"
 
 
 # Steps of scenarios. A step is a function that returns the differences it finds.

@@ -71,7 +71,7 @@ def test_rules_for_all_routes(server):
         "title": "Bad Request",
         "details": {"path": "/v0/subjects/0", "method": "GET", "query_string": "a=1"},
         "request_id": "8abc",
-        "description": '"0" is not valid ID',
+        "description": '"0" is not a valid ID',
     }, "an error"
     assert (headers["Access-Control-Allow-Origin"], headers["x-server-version"] is None) == ("*", False), "its headers"
     assert client.status(404, "DELETE", "/v0/subjects/7")["title"] == "Not Found", "another method"

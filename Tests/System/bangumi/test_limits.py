@@ -90,7 +90,7 @@ def test_columns_of_captured_tables(folder, database):
 
 
 def too_long(name, count):
-    return error(f"{name} too long, only allow less equal than {count} characters")
+    return error(f"{name} has more than {count} characters")
 
 
 def test_lengths_and_counts_are_checked_before_the_work(world):
@@ -122,7 +122,7 @@ def test_lengths_and_counts_are_checked_before_the_work(world):
         (
             "An offset",
             post(f"{search}?offset={2**31 - 1}", {}, 200, {"data": []}),
-            post(f"{search}?offset={2**63 - 1}", {}, 400, error("offset should be less than or equal to 2147483647")),
+            post(f"{search}?offset={2**63 - 1}", {}, 400, error("offset must be at most 2147483647")),
         ),
     ]
     world.check({"Limits": scenarios})

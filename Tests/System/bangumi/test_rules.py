@@ -67,55 +67,55 @@ PARAMETERS = {
         (
             "Ids are decimal, 1 to 4294967295",
             *(
-                refused(path.format(value), f'"{value}" is not valid ID')
+                refused(path.format(value), f'"{value}" is not a valid ID')
                 for path in ENTITIES
                 for value in ("0", "-1", "a", "1.0", "1e3", "4294967296")
             ),
         ),
         (
             "A missing id",
-            refused("episodes?subject_id=", "character ID is required"),
-            refused("episodes", "character ID is required"),
-            refused("revisions/persons", "character ID is required"),
+            refused("episodes?subject_id=", "an ID is required"),
+            refused("episodes", "an ID is required"),
+            refused("revisions/persons", "an ID is required"),
         ),
         (
             "Ids of entities whose revisions are listed",
             *(
-                refused(f"revisions/{path.format(value)}", f'"{value}" is not valid ID')
+                refused(f"revisions/{path.format(value)}", f'"{value}" is not a valid ID')
                 for path in REVISIONS
                 for value in ("0", "-1", "a", "4294967296")
             ),
         ),
         (
-            "Ids of revisions: the text is quoted, except for persons",
+            "Ids of revisions",
             *(
-                refused(f"revisions/{kind}/{value}", f"bad param id: {quote}{value}{quote}")
-                for kind, quote in (("persons", ""), ("characters", '"'), ("episodes", '"'), ("subjects", '"'))
+                refused(f"revisions/{kind}/{value}", f'"{value}" is not a valid ID')
+                for kind in ("persons", "characters", "episodes", "subjects")
                 for value in ("0", "-1", "a", "4294967296")
             ),
         ),
-        ("limit is a number", *on_pages("limit=a", 'can\'t parse query args limit as int: "a"')),
+        ("limit is a number", *on_pages("limit=a", 'limit must be an integer, not "a"')),
         (
             "limit is at most 100, for episodes 1000",
             *(
                 step
                 for path, maximum in PAGES.items()
                 for step in (
-                    refused(f"{path}limit={maximum + 1}", f"limit should less equal than {maximum}"),
+                    refused(f"{path}limit={maximum + 1}", f"limit must be at most {maximum}"),
                     get(f"{path}limit={maximum}", 200, {"limit": maximum}, token="u"),
                 )
             ),
         ),
         (
             "limit is above 0",
-            *on_pages("limit=0", "limit should be greater than zero"),
-            *on_pages("limit=-1", "limit should be greater than zero"),
+            *on_pages("limit=0", "limit must be at least 1"),
+            *on_pages("limit=-1", "limit must be at least 1"),
         ),
-        ("offset is a number", *on_pages("offset=a", 'can\'t parse query args offset as int: "a"')),
-        ("offset is not negative", *on_pages("offset=-1", "offset should be greater than or equal to 0")),
+        ("offset is a number", *on_pages("offset=a", 'offset must be an integer, not "a"')),
+        ("offset is not negative", *on_pages("offset=-1", "offset must not be negative")),
         (
             "offset is at most the total; an empty list accepts any",
-            refused("episodes?subject_id=253&offset=32", "offset should be less than or equal to 31"),
+            refused("episodes?subject_id=253&offset=32", "offset must be at most 31"),
             get("episodes?subject_id=253&offset=31", 200, {"data": [], "total": 31, "limit": 100, "offset": 31}),
             get("episodes?subject_id=253&type=4&offset=99", 200, {"data": [], "total": 0, "offset": 99}),
         ),
@@ -128,8 +128,8 @@ PARAMETERS = {
         ),
         (
             "Types of subjects: 1, 2, 3, 4, 6",
-            refused("indices/7/subjects?type=a", 'bad subject type: "a"'),
-            refused("indices/7/subjects?type=5", '"5" is not a valid subject type'),
+            refused("indices/7/subjects?type=a", '"a" is not a type of subjects'),
+            refused("indices/7/subjects?type=5", '"5" is not a type of subjects'),
             *(
                 refused(f"{path}={value}")
                 for path in ("subjects?type", "users/ni/collections?subject_type")
@@ -139,8 +139,8 @@ PARAMETERS = {
         ),
         (
             "Types of collections: 1 to 5, and 0 for all",
-            refused("users/ni/collections?type=a", 'bad collection type: "a"'),
-            refused("users/ni/collections?type=6", '"6"is not a valid collection type'),
+            refused("users/ni/collections?type=a", '"a" is not a type of collections'),
+            refused("users/ni/collections?type=6", '"6" is not a type of collections'),
             *(get(f"users/ni/collections?type={value}") for value in ("", 0, 1, 2, 3, 4, 5)),
         ),
         (
@@ -149,25 +149,25 @@ PARAMETERS = {
                 step
                 for path in ("episodes?subject_id=8&type", "users/-/collections/8/episodes?episode_type")
                 for step in (
-                    refused(f"{path}=a", "wrong value for query `type`"),
-                    refused(f"{path}=5", '"5" is not valid episode type'),
+                    refused(f"{path}=a", '"a" is not a type of episodes'),
+                    refused(f"{path}=5", '"5" is not a type of episodes'),
                     *(get(f"{path}={value}", token="u") for value in ("", 0, 1, 2, 3, 4, 6)),
                 )
             ),
         ),
         (
             "Types of images: exact words",
-            refused("subjects/7/image?type=x", "bad image type: x"),
-            refused("characters/7/image?type=common", "bad image type: common"),
-            refused("persons/1/image?type=Large", "bad image type: Large"),
-            refused("users/u/avatar?type=grid", "bad avatar type: grid"),
+            refused("subjects/7/image?type=x", '"x" is not a size of this image'),
+            refused("characters/7/image?type=common", '"common" is not a size of this image'),
+            refused("persons/1/image?type=Large", '"Large" is not a size of this image'),
+            refused("users/u/avatar?type=grid", '"grid" is not a size of this image'),
         ),
         (
             "A user name has at most 31 bytes",
             refused(f"users/{'x' * 32}", "username is too long"),
             refused(f"users/{'x' * 32}/avatar?type=large", "username is too long"),
             get(f"users/{'x' * 31}", 404),
-            get(f"users/{'x' * 32}/collections", 404, error("user doesn't exist or has been removed")),
+            get(f"users/{'x' * 32}/collections", 404, error(f'there is no user "{"x" * 32}"')),
         ),
         (
             "Browsing: cat must exist for the type; series, year, month and sort have their words",
@@ -205,7 +205,7 @@ PARAMETERS = {
 }
 
 DETAILS = {"path": "/v0/subjects/0", "method": "GET"}
-DEFAULT_RESPONSE = "This is default response, if you see this response, please check your request"
+DEFAULT_RESPONSE = "no operation has this method and path"
 # Routes that take a body. Those of searches have other rules.
 WITH_BODY = [
     ("POST", "users/-/collections/8"),
@@ -217,8 +217,8 @@ WITH_BODY = [
     ("POST", "indices/7/subjects"),
     ("PUT", "indices/7/subjects/1"),
 ]
-CONTENT_TYPE = 'request with body must set "content-type" header to "application/json"'
-LIBRARY = "using HTTP request library's default User-Agent is forbidden"
+CONTENT_TYPE = "send the body with Content-Type: application/json"
+LIBRARY = "the User-Agent names only an HTTP library"
 
 
 def is_json_line(world):
@@ -244,12 +244,12 @@ ERRORS = {
                         "title": "Bad Request",
                         "details": DETAILS | {"query_string": "a=1"},
                         "request_id": "8abc",
-                        "description": '"0" is not valid ID',
+                        "description": '"0" is not a valid ID',
                     }
                 ),
                 Cf_Ray="8abc",
             ),
-            get("subjects/0", 400, exact({"title": "Bad Request", "details": DETAILS, "description": '"0" is not valid ID'})),
+            get("subjects/0", 400, exact({"title": "Bad Request", "details": DETAILS, "description": '"0" is not a valid ID'})),
         ),
         (
             "A missing entity: 404",
@@ -315,9 +315,9 @@ ERRORS = {
         ),
         (
             "Login needed: 401",
-            get("me", 401, error("need Login", "Unauthorized")),
+            get("me", 401, error("this operation needs an access token", "Unauthorized")),
             *(
-                request(method, path, 401, error("this API need authorization", "Unauthorized"), body)
+                request(method, path, 401, error("this operation needs an access token", "Unauthorized"), body)
                 for method, path, body in (
                     ("POST", "users/-/collections/8", {}),
                     ("GET", "users/-/collections/8/episodes", None),
@@ -331,10 +331,10 @@ ERRORS = {
         ),
         (
             "Authorization: no space, another scheme, an unknown token",
-            authorization("x", "invalid http Authorization header, missing scope or missing token"),
-            authorization("bearer ni", "http Authorization header has wrong scope"),
-            authorization("Basic ni", "http Authorization header has wrong scope"),
-            authorization("Bearer x", "access token has been expired or doesn't exist"),
+            authorization("x", 'the header Authorization must have the form "Bearer TOKEN"'),
+            authorization("bearer ni", 'the header Authorization must have the form "Bearer TOKEN"'),
+            authorization("Basic ni", 'the header Authorization must have the form "Bearer TOKEN"'),
+            authorization("Bearer x", "the access token is unknown or has expired"),
         ),
         (
             "The order: User-Agent 403, token 401, Content-Type 415, login 401, scope 403, then the id",
@@ -351,20 +351,20 @@ ERRORS = {
             *(
                 post("users/-/collections/8", body, 400, error(text) if text else None, token="u")
                 for body, text in (
-                    ({"rate": 11}, "rate overflow"),
-                    ({"tags": [f"t{number}" for number in range(11)]}, "最多允许 10 个标签"),
-                    ({"tags": ["a"]}, "tag 最短为两个字"),
-                    ({"tags": ["a b"]}, 'invalid tag: "a b"'),
+                    ({"rate": 11}, "rate must be from 0 to 10"),
+                    ({"tags": [f"t{number}" for number in range(11)]}, "tags has more than 10 values"),
+                    ({"tags": ["a"]}, "a tag needs at least two characters"),
+                    ({"tags": ["a b"]}, 'the tag "a b" has spaces or invisible characters'),
                     ({"tags": ["a\u3000b"]}, None),
                     ({"tags": ["a\u200bb"]}, None),
-                    ({"comment": "\u0001"}, "invisible character are included in comment"),
-                    ({"comment": "x" * 381}, "comment too long, only allow less equal than 380 characters"),
-                    ({"ep_status": 1}, "can't set 'vol_status' or 'ep_status' on non-book subject"),
+                    ({"comment": "\u0001"}, "comment has invisible characters"),
+                    ({"comment": "x" * 381}, "comment has more than 380 characters"),
+                    ({"ep_status": 1}, "vol_status and ep_status apply to books only"),
                 )
             ),
-            post("users/-/collections/99", {}, 404, error("subject not found"), token="u"),
-            post("users/-/collections/14", {}, 404, error("subject locked or merged"), token="u"),
-            post("users/-/collections/12", {}, 403, error("you are not allowed to do this"), token="banned"),
+            post("users/-/collections/99", {}, 404, error("the subject does not exist"), token="u"),
+            post("users/-/collections/14", {}, 404, error("the subject is locked, or was merged into another"), token="u"),
+            post("users/-/collections/12", {}, 403, error("the account is banned from making changes"), token="banned"),
             post("users/-/collections/1", {"vol_status": 3, "comment": "x" * 380}, 202, token="u"),
         ),
         (
@@ -372,10 +372,10 @@ ERRORS = {
             *(
                 patch(f"users/-/collections/{subject}/episodes", body, status, error(text) if text else None, token="u")
                 for subject, body, status, text in (
-                    (8, {"episode_id": [], "type": 2}, 400, "episode_id is required"),
+                    (8, {"episode_id": [], "type": 2}, 400, "episode_id must name at least one episode"),
                     (8, {"episode_id": [1], "type": 4}, 400, None),
                     (99, {"episode_id": [1], "type": 2}, 404, None),
-                    (253, {"episode_id": [2531], "type": 2}, 400, "you need to add subject to your collection first"),
+                    (253, {"episode_id": [2531], "type": 2}, 400, "collect the subject before marking its episodes"),
                 )
             ),
             put("users/-/collections/-/episodes/99", {"type": 2}, 404, token="u"),
@@ -386,22 +386,22 @@ ERRORS = {
             *(
                 get(path, 404, error(text))
                 for path, text in (
-                    ("users/ni/collections/8", "subject is not collected by user"),
-                    ("users/x/collections", "user doesn't exist or has been removed"),
-                    ("users/ni/collections/-/characters/1", "character is not collected by user"),
-                    ("users/ni/collections/-/persons/1", "person is not collected by user"),
-                    ("indices/99", "index not found"),
+                    ("users/ni/collections/8", "the subject is not in the user's collection"),
+                    ("users/x/collections", 'there is no user "x"'),
+                    ("users/ni/collections/-/characters/1", "the character is not in the user's collection"),
+                    ("users/ni/collections/-/persons/1", "the person is not in the user's collection"),
+                    ("indices/99", "the index does not exist"),
                 )
             ),
-            delete("indices/7/collect", 404, error("index not collected"), token="young"),
-            post("indices/7/subjects", {"subject_id": 99, "sort": 1, "comment": ""}, 404, error("subject not found"), token="u"),
+            delete("indices/7/collect", 404, error("the index is not in the user's collection"), token="young"),
+            post("indices/7/subjects", {"subject_id": 99, "sort": 1, "comment": ""}, 404, error("the subject does not exist"), token="u"),
             delete("indices/7/subjects/99", token="u"),
         ),
     ],
     "User agents": [
         (
-            "None: 403, Please set a 'User-Agent'",
-            get("subjects/7", 403, error("Please set a 'User-Agent'", "Forbidden"), agent=None),
+            "None: 403",
+            get("subjects/7", 403, error("set the header User-Agent to the name and version of your application", "Forbidden"), agent=None),
         ),
         (
             "Names of libraries: 403",

@@ -101,7 +101,7 @@ REQUESTS = {
         (
             "/v0/subjects/7/subjects with a relation to subject 1: 200, one item, id 1; the lookup has nsfw=false for anonymous",
             get("subjects/7/subjects", 200, [{"id": 1}]),
-            get("subjects/7/subjects", 200, [{"id": 16, "relation": "原声集"}, {"id": 1}], token="ni"),
+            get("subjects/7/subjects", 200, [{"id": 16, "relation": "relation 3.3001"}, {"id": 1}], token="ni"),
         ),
         (
             "A tag {name tag, count 10, total 100} is {name, count, total_count} in full and slim subjects; "
@@ -177,7 +177,7 @@ REQUESTS = {
         (
             "GET /v0/users/u: 200; unknown: 404",
             get("users/u", 200, {"id": 7, "username": "u"}),
-            get("users/x", 404, error('can\'t find user with username "x"')),
+            get("users/x", 404, error('there is no user "x"')),
         ),
         (
             "Avatar large, medium, small: 302, large of `temp` is https://lain.bgm.tv/pic/user/l/temp; no type: 400",
@@ -242,7 +242,7 @@ REQUESTS = {
         ),
         (
             "PATCH when not collected: 404, and the timeline is not called",
-            timeline([], patch("users/-/collections/3", CHANGE, 404, error("subject not collected"), token="u")),
+            timeline([], patch("users/-/collections/3", CHANGE, 404, error("the subject is not in the user's collection"), token="u")),
         ),
         (
             "PATCH with the ids abc, 123_, s123, _123, _abc, _: 400; rate 11, type 0, tags as text, "
@@ -324,10 +324,10 @@ REQUESTS = {
         (
             "PUT: 401 for others than the creator, 200 for the creator; no body and content type: 415; {}: 400; "
             "a missing index: 404",
-            put("indices/7", {"title": "t"}, 401, error("you are not the creator of this index"), token="ni"),
+            put("indices/7", {"title": "t"}, 401, error("only its creator may change an index"), token="ni"),
             put("indices/7", {"title": "t"}, token="u"),
             put("indices/7", None, 415, token="u"),
-            put("indices/7", {}, 400, error("request data is empty"), token="u"),
+            put("indices/7", {}, 400, error("give a title or a description"), token="u"),
             put("indices/99", {"title": "t"}, 404, token="u"),
         ),
         (
@@ -371,15 +371,15 @@ REQUESTS = {
     "Server and rules": [
         (
             "A bad request: 400 with its description",
-            get("subjects?type=4&sort=mm", 400, error("unknown sort: mm", "Bad Request")),
+            get("subjects?type=4&sort=mm", 400, error('sort must be date or rank, not "mm"', "Bad Request")),
         ),
         (
             "Scopes: anonymous must log in (401); an empty set is forbidden (403); the right scope and a legacy token pass",
             *(
                 patch("users/-/collections/3", {"private": False}, status, error(text) if text else None, token=token)
                 for token, status, text in (
-                    (None, 401, "this API need authorization"),
-                    ("none", 403, "insufficient token scope"),
+                    (None, 401, "this operation needs an access token"),
+                    ("none", 403, "the access token lacks the scope write:collection"),
                     ("collection", 204, None),
                     ("legacy", 204, None),
                 )
@@ -431,7 +431,7 @@ REQUESTS = {
         (
             "An unknown token, one in upper case, a_expired_token: not found; a_development_access_token: uid 382951",
             *(
-                get("me", 401, error("access token has been expired or doesn't exist"), token=token)
+                get("me", 401, error("the access token is unknown or has expired"), token=token)
                 for token in ("unknown", "A_DEVELOPMENT_ACCESS_TOKEN", "a_expired_token", "without-member")
             ),
             get("me", 200, {"id": 382951}, token="a_development_access_token"),
@@ -573,7 +573,7 @@ ACCEPTANCE = {
                     "users/-/collections/8/episodes",
                     {"episode_id": [4, 7], "type": 2},
                     400,
-                    error("invalid input: episode 7 is not episodes of subject 8"),
+                    error("subject 8 has no episode 7"),
                     token="u",
                 ),
             ),
@@ -588,7 +588,7 @@ ACCEPTANCE = {
                     post(f"{kind}s/2/collect", None, 204, token="u"),
                     stored(f"SELECT {table}_collects FROM chii_{kind}s WHERE {table}_id = 2", "1"),
                     delete(f"{kind}s/2/collect", 204, token="u"),
-                    delete(f"{kind}s/2/collect", 404, error(f"{kind} not collected"), token="u"),
+                    delete(f"{kind}s/2/collect", 404, error(f"the {kind} is not in the user's collection"), token="u"),
                     stored(f"SELECT {table}_collects FROM chii_{kind}s WHERE {table}_id = 2", "0"),
                 )
             ),

@@ -33,10 +33,14 @@ def invalid(filter, text):
     return post("search/subjects", {"filter": filter}, 400, error(text, "Bad Request"))
 
 
-NUMBER, FRACTION = (
-    r'should be in the format of "^(>|<|>=|<=|=) *\d+$"',
-    r'should be in the format of "^(>|<|>=|<=|=) *\d+(\.\d)?$"',
-)
+def not_a_number(member, text):
+    return invalid({member: [text]}, f'"{text}" in {member} is not a comparison such as ">=8"')
+
+
+def not_a_date(text, **others):
+    return invalid({"air_date": [text]} | others, f'"{text}" in air_date is not a comparison such as ">=2020-07-01"')
+
+
 SEARCHES = {
     "Search": [
         (
@@ -55,9 +59,7 @@ SEARCHES = {
             "2108-06-0 is refused",
             search({"air_date": [">=0000-00-00", "<2008-01-21"]}, 13),
             search({"air_date": [">2108-06-19"]}, 24),
-            invalid(
-                {"air_date": ["2108-06-0"]}, 'invalid date filter: "2108-06-0", date should be in the format of "YYYY-MM-DD"'
-            ),
+            not_a_date("2108-06-0"),
         ),
         (
             "Lists: type by OR; tag, meta_tags, air_date, rating, rating_count and rank by AND",
@@ -82,7 +84,7 @@ SEARCHES = {
             search({"rank": ["=1"]}, 16, sort="score"),
             search({"rank": ["=1"]}, 16, sort="heat"),
             search({"rank": ["=1"]}, 16, sort="match"),
-            post("search/subjects", {"sort": "x"}, 400, error("sort not supported")),
+            post("search/subjects", {"sort": "x"}, 400, error("sort must be match, heat, rank or score")),
         ),
         ("career: by AND", search({"career": ["seiyu", "actor"]}, 7, kind="persons"), search({"career": ["x"]}, kind="persons")),
         (
@@ -96,15 +98,13 @@ SEARCHES = {
         ),
         (
             "Malformed filters: 400 with the format",
-            invalid({"rank": ["5"]}, f'invalid rank filter: "5", {NUMBER}'),
-            invalid({"rank": [">x"]}, f'invalid rank filter: ">x", {NUMBER}'),
-            invalid({"rating": [">8."]}, f'invalid score filter: ">8.", {FRACTION}'),
-            invalid({"rating_count": ["=>1"]}, f'invalid rating_count filter: "=>1", {NUMBER}'),
-            invalid({"air_date": [">=2008"]}, 'invalid date filter: ">=2008", date should be in the format of ">= YYYY-MM-DD"'),
-            invalid(
-                {"air_date": ["=2008-01-01"]}, 'invalid date filter: "=2008-01-01", date should be in the format of "YYYY-MM-DD"'
-            ),
-            invalid({"rank": ["x"], "air_date": ["y"]}, 'invalid date filter: "y", date should be in the format of "YYYY-MM-DD"'),
+            not_a_number("rank", "5"),
+            not_a_number("rank", ">x"),
+            not_a_number("rating", ">8."),
+            not_a_number("rating_count", "=>1"),
+            not_a_date(">=2008"),
+            not_a_date("=2008-01-01"),
+            not_a_date("y", rank=["x"]),
         ),
         (
             "A body that is no JSON, or has another type: 400 JSON Error; unknown members are ignored",
@@ -119,7 +119,7 @@ SEARCHES = {
             "The limit: 10, larger ones than 20 become 20, 0 is refused before the body",
             post("search/subjects", {}, 200, {"limit": 10}),
             post("search/subjects?limit=100", {}, 200, {"limit": 20}),
-            post("search/subjects?limit=0", "{", 400, error("limit should be greater than zero")),
+            post("search/subjects?limit=0", "{", 400, error("limit must be at least 1")),
         ),
         (
             "Search results have the member image, and total_episodes as eps",
@@ -182,7 +182,7 @@ def engine_request(body, expected, kind="subjects", query="", **options):
 
 def engine_failure(world):
     world.engine.status = 500
-    expected = error("Unexpected Internal Server Error", "Internal Server Error") | {"details": {"error": Any()}}
+    expected = error("the server could not complete the request", "Internal Server Error") | {"details": {"error": Any()}}
     texts = post("search/subjects", {}, 500, expected, X_Forwarded_For="192.0.2.9")(world)
     world.engine.status = 200
     return texts
@@ -247,7 +247,7 @@ ENGINE = {
             *(
                 get("subjects/7", status, body, X_Forwarded_For="192.0.2.1")
                 for status, body in [(200, None)] * 5
-                + [(429, exact({"title": "Too Many Request", "description": "too many request, you have be rate limited"}))] * 2
+                + [(429, exact({"title": "Too Many Request", "description": "the limit on requests is exceeded; try again later"}))] * 2
             ),
             get("subjects/7", X_Forwarded_For="192.0.2.2"),
             get("subjects/7", token="u"),

@@ -364,10 +364,10 @@ SAMPLE = {
             ),
         ),
         (
-            "Subject 253: rank 1, total 9245, score 9.1; subject 1: score 7.7, platform 小说; subject 2: locked, no date, "
+            "Subject 253: rank 1, total 9245, score 9.1; subject 1: score 7.7, its platform; subject 2: locked, no date, "
             "platform empty",
             get("subjects/253", 200, {"rating": {"rank": 1, "total": 9245, "score": 9.1}}),
-            get("subjects/1", 200, {"rating": {"score": 7.7}, "platform": "小说"}),
+            get("subjects/1", 200, {"rating": {"score": 7.7}, "platform": "platform 1.1002"}),
             get("subjects/2", 200, {"locked": True, "date": None, "platform": ""}),
         ),
         (
@@ -385,13 +385,13 @@ SAMPLE = {
             ),
         ),
         (
-            "/v0/subjects/8/subjects: 793 前传, 35866 衍生, 199229 不同演绎, the first two in any order",
+            "/v0/subjects/8/subjects: 793, 35866 and 199229 with their relations, the first two in any order",
             get(
                 "subjects/8/subjects",
                 200,
                 Any(
                     lambda found: (
-                        [{793: "前传", 35866: "衍生", 199229: "不同演绎"}.get(item["id"]) for item in found]
+                        [{793: "relation 2.2", 35866: "relation 2.11", 199229: "relation 2.6"}.get(item["id"]) for item in found]
                         == [item["relation"] for item in found]
                         and len(found) == 3
                     ),

@@ -9,13 +9,58 @@ import Protobuf
 import Runtime
 import Testing
 
+/// A domain whose commands are the changes themselves.
+private struct ShopDomain: Domain {
+  typealias Event = CaptureEvent
+  typealias DomainError = ColumnViolation
+  /// The IDs of the inserted rows, as the description of an array.
+  typealias Reply = Varve_Canal_V1_MessageQueued
+
+  struct Command: Sendable {
+    let writes: RowWrites
+    let messages: [RowWrites.QueuedMessage]
+  }
+
+  let projection: CaptureProjection
+
+  var name: ProjectionName { projection.name }
+  var version: Int { projection.version }
+  var topic: TopicName { projection.topic }
+  var schema: Schema { projection.schema }
+
+  func prepare(reading tables: TableReader) async throws(DatabaseError) {
+    try await projection.prepare(reading: tables)
+  }
+
+  func dynamicTables(reading tables: TableReader) async throws(DatabaseError) -> [SchemaShape.Table] {
+    try await projection.dynamicTables(reading: tables)
+  }
+
+  func apply(_ event: CaptureEvent, at position: EventPosition, to tables: TableWriter) throws(DatabaseError) {
+    try projection.apply(event, at: position, to: tables)
+  }
+
+  func key(of command: Command) -> ByteBuffer { ByteBuffer("user") }
+
+  func decide(
+    _ command: Command, in context: DecisionContext, reading tables: TableReader
+  ) async throws(DatabaseError) -> Decision<Self> {
+    if let violation = projection.violation(by: command.writes) { return .refused(violation) }
+    var events = RowEvents(projection, tables, at: context.now)
+    var reply = Reply()
+    reply.value = ByteBuffer("\(try await events.append(command.writes))")
+    events.append(command.messages)
+    return .accepted(try await events.finish(), reply: reply)
+  }
+}
+
 /// Transactions on tables that were taken over from a MySQL server.
-@Suite("Transactions on captured tables") struct TableDomainTests {
+@Suite("Transactions on captured tables") struct RowEventsTests {
   private static let user = ByteBuffer("user")
 
-  private static func domain() throws -> TableDomain {
-    try TableDomain(
-      "shop", IndexedTables(["items": [["kind"], [.ignoringCase("name")], ["missing"]], "uses": [["item"]]]))
+  private static func domain() throws -> ShopDomain {
+    let tables = IndexedTables(["items": [["kind"], [.ignoringCase("name")], ["missing"]], "uses": [["item"]]])
+    return ShopDomain(projection: try CaptureProjection("shop", tables: tables))
   }
 
   private static func column(_ name: String, _ type: String, key: UInt32 = 0) -> Varve_Canal_V1_Column {
@@ -25,7 +70,7 @@ import Testing
   }
 
   /// Describes a table with a key and one without.
-  private static func describe(_ fixture: DomainFixture<TableDomain>) async throws {
+  private static func describe(_ fixture: DomainFixture<ShopDomain>) async throws {
     try await fixture.withDomain { domain, log in
       let columns = [
         "items": [
@@ -48,18 +93,16 @@ import Testing
   }
 
   private func submit(
-    _ domain: DomainService<TableDomain>, _ body: @escaping @Sendable (inout RowWrites) -> Void
-  ) async throws -> [Int64] {
-    try await domain.submit(
-      TableDomain.Command(key: Self.user) { _ throws(DatabaseError) in
-        var writes = RowWrites()
-        body(&writes)
-        return .success(writes)
-      }
-    ).reply.ids
+    _ domain: DomainService<ShopDomain>, message: String? = nil, _ body: (inout RowWrites) -> Void
+  ) async throws -> String? {
+    var writes = RowWrites()
+    body(&writes)
+    let messages = message.map { [RowWrites.QueuedMessage(topic: "timeline", key: Self.user, value: ByteBuffer($0))] }
+    let reply = try await domain.submit(ShopDomain.Command(writes: writes, messages: messages ?? [])).reply
+    return String(validating: reply.value)
   }
 
-  private func rows(_ domain: DomainService<TableDomain>, _ sql: String) async throws -> [[SQLValue]] {
+  private func rows(_ domain: DomainService<ShopDomain>, _ sql: String) async throws -> [[SQLValue]] {
     try await domain.read { tables throws(DatabaseError) in try await tables.rows(dynamic: sql, []).rows }
   }
 
@@ -68,16 +111,13 @@ import Testing
     let fixture = try DomainFixture(try Self.domain(), store)
     try await Self.describe(fixture)
     try await fixture.withDomain { domain, log in
-      let ids = try await submit(domain) { writes in
+      let ids = try await submit(domain, message: "inserted") { writes in
         let first = writes.insert("items", id: "id", ["kind": 1, "name": "A"])
         writes.insert("items", id: "id", ["kind": 2, "name": "b"])
         writes.insert("uses", ["item": .id(of: first), "count": 3])
         writes.insert("uses", ["item": .id(of: first), "count": 3])
-        writes.messages = { ids in
-          [RowWrites.QueuedMessage(topic: "timeline", key: Self.user, value: ByteBuffer("\(ids)"))]
-        }
       }
-      #expect(ids == [1, 2, 0, 0])
+      #expect(ids == "[1, 2, 0, 0]")
       _ = try await submit(domain) { writes in
         writes.update("items", where: ["kind": 1], ["name": "汉"])
         writes.delete("items", where: ["id": 2])
@@ -106,14 +146,12 @@ import Testing
     try await fixture.withDomain { domain, log in
       let before = try log.eventTypes(of: domain.positions[0].partition.topic).count
       _ = try await submit(domain) { $0.update("items", where: ["id": 9], ["kind": 1]) }
-      await #expect(throws: CommandError<TransactionRefused>.refused(TransactionRefused())) {
-        try await domain.submit(TableDomain.Command(key: Self.user) { _ in .failure(TransactionRefused()) })
-      }
-      let violation = await #expect(throws: CommandError<TransactionRefused>.self) {
+      let violation = await #expect(throws: CommandError<ColumnViolation>.self) {
         try await submit(domain) { $0.insert("items", id: "id", ["kind": .number(1 << 31)]) }
       }
       let limits = ColumnLimits(name: "kind", type: "int", isUnsigned: false, length: 0, characterSet: "")
-      #expect(violation == .refused(TransactionRefused(limits.violation(by: .number(1 << 31)))))
+      let expected = try #require(limits.violation(by: .number(1 << 31)))
+      #expect(violation == .refused(expected))
       // Rows without a key value would replace each other; tables and columns have to exist.
       for body: @Sendable (inout RowWrites) -> Void in [
         { $0.insert("items", ["kind": 1]) }, { $0.insert("others", id: "id", [:]) },
@@ -132,15 +170,7 @@ import Testing
     for round in 0..<3 {
       try await fixture.withDomain { domain, log in
         for number in 0..<5 {
-          _ = try await submit(domain) { writes in
-            writes.insert("items", id: "id", ["kind": 1])
-            writes.messages = { _ in
-              [
-                RowWrites.QueuedMessage(
-                  topic: "timeline", key: Self.user, value: ByteBuffer("\(round) \(number)"))
-              ]
-            }
-          }
+          _ = try await submit(domain, message: "\(round) \(number)") { $0.insert("items", id: "id", ["kind": 1]) }
         }
         let queue = try QueuedMessages(of: domain, in: log, logger: .disabled, time: SystemTime())
         let task = Task { await queue.run() }
