@@ -339,7 +339,10 @@ let suites: [Target] = [
     ]),
   tests(
     "BangumiTests", in: "Projections",
-    ["Bangumi", "Capture", "CBOR", "Core", "Database", "DomainTestKit", "Log", "MySQL", "MySQLCapture", "Projections", "Runtime", "TestKit"]),
+    [
+      "Bangumi", "Capture", "CBOR", "Core", "Database", "DomainTestKit", "Log", "MySQL", "MySQLCapture",
+      "Projections", "Runtime", "TestKit",
+    ]),
   tests("BangumiGatewayTests", in: "Gateways", ["Bangumi", "BangumiGateway", "Core", "HTTP"]),
   tests("CBORTests", in: "Platform", ["CBOR", "Core", "JSON", "Protobuf", "TestKit"]),
   tests(

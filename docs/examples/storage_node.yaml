@@ -1,18 +1,18 @@
 # A configuration in the form of WormFS, for: varve serve -c storage_node.yaml
 # docs/guides/files/from-wormfs.md has the meaning of the keys. Paths are relative to the working directory.
-node_id: "550e8400-e29b-41d4-a716-446655440000"
+node_id: "7d1f3b62-0c4a-4e9b-8a57-2b6e91c0d4f3"
 metadata_db_path: "data/metadata.db"
-max_file_size: 107374182400
+max_file_size: 68719476736
 
 storage_config:
   disks:
-    - disk_id: "primary"
-      path: "data/chunks/disk1"
-      min_free_space: 1073741824
-    - disk_id: "secondary"
-      path: "data/chunks/disk2"
-    - disk_id: "tertiary"
-      path: "data/chunks/disk3"
+    - disk_id: "bay-a"
+      path: "data/chunks/bay-a"
+      min_free_space: 536870912
+    - disk_id: "bay-b"
+      path: "data/chunks/bay-b"
+    - disk_id: "bay-c"
+      path: "data/chunks/bay-c"
 
 # A stripe needs a disk for each shard.
 erasure_config:

@@ -136,11 +136,12 @@ package final class VolumeCoreService: Service {
 
 /// Sends heartbeats to the master. It starts last, because the master sends clients at once, and stops first.
 package final class HeartbeatService: Service {
-  /// The master reported another server with the same directories. Text of SeaweedFS.
+  /// The master reported another server with the same directories.
   package struct DuplicateDirectories: Error, CustomStringConvertible {
     package let uuids: [String]
     package var description: String {
-      "Shut down Volume Server due to persistent duplicate volume directories: \(uuids.joined(separator: ", "))"
+      "stopping, because the master keeps reporting duplicate volume directories; another server has these IDs in its "
+        + "vol_dir.uuid: \(uuids.joined(separator: ", "))"
     }
   }
 

@@ -10,7 +10,8 @@ import Testing
   private static let invisible = "comment has invisible characters"
 
   private static func change(_ json: String) throws(HTTPError) -> CollectionChange {
-    let change = try CollectionChange(try RequestBody(parsing: ByteBuffer(json), members: CollectionChange.members))
+    let change = try CollectionChange(
+      try RequestBody(parsing: ByteBuffer(json), members: CollectionChange.members))
     if let refusal = change.refusal { throw HTTPError(refusal) }
     return change
   }

@@ -189,7 +189,7 @@ import Testing
       ("r", nil, nil, 400, "X-Record-ID must be a valid UUID"),
       (record, nil, nil, 400, "X-Wrapped-DEK header required"),
       (record, "!", nil, 400, "X-Wrapped-DEK must be valid base64"),
-      (record, short, nil, 400, "X-Wrapped-DEK must decode to exactly 44 bytes"),
+      (record, short, nil, 400, "the key in X-Wrapped-DEK is not 44 bytes long"),
       (record, key, nil, 411, "Content-Length required"),
       (record, key, "", 400, "invalid Content-Length header"),
       (record, key, "+5", 400, "invalid Content-Length header"),

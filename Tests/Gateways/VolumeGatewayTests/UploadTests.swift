@@ -129,7 +129,7 @@ import Testing
     } catch {
       #expect(
         error.explanation
-          == "Content-MD5 did not match md5 of file data expected [xxx] received [\(hello)] size 5")
+          == "Content-MD5 is xxx, but the 5 bytes of the upload have the digest \(hello)")
     }
   }
 

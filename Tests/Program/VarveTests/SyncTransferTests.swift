@@ -5,29 +5,72 @@ import TestKit
 import Testing
 
 @Suite("Moving a sync server over", .timeLimit(.minutes(10))) struct SyncTransferTests {
-  /// The tables as the last version of the original has them.
-  private static let tables = """
-    CREATE TABLE spaces (id uuid PRIMARY KEY, client_id text NOT NULL, root_public_key bytea,
-      key_generation int NOT NULL DEFAULT 1, min_key_generation int NOT NULL DEFAULT 1,
-      metadata_version int NOT NULL DEFAULT 0, cursor bigint NOT NULL DEFAULT 0, rewrap_epoch int, home_server text,
-      created_at timestamptz NOT NULL DEFAULT now(), updated_at timestamptz NOT NULL DEFAULT now());
-    CREATE TABLE records (id uuid PRIMARY KEY, space_id uuid NOT NULL REFERENCES spaces ON DELETE CASCADE, blob bytea,
-      cursor bigint NOT NULL, wrapped_dek bytea, deleted boolean NOT NULL DEFAULT false);
-    CREATE TABLE files (space_id uuid NOT NULL REFERENCES spaces ON DELETE CASCADE, id uuid NOT NULL,
-      record_id uuid NOT NULL REFERENCES records, size bigint NOT NULL, wrapped_dek bytea NOT NULL,
-      cursor bigint NOT NULL DEFAULT 0, deleted boolean NOT NULL DEFAULT false, PRIMARY KEY (space_id, id),
-      CHECK (deleted OR (size >= 0 AND length(wrapped_dek) = 44)));
-    CREATE TABLE members (space_id uuid NOT NULL REFERENCES spaces ON DELETE CASCADE, chain_seq int NOT NULL,
-      cursor bigint NOT NULL DEFAULT 0, prev_hash bytea, entry_hash bytea NOT NULL, payload bytea NOT NULL,
-      PRIMARY KEY (space_id, chain_seq));
-    CREATE TABLE revocations (space_id uuid NOT NULL REFERENCES spaces ON DELETE CASCADE, ucan_cid text NOT NULL,
-      UNIQUE (space_id, ucan_cid));
-    CREATE TABLE invitations (id uuid PRIMARY KEY, mailbox_id char(64) NOT NULL, payload bytea NOT NULL,
-      created_at timestamptz NOT NULL DEFAULT now(), expires_at timestamptz NOT NULL);
-    CREATE TABLE federation_signing_keys (kid text PRIMARY KEY, private_key bytea NOT NULL, public_key bytea NOT NULL,
-      created_at timestamptz NOT NULL DEFAULT now(), is_active boolean NOT NULL DEFAULT true,
-      is_primary boolean NOT NULL DEFAULT false, deactivated_at timestamptz);
-    """
+  /// The columns of betterbase-sync's tables by their types, and the constraints that an export has to satisfy. A column with `?` may be
+  /// null, and one with `=` has a default.
+  private static let layout: [(table: String, columns: [String: String], constraints: [String])] = [
+    (
+      "spaces",
+      [
+        "uuid": "id", "text": "client_id home_server?", "bytea": "root_public_key?", "bigint": "cursor=0",
+        "int": "key_generation=1 min_key_generation=1 metadata_version=0 rewrap_epoch?",
+        "timestamptz": "created_at=now() updated_at=now()",
+      ], ["PRIMARY KEY (id)"]
+    ),
+    (
+      "records",
+      ["uuid": "id space_id", "bytea": "blob? wrapped_dek?", "bigint": "cursor", "boolean": "deleted=false"],
+      ["PRIMARY KEY (id)", inSpace]
+    ),
+    (
+      "files",
+      [
+        "uuid": "id space_id record_id", "bytea": "wrapped_dek", "bigint": "size cursor=0",
+        "boolean": "deleted=false",
+      ],
+      [
+        "PRIMARY KEY (space_id, id)", inSpace, "FOREIGN KEY (record_id) REFERENCES records",
+        "CHECK (length(wrapped_dek) = 44 AND size >= 0 OR deleted)",
+      ]
+    ),
+    (
+      "members",
+      [
+        "uuid": "space_id", "bytea": "payload entry_hash prev_hash?", "bigint": "cursor=0",
+        "int": "chain_seq",
+      ],
+      ["PRIMARY KEY (space_id, chain_seq)", inSpace]
+    ),
+    ("revocations", ["uuid": "space_id", "text": "ucan_cid"], ["UNIQUE (space_id, ucan_cid)", inSpace]),
+    (
+      "invitations",
+      [
+        "uuid": "id", "char(64)": "mailbox_id", "bytea": "payload",
+        "timestamptz": "expires_at created_at=now()",
+      ],
+      ["PRIMARY KEY (id)"]
+    ),
+    (
+      "federation_signing_keys",
+      [
+        "text": "kid", "bytea": "public_key private_key", "boolean": "is_active=true is_primary=false",
+        "timestamptz": "created_at=now() deactivated_at?",
+      ], ["PRIMARY KEY (kid)"]
+    ),
+  ]
+  private static let inSpace = "FOREIGN KEY (space_id) REFERENCES spaces ON DELETE CASCADE"
+
+  private static let tables = layout.map { table, columns, constraints in
+    let definitions = columns.keys.sorted().flatMap { type in
+      columns[type, default: ""].split(separator: " ").map { definition(of: $0, type) }
+    }
+    return "CREATE TABLE \(table) (\((definitions + constraints).joined(separator: ", ")));"
+  }.joined()
+
+  private static func definition(of column: Substring, _ type: String) -> String {
+    if column.hasSuffix("?") { return "\(column.dropLast()) \(type)" }
+    let parts = column.split(separator: "=")
+    return "\(parts[0]) \(type) NOT NULL" + (parts.count > 1 ? " DEFAULT \(parts[1])" : "")
+  }
 
   /// Two spaces, one of which has more than a page of everything.
   private static let rows = """
@@ -49,7 +92,7 @@ import Testing
     INSERT INTO files (space_id, id, record_id, size, wrapped_dek, cursor) VALUES
       ('00000000-0000-4000-8000-00000000000a', '20000000-0000-4000-8000-000000000001',
         '10000000-0000-4000-8000-000000000001', 77, decode('00000003' || repeat('0b', 40), 'hex'), 9);
-    INSERT INTO revocations VALUES ('00000000-0000-4000-8000-00000000000a', encode(sha256('token'), 'hex'));
+    INSERT INTO revocations (space_id, ucan_cid) VALUES ('00000000-0000-4000-8000-00000000000a', encode(sha256('token'), 'hex'));
     INSERT INTO invitations (id, mailbox_id, payload, expires_at) VALUES
       ('30000000-0000-4000-8000-000000000001', repeat('c', 64), 'come', '2100-01-01T00:00:00Z');
     """

@@ -127,7 +127,9 @@ import Testing
           Step(Self.collect(1, .init(tags: ["Sea", "sea", "灯台", "Sea"])), query, "Sea|1", "灯台|1"),
           Step(Self.collect(1, .init(tags: ["SEA"]), by: Self.bob), query, "Sea|2", "灯台|1"),
           Step(Self.collect(1, .init(tags: ["灯台"])), query, "Sea|1", "灯台|1"),
-          Step(Self.collect(1, .init(tags: [])), ofSubject, #"[{"tag_name":"Sea","result":"1","tag_results":"1"}]"#),
+          Step(
+            Self.collect(1, .init(tags: [])), ofSubject,
+            #"[{"tag_name":"Sea","result":"1","tag_results":"1"}]"#),
         ], on: domain)
     }
   }
@@ -171,13 +173,15 @@ import Testing
   @Test("An index counts its subjects, and keeps the row of a removed one")
   func indices() async throws {
     let index = "SELECT idx_title, idx_desc, idx_subject_total FROM chii_index WHERE idx_id = 2"
-    let entries = "SELECT idx_rlt_sid, idx_rlt_order, idx_rlt_ban FROM chii_index_related WHERE idx_rlt_rid = 2"
+    let entries =
+      "SELECT idx_rlt_sid, idx_rlt_order, idx_rlt_ban FROM chii_index_related WHERE idx_rlt_rid = 2"
     let collectors = "SELECT idx_clt_uid FROM chii_index_collects"
     func put(order: Int64) -> BangumiCommand {
       .putIndexSubject(index: 2, subject: 3, order: order, comment: "", by: Self.bob)
     }
     try await withCatalogue { domain, _ in
-      let created = try await domain.submit(try Self.sent(.createIndex(title: "a", description: "b", by: Self.bob)))
+      let created = try await domain.submit(
+        try Self.sent(.createIndex(title: "a", description: "b", by: Self.bob)))
       #expect(created.reply.createdIndex == 2)
       try await run(
         [
@@ -217,12 +221,17 @@ import Testing
       ),
       (.changeCollection(subject: 1, change: .init(), by: alice), .notCollected(entity: .subject)),
       (.markEpisodes(episodes: [], subject: 1, state: 2, by: alice), .noEpisodes),
-      (.markEpisodes(episodes: [1], subject: 2, state: 2, by: alice), .foreignEpisode(episode: 1, subject: 2)),
+      (
+        .markEpisodes(episodes: [1], subject: 2, state: 2, by: alice), .foreignEpisode(episode: 1, subject: 2)
+      ),
       (.markEpisode(episode: 9, state: 2, by: alice), .notFound(entity: .episode)),
       (.markEpisode(episode: 1, state: 4, by: alice), .outOfRange(member: "type", range: 0...3)),
       (.markEpisode(episode: 1, state: 2, by: alice), .episodesNeedCollection),
       (.collectMono(kind: .person, id: 9, isCollected: true, by: alice), .notFound(entity: .person)),
-      (.collectMono(kind: .character, id: 1, isCollected: false, by: alice), .notCollected(entity: .character)),
+      (
+        .collectMono(kind: .character, id: 1, isCollected: false, by: alice),
+        .notCollected(entity: .character)
+      ),
       (.createIndex(title: "\u{1}", description: "", by: alice), .unprintable(member: "title")),
       (.editIndex(index: 1, title: "", description: "", by: alice), .nothingToChange),
       (.editIndex(index: 1, title: "a", description: "", by: bob), .notCreatorOfIndex),
@@ -265,7 +274,9 @@ import Testing
       while position != domain.positions[0] {
         for event in try await feed.next() {
           position = event.position
-          if case .messageQueued(let queued) = event.event { messages.append(String(validating: queued.value)) }
+          if case .messageQueued(let queued) = event.event {
+            messages.append(String(validating: queued.value))
+          }
         }
       }
       #expect(messages == expected)

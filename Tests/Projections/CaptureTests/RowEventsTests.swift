@@ -36,7 +36,8 @@ private struct ShopDomain: Domain {
     try await projection.dynamicTables(reading: tables)
   }
 
-  func apply(_ event: CaptureEvent, at position: EventPosition, to tables: TableWriter) throws(DatabaseError) {
+  func apply(_ event: CaptureEvent, at position: EventPosition, to tables: TableWriter) throws(DatabaseError)
+  {
     try projection.apply(event, at: position, to: tables)
   }
 
@@ -59,7 +60,9 @@ private struct ShopDomain: Domain {
   private static let user = ByteBuffer("user")
 
   private static func domain() throws -> ShopDomain {
-    let tables = IndexedTables(["items": [["kind"], [.ignoringCase("name")], ["missing"]], "uses": [["item"]]])
+    let tables = IndexedTables([
+      "items": [["kind"], [.ignoringCase("name")], ["missing"]], "uses": [["item"]],
+    ])
     return ShopDomain(projection: try CaptureProjection("shop", tables: tables))
   }
 
@@ -97,7 +100,9 @@ private struct ShopDomain: Domain {
   ) async throws -> String? {
     var writes = RowWrites()
     body(&writes)
-    let messages = message.map { [RowWrites.QueuedMessage(topic: "timeline", key: Self.user, value: ByteBuffer($0))] }
+    let messages = message.map {
+      [RowWrites.QueuedMessage(topic: "timeline", key: Self.user, value: ByteBuffer($0))]
+    }
     let reply = try await domain.submit(ShopDomain.Command(writes: writes, messages: messages ?? [])).reply
     return String(validating: reply.value)
   }
@@ -170,7 +175,9 @@ private struct ShopDomain: Domain {
     for round in 0..<3 {
       try await fixture.withDomain { domain, log in
         for number in 0..<5 {
-          _ = try await submit(domain, message: "\(round) \(number)") { $0.insert("items", id: "id", ["kind": 1]) }
+          _ = try await submit(domain, message: "\(round) \(number)") {
+            $0.insert("items", id: "id", ["kind": 1])
+          }
         }
         let queue = try QueuedMessages(of: domain, in: log, logger: .disabled, time: SystemTime())
         let task = Task { await queue.run() }

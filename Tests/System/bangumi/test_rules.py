@@ -394,14 +394,25 @@ ERRORS = {
                 )
             ),
             delete("indices/7/collect", 404, error("the index is not in the user's collection"), token="young"),
-            post("indices/7/subjects", {"subject_id": 99, "sort": 1, "comment": ""}, 404, error("the subject does not exist"), token="u"),
+            post(
+                "indices/7/subjects",
+                {"subject_id": 99, "sort": 1, "comment": ""},
+                404,
+                error("the subject does not exist"),
+                token="u",
+            ),
             delete("indices/7/subjects/99", token="u"),
         ),
     ],
     "User agents": [
         (
             "None: 403",
-            get("subjects/7", 403, error("set the header User-Agent to the name and version of your application", "Forbidden"), agent=None),
+            get(
+                "subjects/7",
+                403,
+                error("set the header User-Agent to the name and version of your application", "Forbidden"),
+                agent=None,
+            ),
         ),
         (
             "Names of libraries: 403",

@@ -242,7 +242,9 @@ REQUESTS = {
         ),
         (
             "PATCH when not collected: 404, and the timeline is not called",
-            timeline([], patch("users/-/collections/3", CHANGE, 404, error("the subject is not in the user's collection"), token="u")),
+            timeline(
+                [], patch("users/-/collections/3", CHANGE, 404, error("the subject is not in the user's collection"), token="u")
+            ),
         ),
         (
             "PATCH with the ids abc, 123_, s123, _123, _abc, _: 400; rate 11, type 0, tags as text, "

@@ -247,7 +247,13 @@ ENGINE = {
             *(
                 get("subjects/7", status, body, X_Forwarded_For="192.0.2.1")
                 for status, body in [(200, None)] * 5
-                + [(429, exact({"title": "Too Many Request", "description": "the limit on requests is exceeded; try again later"}))] * 2
+                + [
+                    (
+                        429,
+                        exact({"title": "Too Many Request", "description": "the limit on requests is exceeded; try again later"}),
+                    )
+                ]
+                * 2
             ),
             get("subjects/7", X_Forwarded_For="192.0.2.2"),
             get("subjects/7", token="u"),

@@ -239,7 +239,7 @@ def test_tables_are_rebuilt_from_the_log(node):
 
 # WormFS's configuration
 
-NODE_ID = "550e8400-e29b-41d4-a716-446655440000"
+NODE_ID = "7d1f3b62-0c4a-4e9b-8a57-2b6e91c0d4f3"
 # As WormFS writes it.
 PLAIN = f"""node_id: {NODE_ID}
 metadata_db_path: data/metadata.db
@@ -249,7 +249,7 @@ erasure_config:
   parity_shards: 2
   stripe_size: 65536
 min_free_space: 1024
-max_file_size: 107374182400
+max_file_size: 68719476736
 """
 EXAMPLE = (ROOT / "docs/examples/storage_node.yaml").read_text()
 CONFIGURATION = "config/storage_node.yaml"
@@ -277,7 +277,7 @@ def test_plain_wormfs_configuration_is_translated(folder):
 
 def test_wormfs_configuration_with_several_disks_is_translated(folder):
     values, warnings = show(folder, EXAMPLE)
-    assert (sorted(values["files.disks"]), values["files.parity_chunks"]) == (["primary", "secondary", "tertiary"], 1)
+    assert (sorted(values["files.disks"]), values["files.parity_chunks"]) == (["bay-a", "bay-b", "bay-c"], 1)
     assert values["files.scrub.rate"].replace(" ", "") == "10MiB"
     assert "without effect: networking\n" in warnings
     assert "3 disks are too few for 5 shards" in show(folder, EXAMPLE.replace("data_shards: 2", "data_shards: 4"))[1]
@@ -287,12 +287,12 @@ def test_wormfs_configuration_with_several_disks_is_translated(folder):
 
 INVALID_VALUES = [
     (PLAIN, "1024", "0", "min_free_space"),
-    (PLAIN, "107374182400", "0", "max_file_size"),
+    (PLAIN, "68719476736", "0", "max_file_size"),
     (PLAIN, NODE_ID, "x", "node_id"),
     (PLAIN, "data_shards: 4", "data_shards: 0", "erasure_config.data_shards"),
     (PLAIN, "65536", "large", "erasure_config.stripe_size"),
     (PLAIN, "data_shards: 4", "data_shards: 254", "erasure_config.parity_shards"),
-    (EXAMPLE, "secondary", "primary", "storage_config.disks"),
+    (EXAMPLE, "bay-b", "bay-a", "storage_config.disks"),
 ]
 
 

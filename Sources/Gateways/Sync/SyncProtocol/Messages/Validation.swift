@@ -194,7 +194,7 @@ public struct FileUpload: Equatable, Sendable {
       throw FileUploadError(400, "X-Wrapped-DEK must be valid base64")
     }
     guard let key = WrappedKey(bytes) else {
-      throw FileUploadError(400, "X-Wrapped-DEK must decode to exactly 44 bytes")
+      throw FileUploadError(400, "the key in X-Wrapped-DEK is not 44 bytes long")
     }
     return key
   }

@@ -25,8 +25,9 @@ extension VolumeService {
   public func readNeedleMeta(
     _ request: VolumeServerPb_ReadNeedleMetaRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> VolumeServerPb_ReadNeedleMetaResponse {
+    // SeaweedFS's integration tests look for "not found volume id" and "ec shards is not supported".
     let volume = try volume(request.volumeID) {
-      "not found volume id \($0) and read needle metadata at ec shards is not supported"
+      "not found volume id \($0); if it is erasure-coded: this request on ec shards is not supported"
     }
     let context = "read needle meta offset \(request.offset) size \(request.size)"
     let offset = try recordOffset(request.offset, max(request.size, 0), in: volume, context)

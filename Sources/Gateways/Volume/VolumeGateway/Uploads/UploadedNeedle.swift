@@ -113,7 +113,7 @@ struct UploadedNeedle: Sendable {
     let text = digest.withBytes { Base64.standard.encode($0) }
     if text == file.expectedDigest { return count }
     throw RequestError(
-      "Content-MD5 did not match md5 of file data expected [\(file.expectedDigest)] received [\(text)] size \(count)"
+      "Content-MD5 is \(file.expectedDigest), but the \(count) bytes of the upload have the digest \(text)"
     )
   }
 
