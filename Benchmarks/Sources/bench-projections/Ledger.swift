@@ -33,6 +33,8 @@ struct Ledger: Domain {
   let name: ProjectionName = "ledger"
   let version = 1
   let topic: TopicName
+  /// It is also measured with several partitions.
+  var needsCompleteTopic: Bool { false }
   let schema = Schema("ledger", [Migration(1, "entries", Ledger.table)])
 
   /// The table, also used by the C baselines.

@@ -73,6 +73,8 @@ public struct Accounts: Domain {
   public var version = 1
   /// The topic of the events.
   public let topic: TopicName
+  /// Tests also run it on topics with several partitions or with retention.
+  public var needsCompleteTopic: Bool { false }
   /// Accounts and transfers.
   public let schema = Schema(
     "accounts",
@@ -218,6 +220,8 @@ public struct MoveTotals: Projection {
   public var version = 1
   /// The topic of the events.
   public let topic: TopicName
+  /// Tests also run it on topics with several partitions or with retention.
+  public var needsCompleteTopic: Bool { false }
   public let schema = Schema(
     "move_totals",
     [

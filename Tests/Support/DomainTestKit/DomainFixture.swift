@@ -61,9 +61,7 @@ public final class DomainFixture<Decider: Domain> {
       EventLog.Configuration(path: FilePath(folder.path("log"))), files: LocalFileSystem(), pool: pool,
       time: time)
     return try await TestKit.withLog(log) { log in
-      if !log.topics.contains(where: { $0.name == domain.topic }) {
-        _ = try await log.createTopic(domain.topic, domain.topicSettings)
-      }
+      try await log.prepareTopic(of: domain)
       return try await body(log)
     }
   }

@@ -32,11 +32,14 @@ extension CommandProcessor {
 
   /// Decides all commands of a batch and sends their replies. Throws if the processor cannot continue.
   func process(_ batch: [PendingCommand]) async throws(EngineError) {
+    precondition(EventLoop.current === follower.value.store.loop, "the follower is confined to the store's loop")
     var commands = batch
     while !commands.isEmpty {
       let lastError = await resolve(commands)
       deliver(commands)
-      commands = commands.filter { pending($0).outcome.isPostponed }
+      let postponed = commands.filter { pending($0).outcome.isPostponed }
+      precondition(postponed.count < commands.count, "each round decides at least its first command")
+      commands = postponed
       if let lastError {
         refuse(commands, lastError, isCertain: true)
         sendReplies(commands)
@@ -191,6 +194,7 @@ extension CommandProcessor {
   /// - Returns: an error if the events are durable but the tables could not be recovered.
   private func attempt(_ commands: [PendingCommand]) async throws(EngineError) -> EngineError? {
     if let failure = pendingAppends.value.failure { throw .log(failure) }
+    precondition(pendingAppends.value.lost == nil, "nothing is decided on tables with events that the log lacks")
     let follower = follower.value
     var decided = DecidedBatch(next: follower.next, newestTime: follower.newestTime)
     var batch: BatchInFlight?
@@ -227,6 +231,7 @@ extension CommandProcessor {
       return await recoverTables()
     }
     if decided.records.isEmpty { return nil }
+    precondition(decided.isAppended, "tables are committed only with events that are in the log")
     metrics.batchCommands.observe(UInt64(commands.count))
     if let batch {
       follower.recordAhead(reached: decided.next, time: decided.newestTime)
@@ -282,6 +287,7 @@ extension CommandProcessor {
         try await tables.flushIfFull()
       }
     }
+    precondition(batch.next == position + Int64(batch.records.count), "events were applied at the offsets of their records")
   }
 
   /// The number of commands between two checks for a synced batch.
@@ -313,6 +319,7 @@ extension CommandProcessor {
     } catch {
       throw .inconsistent(reason: "an event cannot be encoded: \(error)")
     }
+    precondition(encoded.records.count == max(newEvents.count, 1), "each event has a record")
     if batch.bytes > 0 && batch.bytes + encoded.bytes > limits.bytesPerBatch {
       pending.outcome = .postponed
       batch.isFull = true

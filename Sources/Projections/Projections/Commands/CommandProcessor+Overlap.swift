@@ -45,6 +45,7 @@ extension CommandProcessor {
 
   /// Leaves the replies of a committed batch to its sync.
   func recordCommitted(_ batch: BatchInFlight, _ commands: [PendingCommand]) {
+    precondition(pendingAppends.value.batch.map { $0.outcome != nil } ?? true, "the tables are at most one batch ahead of the log")
     batch.isCommitted = true
     pendingAppends.value.batch = batch
     attach(commands, to: batch)
@@ -71,7 +72,9 @@ extension CommandProcessor {
 
   /// Handles the end of a batch's sync: sends the replies, and advances the durable position.
   private func finish(_ batch: BatchInFlight) {
-    guard let outcome = batch.outcome else { return }
+    guard let outcome = batch.outcome, batch.isCommitted else {
+      preconditionFailure("replies wait for both the commit of the tables and the sync of the log")
+    }
     if pendingAppends.value.batch === batch { pendingAppends.value.batch = nil }
     switch outcome {
     case .success: follower.value.notifier.advance(to: batch.next)
@@ -171,12 +174,14 @@ final class BatchInFlight {
   private var waiting: [Waiter<Void>] = []
 
   init(_ records: [Record], next: Int64) {
+    precondition(!records.isEmpty, "a batch without events is not appended")
     self.records = records
     self.next = next
     first = LogOffset(next - Int64(records.count))
   }
 
   func complete(_ outcome: Result<Void, LogError>) {
+    precondition(self.outcome == nil, "an append has one outcome")
     self.outcome = outcome
     for waiter in waiting { waiter.resume() }
     waiting = []

@@ -80,6 +80,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, time: any TimeSource,
     random: any RandomSource, logger: Logger, metrics: ProjectionCounts
   ) {
+    precondition(!overlaps || !partition.isShared, "another writer could take the offsets of unsynced events")
     self.damage = damage
     self.domain = domain
     self.partition = partition

@@ -19,6 +19,10 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case lost(ProjectionName, EventLoss)
   /// The tables need events that the log has deleted, and no snapshot contains them.
   case behind(PartitionID, tables: LogOffset, log: LogOffset)
+  /// The settings of a topic would keep tables from being rebuilt.
+  case unsuitableTopic(TopicName, obstacles: [String])
+  /// The log lacks a topic that is known to have had events. The reason includes the advice.
+  case missingTopic(TopicName, reason: String)
   /// The current tables were built by another version of the projection.
   case otherVersion(ProjectionName, tables: Int, program: Int)
   /// An invalid file in a read model's directory.
@@ -84,6 +88,8 @@ extension EngineError: CustomStringConvertible {
       "\(loss). The tables of \(projection) are left as they are. Restore the complete log, or give up the missing events: `varve replay --projection \(projection) --accept-loss` builds tables without them, and keeps the old ones"
     case .behind(let partition, let tables, let log):
       "the tables need \(partition) from offset \(tables), but the log starts at \(log): restore a snapshot"
+    case .unsuitableTopic(let topic, let obstacles): "the topic \(topic) \(obstacles.joined(separator: ", and "))"
+    case .missingTopic(_, let reason): reason
     case .otherVersion(let projection, let tables, let program):
       "the tables of \(projection) have version \(tables), but the program has version \(program): rebuild them with `varve replay --projection \(projection)`, which works beside a running node"
     case .damagedCatalogue(let path, let found): "invalid content of \(path): \(found)"

@@ -15,6 +15,9 @@ public protocol Projection: Sendable {
   var topic: TopicName { get }
   /// The settings with which a missing topic is created.
   var topicSettings: TopicSettings { get }
+  /// True if the topic must keep all events unchanged and in one partition, because the tables are rebuilt from it and their
+  /// invariants span all events. The engine refuses to open the projection on any other topic.
+  var needsCompleteTopic: Bool { get }
   var schema: Schema { get }
 
   /// Loads what `apply` needs to know of earlier events, before events are applied to these tables.
@@ -48,6 +51,8 @@ public protocol Projection: Sendable {
 extension Projection {
   /// One partition with unlimited retention.
   public var topicSettings: TopicSettings { TopicSettings() }
+
+  public var needsCompleteTopic: Bool { true }
 
   /// Nothing.
   public func prepare(reading tables: TableReader) async throws(DatabaseError) {}

@@ -141,6 +141,7 @@ final class ActiveReadModel: Sendable {
     for generation: Generation, in models: any ReadModels, of projection: some Projection,
     from source: any EventSource, pause: () async -> Void, resume: () async -> Void
   ) async throws(EngineError) {
+    precondition(generation.projection == projection.name, "a projection switches to tables of its own")
     let store = try await models.open(generation, on: loop)
     var unused = store
     let outcome: Result<Void, EngineError>

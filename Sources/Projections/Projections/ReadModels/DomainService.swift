@@ -15,7 +15,6 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
 
   public var name: ProjectionName { domain.name }
   var version: Int { domain.version }
-  let followsOwnLog: Bool
   /// Empty: a domain catches up before it is open.
   var initialEnds: [PartitionID: LogOffset] { [:] }
   public let domain: Decider
@@ -28,13 +27,12 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
 
   /// - Parameter makeProcessors: creates a command processor per partition, on the current tables.
   init(
-    _ domain: Decider, tables: ActiveReadModel, source: any EventSource, followsOwnLog: Bool,
+    _ domain: Decider, tables: ActiveReadModel, source: any EventSource,
     makeProcessors: @escaping @Sendable () -> [CommandProcessor<Decider>]
   ) {
     self.domain = domain
     self.source = source
     self.tables = tables
-    self.followsOwnLog = followsOwnLog
     self.makeProcessors = makeProcessors
   }
 
@@ -47,6 +45,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
       tasks.append(tables.loop.spawn { await processor.run() })
     }
     let waiting = state.withLock { state in
+      precondition(state.tasks.isEmpty, "the processors of the former tables have ended")
       state.processors = processors
       state.tasks = tasks
       defer { state.waiting = nil }

@@ -8,8 +8,6 @@ public import Runtime
 public final class ProjectionEngine: Sendable {
   public struct Configuration: Sendable {
     public var readModels: any ReadModels
-    /// The log with the operators' decisions about projections; nil: the node's own.
-    public var decisions: (any EventSource)?
     /// The policy for snapshots of tables in SQLite files.
     public var snapshots = SnapshotPolicy()
     /// The maximum number of queued commands per processor.
@@ -22,7 +20,7 @@ public final class ProjectionEngine: Sendable {
 
   let configuration: Configuration
   public var readModels: any ReadModels { configuration.readModels }
-  let log: EventLog
+  public let log: any DomainLog
   let pool: BlockingPool
   let time: any TimeSource
   let random: any RandomSource
@@ -42,7 +40,7 @@ public final class ProjectionEngine: Sendable {
   ///   - log: the log with the projections' events.
   ///   - pool: the pool for blocking work.
   public init(
-    _ configuration: Configuration, log: EventLog, pool: BlockingPool, time: any TimeSource = SystemTime(),
+    _ configuration: Configuration, log: any DomainLog, pool: BlockingPool, time: any TimeSource = SystemTime(),
     random: any RandomSource = SystemRandom(), logger: Logger = .disabled,
     registry: MetricRegistry = MetricRegistry()
   ) {
@@ -54,60 +52,45 @@ public final class ProjectionEngine: Sendable {
     self.logger = logger
     metrics = ProjectionMetrics(registry)
     running = LockedValue([])
-    ProjectionStatusMetrics.register(running, of: log, in: registry)
+    ProjectionStatusMetrics.register(running, of: log.segments, in: registry)
   }
 
-  /// Opens a domain. On return its tables have caught up with the log, and it accepts commands.
+  /// Opens a domain, and creates its topic if that is missing. On return its tables have caught up with the log, and it accepts
+  /// commands.
   ///
-  /// - Parameter isShared: true if other processes append events of the domain to this log.
+  /// - Parameter isShared: true if other processes append events of the domain to this node's log.
   public func open<Decider: Domain>(
     _ domain: Decider, isShared: Bool = false
   ) async throws(EngineError) -> DomainService<Decider> {
-    let partitions: [Partition]
-    do throws(LogError) { partitions = try log.topic(domain.topic).partitions } catch { throw .log(error) }
-    return try await open(
-      domain, in: partitions.map { LocalPartitionAppender(partition: $0, isShared: isShared) },
-      from: LocalEventSource(log), isOwnLog: true)
-  }
-
-  /// Opens a domain whose events are in another process's log. Several processes may do so at once.
-  ///
-  /// - Parameters:
-  ///   - appenders: the partitions of the domain's topic, in order.
-  ///   - source: the same log, for reading.
-  public func open<Decider: Domain>(
-    _ domain: Decider, in appenders: [any PartitionAppender], from source: any EventSource
-  ) async throws(EngineError) -> DomainService<Decider> {
-    try await open(domain, in: appenders, from: source, isOwnLog: false)
-  }
-
-  private func open<Decider: Domain>(
-    _ domain: Decider, in appenders: [any PartitionAppender], from source: any EventSource, isOwnLog: Bool
-  ) async throws(EngineError) -> DomainService<Decider> {
-    let tables = try await openTables(of: domain, from: source)
+    try await log.prepareTopic(of: domain, in: readModels)
+    let appenders: [any PartitionAppender]
+    do throws(LogError) { appenders = try await log.appenders(of: domain.topic, isShared: isShared) } catch {
+      throw .log(error)
+    }
+    let tables = try await openTables(of: domain, from: log.events)
     let service = await domain.start(
-      OpenTables(engine: self, model: tables, source: source, followsOwnLog: isOwnLog), appendingTo: appenders
-    )
+      OpenTables(engine: self, model: tables, source: log.events), appendingTo: appenders)
     await register(service)
     return service
   }
 
-  /// Opens a projection without commands.
-  ///
-  /// - Parameter source: the log that it follows; nil for this node's.
+  /// Opens a projection without commands, and creates its topic if that is missing. It catches up in the background.
   public func follow<Followed: Projection>(
-    _ projection: Followed, from source: (any EventSource)? = nil
+    _ projection: Followed
   ) async throws(EngineError) -> ReplicaService<Followed> {
-    let events = source ?? LocalEventSource(log)
+    try await log.prepareTopic(of: projection, in: readModels)
+    let events = log.reconnectingEvents
     let tables = try await openTables(of: projection, from: events)
-    let service = await projection.start(
-      OpenTables(engine: self, model: tables, source: events, followsOwnLog: source == nil))
+    let service = await projection.start(OpenTables(engine: self, model: tables, source: events))
     await register(service)
     return service
   }
 
   private func register(_ service: any RunningProjection) async {
-    running.withLock { $0.append(service) }
+    running.withLock { running in
+      precondition(!running.contains { $0.name == service.name }, "the tables of a projection have one writer")
+      running.append(service)
+    }
     recordAppliedRanges(of: service)
     await snapshotGaps(of: service)
     keepSnapshots(of: service)
@@ -129,7 +112,9 @@ public final class ProjectionEngine: Sendable {
       throw .database(error)
     }
     do throws(LogError) {
-      try await log.skip(past: offset, of: partition, in: projection, reason: reason, cause: cause)
+      try await log.record(
+        OperatorDecision(
+          projection: projection, partition: partition, offset: offset, reason: reason, cause: cause))
     } catch {
       throw .log(error)
     }
@@ -224,15 +209,14 @@ public final class ProjectionEngine: Sendable {
       if current == nil { try await readModels.makeCurrent(generation) }
       let positions = try await Self.positions(in: store, of: check.partitions)
       // Tables ahead of the log must be detected before new events take the same offsets.
-      if source is LocalEventSource && check.hasAppliedRanges {
+      if log.segments != nil && check.hasAppliedRanges {
         // The log has all that it is known to have synced, so a power failure explains the difference.
         try await source.requireEnds(positions)
       } else if check.topicID != nil {
         try await check.requireEvents(before: positions)
       }
       try check.requireEvents(after: positions)
-      let skips = try await SkippedEvents.load(
-        of: projection.name, from: configuration.decisions ?? LocalEventSource(log))
+      let skips = try await SkippedEvents.load(of: projection.name, from: log.reconnectingEvents)
       return ActiveReadModel(
         ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
@@ -300,7 +284,22 @@ public final class ProjectionEngine: Sendable {
 
   /// The status of every partition of every projection, in the order of opening.
   public var statuses: [ProjectionPartitionStatus] {
-    running.withLock { $0 }.flatMap { $0.statuses(in: log) }
+    running.withLock { $0 }.flatMap { $0.statuses(in: log.segments) }
+  }
+
+  /// Returns the error that keeps an open projection from working; nil if it works.
+  public func failure(of projection: ProjectionName) -> EngineError? {
+    let statuses = statuses.filter { $0.projection == projection }
+    if let error = statuses.compactMap(\.lastError).first { return error }
+    // A domain learns of a failed partition only with its next command.
+    for partition in log.segments?.partitions ?? []
+    where statuses.contains(where: { $0.partition == partition.id }) {
+      switch partition.status {
+      case .open: continue
+      case .stopped(let error), .readOnly(let error): return .log(error)
+      }
+    }
+    return nil
   }
 
   /// Switches projections to the current generations after a rebuild, by this process or another. Generations
@@ -346,7 +345,7 @@ public final class ProjectionEngine: Sendable {
     do throws(EngineError) {
       for (partition, position) in service.tables.positions {
         // Another node's log serves durable events only.
-        guard let durable = service.followsOwnLog ? service.end(of: partition, in: log) : position else {
+        guard let durable = log.segments == nil ? position : log.segments?.durableEnd(of: partition) else {
           continue
         }
         var range = AppliedRange(topicID: topicID, end: min(position, durable).value, acceptedEnd: 0)
@@ -363,7 +362,7 @@ public final class ProjectionEngine: Sendable {
       logger.warning(
         "recording applied range failed", ["projection": .string(service.name.text), "cause": .error(error)])
     }
-    if !service.followsOwnLog { service.lastErrors.values.forEach(recordLoss) }
+    if log.segments == nil { service.lastErrors.values.forEach(recordLoss) }
   }
 
   /// Remembers that another node's log was too short, which cannot be seen any more once it has grown.
@@ -389,7 +388,7 @@ public final class ProjectionEngine: Sendable {
     for service in services {
       do throws(EngineError) { try await service.close() } catch { failure = failure ?? error }
       do throws(EngineError) {
-        if service.followsOwnLog { try await syncLog(service.tables.partitions) }
+        try await syncLog(service.tables.partitions)
       } catch {
         // The log reports its own failure, and the range ends at what it has synced.
         logger.debug("syncing log failed", ["cause": .error(error)])
@@ -405,14 +404,13 @@ public struct OpenTables: Sendable {
   fileprivate let engine: ProjectionEngine
   fileprivate let model: ActiveReadModel
   fileprivate let source: any EventSource
-  fileprivate let followsOwnLog: Bool
 }
 
 extension Projection {
   public func start(_ tables: OpenTables) async -> ReplicaService<Self> {
     let engine = tables.engine
     let service = ReplicaService(
-      self, tables: tables.model, source: tables.source, followsOwnLog: tables.followsOwnLog,
+      self, tables: tables.model, source: tables.source,
       time: engine.time, logger: engine.logger, metrics: engine.metrics.counts(of: name))
     await service.start()
     return service
@@ -424,7 +422,7 @@ extension Domain {
     _ tables: OpenTables, appendingTo appenders: [any PartitionAppender]
   ) async -> DomainService<Self> {
     let (model, source) = (tables.model, tables.source)
-    let service = DomainService(self, tables: model, source: source, followsOwnLog: tables.followsOwnLog) {
+    let service = DomainService(self, tables: model, source: source) {
       appenders.map { tables.engine.processor(of: self, $0, source, model) }
     }
     await service.start()

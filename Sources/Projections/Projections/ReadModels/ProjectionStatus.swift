@@ -89,8 +89,6 @@ protocol RunningProjection: Sendable {
   var name: ProjectionName { get }
   var version: Int { get }
   var tables: ActiveReadModel { get }
-  /// True if the events are from this node's log.
-  var followsOwnLog: Bool { get }
   /// The ends of the log at the start, for a projection that is open before it has caught up.
   var initialEnds: [PartitionID: LogOffset] { get }
   /// The errors of stopped partitions; empty if all are running.
@@ -105,25 +103,27 @@ protocol RunningProjection: Sendable {
 
 extension RunningProjection {
   /// Returns the status of each partition, in order.
-  func statuses(in log: EventLog) -> [ProjectionPartitionStatus] {
+  ///
+  /// - Parameter log: nil if the events are outside this process.
+  func statuses(in log: EventLog?) -> [ProjectionPartitionStatus] {
     let (lastErrors, damage) = (lastErrors, tables.damage.withLock { $0 })
     return tables.partitions.map { partition in
       let position = LogOffset(tables.notifier(partition).next)
       return ProjectionPartitionStatus(
         projection: name, partition: partition, position: position,
-        lag: end(of: partition, in: log).map { end in
+        lag: log?.durableEnd(of: partition).map { end in
           ProjectionPartitionStatus.Lag(
             events: max(0, end.value - position.value), time: tables.lag(of: partition, behind: end))
         }, lastError: damage ?? lastErrors[partition],
         backlog: max(0, (initialEnds[partition] ?? position).value - position.value))
     }
   }
+}
 
-  /// Returns the durable end of a partition in the node's own log.
-  func end(of partition: PartitionID, in log: EventLog) -> LogOffset? {
-    guard followsOwnLog else { return nil }
+extension EventLog {
+  func durableEnd(of id: PartitionID) -> LogOffset? {
     do throws(LogError) {
-      return try log.partition(partition).extent().end
+      return try partition(id).extent().end
     } catch {
       // The log is being closed.
       return nil
@@ -135,7 +135,7 @@ extension RunningProjection {
 /// docs/reference/metrics.md.
 enum ProjectionStatusMetrics {
   static func register(
-    _ running: LockedValue<[any RunningProjection]>, of log: EventLog, in registry: MetricRegistry
+    _ running: LockedValue<[any RunningProjection]>, of log: EventLog?, in registry: MetricRegistry
   ) {
     @Sendable func each(_ read: (ProjectionPartitionStatus) -> Double?) -> [(labels: [String], value: Double)]
     {

@@ -7,9 +7,8 @@ import Runtime
 public final class ReplicaService<Followed: Projection>: RunningProjection, Sendable {
   var name: ProjectionName { projection.name }
   var version: Int { projection.version }
-  let followsOwnLog: Bool
   var initialEnds: [PartitionID: LogOffset] { tables.initialEnds }
-  private let projection: Followed
+  public let projection: Followed
   private let source: any EventSource
   let tables: ActiveReadModel
   private let failures: LockedValue<[PartitionID: EngineError]> = LockedValue([:])
@@ -22,12 +21,11 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
   private let metrics: ProjectionCounts
 
   init(
-    _ projection: Followed, tables: ActiveReadModel, source: any EventSource, followsOwnLog: Bool,
+    _ projection: Followed, tables: ActiveReadModel, source: any EventSource,
     time: any TimeSource, logger: Logger, metrics: ProjectionCounts
   ) {
     self.projection = projection
     self.source = source
-    self.followsOwnLog = followsOwnLog
     self.tables = tables
     self.time = time
     self.logger = logger
@@ -36,6 +34,7 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
 
   /// Starts a follower per partition, on the current tables.
   func start() async {
+    precondition(tasks.withLock { $0.isEmpty }, "the followers of the former tables have ended")
     failures.withLock { $0 = [:] }
     for partition in tables.partitions {
       let follower = ThreadConfined(

@@ -162,7 +162,7 @@ extension ProjectionEngine {
     }
     do throws(LogError) {
       for (partition, position) in positions {
-        try await log.commit(try snapshot.consumer, partition, position: position, kind: .snapshot)
+        try await log.segments?.commit(try snapshot.consumer, partition, position: position, kind: .snapshot)
       }
     } catch {
       throw .log(error)
@@ -176,9 +176,10 @@ extension ProjectionEngine {
 
   /// Makes what domains appended without waiting for a sync durable.
   func syncLog(_ partitions: some Sequence<PartitionID>) async throws(EngineError) {
+    // A log in another place has only durable events.
+    guard let log = log.segments else { return }
     do throws(LogError) {
       for id in partitions {
-        // A log in another place has only durable events.
         guard let topic = log.topics.first(where: { $0.name == id.topic }) else { continue }
         for partition in topic.partitions where partition.id == id { try await partition.sync() }
       }
@@ -190,6 +191,7 @@ extension ProjectionEngine {
   /// Removes the consumers of deleted snapshots.
   private func removeConsumers(of projection: ProjectionName, except kept: [Snapshot]) async throws(LogError)
   {
+    guard let log = log.segments else { return }
     var names: Set<ConsumerName> = []
     for snapshot in kept { names.insert(try snapshot.consumer) }
     let gone = Set(
@@ -203,7 +205,7 @@ extension ProjectionEngine {
   /// Takes a snapshot if the log has a gap that none contains. The tables are then the only copy of the removed events'
   /// effects, and the rebuild after a power failure would lose them.
   func snapshotGaps(of service: any RunningProjection) async {
-    guard service.followsOwnLog, configuration.readModels.snapshotStore != nil else { return }
+    guard let log = log.segments, configuration.readModels.snapshotStore != nil else { return }
     let name = LoggingValue.string(service.name.text)
     do {
       for partition in service.tables.partitions {

@@ -43,6 +43,10 @@ public struct PartitionHistory: Sendable {
 extension EventSource {
   public var isOtherNode: Bool { false }
 
+  public func contains(_ topic: TopicName) async throws(LogError) -> Bool {
+    do throws(LogError) { return try await partitions(of: topic) > 0 } catch .unknownTopic { return false }
+  }
+
   /// The partitions of a topic, in order.
   func partitionList(of topic: TopicName) async throws(EngineError) -> [PartitionID] {
     do throws(LogError) {

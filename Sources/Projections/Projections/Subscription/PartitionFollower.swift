@@ -99,6 +99,7 @@ final class PartitionFollower<Applied: Projection> {
   /// that stopped at an undecodable event, which is skipped.
   func apply(_ batch: EventBatch<Applied.Event>) async throws(EngineError) {
     if batch.next > next { try await commit(batch, next..<batch.next) }
+    precondition(next >= batch.next, "after a commit the tables contain the whole batch")
     guard let failure = batch.failure else { return }
     if !skips.contains(partition, failure.offset) {
       throw try await stop(at: failure.offset, cause: failure.cause.description)
@@ -113,6 +114,7 @@ final class PartitionFollower<Applied: Projection> {
   private func commit(
     _ batch: EventBatch<Applied.Event>, _ offsets: Range<Int64>
   ) async throws(EngineError) {
+    precondition(offsets.upperBound <= batch.next, "the position only passes offsets that were read")
     do throws(DatabaseError) {
       try await write(batch, offsets)
       return
@@ -242,7 +244,9 @@ struct EventApplier<Applied: Projection> {
         }
         end = index + 1
       }
-      index = try projection.apply(batch, index..<end, to: tables.writer)
+      let next = try projection.apply(batch, index..<end, to: tables.writer)
+      precondition(index < next && next <= end, "a projection applies at least one event, and only those that it was given")
+      index = next
       try await tables.flushIfFull()
     }
   }
@@ -278,7 +282,7 @@ struct RetryState {
     case .log, .file, .event, .thread: return true
     // The log of a node with shared tables may catch up.
     case .ahead: return true
-    case .lost, .behind, .otherVersion, .damagedCatalogue, .noSnapshots, .unknown, .migration, .closed:
+    case .lost, .behind, .unsuitableTopic, .missingTopic, .otherVersion, .damagedCatalogue, .noSnapshots, .unknown, .migration, .closed:
       return false
     }
   }

@@ -98,23 +98,6 @@ public struct OperatorDecision: Hashable, Sendable {
   }
 }
 
-extension EventLog {
-  /// Makes a projection skip an event that it cannot apply, from its next start on.
-  ///
-  /// - Parameters:
-  ///   - reason: the operator's reason.
-  ///   - cause: the projection's error.
-  public func skip(
-    past offset: LogOffset, of partition: PartitionID, in projection: ProjectionName, reason: String,
-    cause: String
-  ) async throws(LogError) {
-    try await SkippedEvents.append(
-      OperatorDecision(
-        projection: projection, partition: partition, offset: offset, reason: reason, cause: cause),
-      to: self)
-  }
-}
-
 /// The events that a projection skips by an operator's decision. Each decision is an event in its own topic,
 /// so that rebuilds skip the same events.
 final class SkippedEvents: Sendable {
@@ -129,18 +112,6 @@ final class SkippedEvents: Sendable {
 
   func add(_ partition: PartitionID, _ offset: Int64) {
     skipped.withLock { _ = $0[partition, default: []].insert(offset) }
-  }
-
-  /// Appends a decision to its topic.
-  static func append(_ decision: OperatorDecision, to log: EventLog) async throws(LogError) {
-    if !log.topics.contains(where: { $0.name == OperatorDecision.topic }) {
-      do throws(LogError) {
-        _ = try await log.createTopic(OperatorDecision.topic, TopicSettings())
-      } catch .topicExists {
-        // Another decision created the topic at the same time.
-      }
-    }
-    try await log.topic(OperatorDecision.topic).partitions[0].append(decision.record)
   }
 
   /// Reads the skipped events of a projection from the log.
