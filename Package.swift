@@ -215,12 +215,15 @@ let projections: [Target] = [
 ]
 
 let services: [Target] = [
+  library(
+    "DomainLogs", in: "Services", .size,
+    ["CommandLine", "Core", "Disk", "KafkaClient", "KafkaLog", "Log", "LogClient", "Projections"]),
   library("FileInterface", in: "Services", .speed, ["Cluster", "Core", "Disk", "Namespace", "Runtime"]),
   library(
     "FileService", in: "Services", .speed,
     [
-      "Chunks", "Cluster", "Core", "Database", "Disk", "FileInterface", "Log", "Namespace", "Observability",
-      "Projections", "Runtime",
+      "Chunks", "Cluster", "CommandLine", "Core", "Database", "Disk", "FileInterface", "Log", "Namespace",
+      "Observability", "Projections", "Runtime",
     ]),
   library(
     "BangumiStore", in: "Services", .size,
@@ -300,12 +303,12 @@ let node: [Target] = [
     "Node", .off,
     [
       "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture", "Chunks",
-      "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "FileInterface",
-      "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC", "HTTP",
-      "HTTPClient", "HTTPServer", "Identity", "KafkaBridge", "KafkaClient", "KafkaGateway", "KafkaLog", "Log",
-      "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles", "Observability",
-      "Projections", "Redis", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway",
-      "VolumeProtocol", "Volumes",
+      "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "DomainLogs",
+      "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC",
+      "HTTP", "HTTPClient", "HTTPServer", "Identity", "KafkaBridge", "KafkaClient", "KafkaGateway",
+      "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles",
+      "Observability", "Projections", "Redis", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS",
+      "VolumeGateway", "VolumeProtocol", "Volumes",
     ])
 ]
 
@@ -314,11 +317,11 @@ let programs: [Target] = [
   library(
     "Commands", .off,
     [
-      "AdminGateway", "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core",
-      "Crypto", "Database", "Disk", "FileInterface", "FileService", "FilesProtocol", "GRPC", "HTTP",
-      "HTTPServer", "JSON", "KafkaBridge", "KafkaGateway", "Log", "LogClient", "Mount", "MySQL",
-      "MySQLCapture", "Namespace", "Node", "Observability", "Projections", "Protobuf", "RecordStreams",
-      "Runtime", "Sync", "SyncGateway", "TLS", "Volumes",
+      "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
+      "Disk", "DomainLogs", "FileInterface", "FileService", "FilesProtocol", "GRPC", "HTTP", "JSON",
+      "KafkaBridge", "KafkaGateway", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace",
+      "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync", "SyncGateway",
+      "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
@@ -397,8 +400,8 @@ let suites: [Target] = [
   tests(
     "KafkaLogTests", in: "Log",
     [
-      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Disk", "KafkaClient", "KafkaLog",
-      "Log", "Node", "Observability", "Projections", "Runtime", "TestKit",
+      "AccountsDomain", "CommandLine", "Configuration", "Core", "Database", "Disk", "DomainLogs",
+      "KafkaClient", "KafkaLog", "Log", "Node", "Observability", "Projections", "Runtime", "TestKit",
     ]),
   tests("KafkaProtocolTests", in: "Gateways", ["Core", "KafkaProtocol", "KafkaTestKit", "TestKit"]),
   tests(

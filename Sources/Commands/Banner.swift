@@ -6,29 +6,18 @@ import Runtime
 
 /// The text that `varve serve` prints when the node is ready: its addresses, and commands to try.
 struct Banner {
-  struct Gateway {
-    let name: String
-    let addresses: [SocketAddress]
-    let isEncrypted: Bool
-    /// The page to link to; nil if the protocol is not HTTP.
-    var path: String? = "/"
-  }
-
   let data: FilePath
   let isNew: Bool
-  let admin: Gateway
-  /// Gateways without an address are not shown.
-  let gateways: [Gateway]
+  /// Those that are not open are not shown.
+  let listeners: [ListenerStatus]
   /// The command that starts this program, as `ProgramLocation.command` returns it.
   let program: String
-  var mounts: [String] = []
 
   func text(for console: Console) -> String {
     var rows = [("data", "\(data)\(isNew ? " (new)" : "")")]
-    for gateway in [admin] + gateways where !gateway.addresses.isEmpty {
-      rows.append((gateway.name, gateway.addresses.map(gateway.url).joined(separator: "  ")))
+    for listener in listeners where !listener.locations.isEmpty {
+      rows.append((listener.name, listener.locations.joined(separator: "  ")))
     }
-    if !mounts.isEmpty { rows.append(("files", mounts.joined(separator: "  "))) }
     let width = (rows.map { $0.0.count }.max() ?? 0) + 2
     return """
       \(console.styled("Varve \(VarveVersion.text)", .bold))
@@ -52,20 +41,13 @@ struct Banner {
 
   /// nil with TLS, which may need certificates or keys of the client.
   private var healthCheck: String? {
-    guard !admin.isEncrypted, let address = admin.addresses.first else { return nil }
+    guard let admin = listeners.first(where: { $0.name == "admin" }), !admin.isEncrypted,
+      let address = admin.addresses.first
+    else { return nil }
     return switch address {
     case .ip: "curl http://\(address)/readyz"
     case .unix(let path): "curl --unix-socket \(ProgramLocation.shellQuoted(path)) http://localhost/readyz"
     case .unnamed: nil
-    }
-  }
-}
-
-extension Banner.Gateway {
-  fileprivate func url(_ address: SocketAddress) -> String {
-    switch address {
-    case .ip: path.map { "\(isEncrypted ? "https" : "http")://\(address)\($0)" } ?? "\(address)"
-    case .unix, .unnamed: "\(address)"
     }
   }
 }

@@ -1,8 +1,6 @@
-import AdminGateway
 import CommandLine
 import Configuration
 import Disk
-import HTTPServer
 import Node
 import Observability
 import Runtime
@@ -48,15 +46,15 @@ struct NodeRun {
   /// Runs the node and exits the process.
   func run(_ console: Console) throws {
     let data = try openDataDirectory(configuration)
-    let dependencies = try NodeDependencies(configuration)
-    dependencies.logger.info(
+    let features = try Features(of: configuration)
+    features.context.logger("node").info(
       "starting",
       [
         "version": .string(VarveVersion.text), "data": .string(data.path.string),
-        "loops": .int(dependencies.group.loops.count),
+        "loops": .int(features.context.loops.loops.count),
       ])
-    let node = try dependencies.node(shutdownDeadline: configuration.shutdown.deadline)
-    if !isQuiet { printBannerWhenReady(console, node, dependencies, data: data.path, isNew: data.isNew) }
+    let node = try features.context.node(features.services, stopWithin: configuration.shutdown.deadline)
+    if !isQuiet { printBannerWhenReady(console, node, features, data: data.path, isNew: data.isNew) }
     // `run` blocks the main thread, which receives the signals.
     let end = try node.run()
     try data.release()
@@ -64,32 +62,19 @@ struct NodeRun {
   }
 
   private func printBannerWhenReady(
-    _ console: Console, _ node: Node, _ dependencies: NodeDependencies, data: FilePath, isNew: Bool
+    _ console: Console, _ node: Node, _ features: Features, data: FilePath, isNew: Bool
   ) {
-    node.onReady { [configuration, notice] in
+    node.onReady { [notice] in
+      let listeners = features.listeners
       let banner = Banner(
-        data: data, isNew: isNew,
-        admin: Banner.Gateway(
-          name: "admin", addresses: dependencies.admin.addresses, isEncrypted: dependencies.admin.isEncrypted),
-        gateways: [
-          Banner.Gateway(
-            name: "grpc", addresses: dependencies.grpc.addresses,
-            isEncrypted: configuration.grpc.tls.isEnabled),
-          Banner.Gateway(
-            name: "kafka", addresses: dependencies.kafka.addresses, isEncrypted: false, path: nil),
-          Banner.Gateway(
-            name: "sync", addresses: dependencies.sync.addresses,
-            isEncrypted: configuration.sync.http.tls.isEnabled),
-          Banner.Gateway(
-            name: "bangumi", addresses: dependencies.catalogue.addresses,
-            isEncrypted: configuration.bangumi.http.tls.isEnabled, path: "/docs"),
-        ], program: ProgramLocation.command(environment: console.environment),
-        mounts: dependencies.files.service == nil ? [] : configuration.files.mounts)
-      do throws(CommandLineError) {
-        try console.write(notice?(console, dependencies.sync.addresses) ?? banner.text(for: console))
+        data: data, isNew: isNew, listeners: listeners,
+        program: ProgramLocation.command(environment: console.environment))
+      let sync = listeners.first { $0.name == "sync" }?.addresses ?? []
+      do {
+        try console.write(notice?(console, sync) ?? banner.text(for: console))
       } catch {
         // A closed standard output is no reason to stop.
-        dependencies.logger.debug("printing banner failed", ["cause": .error(error)])
+        features.context.logger("node").debug("printing banner failed", ["cause": .error(error)])
       }
     }
   }

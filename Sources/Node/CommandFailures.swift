@@ -90,6 +90,12 @@ extension CommandFailure {
     case .database(.cannotOpen(let target, _)) where target.hasPrefix("postgres://"):
       self.init(
         .unavailable, error.description, hint: "see the keys projections.postgres.… of the configuration")
+    case .unsuitableTopic(let topic, _):
+      self.init(
+        .configuration, error.description,
+        hint:
+          "see topics.\(topic) in the configuration and `varve log topic alter`, or the topic's settings in the Kafka cluster"
+      )
     case .migration(.database(let cause)): self.init(EngineError.database(cause))
     case .database(.damaged), .damagedCatalogue:
       self.init(.inputOutput, error.description, hint: "`varve replay` builds new tables from the log")

@@ -75,7 +75,6 @@ struct CatalogueImportCommand: DataCommand {
       summary = try await WritableLog.with(
         LogDirectories(data: FilePath(configuration.data)), mayCreate: true
       ) { log in
-        try await TopicBootstrap.ensure(domain, in: log)
         let partition = try log.topic(domain.topic).partitions[0]
         return try await TemporaryEventLoop.with { [files, database] loop in
           try await loop.run { try await Self.read(files, database, into: partition, on: loop, progress) }

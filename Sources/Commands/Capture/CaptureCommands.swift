@@ -4,6 +4,7 @@ import Configuration
 import Core
 import Database
 import Disk
+import DomainLogs
 import JSON
 import Log
 import Node

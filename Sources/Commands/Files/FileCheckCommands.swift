@@ -73,32 +73,22 @@ struct FileRecoverCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    var node = try configuration.load(console).value
-    (node.files.addresses, node.files.skipsMounts, node.files.adoptsDisks) = ([], true, true)
-    node.log.level = LogLevels(.warning)
-    let dependencies = try NodeDependencies(node)
-    try await dependencies.files.replaceDamagedPartitions(isForced: isForced)
     var givenUp: Int64 = 0
-    let report = try await dependencies.withFiles(preparing: { files in
-      for copy in try files.logCopiesSetAside() {
+    let report = try await FilesRecovery.with(try configuration.load(console).value, isForced: isForced) {
+      recovery in
+      for copy in recovery.copiesSetAside {
         try console.note(
           "\(copy) was set aside and is not read, but may have events that the log lacks: "
             + "see \"If the log is lost\" in docs/guides/files/overview.md")
       }
-      let restored = try await files.recoverLog(isForced: isForced)
+      let restored = try await recovery.recoverLog()
       try print(restored, console)
       givenUp = restored.givenUp
-    }) { files in
-      guard let service = files.service else {
-        throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks")
-      }
       let progress = ProgressReporter(
         ProgressState("recovering", unit: .items("directories"), total: MetadataRecovery.directories),
         console: console)
       defer { progress.stop() }
-      let report = try await MetadataRecovery(service).run { progress.advance(to: $0) }
-      try files.finishRecovery()
-      return report
+      return try await recovery.recoverFromChunks { progress.advance(to: $0) }
     }
     try console.print("\(report.files) files recovered, \(report.unnamedFiles) of them in /lost+found")
     if report.lostStripes > 0 {

@@ -50,11 +50,9 @@ struct FilesOptions: ArgumentGroup {
         .configuration, "there is no file system", hint: "set files.disks, or name a node with --node")
     }
     node.files.addresses = [.tcp(HostPort(host: "127.0.0.1", port: 0))]
-    node.files.skipsMounts = true
-    node.log.level = LogLevels(.warning)
     let configuration = node
-    return try await NodeDependencies(configuration).withFiles { files in
-      let port = files.addresses.first?.port ?? 0
+    return try await Features.with(configuration) { features in
+      let port = try await features.running(FilesAPIFeature.self).first?.port ?? 0
       return try await call(HostPort(host: "127.0.0.1", port: port), try key(configuration), body)
     }
   }

@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import DomainLogs
 import GRPC
 import Log
 import LogClient

@@ -1,9 +1,7 @@
-import Capture
 import CommandLine
 import Configuration
 import Disk
 import Log
-import Namespace
 import Node
 import Projections
 import Runtime
@@ -26,7 +24,7 @@ struct MigrateCommand: DataCommand {
     exitCodes: ExitCodes.writingLog)
 
   var options = ConfigurationOptions()
-  var direction = LogMigration.Direction.toKafka
+  var direction = DomainEvents.Migration.toKafka
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
@@ -39,15 +37,15 @@ struct MigrateCommand: DataCommand {
       throw CommandFailure(
         .configuration, "event_log.kafka.brokers is not set", hint: "it names the Kafka cluster")
     }
-    var domains = try ProjectionCatalogue.all()
+    var domains = try Features.projections
     if direction == .toKafka {
       var afterwards = configuration
       afterwards.eventLog.engine = .kafka
       try afterwards.checkCombinations()
-      let unsupported = [CaptureProjection.topicText, NamespaceDomain.topicText]
-      domains.removeAll { unsupported.contains($0.topic.text) }
+      let unsupported = try LogPlace.kafka.refusedTopics
+      domains.removeAll { unsupported.contains($0.topic) }
       let log = try LogDirectories(anyEngineIn: FilePath(configuration.data)).openForReading()
-      for topic in try log.topics() where unsupported.contains(topic.name.text) {
+      for topic in try log.topics() where unsupported.contains(topic.name) {
         try console.note(
           "varve: warning: \(topic.name) is not copied: a node with the engine kafka has no file system, capture or catalogue"
         )
@@ -55,7 +53,7 @@ struct MigrateCommand: DataCommand {
     }
     let progress = MigrationProgressLines(console)
     defer { progress.stop() }
-    let report = try await LogMigration.run(direction, of: domains, configuration) {
+    let report = try await DomainEvents.migrate(direction, domains, configuration) {
       progress.show($0, done: $1, of: $2)
     }
     progress.stop()

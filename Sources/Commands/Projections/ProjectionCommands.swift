@@ -1,18 +1,12 @@
-import Bangumi
-import Capture
-import Cluster
 import CommandLine
 import Configuration
 import Database
 import Disk
 import JSON
 import Log
-import Namespace
 import Node
 import Projections
 import Runtime
-import Sync
-import Volumes
 
 /// The commands under `varve projections`.
 enum ProjectionCommands {
@@ -76,7 +70,7 @@ struct ProjectionListCommand: ProjectionCommand {
     var lines = TextTable(
       .text("PROJECTION"), .number("VERSION"), .number("GENERATION"), .text("PARTITION"), .number("POSITION"),
       .number("LAG"), .text("STATE"))
-    for projection in try ProjectionCatalogue.all() {
+    for projection in try Features.projections {
       guard let generation = try await context.readModels.current(of: projection.name),
         try await context.readModels.hasTopic(of: projection, in: context.source)
       else { continue }
@@ -231,16 +225,8 @@ struct ProjectionDropCommand: ProjectionCommand {
 
 /// All projections of this program.
 enum ProjectionCatalogue {
-  /// Sorted by name.
-  static func all() throws(LogError) -> [any Projection] {
-    [
-      try CaptureProjection(), try BangumiDomain(), try ClusterDomain(), try NamespaceDomain(),
-      try SyncDomain(), try VolumesDomain(),
-    ]
-  }
-
   static func named(_ name: String) throws -> any Projection {
-    let all = try all()
+    let all = try Features.projections
     guard let projection = all.first(where: { $0.name.text == name }) else {
       throw CommandFailure(
         .data, "there is no projection \(name)",
@@ -252,13 +238,16 @@ enum ProjectionCatalogue {
   /// The projections that the node has, as far as its tables, its log and its configuration show.
   static func used(_ context: ProjectionContext) async throws -> [any Projection] {
     let (configuration, models) = (context.configuration, context.readModels)
+    let all = try Features.projections
+    let enabled = try Features.all.filter { $0.isEnabled(in: configuration) }.flatMap { try $0.projections }
+      .map(\.name)
     var used: [any Projection] = []
-    for projection in try all() {
-      let part = ProjectionService.Part(rawValue: projection.name.text)
+    for projection in all {
       // A topic does not imply the projection if two share it, or if it is another node's.
-      let isImplied = part != .canal && part != .catalogue && configuration.follow.node == nil
+      let isImplied =
+        all.count { $0.topic == projection.topic } == 1 && configuration.logPlace != .followedNode
       let hasTables = try await !models.generations(of: projection.name).isEmpty
-      guard hasTables || isImplied || part.map(configuration.enables) == true else { continue }
+      guard hasTables || isImplied || enabled.contains(projection.name) else { continue }
       if try await models.hasTopic(of: projection, in: context.source) { used.append(projection) }
     }
     return used

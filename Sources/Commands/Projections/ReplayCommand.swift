@@ -70,7 +70,7 @@ struct ReplayCommand: ProjectionCommand {
         if case .lost(let name, _) = error as? EngineError, context.configuration.files.isEnabled,
           ["files", "cluster"].contains(name.text)
         {
-          try console.note(FilesNodeService.recoveryAdvice)
+          try console.note(FilesFeature.recoveryAdvice)
         }
         throw error
       }

@@ -1,6 +1,5 @@
 import BangumiGateway
 import BangumiWorkers
-import Capture
 import CommandLine
 package import Configuration
 import Core
@@ -85,12 +84,12 @@ package struct BangumiConfiguration: ConfigurationSection {
   }
 
   /// The owner of the API's tables.
-  func source(_ canal: CaptureConfiguration) throws(CommandFailure) -> CatalogueNodeService.Source {
+  func source(_ canal: CaptureConfiguration) throws(CommandFailure) -> CatalogueFeature.Source {
     if !canal.isEnabled { return .log }
     return try services(canal.mysql).map { .mysql($0) } ?? .debezium
   }
 
-  private func services(_ mysql: MySQLConfiguration) throws(CommandFailure) -> BangumiServices? {
+  func services(_ mysql: MySQLConfiguration) throws(CommandFailure) -> BangumiServices? {
     guard let settings = try mysql.settings() else { return nil }
     var services = BangumiServices(mysql: settings)
     services.database = database
@@ -103,58 +102,6 @@ package struct BangumiConfiguration: ConfigurationSection {
         secretKey: images.secretKey?.reveal() ?? "")
     }
     return services
-  }
-
-  /// The services of the enabled workers.
-  ///
-  /// - Parameters:
-  ///   - log: must be open when the workers start.
-  ///   - projections: must be open when the workers start.
-  func workers(
-    mysql: MySQLConfiguration, log: EventLogService, projections: ProjectionService, on group: EventLoopGroup,
-    metrics: MetricRegistry, health: Health, logger: Logger, time: some TimeSource
-  ) throws -> [BangumiWorkerService] {
-    guard hasCanalWorker || hasTimelineWorker, let services = try services(mysql) else { return [] }
-    @Sendable func openLog() -> EventLog {
-      guard let log = log.log else { preconditionFailure("the event log must start first") }
-      return log
-    }
-    var workers: [BangumiWorkerService] = []
-    if hasCanalWorker {
-      workers.append(
-        BangumiWorkerService("bangumi-canal", on: group.next(), health: health, time: time) { loop, health in
-          let log = openLog()
-          guard let (projection, readModel) = projections.canal else {
-            preconditionFailure("the projections must start first")
-          }
-          let input = CapturedChangeSource(
-            readModel, of: projection, in: log, consumer: try ConsumerName("bangumi:canal"), for: .effects)
-          return CanalWorker(
-            try services.canalServices(
-              deadLetters: DeadLetterTopic(log, try TopicName(Self.canalDeadLetterTopic)), on: loop, group,
-              metrics: metrics,
-              time: time),
-            reading: .captured(input), metrics: metrics, health: health, logger: logger, time: time)
-        })
-    }
-    if hasTimelineWorker {
-      workers.append(
-        BangumiWorkerService("bangumi-timeline", on: group.next(), health: health, time: time) {
-          loop, health in
-          let log = openLog()
-          let topic = try TopicName(Self.timelineTopic)
-          // Producers may expect the topic as soon as the node is ready.
-          _ = try await log.topic(topic, creating: TopicSettings())
-          let input = TopicSource(
-            log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: time)
-          return TimelineWorker(
-            .mysql(MySQLTimeline(services.databaseClient(on: loop))),
-            deadLetters: DeadLetterTopic(log, try TopicName(Self.timelineDeadLetterTopic)),
-            reading: .log(input),
-            metrics: metrics, health: health, logger: logger, time: time)
-        })
-    }
-    return workers
   }
 }
 

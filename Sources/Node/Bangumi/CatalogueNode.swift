@@ -19,8 +19,7 @@ package struct CatalogueNode: Sendable {
   /// The time for open requests at shutdown.
   private static let drainTimeout = Duration.seconds(10)
 
-  private let logs: LoggingPipeline
-  private let health = Health()
+  private let context: NodeContext
   private let services: [any Service]
 
   package init(
@@ -30,12 +29,8 @@ package struct CatalogueNode: Sendable {
     let (bangumi, address, logging) = (
       try BangumiServices(source), try source.httpAddress, try source.logging
     )
-    logs = try LoggingPipeline(
-      sink: DescriptorSink.standardError(), format: logging.format == .json ? .json : .logfmt,
-      levels: logging.level)
-    try CrashReport.install(logs: logs)
-    let (time, metrics, group) = (SystemTime(), MetricRegistry(), try EventLoopGroup(.server))
-    _ = ProcessMetrics(registry: metrics)
+    context = try NodeContext(logging: logging)
+    let (logs, time, metrics, group) = (context.logs, context.time, context.metrics, context.loops)
     let timeline = try Self.timeline(source, logger: logs.logger("kafka"))
     let parts = CatalogueParts(
       searchURL: bangumi.searchURL, searchKey: bangumi.searchKey, redis: bangumi.redis,
@@ -50,14 +45,13 @@ package struct CatalogueNode: Sendable {
       time: time)
     var listener = HTTPServer.Configuration(
       name: "catalogue", address: try SocketAddress(resolving: .tcp(address), key: "HTTP_HOST"))
-    listener.health = health
+    listener.health = context.health
     listener.proxies = try Self.proxies(source).trust
     // All connections may come from one proxy.
     if listener.proxies != nil {
       listener.connections.connectionsPerAddressMaximum = listener.connections.connectionsMaximum
     }
     var services: [any Service] = [
-      EventLoopService(group, metrics: metrics, logger: logs.logger("node")),
       TimelineProducerService(producer: timeline),
       EmbeddedSearchService(search: search, loop: group.next()),
       HTTPService(
@@ -66,9 +60,7 @@ package struct CatalogueNode: Sendable {
     if let address = try source.address("ADMIN_ADDR") {
       let admin = HTTPServer.Configuration(
         name: "admin", address: try SocketAddress(resolving: .tcp(address), key: "ADMIN_ADDR"))
-      services.append(
-        HTTPService.admin(
-          admin, on: group, health: health, metrics: metrics, logger: logs.logger("admin"), time: time))
+      services += Features([AdminFeature(admin)], in: context).services
     }
     self.services = services
   }
@@ -133,9 +125,7 @@ package struct CatalogueNode: Sendable {
 
   /// Runs the server and exits the process.
   package func run() throws -> Never {
-    var limits = Node.Limits()
-    limits.stopWithin = Self.drainTimeout
-    try Node(services: services, logs: logs, health: health, limits: limits).runAndExit()
+    try context.node(services, stopWithin: Self.drainTimeout).runAndExit()
   }
 }
 

@@ -12,68 +12,73 @@ package struct WorkerNode: Sendable {
   /// Supervisors kill the process after ten seconds.
   private static let stopTimeout = Duration.seconds(9)
 
-  private let logs: LoggingPipeline
-  private let health = Health()
-  private let services: [any Service]
+  private let features: Features
 
   package init(_ settings: WorkerSettings) throws {
-    logs = try LoggingPipeline(
-      sink: DescriptorSink.standardError(), format: settings.logging.format == .json ? .json : .logfmt,
-      levels: settings.logging.level)
-    try CrashReport.install(logs: logs)
-    let (time, metrics, group) = (SystemTime(), MetricRegistry(), try EventLoopGroup(.server))
-    _ = ProcessMetrics(registry: metrics)
-    logs.register(in: metrics)
-    health.register(in: metrics)
-
-    let logger = logs.logger("worker")
-    let client = KafkaClientSettings(
-      brokers: settings.brokers, client: "varve/\(VarveVersion.text)/\(settings.worker.rawValue)",
-      logger: logs.logger("kafka"))
-    let input = KafkaGroupSource(client, group: settings.group, topics: settings.topics)
-    let deadLetters = DeadLetterProducer(client, topic: "\(settings.group).dead-letters")
-    let loop = group.next()
-    let worker = BangumiWorkerService(settings.worker.rawValue, on: loop, health: health, time: time) {
-      loop, health in
-      switch settings.worker {
-      case .canal:
-        CanalWorker(
-          try settings.services.canalServices(
-            deadLetters: deadLetters, on: loop, group, metrics: metrics, time: time),
-          reading: .debezium(input), metrics: metrics, health: health, logger: logger, time: time)
-      case .timeline:
-        TimelineWorker(
-          .mysql(MySQLTimeline(settings.services.databaseClient(on: loop))), deadLetters: deadLetters,
-          reading: .kafka(input), metrics: metrics, health: health, logger: logger, time: time)
-      }
-    }
-    let admin = HTTPService.admin(
-      HTTPServer.Configuration(
-        name: "admin", address: try SocketAddress(resolving: .tcp(settings.http), key: "HTTP_HOST")),
-      on: group, health: health, metrics: metrics, logger: logger, time: time)
-    var services: [any Service] = [EventLoopService(group, metrics: metrics, logger: logger), worker, admin]
-    if settings.worker == .timeline {
-      let timeline = TimelineService(
-        MySQLTimeline(settings.services.databaseClient(on: loop)), on: loop, time: time
-      ).service
-      let handler = GRPCRouter(
-        [timeline] + (try GRPCReflection(of: [timeline]).services), GRPCRouter.Configuration(name: "grpc"),
-        metrics: metrics, logger: logger)
-      services.append(
-        HTTPService(
-          HTTPServer.Configuration(
-            name: "grpc",
-            address: try SocketAddress(
-              resolving: .tcp(HostPort(host: settings.http.host, port: settings.grpcPort)), key: "HTTP_HOST")),
-          on: group, handler: handler, metrics: metrics, logger: logger, time: time))
-    }
-    self.services = services
+    let context = try NodeContext(logging: settings.logging)
+    let admin = HTTPServer.Configuration(
+      name: "admin", address: try SocketAddress(resolving: .tcp(settings.http), key: "HTTP_HOST"))
+    var features: [any Feature] = [KafkaWorkerFeature(settings: settings), AdminFeature(admin)]
+    if settings.worker == .timeline { features.append(try TimelineRPCFeature(settings)) }
+    self.features = Features(features, in: context)
   }
 
   /// Runs the worker and exits the process.
   package func run() throws -> Never {
-    var limits = Node.Limits()
-    limits.stopWithin = Self.stopTimeout
-    try Node(services: services, logs: logs, health: health, limits: limits).runAndExit()
+    try features.context.node(features.services, stopWithin: Self.stopTimeout).runAndExit()
+  }
+}
+
+/// A worker that reads topics of a Kafka cluster.
+private struct KafkaWorkerFeature: Feature {
+  static let name = "worker"
+  let settings: WorkerSettings
+
+  func start(_ scope: FeatureScope) async throws {
+    let client = KafkaClientSettings(
+      brokers: settings.brokers, client: "varve/\(VarveVersion.text)/\(settings.worker.rawValue)",
+      logger: scope.context.logger("kafka"))
+    let input = KafkaGroupSource(client, group: settings.group, topics: settings.topics)
+    let deadLetters = DeadLetterProducer(client, topic: "\(settings.group).dead-letters")
+    let (loop, metrics, time) = (scope.loops.next(), scope.metrics, scope.time)
+    let worker: any BangumiWorker =
+      switch settings.worker {
+      case .canal:
+        CanalWorker(
+          try settings.services.canalServices(
+            deadLetters: deadLetters, on: loop, scope.loops, metrics: metrics, time: time),
+          reading: .debezium(input), metrics: metrics, health: scope.health, logger: scope.logger, time: time)
+      case .timeline:
+        TimelineWorker(
+          .mysql(MySQLTimeline(settings.services.databaseClient(on: loop))), deadLetters: deadLetters,
+          reading: .kafka(input), metrics: metrics, health: scope.health, logger: scope.logger, time: time)
+      }
+    scope.run(worker, on: loop)
+  }
+}
+
+/// The gRPC service of the worker `timeline`.
+private struct TimelineRPCFeature: Feature {
+  static let name = "grpc"
+  static let loggingModule = "worker"
+  private let services: BangumiServices
+  private let http: HTTPServer.Configuration
+
+  init(_ settings: WorkerSettings) throws {
+    services = settings.services
+    let address = HostPort(host: settings.http.host, port: settings.grpcPort)
+    http = HTTPServer.Configuration(
+      name: "grpc", address: try SocketAddress(resolving: .tcp(address), key: "HTTP_HOST"))
+  }
+
+  func start(_ scope: FeatureScope) async throws {
+    let loop = scope.loops.next()
+    let timeline = TimelineService(
+      MySQLTimeline(services.databaseClient(on: loop)), on: loop, time: scope.time
+    ).service
+    let handler = GRPCRouter(
+      [timeline] + (try GRPCReflection(of: [timeline]).services), GRPCRouter.Configuration(name: "grpc"),
+      metrics: scope.metrics, logger: scope.logger)
+    try scope.listen(http, share: 0.9, handler: handler)
   }
 }

@@ -1,43 +1,87 @@
 package import CommandLine
 import Configuration
+package import Log
+import Projections
+
+/// A row of the table of what works on which place of the log. Everything works on the node's own log.
+///
+/// docs/operating/log-places.md has the same table: one test compares the two, and another runs every cell.
+package struct Combination: Sendable {
+  /// The setting that asks for the feature.
+  package let key: String
+  /// The reasons why it does not work, by the place of the log.
+  package let refusals: [LogPlace: String]
+  private let feature: (any NodeFeature.Type)?
+  private let isSet: @Sendable (NodeConfiguration) -> Bool
+
+  package static let table: [Combination] = [
+    Combination("sync.http.listen", SyncFeature.self),
+    Combination(
+      "sync.files.store: disk", isSet: { $0.sync.isEnabled && $0.sync.files.store == .disk },
+      [
+        .followedNode:
+          "other nodes would not find the files; set it to s3, with one bucket for all, or to none"
+      ]),
+    Combination(
+      "bangumi.http.listen", CatalogueTablesFeature.self,
+      [.kafka: "the catalogue gets its tables from an import or a capture, which write to the node's own log"]
+    ),
+    Combination("canal", CaptureFeature.self, outside("captured changes are written to the node's own log")),
+    Combination(
+      "files.disks", FilesFeature.self,
+      outside("the file system has one writer, which copies the segments of its own log to the disks")),
+    Combination("kafka.listen", KafkaFeature.self, onUnusedLog),
+    Combination("grpc.listen", GRPCFeature.self, onUnusedLog),
+    Combination("bridges", BridgesFeature.self, onUnusedLog),
+    Combination("topics", isSet: { !$0.topics.isEmpty }, onUnusedLog),
+  ]
+
+  private static let onUnusedLog = outside("it would work on this node's own log, which no other node sees")
+
+  private static func outside(_ reason: String) -> [LogPlace: String] {
+    [.followedNode: reason, .kafka: reason]
+  }
+
+  private init(_ key: String, _ feature: any NodeFeature.Type, _ refusals: [LogPlace: String] = [:]) {
+    (self.key, self.feature, self.refusals) = (key, feature, refusals)
+    isSet = { feature.isEnabled(in: $0) }
+  }
+
+  private init(
+    _ key: String, isSet: @escaping @Sendable (NodeConfiguration) -> Bool, _ refusals: [LogPlace: String]
+  ) {
+    (self.key, self.isSet, self.refusals) = (key, isSet, refusals)
+    feature = nil
+  }
+
+  fileprivate func conflict(in configuration: NodeConfiguration) -> String? {
+    guard let reason = refusals[configuration.logPlace], isSet(configuration) else { return nil }
+    return "\(key) cannot be set with \(configuration.logPlace.setting): \(reason)"
+  }
+
+  fileprivate var topics: [TopicName] { get throws { try feature?.projections.map(\.topic) ?? [] } }
+}
+
+extension LogPlace {
+  /// The topics of the features that do not work in this place.
+  package var refusedTopics: Set<TopicName> {
+    get throws { Set(try Combination.table.filter { $0.refusals[self] != nil }.flatMap { try $0.topics }) }
+  }
+}
 
 extension NodeConfiguration {
-  /// Throws if settings are combined that do not work together, and names each with its reason.
+  /// Throws if features are on that do not work with the place of the log, and names each with its reason.
   package func checkCombinations() throws(CommandFailure) {
-    var conflicts: [String] = []
-    // Exactly one of these would be the place of the events.
-    let isOnKafka = eventLog.engine == .kafka
-    if isOnKafka || follow.node != nil {
-      let place = isOnKafka ? "event_log.engine: kafka" : "follow.node"
-      let unused = "it would work on this node's own log, which no other node sees"
-      let rules: [(key: String, isSet: Bool, reason: String)] = [
-        ("follow.node", isOnKafka && follow.node != nil, "the events can be in one place only"),
-        ("kafka.listen", !kafka.addresses.isEmpty, unused),
-        ("grpc.listen", !grpc.addresses.isEmpty, unused),
-        ("bridges", !bridges.isEmpty, unused),
-        ("topics", !topics.isEmpty, unused),
-        ("canal", canal.isEnabled, "captured changes are written to the node's own log"),
-        ("files.disks", files.isEnabled, "the file system keeps its events in the node's own log"),
-        (
-          "bangumi.http.listen", isOnKafka && !bangumi.http.addresses.isEmpty,
-          "the catalogue needs the log of a Varve node"
-        ),
-      ]
-      conflicts += rules.filter(\.isSet).map { "\($0.key) cannot be set with \(place): \($0.reason)" }
-    }
-    if follow.node != nil && sync.isEnabled && sync.files.store == .disk {
-      conflicts.append(
-        "sync.files.store must not be disk with follow.node: other nodes would not find the files; set it to s3, with one bucket for all, or to none"
-      )
-    }
-    if !files.http.addresses.isEmpty && !files.isEnabled {
-      conflicts.append("files.http.listen is set, but the node has no file system: set files.disks")
+    var conflicts = Combination.table.compactMap { $0.conflict(in: self) }
+    if logPlace == .kafka && follow.node != nil {
+      conflicts.insert(
+        "follow.node cannot be set with \(logPlace.setting): the events can be in one place only", at: 0)
     }
     if conflicts.isEmpty { return }
     throw CommandFailure(
       .configuration, messages: conflicts,
-      hint: isOnKafka
-        ? "other programs use the Kafka cluster itself; the rest needs a node with event_log.engine: segments"
+      hint: logPlace == .kafka
+        ? "other programs use the Kafka cluster itself; the rest needs a node with \(LogPlace.ownLog.setting)"
         : follow.node.map { "the node that has the log is \($0)" })
   }
 }

@@ -1,5 +1,6 @@
 package import CommandLine
 package import Configuration
+package import Disk
 package import Log
 package import Observability
 
@@ -81,6 +82,11 @@ package struct NodeConfiguration: ConfigurationSection {
 }
 
 extension NodeConfiguration {
+  package var dataPath: FilePath { FilePath(data) }
+
+  /// True if other nodes can follow this one, and append to the topics of its domains.
+  var mayHaveFollowers: Bool { GRPCFeature.isEnabled(in: self) }
+
   /// The settings of `topic_defaults`. Throws if they contradict each other.
   package func defaultTopicSettings() throws(CommandFailure) -> TopicSettings {
     var settings = TopicSettings()

@@ -1,5 +1,7 @@
 import Chunks
+import Cluster
 package import Configuration
+import Disk
 import FileService
 package import FilesGateway
 import Namespace
@@ -36,8 +38,6 @@ package struct FilesConfiguration: ConfigurationSection {
   package var scrub = ScrubConfiguration()
   /// Takes over the disks of a lost data directory. Only `varve files recover` sets it.
   package var adoptsDisks = false
-  /// Set by commands that open the file system themselves.
-  package var skipsMounts = false
 
   package init() {}
 
@@ -120,6 +120,26 @@ package struct FilesConfiguration: ConfigurationSection {
 
   func coding() throws(InvalidStripeCoding) -> StripeCoding {
     try StripeCoding(dataChunks: dataChunks, parityChunks: parityChunks, stripeBytes: stripeBytes)
+  }
+
+  func fileDisks() throws -> FileDisks.Configuration {
+    let coding = try coding()
+    return FileDisks.Configuration(
+      cluster: cluster,
+      policy: ErasureCoding(
+        dataShards: coding.dataChunks, parityShards: coding.parityChunks, stripeBytes: coding.stripeBytes),
+      node: node,
+      disks: try disks.map { name, disk in
+        NewDisk(
+          name: name.text, path: try FilePath(absolute: disk.path).string, minFreeBytes: disk.minFreeBytes)
+      }, mounts: try mounts.map { try FilePath(absolute: $0) }, adoptsDisks: adoptsDisks)
+  }
+
+  /// Returns the directory with the users' keys, and creates the key of the local user in it.
+  func openIdentities(data: FilePath) throws -> FilePath {
+    let directory = identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
+    try FileIdentities.createLocal(in: directory)
+    return directory
   }
 
   func service() throws(InvalidStripeCoding) -> FileService.Configuration {

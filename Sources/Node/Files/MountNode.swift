@@ -28,75 +28,49 @@ package struct MountNode: Sendable {
     }
   }
 
-  private let logs: LoggingPipeline
-  private let services: [any Service]
+  private let features: Features
 
   package init(_ configuration: Configuration, logging: LoggingConfiguration) throws {
-    logs = try LoggingPipeline(
-      sink: DescriptorSink.standardError(), format: logging.format == .json ? .json : .logfmt,
-      levels: logging.level)
-    try CrashReport.install(logs: logs)
-    let group = try EventLoopGroup()
-    services = [
-      // A mount accepts no connections, so there is nothing to say about their limit.
-      EventLoopService(group, metrics: MetricRegistry(), logger: .disabled),
-      MountService(configuration, on: group, logger: logs.logger("mount")),
-    ]
+    var logging = logging
+    // The file in the configuration is that of a node.
+    logging.file = nil
+    let context = try NodeContext(logging: logging, loops: EventLoopGroup.Configuration())
+    features = Features([RemoteMountFeature(configuration: configuration)], in: context)
   }
 
   /// Runs until SIGTERM, or until the directory is unmounted, and exits the process.
   package func run() throws -> Never {
-    try Node(services: services, logs: logs, health: Health()).runAndExit()
+    try features.context.node(features.services, acceptsClients: false).runAndExit()
   }
 }
 
-private final class MountService: Service {
-  let name = "mount"
-  private let configuration: MountNode.Configuration
-  private let group: EventLoopGroup
-  private let logger: Logger
-  private let running = LockedValue<(remote: RemoteFileSystem, mount: Mount)?>(nil)
+private struct RemoteMountFeature: Feature {
+  static let name = "mount"
+  let configuration: MountNode.Configuration
 
-  init(_ configuration: MountNode.Configuration, on group: EventLoopGroup, logger: Logger) {
-    self.configuration = configuration
-    self.group = group
-    self.logger = logger
-  }
-
-  func start() async throws {
+  func start(_ scope: FeatureScope) async throws {
     var client = RemoteFileSystem.Configuration(
       nodes: configuration.nodes, user: configuration.user, key: configuration.key)
     if configuration.isHard { client.outageTimeout = nil }
-    let remote = try RemoteFileSystem(client, on: group, logger: logger)
-    do {
-      // Errors should appear before the directory is mounted.
-      _ = try await remote.statistics()
-      let mount = try await Mount(
-        at: configuration.directory, of: remote, options: configuration.options, on: group, logger: logger)
-      running.withLock { $0 = (remote, mount) }
-      if configuration.detaches {
-        // Not earlier: the kernel would hold up another process group that enters an automount point.
-        setsid()
-        if write(STDOUT_FILENO, "ready\n", 6) < 0 {
-          logger.warning("the caller has not waited for the mount")
-        }
-      }
-    } catch {
-      await remote.close()
-      throw error
+    let remote = try RemoteFileSystem(client, on: scope.loops, logger: scope.logger)
+    scope.onStop { _ in await remote.close() }
+    // Errors should appear before the directory is mounted.
+    _ = try await remote.statistics()
+    let mount = try await Mount(
+      at: configuration.directory, of: remote, options: configuration.options, on: scope.loops,
+      logger: scope.logger)
+    scope.onStop { _ in await mount.unmount() }
+    scope.run {
+      await mount.ended
+      // After umount(8) the process ends as after a signal.
+      if !scope.isStopping { kill(getpid(), SIGTERM) }
     }
-  }
-
-  func run() async throws {
-    await running.withLock { $0?.mount }?.ended
-    // After umount(8) the process ends as after a signal.
-    if running.withLock({ $0 != nil }) && !Task.isCancelled { kill(getpid(), SIGTERM) }
-    try await SystemTime().sleep(until: .never)
-  }
-
-  func stop(deadline: MonotonicInstant) async {
-    guard let running = running.withLock({ $0.take() }) else { return }
-    await running.mount.unmount()
-    await running.remote.close()
+    if configuration.detaches {
+      // Not earlier: the kernel would hold up another process group that enters an automount point.
+      setsid()
+      if write(STDOUT_FILENO, "ready\n", 6) < 0 {
+        scope.logger.warning("the caller has not waited for the mount")
+      }
+    }
   }
 }

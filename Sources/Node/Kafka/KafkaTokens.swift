@@ -1,41 +1,33 @@
-package import Disk
+import Disk
 import HTTPClient
 import Identity
-package import KafkaGateway
-package import Observability
-package import Runtime
+import KafkaGateway
+import Observability
+import Runtime
 import TLS
 
 /// Verifies the tokens with which Kafka clients authenticate by OAUTHBEARER, with the keys of their issuers.
-package struct KafkaTokens: Sendable {
+struct KafkaTokens: Sendable {
   private let policy: TokenPolicy
   private let keys: IssuerKeyRing
   private let time: any TimeSource
-  private let client: HTTPClient
   private let logger: Logger
 
-  /// - Parameter data: the data directory, which keeps the last keys.
-  package init(
-    _ configuration: KafkaConfiguration, data: FilePath, on group: EventLoopGroup, metrics: MetricRegistry,
-    logger: Logger, time: any TimeSource
-  ) throws {
+  init(_ configuration: KafkaConfiguration, _ scope: FeatureScope) async throws {
     var settings = HTTPClient.Configuration(name: "kafka-issuers")
     settings.tls = try TLSClientContext()
-    client = HTTPClient(settings, on: group, metrics: metrics)
+    let client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
+    scope.onStop { _ in await client.shutDown(within: .zero) }
     policy = TokenPolicy(issuers: configuration.issuers, audiences: configuration.audiences)
-    let files = AsyncFileSystem(LocalFileSystem(), pool: group.pool, whenFull: .wait)
+    (time, logger) = (scope.time, scope.logger)
     keys = IssuerKeyRing(
-      configuration.issuers, in: IssuerKeyDirectory(data / "issuer-keys", files: files),
-      client: client, on: group, time: time, logger: logger, metrics: metrics)
-    self.time = time
-    self.logger = logger
+      configuration.issuers,
+      in: IssuerKeyDirectory(scope.data / "issuer-keys", files: scope.context.fileSystem),
+      client: client, on: scope.loops, time: time, logger: logger, metrics: scope.metrics)
+    await keys.restore()
   }
 
-  func start() async { await keys.restore() }
-
-  func stop() async { await client.shutDown(within: .zero) }
-
-  @Sendable package func verify(_ text: String) async -> KafkaAuthenticator.TokenIdentity? {
+  @Sendable func verify(_ text: String) async -> KafkaAuthenticator.TokenIdentity? {
     do throws(AccessTokenError) {
       let token = try AccessToken(parsing: text)
       let key = try await keys.key(named: token.keyID, of: try policy.issuer(of: token))

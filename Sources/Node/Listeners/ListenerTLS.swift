@@ -44,16 +44,6 @@ package final class ListenerTLS: Sendable {
     reportExpiry()
   }
 
-  /// The context of an HTTP server.
-  package convenience init?(
-    _ name: String, _ listener: ListenerConfiguration, logger: Logger, metrics: MetricRegistry,
-    time: some TimeSource
-  ) throws(CommandFailure) {
-    try self.init(
-      name, listener.tls, applicationProtocols: listener.http2.isEnabled ? ["h2", "http/1.1"] : ["http/1.1"],
-      logger: logger, metrics: metrics, time: time)
-  }
-
   /// Reloads all files, or none if one is invalid. Blocks: do not call it on an event loop.
   package func reload() throws(TLSError) {
     do throws(TLSError) {

@@ -1,5 +1,6 @@
 import CommandLine
 package import Disk
+import DomainLogs
 package import Log
 package import Observability
 package import Runtime
@@ -26,6 +27,27 @@ package struct DataDirectory: ~Copyable, Sendable {
 
   package consuming func release() throws(FileError) {
     try lock.release()
+  }
+
+  /// Holds the lock of a data directory while `body` runs.
+  static func withLock<Result: Sendable>(of path: FilePath?, _ body: () async throws -> Result) async throws
+    -> Result
+  {
+    guard let path else { return try await body() }
+    let lock = HeldLock(try DataDirectory(LocalFileSystem(), at: path, time: SystemTime()))
+    return try await withCleanup(body) { try lock.release() }
+  }
+}
+
+/// Boxes the noncopyable directory, which closures cannot return or capture.
+private final class HeldLock {
+  private var directory: DataDirectory?
+
+  init(_ directory: consuming DataDirectory) { self.directory = consume directory }
+
+  func release() throws(FileError) {
+    guard let directory = directory.take() else { return }
+    try directory.release()
   }
 }
 
@@ -81,36 +103,21 @@ package enum WritableLog {
     _ body: (EventLog) async throws -> Result
   ) async throws -> Result {
     if !mayCreate { try directories.requireLog() }
-    let files = LocalFileSystem()
     // Like a node, lock the data directory before the log, so that errors name the same lock.
-    let data = try directories.data.map { path throws(FileError) in
-      HeldLock(try DataDirectory(files, at: path, time: SystemTime()))
-    }
-    let pool = try BlockingPool(name: "log-pool", threads: poolThreads, queueLimit: poolQueue)
-    return try await withCleanup {
-      var configuration = EventLog.Configuration(path: directories.log)
-      if directories.data != nil { configuration.completeTopics = TopicBootstrap.topics }
-      let log = try await EventLog.open(configuration, files: files, pool: pool, logger: logger)
+    return try await DataDirectory.withLock(of: directories.data) {
+      let pool = try BlockingPool(name: "log-pool", threads: poolThreads, queueLimit: poolQueue)
       return try await withCleanup {
-        try await body(log)
+        var configuration = EventLog.Configuration(path: directories.log)
+        if directories.data != nil { configuration.completeTopics = Features.completeTopics }
+        let log = try await EventLog.open(configuration, files: LocalFileSystem(), pool: pool, logger: logger)
+        return try await withCleanup {
+          try await body(log)
+        } cleanup: {
+          try await log.close()
+        }
       } cleanup: {
-        try await log.close()
+        await pool.shutdown()
       }
-    } cleanup: {
-      await pool.shutdown()
-      try data?.release()
-    }
-  }
-
-  /// Boxes the noncopyable directory, which closures cannot return or capture.
-  private final class HeldLock {
-    private var directory: DataDirectory?
-
-    init(_ directory: consuming DataDirectory) { self.directory = consume directory }
-
-    func release() throws(FileError) {
-      guard let directory = directory.take() else { return }
-      try directory.release()
     }
   }
 }

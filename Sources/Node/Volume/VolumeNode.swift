@@ -10,7 +10,7 @@ import Runtime
 import TLS
 import VolumeGateway
 
-/// A volume server. Its services start in the order master, volumes, gRPC, HTTP, so that clients find it ready.
+/// A volume server. Its features start in the order master, volumes, gRPC, HTTP, so that clients find it ready.
 package struct VolumeNode: Sendable {
   /// The time for open requests at shutdown, after `-preStopSeconds`.
   private static let drainTimeout = Duration.seconds(30)
@@ -18,116 +18,81 @@ package struct VolumeNode: Sendable {
   private let options: VolumeOptions
   private let environment: [String: String]
   private let files: any FileSystem
-  private let logs: LoggingPipeline
-  private let logger: Logger
-  private let metrics = MetricRegistry()
-  private let health = Health()
-  private let group: EventLoopGroup
-  private let loops: EventLoopService
-  private let core: VolumeCoreService
-  /// nil without `-eventLog`.
-  private let map: VolumeMapService?
-  /// nil unless `volume.toml` enables it.
-  private let probes: DiskProbeService?
-  private let listeners: [VolumeListener]
-  private let heartbeat: HeartbeatService
+  private let features: Features
+  private let heartbeat: HeartbeatFeature
   /// Reloaded on SIGHUP.
   private let certificates: [TLSServerContext]
 
   package init(_ options: VolumeOptions, environment: [String: String], files: any FileSystem) throws {
-    self.options = options
-    self.environment = environment
-    self.files = files
-    let levels = try LogLevels(
-      parsing: options.verbosity == 0 ? "info" : options.verbosity < 3 ? "debug" : "trace")
-    logs = try LoggingPipeline(sink: DescriptorSink.standardError(), levels: levels)
-    logger = logs.logger("volume")
-    try CrashReport.install(logs: logs)
-    group = try EventLoopGroup(.server)
-    _ = ProcessMetrics(registry: metrics)
-    logs.register(in: metrics)
-    loops = EventLoopService(group, metrics: metrics, logger: logger)
-
+    (self.options, self.environment, self.files) = (options, environment, files)
+    var logging = LoggingConfiguration()
+    logging.level = LogLevels(options.verbosity == 0 ? .info : options.verbosity < 3 ? .debug : .trace)
+    let context = try NodeContext(logging: logging)
     let disks = try SeaweedSettings(
       name: "volume.toml", path: nil, directory: options.configurationDirectory, environment: environment,
       files: files)
     let security = try Self.security(options, environment, files)
     let channels = MasterChannels(
-      tls: try security.grpcClient(), on: group.next(), logger: logs.logger("grpc"))
+      tls: try security.grpcClient(), on: context.loops.next(), logger: context.logger("grpc"))
     let master = MasterClient(
-      options.identity, seeds: options.masters, channels: channels, metrics: metrics,
-      logger: logs.logger("master"))
+      options.identity, seeds: options.masters, channels: channels, metrics: context.metrics,
+      logger: context.logger("master"))
     let reporter =
-      options.eventLog == nil ? nil : VolumeChangeReporter(of: options.identity.id, metrics: metrics)
-    core = VolumeCoreService(
-      options, access: try Self.access(options, security, logger), files: files, pool: group.pool,
-      master: master, reporter: reporter,
-      credentials: StorageCredentials(environment: environment, files: files), metrics: metrics,
-      logger: logger, health: health.component("volumes"))
+      options.eventLog == nil ? nil : VolumeChangeReporter(of: options.identity.id, metrics: context.metrics)
+    var features: [any Feature] = [
+      VolumesFeature(
+        options: options, access: try Self.access(options, security, context.logger("volume")), files: files,
+        master: master, reporter: reporter,
+        credentials: StorageCredentials(environment: environment, files: files))
+    ]
+    // It stops after the ports, when volumes no longer change, and before the volumes are closed.
     if let directory = options.eventLog, let reporter {
-      map = VolumeMapService(
-        directory, core: core, reporter: reporter, logger: logs.logger("map"),
-        health: health.component("volume-map"), time: SystemTime())
-    } else {
-      map = nil
+      features.append(VolumeMapFeature(directory: directory, reporter: reporter))
     }
-    probes = try disks.diskProbe().map { [core, logger] in
-      DiskProbeService($0, core, logger: logger, time: SystemTime())
-    }
-    let (grpcTLS, httpTLS) = (try security.grpcServer(), try security.httpServer())
+    if let settings = try disks.diskProbe() { features.append(DiskProbeFeature(settings: settings)) }
+
+    let (grpcTLS, httpTLS, peerTLS) = (
+      try security.grpcServer(), try security.httpServer(), try security.httpClient()
+    )
     certificates = [grpcTLS, httpTLS].compactMap { $0 }
-    let peerTLS = try security.httpClient()
     let (peers, scheme) = (
-      VolumeListener.client(tls: peerTLS, on: group, metrics: metrics),
-      peerTLS == nil ? HTTPScheme.http : .https
+      VolumeHTTPFeature.client(tls: peerTLS, context), peerTLS == nil ? HTTPScheme.http : .https
     )
     let fetcher = RemoteObjectFetcher(
-      on: group, peers: peers, scheme: scheme, allowsAnyEndpoint: options.server.allowsAnyEndpoint,
-      metrics: metrics)
-    var listeners: [VolumeListener] = [
-      VolumeListener.grpc(
-        core, options, tls: grpcTLS, fetcher: fetcher, on: group, metrics: metrics,
-        logger: logs.logger("grpc"))
-    ]
-    listeners += VolumeListener.http(
-      core, options, tls: httpTLS, peers: peers, scheme, on: group, metrics: metrics,
-      logger: logs.logger("http"))
+      on: context.loops, peers: peers, scheme: scheme, allowsAnyEndpoint: options.server.allowsAnyEndpoint,
+      metrics: context.metrics)
+    features.append(VolumeGRPCFeature(options: options, tls: grpcTLS, fetcher: fetcher))
+    features.append(VolumeHTTPFeature(options: options, tls: httpTLS, peers: peers, scheme: scheme))
     if let address = options.metrics {
-      listeners.append(
-        .metrics(core, address, on: group, metrics: metrics, logger: logs.logger("metrics"), health: health))
+      features.append(VolumeMetricsFeature(address: address))
     }
-    self.listeners = listeners
-    heartbeat = HeartbeatService(core, master, stopDelay: options.stopDelay, time: SystemTime())
+    heartbeat = HeartbeatFeature(master: master, stopDelay: options.stopDelay)
+    self.features = Features(features + [heartbeat], in: context)
   }
 
   /// Runs the server and exits the process.
   package func run() async throws -> Never {
-    var limits = Node.Limits()
-    limits.stopWithin = options.stopDelay + Self.drainTimeout
-    var services: [any Service] = [loops, core]
-    // Stops after the listeners, when volumes no longer change, and before the volumes are closed.
-    if let map { services.append(map) }
-    if let probes { services.append(probes) }
-    services += listeners
-    services.append(heartbeat)
-    let node = try Node(services: services, logs: logs, health: health, limits: limits)
-    node.onReload("certificates") { [certificates, group] in
-      for context in certificates {
-        try await group.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in
-          try context.reload()
+    let context = features.context
+    let node = try context.node(features.services, stopWithin: options.stopDelay + Self.drainTimeout)
+    node.onReload("certificates") {
+      for tls in certificates {
+        try await context.loops.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
+          () throws(any Error) in
+          try tls.reload()
         }
       }
     }
-    node.onReload("access") { [options, environment, files, logger, core] in
+    node.onReload("access") {
       let security = try Self.security(options, environment, files)
-      core.server?.access = try Self.access(options, security, logger)
+      let server = try await features.running(VolumesFeature.self)
+      server.access = try Self.access(options, security, context.logger("volume"))
     }
-    node.onReload("volumes") { [core] in try await core.server?.discoverVolumes() }
+    node.onReload("volumes") { try await features.running(VolumesFeature.self).discoverVolumes() }
     // `run` blocks the main thread, which receives the signals.
     let end = try node.run()
-    if heartbeat.hasDuplicateDirectories {
+    if heartbeat.hasDuplicateDirectories.withLock({ $0 }) {
       // SeaweedFS's exit code for this error, which tells supervisors that a restart does not help.
-      _ = logs.flush(within: limits.flushWithin)
+      _ = context.logs.flush(within: Node.Limits().flushWithin)
       _exit(1)
     }
     node.exit(with: end)

@@ -2,10 +2,10 @@ import AccountsDomain
 import Core
 import Database
 import Disk
+import DomainLogs
 import KafkaClient
 import KafkaLog
 import Log
-import Node
 import Observability
 import Projections
 import Runtime
@@ -45,12 +45,13 @@ struct KafkaLogFixture: Sendable {
   }
 
   func withEvents<Result>(
-    at address: String? = nil, _ body: (KafkaDomainLog) async throws -> Result
+    at address: String? = nil, replacing ownLog: EventLog? = nil,
+    _ body: (KafkaDomainLog) async throws -> Result
   ) async throws -> Result {
     let client = KafkaClientSettings(brokers: address ?? broker.address, client: "test", logger: .disabled)
     let log = try KafkaLog(KafkaLog.Configuration(client: client))
     let outcome = await Swift.Result<Result, any Error> { () async throws in
-      try await body(KafkaDomainLog(log))
+      try await body(KafkaDomainLog(log, replacing: ownLog, sharesTables: database != nil))
     }
     await log.close()
     return try outcome.get()
@@ -86,11 +87,11 @@ struct KafkaLogFixture: Sendable {
   ) async throws -> Result {
     try await withLog("\(node)-log") { log in
       try await withModels(node) { models, _ in
-        try await withEvents(at: address) { events in
+        try await withEvents(at: address, replacing: log) { events in
           let engine = ProjectionEngine(
-            ProjectionEngine.Configuration(readModels: models), log: log, pool: pool)
+            ProjectionEngine.Configuration(readModels: models), log: events, pool: pool)
           let outcome = await Swift.Result<Result, any Error> { () async throws in
-            try await body(try await events.open(domain, in: engine, ownLog: log), events)
+            try await body(try await engine.open(domain), events)
           }
           try await engine.close()
           return try outcome.get()
@@ -102,7 +103,7 @@ struct KafkaLogFixture: Sendable {
   /// Compares the tables of a node with a replay of the events in the cluster.
   func verify(_ node: String) async throws -> Verification {
     try await withModels(node) { models, loop in
-      try await withEvents { try await models.verify(domain, from: $0, on: loop) }
+      try await withEvents { try await models.verify(domain, from: $0.events, on: loop) }
     }
   }
 }
@@ -126,7 +127,7 @@ final class Acknowledgements: Sendable {
         // The ledger knows logs without gaps only.
         let partition = try await copy.createTopic(fixture.domain.topic, TopicSettings()).partitions[0]
         var positions: [Int64: Int64] = [:]
-        var subscription = try await events.subscribe(to: partition.id, from: 0)
+        var subscription = try await events.events.subscribe(to: partition.id, from: 0)
         while let batch = try await subscription.nextIfAny() {
           let records = try batch.records()
           if records.isEmpty { continue }

@@ -1,6 +1,7 @@
 import AccountsDomain
 import CommandLine
 import Core
+import DomainLogs
 import Log
 import Node
 import Projections
@@ -143,9 +144,10 @@ import Testing
       }
       // Without the events, as after a deletion.
       let empty = try KafkaPeer(.noida)
-      await #expect(throws: CommandFailure.self) {
+      let refusal = await #expect(throws: EngineError.self) {
         try await fixture.withNode("one", at: empty.address) { _, _ in }
       }
+      #expect(refusal?.description.contains("but there are tables of it") == true)
       try await fixture.withEvents(at: empty.address) { events in
         let settings = try await events.settings(of: fixture.domain.topic)
         #expect(settings == nil)

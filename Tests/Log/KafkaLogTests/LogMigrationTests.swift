@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import DomainLogs
 import Log
 import Node
 import Projections
@@ -18,9 +19,9 @@ import Testing
   }
 
   private func migrate(
-    _ direction: LogMigration.Direction, _ fixture: KafkaLogFixture, data: String
+    _ direction: DomainEvents.Migration, _ fixture: KafkaLogFixture, data: String
   ) async throws -> [Int] {
-    try await LogMigration.run(direction, of: [fixture.domain], try configuration(fixture, data: data)) {
+    try await DomainEvents.migrate(direction, [fixture.domain], try configuration(fixture, data: data)) {
       _, _, _ in
     }.map(\.events)
   }
@@ -56,7 +57,7 @@ import Testing
       let third = try await migrate(.toKafka, fixture, data: "old")
       #expect([first, second, third] == [[2], [1], [0]])
       // In Kafka, the end of the first transaction has taken an offset.
-      let moved = try await fixture.withEvents { try await OperatorDecision.all(in: $0) }
+      let moved = try await fixture.withEvents { try await OperatorDecision.all(in: $0.events) }
       #expect(moved == [decision(fixture, at: 3)])
 
       let back = try await migrate(.fromKafka, fixture, data: "new")

@@ -1,5 +1,6 @@
 import CommandLine
 import Disk
+import Node
 import Runtime
 import TestKit
 import Testing
@@ -7,15 +8,15 @@ import Testing
 @testable import Commands
 
 @Suite("The banner of varve serve") struct BannerTests {
-  private func gateway(_ name: String, _ port: UInt16?, isEncrypted: Bool = false) -> Banner.Gateway {
-    Banner.Gateway(
-      name: name, addresses: port.map { [.ip(.loopbackV4, port: $0)] } ?? [], isEncrypted: isEncrypted)
+  private func gateway(_ name: String, _ port: UInt16?, isEncrypted: Bool = false) -> ListenerStatus {
+    ListenerStatus(name).at(port.map { [.ip(.loopbackV4, port: $0)] } ?? [], isEncrypted: isEncrypted)
   }
 
   @Test func showsTheGatewaysAndCommands() {
     let banner = Banner(
-      data: FilePath("my data"), isNew: true, admin: gateway("admin", 7070),
-      gateways: [gateway("grpc", nil), gateway("sync", 5379, isEncrypted: true)], program: ".build/varve")
+      data: FilePath("my data"), isNew: true,
+      listeners: [gateway("admin", 7070), gateway("grpc", nil), gateway("sync", 5379, isEncrypted: true)],
+      program: ".build/varve")
     let console = Console(output: CapturedOutput(), errors: CapturedOutput())
     let lines = banner.text(for: console).split(separator: "\n").dropFirst()
     #expect(
@@ -33,7 +34,7 @@ import Testing
 
   @Test func suggestsNoRequestThatNeedsACertificate() {
     let banner = Banner(
-      data: FilePath("data"), isNew: false, admin: gateway("admin", 7070, isEncrypted: true), gateways: [],
+      data: FilePath("data"), isNew: false, listeners: [gateway("admin", 7070, isEncrypted: true)],
       program: "varve")
     #expect(banner.commands.count == 3 && banner.commands.allSatisfy { $0.hasPrefix("varve log ") })
   }

@@ -23,7 +23,7 @@ import Testing
   @Test func itIsMadeWithRoomForAPush() async throws {
     try await withLog { log in
       let domain = try SyncDomain()
-      for _ in 0..<2 { try await TopicBootstrap.ensure(domain, in: log) }
+      for _ in 0..<2 { try await log.prepareTopic(of: domain) }
       let settings = try log.topic(domain.topic).settings
       #expect(settings.recordBytesMaximum > SyncLimits.receivedFrameBytesMaximum)
       #expect(settings.batchBytesMaximum > settings.recordBytesMaximum)
@@ -34,7 +34,7 @@ import Testing
     try await withLog { log in
       let domain = try SyncDomain()
       _ = try await log.createTopic(domain.topic, TopicSettings())
-      try await TopicBootstrap.ensure(domain, in: log)
+      try await log.prepareTopic(of: domain)
       #expect(try log.topic(domain.topic).settings == domain.topicSettings)
     }
   }
@@ -45,10 +45,10 @@ import Testing
       var settings = TopicSettings()
       settings.retentionBytes = 1 << 30
       _ = try await log.createTopic(domain.topic, settings)
-      let failure = await #expect(throws: CommandFailure.self) {
-        try await TopicBootstrap.ensure(domain, in: log)
+      let failure = await #expect(throws: EngineError.self) {
+        try await log.prepareTopic(of: domain)
       }
-      #expect(failure?.messages == ["the topic sync has a retention limit but must keep all events"])
+      #expect(failure?.description == "the topic sync has a retention limit but must keep all events")
     }
   }
 

@@ -32,7 +32,8 @@ extension CommandProcessor {
 
   /// Decides all commands of a batch and sends their replies. Throws if the processor cannot continue.
   func process(_ batch: [PendingCommand]) async throws(EngineError) {
-    precondition(EventLoop.current === follower.value.store.loop, "the follower is confined to the store's loop")
+    precondition(
+      EventLoop.current === follower.value.store.loop, "the follower is confined to the store's loop")
     var commands = batch
     while !commands.isEmpty {
       let lastError = await resolve(commands)
@@ -194,7 +195,8 @@ extension CommandProcessor {
   /// - Returns: an error if the events are durable but the tables could not be recovered.
   private func attempt(_ commands: [PendingCommand]) async throws(EngineError) -> EngineError? {
     if let failure = pendingAppends.value.failure { throw .log(failure) }
-    precondition(pendingAppends.value.lost == nil, "nothing is decided on tables with events that the log lacks")
+    precondition(
+      pendingAppends.value.lost == nil, "nothing is decided on tables with events that the log lacks")
     let follower = follower.value
     var decided = DecidedBatch(next: follower.next, newestTime: follower.newestTime)
     var batch: BatchInFlight?
@@ -287,7 +289,9 @@ extension CommandProcessor {
         try await tables.flushIfFull()
       }
     }
-    precondition(batch.next == position + Int64(batch.records.count), "events were applied at the offsets of their records")
+    precondition(
+      batch.next == position + Int64(batch.records.count),
+      "events were applied at the offsets of their records")
   }
 
   /// The number of commands between two checks for a synced batch.

@@ -45,7 +45,9 @@ extension CommandProcessor {
 
   /// Leaves the replies of a committed batch to its sync.
   func recordCommitted(_ batch: BatchInFlight, _ commands: [PendingCommand]) {
-    precondition(pendingAppends.value.batch.map { $0.outcome != nil } ?? true, "the tables are at most one batch ahead of the log")
+    precondition(
+      pendingAppends.value.batch.map { $0.outcome != nil } ?? true,
+      "the tables are at most one batch ahead of the log")
     batch.isCommitted = true
     pendingAppends.value.batch = batch
     attach(commands, to: batch)

@@ -60,7 +60,8 @@ struct CommandQueue<Item> {
       }
     }
     count -= items.count
-    precondition(order.count == queues.count && order.isEmpty == isEmpty, "each key with commands is scheduled once")
+    precondition(
+      order.count == queues.count && order.isEmpty == isEmpty, "each key with commands is scheduled once")
     return items
   }
 

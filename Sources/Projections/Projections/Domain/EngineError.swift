@@ -88,7 +88,8 @@ extension EngineError: CustomStringConvertible {
       "\(loss). The tables of \(projection) are left as they are. Restore the complete log, or give up the missing events: `varve replay --projection \(projection) --accept-loss` builds tables without them, and keeps the old ones"
     case .behind(let partition, let tables, let log):
       "the tables need \(partition) from offset \(tables), but the log starts at \(log): restore a snapshot"
-    case .unsuitableTopic(let topic, let obstacles): "the topic \(topic) \(obstacles.joined(separator: ", and "))"
+    case .unsuitableTopic(let topic, let obstacles):
+      "the topic \(topic) \(obstacles.joined(separator: ", and "))"
     case .missingTopic(_, let reason): reason
     case .otherVersion(let projection, let tables, let program):
       "the tables of \(projection) have version \(tables), but the program has version \(program): rebuild them with `varve replay --projection \(projection)`, which works beside a running node"

@@ -40,7 +40,8 @@ public final class ProjectionEngine: Sendable {
   ///   - log: the log with the projections' events.
   ///   - pool: the pool for blocking work.
   public init(
-    _ configuration: Configuration, log: any DomainLog, pool: BlockingPool, time: any TimeSource = SystemTime(),
+    _ configuration: Configuration, log: any DomainLog, pool: BlockingPool,
+    time: any TimeSource = SystemTime(),
     random: any RandomSource = SystemRandom(), logger: Logger = .disabled,
     registry: MetricRegistry = MetricRegistry()
   ) {
@@ -88,7 +89,8 @@ public final class ProjectionEngine: Sendable {
 
   private func register(_ service: any RunningProjection) async {
     running.withLock { running in
-      precondition(!running.contains { $0.name == service.name }, "the tables of a projection have one writer")
+      precondition(
+        !running.contains { $0.name == service.name }, "the tables of a projection have one writer")
       running.append(service)
     }
     recordAppliedRanges(of: service)

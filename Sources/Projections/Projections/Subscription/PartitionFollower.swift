@@ -245,7 +245,9 @@ struct EventApplier<Applied: Projection> {
         end = index + 1
       }
       let next = try projection.apply(batch, index..<end, to: tables.writer)
-      precondition(index < next && next <= end, "a projection applies at least one event, and only those that it was given")
+      precondition(
+        index < next && next <= end,
+        "a projection applies at least one event, and only those that it was given")
       index = next
       try await tables.flushIfFull()
     }
@@ -282,7 +284,8 @@ struct RetryState {
     case .log, .file, .event, .thread: return true
     // The log of a node with shared tables may catch up.
     case .ahead: return true
-    case .lost, .behind, .unsuitableTopic, .missingTopic, .otherVersion, .damagedCatalogue, .noSnapshots, .unknown, .migration, .closed:
+    case .lost, .behind, .unsuitableTopic, .missingTopic, .otherVersion, .damagedCatalogue, .noSnapshots,
+      .unknown, .migration, .closed:
       return false
     }
   }

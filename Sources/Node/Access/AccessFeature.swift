@@ -7,39 +7,31 @@ import Observability
 import Runtime
 
 /// The access rules that the gRPC port and the Kafka port share. At its start it warns of ports that are open to the network.
-final class AccessService: Service {
-  let name = "access"
-  let rules: LogAccess
-  private let exposures: [Exposure]
-  private let log: EventLogService
-  private let logger: Logger
+struct AccessFeature: NodeFeature {
+  static let name = "access"
 
-  /// - Parameter log: must be open when this service starts.
-  init(
-    _ configuration: NodeConfiguration, log: EventLogService, logger: Logger, time: some TimeSource
-  ) throws(CommandFailure) {
-    var rules = try configuration.access.access()
+  private var rules: LogAccess
+  private let exposures: [Exposure]
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+    rules = try configuration.access.access()
     rules.reserved = configuration.reservedNames
-    rules.owners = ResourceOwners(time: time, logger: logger)
-    self.rules = rules
+    rules.owners = ResourceOwners(time: context.time, logger: context.logger(Self.name))
     exposures = configuration.exposures
-    self.log = log
-    self.logger = logger
   }
 
-  func start() async throws {
+  func start(_ scope: FeatureScope) async throws -> LogAccess {
+    let log = try await scope.need(LogFeature.self)
     for exposure in exposures {
-      logger.warning(
+      scope.logger.warning(
         exposure.message, ["address": .describing(exposure.address), "setting": .string(exposure.setting)])
     }
-    guard let log = log.log else { preconditionFailure("the event log must start first") }
-    do throws(LogError) { try await rules.owners.open(in: log) } catch {
+    do { try await rules.owners.open(in: log) } catch {
       // Clients claim their names again as they use them, so the loss of this topic need not stop the node.
-      logger.error("reading owners of groups and positions failed", ["cause": .error(error)])
+      scope.logger.error("reading owners of groups and positions failed", ["cause": .error(error)])
     }
+    return rules
   }
-
-  func stop(deadline: MonotonicInstant) async {}
 }
 
 /// A port through which other machines can change data without credentials, or on which they can overhear credentials.
@@ -69,7 +61,7 @@ extension NodeConfiguration {
   /// The topics and positions of the node itself. `timeline` is not among them, because Bangumi's other programs append to it.
   package var reservedNames: ReservedNames {
     var reserved = ReservedNames()
-    reserved.topics = TopicBootstrap.topics.union([
+    reserved.topics = Features.completeTopics.union([
       ResourceOwners.topicName, BangumiConfiguration.canalDeadLetterTopic,
       BangumiConfiguration.timelineDeadLetterTopic,
     ])

@@ -1,72 +1,34 @@
 import CommandLine
-import Disk
 package import Log
 package import Projections
-import Runtime
 
-/// Copies the events of the domains between a node's own log and a Kafka cluster, and compares both.
+/// Copies the events of domains from one log to another, and compares both.
 ///
-/// Events that the target has already are compared and not copied, so an interrupted migration goes on. Offsets differ, because the end
-/// of each transaction in Kafka takes one. The other log gets read models of its own.
+/// Events that the target has already are compared and not copied, so an interrupted migration goes on. Offsets may differ, because
+/// the end of each transaction in Kafka takes one. The other log gets read models of its own.
 package struct LogMigration {
-  package enum Direction: String, CaseIterable, Sendable {
-    case toKafka = "to-kafka"
-    case fromKafka = "from-kafka"
-  }
-
   /// Limits of an append.
   private static let recordsMaximum = 10_000
   private static let bytesMaximum = 1 << 20
 
   private let source: any EventSource
-  private let target: any EventSource
-  private let create: (TopicName, TopicSettings) async throws -> Void
-  private let append: ([Record], PartitionID) async throws(LogError) -> Void
+  private let target: any DomainLog
   private let progress: @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
 
   /// The number of copied events for each topic.
   package typealias Report = [(topic: TopicName, events: Int)]
 
-  /// Locks the node's log, copies the topics of all domains, and compares the copies. Only then does it set or remove the
-  /// data directory's `KafkaEngineMarker`.
-  ///
   /// - Parameter progress: is called with offsets of the source.
-  package static func run(
-    _ direction: Direction, of domains: [any Projection], _ configuration: NodeConfiguration,
+  package init(
+    from source: any DomainLog, to target: any DomainLog,
     progress: @escaping @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
-  ) async throws -> Report {
-    let data = FilePath(configuration.data)
-    let directories = LogDirectories(anyEngineIn: data)
-    return try await WritableLog.with(directories, mayCreate: direction == .fromKafka) { log in
-      try await KafkaDomainLog.with(configuration) { kafka in
-        let migration =
-          switch direction {
-          case .toKafka:
-            LogMigration(
-              source: LocalEventSource(log), target: kafka,
-              create: { _ = try await kafka.createTopic($0, $1) },
-              append: { records, partition throws(LogError) in try await kafka.append(records, to: partition)
-              },
-              progress: progress)
-          case .fromKafka:
-            LogMigration(
-              source: kafka, target: LocalEventSource(log),
-              create: { try await log.createTopic($0, $1) },
-              append: { records, partition throws(LogError) in
-                try await log.partition(partition).append(records)
-              }, progress: progress)
-          }
-        let report = try await migration.run(domains)
-        switch direction {
-        case .toKafka: try kafka.mark(data)
-        case .fromKafka: try KafkaEngineMarker(data: data).remove()
-        }
-        return report
-      }
-    }
+  ) {
+    self.source = source.events
+    self.target = target
+    self.progress = progress
   }
 
-  private func run(_ domains: [any Projection]) async throws -> Report {
+  package func run(_ domains: [any Projection]) async throws -> Report {
     let decisions = try await OperatorDecision.all(in: source)
     var report: Report = []
     var moved: [OperatorDecision] = []
@@ -93,12 +55,12 @@ package struct LogMigration {
   }
 
   private func prepare(_ topic: TopicName, _ settings: TopicSettings) async throws {
-    if try await !target.contains(topic) { try await create(topic, settings) }
+    if try await !target.events.contains(topic) { try await target.addTopic(topic, settings) }
   }
 
   /// Copies what the target lacks. Returns the number of events.
   private func copy(_ partition: PartitionID) async throws -> Int {
-    var existing = try await EventStream(partition, of: target)
+    var existing = try await EventStream(partition, of: target.events)
     var events = try await EventStream(partition, of: source)
     let total = try await source.extent(of: partition).end.value
     while let found = try await existing.next() {
@@ -110,7 +72,7 @@ package struct LogMigration {
     while let event = try await events.next() {
       let size = event.record.contentBytes
       if batch.count == Self.recordsMaximum || (bytes + size > Self.bytesMaximum && !batch.isEmpty) {
-        try await append(batch, partition)
+        try await target.append(batch, to: partition)
         progress(partition.topic, event.offset, total)
         (batch, bytes) = ([], 0)
       }
@@ -118,7 +80,7 @@ package struct LogMigration {
       bytes += size
       copied += 1
     }
-    if !batch.isEmpty { try await append(batch, partition) }
+    if !batch.isEmpty { try await target.append(batch, to: partition) }
     return copied
   }
 
@@ -129,7 +91,7 @@ package struct LogMigration {
     _ partition: PartitionID, noting offsets: Set<Int64>
   ) async throws -> [Int64: Int64] {
     var (left, right) = (
-      try await EventStream(partition, of: source), try await EventStream(partition, of: target)
+      try await EventStream(partition, of: source), try await EventStream(partition, of: target.events)
     )
     var pairs: [Int64: Int64] = [:]
     while true {
@@ -141,11 +103,11 @@ package struct LogMigration {
   }
 
   private func copy(_ decisions: [OperatorDecision]) async throws {
-    let missing = Set(decisions).subtracting(try await OperatorDecision.all(in: target))
+    let missing = Set(decisions).subtracting(try await OperatorDecision.all(in: target.events))
     if missing.isEmpty { return }
     try await prepare(OperatorDecision.topic, TopicSettings())
-    try await append(
-      decisions.filter { missing.contains($0) }.map(\.record), PartitionID(OperatorDecision.topic, 0))
+    try await target.append(
+      decisions.filter { missing.contains($0) }.map(\.record), to: PartitionID(OperatorDecision.topic, 0))
   }
 
   private static func difference(

@@ -2,44 +2,36 @@ package import CommandLine
 import Core
 import Disk
 package import Needles
-package import Observability
-package import Runtime
+import Observability
+import Runtime
 import VolumeGateway
 
-/// The service that probes the disks of a volume server. Masters are not told of volumes on failing ones.
-package final class DiskProbeService: Service {
-  package let name = "disk-probe"
-  private let settings: DiskProbeSettings
-  private let core: VolumeCoreService
-  private let logger: Logger
-  private let time: any TimeSource
+/// Probes the disks of a volume server. Masters are not told of volumes on failing ones.
+struct DiskProbeFeature: Feature {
+  static let name = "disk-probe"
+  static let loggingModule = "volume"
+  let settings: DiskProbeSettings
 
-  package init(
-    _ settings: DiskProbeSettings, _ core: VolumeCoreService, logger: Logger, time: any TimeSource
-  ) {
-    (self.settings, self.core, self.logger, self.time) = (settings, core, logger, time)
-  }
-
-  package func run() async throws {
-    guard let store = core.server?.store else { preconditionFailure("the volumes must be opened first") }
+  func start(_ scope: FeatureScope) async throws {
+    let store = try await scope.need(VolumesFeature.self).store
     // It is never shut down: a failing disk may block its threads for good.
     let pool = try BlockingPool(
-      name: name, threads: store.locations.count, queueLimit: store.locations.count)
-    while true {
-      try await time.sleep(for: settings.interval)
-      try store.probeDisks(settings, on: pool) { [logger] location in
-        let directory = location.settings.path.string
-        if location.isUnavailable {
-          logger.error(
-            "disk is failing, hiding its volumes from the master", ["directory": .string(directory)])
-        } else {
-          logger.info("disk has recovered", ["directory": .string(directory)])
+      name: Self.name, threads: store.locations.count, queueLimit: store.locations.count)
+    scope.run {
+      while true {
+        try await scope.time.sleep(for: settings.interval)
+        try store.probeDisks(settings, on: pool) { [logger = scope.logger] location in
+          let directory = location.settings.path.string
+          if location.isUnavailable {
+            logger.error(
+              "disk is failing, hiding its volumes from the master", ["directory": .string(directory)])
+          } else {
+            logger.info("disk has recovered", ["directory": .string(directory)])
+          }
         }
       }
     }
   }
-
-  package func stop(deadline: MonotonicInstant) async {}
 }
 
 extension SeaweedSettings {

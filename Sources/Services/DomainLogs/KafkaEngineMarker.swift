@@ -21,7 +21,7 @@ package struct KafkaEngineMarker {
   }
 
   /// The caller holds the lock of the data directory.
-  func remove() throws(FileError) {
+  package func remove() throws(FileError) {
     if try exists() { try LocalFileSystem().removeDurably(path) }
   }
 

@@ -1,22 +1,22 @@
 import Chunks
 import Cluster
 import CommandLine
-import Disk
-import FileService
-import Log
+package import Disk
+package import Log
 import Namespace
-import Observability
-import Runtime
+package import Observability
+import Projections
+package import Runtime
 
 /// The copies of the log on a node's disks, before the file system uses these.
-struct FileLogCopies {
+package struct FileLogCopies {
   private let time: any TimeSource
   private let paths: [String: FilePath]
   private let copies: [String: DiskLogCopy]
   private let logger: Logger
 
   /// - Parameter paths: the directories of the disks, by their names.
-  init(on paths: [String: FilePath], time: any TimeSource, logger: Logger) throws {
+  package init(on paths: [String: FilePath], time: any TimeSource, logger: Logger) throws {
     self.time = time
     self.paths = paths
     self.logger = logger
@@ -37,11 +37,17 @@ struct FileLogCopies {
         + "run `varve files recover`")
   }
 
+  /// True if a recovery of the log in a directory was interrupted while it replaced a partition.
+  package static func isReplacingPartitions(in log: FilePath, time: any TimeSource) throws -> Bool {
+    try CopiedTopic.allCases.contains { try DamagedPartition($0, in: log, time: time).isBeingReplaced }
+  }
+
   /// Replaces partitions that have lost events by empty ones, for `recover` to fill. The log must not be open.
-  func replaceDamagedPartitions(in data: FilePath, isForced: Bool) async throws {
-    let path = LogDirectories(anyEngineIn: data).log
+  ///
+  /// - Parameter path: the absolute path of the log in its data directory.
+  package func replaceDamagedPartitions(ofLogAt path: FilePath, isForced: Bool) async throws {
     guard try LocalFileSystem().exists(path / PartitionID(.metadata, 0).directoryName) else { return }
-    try await requireOwnDisks(of: data, isForced: isForced)
+    try await requireOwnDisks(ofLogAt: path, isForced: isForced)
     for topic in CopiedTopic.allCases {
       let partition = try DamagedPartition(topic, in: path, time: time)
       let lost = try partition.lostOffsets()
@@ -60,7 +66,7 @@ struct FileLogCopies {
   }
 
   /// The directories of the copies that a node has set aside, and that `recover` does not read.
-  var setAside: [FilePath] {
+  package var setAside: [FilePath] {
     paths.values.sorted().flatMap { disk in
       let directory = disk / DiskLogCopy.directoryName
       // A disk that cannot be read is reported when its copy is.
@@ -74,19 +80,20 @@ struct FileLogCopies {
   /// Continues the log from the copies.
   ///
   /// - Parameters:
-  ///   - data: the absolute path of the log's data directory.
+  ///   - path: the absolute path of the log in its data directory.
   ///   - isForced: goes on without a copy, although disks are missing that may have one.
-  func recover(_ log: EventLog, in data: FilePath, isForced: Bool) async throws -> LogRecovery.Report {
-    try await requireOwnDisks(of: data, isForced: isForced)
-    try await TopicBootstrap.ensure(try ClusterDomain(), in: log)
-    try await TopicBootstrap.ensure(try NamespaceDomain(), in: log)
+  package func recover(_ log: EventLog, at path: FilePath, isForced: Bool) async throws -> LogRecovery.Report
+  {
+    try await requireOwnDisks(ofLogAt: path, isForced: isForced)
+    try await log.prepareTopic(of: try ClusterDomain())
+    try await log.prepareTopic(of: try NamespaceDomain())
     var (damaged, salvaged) = ([DamagedPartition](), [CopiedTopic: PartitionInspector]())
     for topic in CopiedTopic.allCases {
       let partition = try DamagedPartition(topic, in: log.path, time: time)
       salvaged[topic] = try partition.salvage()
       damaged.append(partition)
     }
-    let report = try await restore(log, in: data, salvaged: salvaged)
+    let report = try await restore(log, in: path.parent, salvaged: salvaged)
     for partition in damaged { try partition.finish(replacedIn: log) }
     return report
   }
@@ -127,7 +134,7 @@ struct FileLogCopies {
 
   /// Refuses disks whose own data directory still exists, names that the recovered log would not know, and a new log while the
   /// copies of the old one may be on missing disks.
-  private func requireOwnDisks(of data: FilePath, isForced: Bool) async throws {
+  private func requireOwnDisks(ofLogAt log: FilePath, isForced: Bool) async throws {
     let files = LocalFileSystem()
     var hasCopy = false
     for (name, copy) in copies.sorted(by: { $0.key < $1.key }) {
@@ -140,7 +147,7 @@ struct FileLogCopies {
         continue
       }
       hasCopy = true
-      guard let owner, isOtherLog(in: owner, than: data) else { continue }
+      guard let owner, isOtherLog(in: owner, than: log) else { continue }
       throw CommandFailure(
         .configuration, "files.disks.\(name) belongs to the data directory \(owner), which still has its log",
         hint: "name that directory with --data; if it is beyond repair, move it away first")
@@ -166,12 +173,12 @@ struct FileLogCopies {
     }
   }
 
-  private func isOtherLog(in owner: FilePath, than data: FilePath) -> Bool {
+  private func isOtherLog(in owner: FilePath, than log: FilePath) -> Bool {
     let files = LocalFileSystem()
     do throws(FileError) {
-      let (other, own) = (try files.status(of: owner), try files.status(of: data))
+      let (other, own) = (try files.status(of: owner), try files.status(of: log.parent))
       if other.device == own.device && other.inode == own.inode { return false }
-      return try files.exists(LogDirectories(anyEngineIn: owner).log / "\(NamespaceDomain.topicText)-0")
+      return try files.exists(owner / log.name / "\(NamespaceDomain.topicText)-0")
     } catch {
       // It is gone, or its disk has failed.
       return false

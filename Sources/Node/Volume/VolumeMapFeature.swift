@@ -1,13 +1,42 @@
-package import Disk
+import Disk
+import DomainLogs
+import Log
 import Needles
-package import Observability
-package import Runtime
-package import VolumeGateway
+import Observability
+import Projections
+import Runtime
+import VolumeGateway
 import Volumes
 
-/// The service that records changes of volumes in an event log of the volume server, and builds the volume map from it.
-/// Requests never wait for it: when the log fails, the server keeps running and this service retries.
-package final class VolumeMapService: Service {
+/// Records changes of volumes in an event log of the volume server, and builds the volume map from it.
+/// Requests never wait for it: when the log fails, the server keeps running and the recording is tried again.
+struct VolumeMapFeature: Feature {
+  static let name = "volume-map"
+  static let loggingModule = "map"
+
+  /// A data directory like that of a node.
+  let directory: FilePath
+  let reporter: VolumeChangeReporter
+
+  func start(_ scope: FeatureScope) async throws {
+    let server = try await scope.need(VolumesFeature.self)
+    // Threads of its own, so that a hanging disk under the log blocks nothing else.
+    let pool = try BlockingPool(name: "\(Self.name)-pool", threads: 1, queueLimit: 64)
+    let loop = try EventLoop.start(name: Self.name, pool: pool, time: scope.time)
+    let recorder = VolumeMapRecorder(self, scope)
+    recorder.start(server, on: loop)
+    scope.onStop { deadline in
+      // Blocked threads end with the process.
+      guard await recorder.finish(by: deadline) else {
+        return scope.logger.warning("last volume report timed out, the next start repeats it")
+      }
+      await loop.shutdown()
+      await pool.shutdown()
+    }
+  }
+}
+
+private final class VolumeMapRecorder: Sendable {
   /// The interval of full reports, and of retries after an error.
   private static let interval = Duration.seconds(5)
   /// The time without a completed report after which the service is not ready.
@@ -15,81 +44,47 @@ package final class VolumeMapService: Service {
   /// The time for the last report at shutdown. The next start reports what is missing.
   private static let flushTimeout = Duration.seconds(5)
 
-  package let name = "volume-map"
   private let directory: FilePath
-  private let core: VolumeCoreService
   private let reporter: VolumeChangeReporter
-  private let logger: Logger
-  private let health: HealthComponent
-  private let time: any TimeSource
-  private let stopping = LockedValue(false)
-  private let threads = LockedValue<Threads?>(nil)
+  private let scope: FeatureScope
   private let (ended, end) = AsyncStream.makeStream(of: Never.self)
   /// The last logged error, so that a repeated one is logged once.
   private let lastError = LockedValue<String?>(nil)
 
-  /// Own threads, so that a hanging disk under the log blocks nothing else.
-  private struct Threads {
-    let pool: BlockingPool
-    let loop: EventLoop
+  init(_ feature: VolumeMapFeature, _ scope: FeatureScope) {
+    (directory, reporter, self.scope) = (feature.directory, feature.reporter, scope)
   }
 
-  /// - Parameter directory: a data directory like that of a node.
-  package init(
-    _ directory: FilePath, core: VolumeCoreService, reporter: VolumeChangeReporter, logger: Logger,
-    health: HealthComponent, time: any TimeSource
-  ) {
-    (self.directory, self.core, self.reporter) = (directory, core, reporter)
-    (self.logger, self.health, self.time) = (logger, health, time)
-  }
+  private var isStopping: Bool { scope.isStopping }
+  private var logger: Logger { scope.logger }
+  private var health: HealthComponent { scope.health }
+  private var time: SystemTime { scope.time }
 
-  private var isStopping: Bool { stopping.withLock { $0 } }
-
-  // MARK: Service
-
-  package func start() async throws {
-    let pool = try BlockingPool(name: "\(name)-pool", threads: 1, queueLimit: 64)
-    let loop = try EventLoop.start(name: name, pool: pool, time: time)
-    threads.withLock { $0 = Threads(pool: pool, loop: loop) }
-  }
-
-  package func run() async throws {
-    guard let server = core.server, let loop = threads.withLock({ $0?.loop }) else {
-      preconditionFailure("the volumes must be opened first")
-    }
+  func start(_ server: VolumeServer, on loop: EventLoop) {
     let ticks = loop.spawn { [self] in await tick() }
     loop.spawn { [self] in
       while !isStopping && !Task.isCancelled { await runUntilError(server) }
       ticks.cancel()
       end.finish()
     }
-    try await time.sleep(until: .never)
   }
 
-  package func stop(deadline: MonotonicInstant) async {
-    stopping.withLock { $0 = true }
+  /// Waits for the last report; false if that takes too long.
+  func finish(by deadline: MonotonicInstant) async -> Bool {
     reporter.call()
     let timeout = min(deadline, time.monotonic.advanced(by: Self.flushTimeout))
-    let isDone = await withTaskGroup { group in
+    return await withTaskGroup { group in
       group.addTask { [ended] in
         for await _ in ended {}
         return true
       }
       group.addTask { [time] in
-        do throws(CancellationError) { try await time.sleep(until: timeout) } catch { return true }
+        do { try await time.sleep(until: timeout) } catch { return true }
         return false
       }
       defer { group.cancelAll() }
       return await group.next() ?? true
     }
-    guard isDone else {
-      // Blocked threads end with the process.
-      logger.warning("last volume report timed out, the next start repeats it")
-      return
-    }
-    guard let threads = threads.withLock({ $0.take() }) else { return }
-    await threads.loop.shutdown()
-    await threads.pool.shutdown()
   }
 
   /// Triggers a full report at every interval, and detects reports that hang.
@@ -112,9 +107,12 @@ package final class VolumeMapService: Service {
       try await WritableLog.with(LogDirectories(anyEngineIn: directory), mayCreate: true, logger: logger) {
         log in
         let models = ReadModelStorage.directory(directory / ReadModelStorage.directoryName)
-        try await WritableDomain.with(try VolumesDomain(), of: log, in: models, logger: logger) { map in
-          logger.info("volume map opened", ["directory": .string(directory.string)])
-          try await report(server, to: map)
+        try await TemporaryEventLoop.with { loop in
+          try await WritableDomain.with(try VolumesDomain(), of: log, in: models, on: loop, logger: logger) {
+            map in
+            logger.info("volume map opened", ["directory": .string(directory.string)])
+            try await report(server, to: map)
+          }
         }
       }
     } catch {

@@ -1,5 +1,9 @@
-import Disk
+package import CommandLine
+import Core
+package import Disk
+import Glibc
 import Observability
+import Runtime
 
 extension Logger {
   /// Warns if every user of the machine can read something in a directory of stored data.
@@ -40,5 +44,24 @@ extension FileSystem {
       return entry.name
     }
     return nil
+  }
+}
+
+extension FilePath {
+  /// A path from the root, without `.` and `..`.
+  package init(absolute path: String) throws(CommandFailure) {
+    var text = path
+    if !path.hasPrefix("/") {
+      guard let current = getcwd(nil, 0) else {
+        throw CommandFailure(.inputOutput, "\(SystemError.last("getcwd"))")
+      }
+      defer { free(current) }
+      text = "\(String(cString: current))/\(path)"
+    }
+    var names: [Substring] = []
+    for name in text.split(separator: "/") where name != "." {
+      if name == ".." { _ = names.popLast() } else { names.append(name) }
+    }
+    self.init("/" + names.joined(separator: "/"))
   }
 }

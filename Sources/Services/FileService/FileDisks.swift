@@ -1,51 +1,83 @@
-import Chunks
-import Cluster
-package import CommandLine
+package import Chunks
+package import Cluster
+import CommandLine
 import Core
 import Database
 package import Disk
-import FileService
 import Glibc
-import Log
-import Namespace
-import Observability
-import Projections
-import Runtime
+package import Log
+package import Namespace
+package import Observability
+package import Projections
+package import Runtime
 
 /// Makes this node and the disks of its configuration known to the cluster.
-struct FileDisks {
-  let configuration: FilesConfiguration
-  let cluster: DomainService<ClusterDomain>
-  let namespace: DomainService<NamespaceDomain>
-  let log: EventLog
-  let time: any TimeSource
-  let logger: Logger
+package struct FileDisks {
+  package struct Configuration: Sendable {
+    /// The name and the policy with which the first start creates the cluster.
+    let cluster: String
+    let policy: ErasureCoding
+    /// The name of this node; nil for the host name.
+    let node: String?
+    /// With absolute paths.
+    let disks: [NewDisk]
+    /// The absolute paths at which the node mounts the file system.
+    let mounts: [FilePath]
+    /// Takes over the disks of a lost data directory.
+    let adoptsDisks: Bool
+
+    package init(
+      cluster: String, policy: ErasureCoding, node: String?, disks: [NewDisk], mounts: [FilePath],
+      adoptsDisks: Bool
+    ) {
+      (self.cluster, self.policy, self.node, self.mounts) = (cluster, policy, node, mounts)
+      (self.disks, self.adoptsDisks) = (disks.sorted { $0.name < $1.name }, adoptsDisks)
+    }
+
+    /// The directories of the disks, by their names.
+    package var paths: [String: FilePath] {
+      Dictionary(uniqueKeysWithValues: disks.map { ($0.name, FilePath($0.path)) })
+    }
+  }
+
+  private let configuration: Configuration
+  private let cluster: DomainService<ClusterDomain>
+  private let namespace: DomainService<NamespaceDomain>
+  private let log: EventLog
+  private let time: any TimeSource
+  private let logger: Logger
+
+  package init(
+    _ configuration: Configuration, cluster: DomainService<ClusterDomain>,
+    namespace: DomainService<NamespaceDomain>,
+    log: EventLog, time: any TimeSource, logger: Logger
+  ) {
+    (self.configuration, self.cluster, self.namespace) = (configuration, cluster, namespace)
+    (self.log, self.time, self.logger) = (log, time, logger)
+  }
 
   /// Returns all disks of the node, also those that were added by a command.
-  func register() async throws -> (registry: DiskRegistry, disks: [DiskConfiguration]) {
+  package func register() async throws -> (registry: DiskRegistry, disks: [DiskConfiguration]) {
     try await examineDisks()
     if try await summary() == nil {
-      let coding = try configuration.coding()
-      let policy = ErasureCoding(
-        dataShards: coding.dataChunks, parityShards: coding.parityChunks, stripeBytes: coding.stripeBytes)
-      try await cluster.submit(.create(name: configuration.cluster, policy: policy))
+      try await cluster.submit(.create(name: configuration.cluster, policy: configuration.policy))
     }
     guard let summary = try await summary() else {
       throw CommandFailure(.internalError, "the cluster was not created")
     }
     let registry = DiskRegistry(
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
-      mounts: try configuration.mounts.map { try FilePath(absolute: $0) })
+      mounts: configuration.mounts)
     let known = try await registry.disks(includingRetired: true)
-    for (name, disk) in configuration.disks.sorted(by: { $0.key < $1.key }) {
-      try await register(name.text, disk, known.filter { $0.name == name.text }, in: registry)
+    for disk in configuration.disks {
+      try await register(disk, known.filter { $0.name == disk.name }, in: registry)
     }
     var disks: [DiskConfiguration] = []
     for disk in try await registry.disks() {
       disks.append(try await registry.configuration(of: disk))
       // A disk may be mounted in another directory now. Its marker shows whether it is the same.
-      if let configured = configuration.disks.first(where: { $0.key.text == disk.name })?.value {
-        disks[disks.count - 1].path = try FilePath(absolute: configured.path)
+      if let configured = configuration.disks.first(where: { $0.name == disk.name }) {
+        disks[disks.count - 1].path = FilePath(configured.path)
         disks[disks.count - 1].minFreeBytes = UInt64(configured.minFreeBytes)
       }
     }
@@ -63,7 +95,7 @@ struct FileDisks {
     let known = try await cluster.read { tables throws(DatabaseError) in
       try await ClusterQueries(tables).disks(includingRetired: true)
     }
-    var paths = try configuration.diskPaths().filter { name, _ in
+    var paths = configuration.paths.filter { name, _ in
       !Self.areRetired(known.filter { $0.name == name })
     }
     try await Self.checkUnused(paths)
@@ -120,7 +152,7 @@ struct FileDisks {
   }
 
   /// Refuses disks whose directory the chunk store of another process has locked.
-  static func checkUnused(_ paths: [String: FilePath]) async throws {
+  package static func checkUnused(_ paths: [String: FilePath]) async throws {
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) { try await checkUnused(name, at: path) }
   }
 
@@ -145,8 +177,9 @@ struct FileDisks {
 
   /// - Parameter known: the cluster's disks of this name.
   private func register(
-    _ name: String, _ disk: FileDiskConfiguration, _ known: [ClusterDisk], in registry: DiskRegistry
+    _ disk: NewDisk, _ known: [ClusterDisk], in registry: DiskRegistry
   ) async throws {
+    let name = disk.name
     if Self.areRetired(known) {
       return logger.warning(
         "retired disk ignored",
@@ -157,14 +190,12 @@ struct FileDisks {
         ])
     }
     // A known disk without a marker is not mounted, and must not become an empty one.
-    let path = try FilePath(absolute: disk.path)
+    let path = FilePath(disk.path)
     guard
       try known.isEmpty || configuration.adoptsDisks && LocalFileSystem().exists(path / DiskMarker.fileName)
     else { return }
     do throws(FileOperationError) {
-      try await registry.add(
-        NewDisk(name: name, path: path.string, minFreeBytes: disk.minFreeBytes),
-        adopts: configuration.adoptsDisks)
+      try await registry.add(disk, adopts: configuration.adoptsDisks)
     } catch {
       throw CommandFailure(
         .configuration, "files.disks.\(name): \(error.reason ?? "\(error)")",
@@ -183,31 +214,5 @@ struct FileDisks {
       $0.isASCII && ($0.isLetter || $0.isNumber || "-_.".contains($0)) ? $0 : "-"
     }
     return valid.isEmpty ? "node" : String(valid)
-  }
-}
-
-extension FilesConfiguration {
-  /// Returns the absolute paths of the disks, by their names.
-  func diskPaths() throws -> [String: FilePath] {
-    Dictionary(uniqueKeysWithValues: try disks.map { ($0.key.text, try FilePath(absolute: $0.value.path)) })
-  }
-}
-
-extension FilePath {
-  /// A path from the root, without `.` and `..`.
-  package init(absolute path: String) throws(CommandFailure) {
-    var text = path
-    if !path.hasPrefix("/") {
-      guard let current = getcwd(nil, 0) else {
-        throw CommandFailure(.inputOutput, "\(SystemError.last("getcwd"))")
-      }
-      defer { free(current) }
-      text = "\(String(cString: current))/\(path)"
-    }
-    var names: [Substring] = []
-    for name in text.split(separator: "/") where name != "." {
-      if name == ".." { _ = names.popLast() } else { names.append(name) }
-    }
-    self.init("/" + names.joined(separator: "/"))
   }
 }

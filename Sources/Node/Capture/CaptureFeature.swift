@@ -1,0 +1,95 @@
+import Capture
+import CommandLine
+import Log
+import MySQLCapture
+import Observability
+import Projections
+import Runtime
+
+/// Change data capture from a MySQL or MariaDB server to the topic `canal`.
+struct CaptureFeature: NodeFeature {
+  static let name = "canal"
+  static var projections: [any Projection] { get throws { [try CaptureProjection()] } }
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    configuration.canal.isEnabled ? nil : "canal.mysql.address"
+  }
+
+  /// The failed tables that the health report names.
+  private static let namedFailuresMaximum = 10
+
+  private let configuration: CaptureConfiguration
+  private let progress: CaptureProgress
+  /// The tables that have failed, as of the last health check.
+  private let failures = LockedValue<[TableFailure]>([])
+
+  init(_ node: NodeConfiguration, _ context: NodeContext) {
+    configuration = node.canal
+    progress = CaptureProgress(context.metrics)
+    context.metrics.gauge(
+      "varve_canal_failed_tables", help: "Tables that are not kept up to date.", labels: ["stage"]
+    ) { [failures] in
+      let failures = failures.withLock { $0 }
+      return TableFailure.Stage.allCases.map { stage in
+        ([stage.rawValue], Double(failures.count { $0.stage == stage }))
+      }
+    }
+  }
+
+  func start(_ scope: FeatureScope) async throws -> CaptureProgress {
+    let log = try await scope.need(LogFeature.self)
+    let readModel = try await scope.follow(try CaptureProjection())
+    let (projection, logger) = (readModel.projection, scope.logger)
+    let topic = try log.topic(projection.topic)
+    guard let settings = try configuration.capture(log: topic.id, logger: logger) else { return progress }
+    let partition = topic.partitions[0]
+    // An error of the topic does not end the node. The capture meets it too, reports it, and tries again.
+    if let captured = try? await CapturedTables.current(readModel, partition),
+      let refusal = OwnRowsError(captured)
+    {
+      throw CommandFailure(.configuration, refusal.reason, hint: refusal.remedy)
+    }
+    let capture = MySQLCapture(settings, to: partition, progress: progress, logger: logger, time: scope.time)
+    {
+      try await CapturedTables.current(readModel, partition)
+    }
+    let debezium = try configuration.debeziumPrefix.map { prefix throws in
+      try DebeziumTopics(
+        topicPrefix: prefix, readModel, of: projection, in: log, logger: logger, time: scope.time)
+    }
+    if let debezium {
+      do { try await debezium.rewindAfterLoss() } catch {
+        logger.error("comparing the Debezium topics with canal failed", ["cause": .string("\(error)")])
+      }
+      scope.spawn { await debezium.run() }
+    }
+    scope.health.state = health(failedLater: [], logger)
+    scope.reportHealth { health(failedLater: projection.failures + (debezium?.failures ?? []), logger) }
+    let loop = scope.loops.next()
+    scope.spawn(on: loop) { await capture.run(on: loop) }
+    return progress
+  }
+
+  /// - Parameter failedLater: the tables that have failed in a stage after the capture itself.
+  private func health(failedLater: [TableFailure], _ logger: Logger) -> HealthState {
+    let state = progress.state
+    let current = (state.failures + failedLater).sorted { $0.table < $1.table }
+    let former = Set(failures.withLock { exchange(&$0, with: current) })
+    for failure in current where !former.contains(failure) {
+      logger.error(
+        "table failed, the others go on",
+        [
+          "table": .describing(failure.table), "stage": .string(failure.stage.rawValue),
+          "cause": .string(failure.cause), "remedy": .string(failure.remedy),
+        ])
+    }
+    let named = current.prefix(Self.namedFailuresMaximum).map(\.description).joined(separator: "; ")
+    return switch state.phase {
+    case .streaming: current.isEmpty ? .ready : .degraded(reason: "\(named); see `varve canal status`")
+    case .connecting: .notReady(reason: "connecting to the source")
+    case .snapshot(let table, let rows, let estimate):
+      .notReady(reason: "reading \(table): \(rows) of about \(estimate) rows")
+    case .failed(let cause): .notReady(reason: cause)
+    }
+  }
+}

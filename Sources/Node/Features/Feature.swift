@@ -1,0 +1,192 @@
+package import Disk
+package import Observability
+package import Projections
+package import Runtime
+
+/// A part of a process that starts and stops as a whole, such as the event log, the sync server or the file system.
+package protocol Feature: Sendable {
+  /// The value that the started feature offers to other features and to operations.
+  associatedtype Running: Sendable = Void
+
+  /// The name in health reports and in the messages of the life cycle.
+  static var name: String { get }
+  /// The module of its own log messages.
+  static var loggingModule: String { get }
+
+  /// Starts the feature, and leaves in the scope what has to run or to be stopped.
+  ///
+  /// If something that it needs is not available, the scope throws. Then the steps so far are undone, the rest of the node runs
+  /// without the feature, and this is called again later. So ask for other features and for domains first.
+  func start(_ scope: FeatureScope) async throws -> Running
+}
+
+/// A feature that a node's configuration turns on. `Features.all` lists them.
+package protocol NodeFeature: Feature {
+  /// Returns the key that would turn the feature on; nil if it is on.
+  static func keyToEnable(in configuration: NodeConfiguration) -> String?
+  /// The projections that it opens. Their topics are protected, and the commands for read models know them.
+  static var projections: [any Projection] { get throws }
+  /// The listener that it opens, still without addresses.
+  static var listener: ListenerStatus? { get }
+
+  /// Checks the configuration. A mistake in it ends the node before any feature has started.
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws
+}
+
+extension Feature {
+  package static var loggingModule: String { name }
+}
+
+extension NodeFeature {
+  package static func keyToEnable(in configuration: NodeConfiguration) -> String? { nil }
+  package static var projections: [any Projection] { [] }
+  package static var listener: ListenerStatus? { nil }
+
+  package static func isEnabled(in configuration: NodeConfiguration) -> Bool {
+    keyToEnable(in: configuration) == nil
+  }
+}
+
+/// The error of a feature that cannot start yet. The node reports the reason, and tries again.
+struct Postponement: Error {
+  let reason: String
+  /// The error for a command, which does not wait.
+  let cause: any Error
+  /// True if waiting will not help. That ends a node that is still starting, but not one that already serves clients.
+  var isPermanent = false
+}
+
+/// The lifetime of one feature: the way to what it needs, and the record of what it has started.
+package final class FeatureScope: Sendable {
+  private static let healthInterval = Duration.seconds(1)
+
+  package let features: Features
+  package let logger: Logger
+  /// The feature's own health. It becomes ready after the start, unless the feature has set another state.
+  package let health: HealthComponent
+  private let state = LockedValue(State())
+
+  private struct State {
+    var jobs: [@Sendable () async throws -> Void] = []
+    var cleanups: [@Sendable (MonotonicInstant) async -> Void] = []
+    var contributions: [any Sendable] = []
+    var requirements: [@Sendable () -> String?] = []
+    var isStopping = false
+  }
+
+  init<Started: Feature>(of feature: Started.Type, in features: Features) {
+    self.features = features
+    logger = features.context.logger(Started.loggingModule)
+    health = features.context.health.component(Started.name)
+  }
+
+  package var context: NodeContext { features.context }
+  package var loops: EventLoopGroup { context.loops }
+  package var metrics: MetricRegistry { context.metrics }
+  package var time: SystemTime { context.time }
+  package var data: FilePath { context.data }
+
+  /// False in a command that has started the feature for itself, and has no use for background work.
+  package var isServing: Bool { features.isServing }
+
+  /// True from the first step of the stop on.
+  package var isStopping: Bool { state.withLock { $0.isStopping } }
+
+  // MARK: Needs
+
+  /// Returns the running value of a feature that comes earlier in the list. While that has not started, this one waits too.
+  package func need<Needed: Feature>(_ feature: Needed.Type) async throws -> Needed.Running {
+    do {
+      return try await features.running(feature)
+    } catch {
+      guard features.isWaiting(feature) else { throw error }
+      throw Postponement(reason: "waiting for \(Needed.name)", cause: error)
+    }
+  }
+
+  /// Names something that the feature needs and that may stop working, such as a domain. If the start fails while `obstacle`
+  /// returns a reason, the feature waits until that is gone, instead of ending the node.
+  func require(_ obstacle: @escaping @Sendable () -> String?) {
+    state.withLock { $0.requirements.append(obstacle) }
+  }
+
+  var obstacle: String? { state.withLock { $0.requirements }.lazy.compactMap { $0() }.first }
+
+  // MARK: Work
+
+  /// Hands a value to the shared parts of the process once the start has succeeded: see `NodeContext.provided`.
+  package func provide(_ value: some Sendable) { state.withLock { $0.contributions.append(value) } }
+
+  /// Adds a step for the stop. The steps run in reverse order, also after a start that has failed.
+  package func onStop(_ cleanup: @escaping @Sendable (_ deadline: MonotonicInstant) async -> Void) {
+    state.withLock { $0.cleanups.append(cleanup) }
+  }
+
+  /// Starts a task on an event loop now. Cancelling it and waiting for its end is a step of the stop.
+  package func spawn(on loop: EventLoop? = nil, _ body: @escaping @Sendable () async -> Void) {
+    let task = (loop ?? loops.next()).spawn(body)
+    onStop { _ in
+      task.cancel()
+      await task.value
+    }
+  }
+
+  /// Repeats `work` on an event loop until the feature stops, as a job that operators find under its name. An error is logged, and
+  /// the next run tries again.
+  ///
+  /// - Parameter firstDelay: the pause before the first run; nil for the interval.
+  package func every(
+    _ interval: Duration, _ name: String, after firstDelay: Duration? = nil, on loop: EventLoop? = nil,
+    _ work: @escaping @Sendable () async throws -> Void
+  ) {
+    let job = PeriodicJob(name, every: interval, after: firstDelay, time: time)
+    spawn(on: loop) { [logger] in await job.run(logger: logger, work) }
+  }
+
+  /// Adds background work of a serving node, off the event loops. It begins after the start, and is cancelled after the last
+  /// step of the stop. An error of it ends the node.
+  package func run(_ job: @escaping @Sendable () async throws -> Void) {
+    state.withLock { $0.jobs.append(job) }
+  }
+
+  /// Starts a service of a lower layer as a part of this feature.
+  package func start(_ service: some Service) async throws {
+    try await service.start()
+    run { try await service.run() }
+    onStop { await service.stop(deadline: $0) }
+  }
+
+  /// Keeps the feature's health up to date while the node serves.
+  package func reportHealth(_ current: @escaping @Sendable () async -> HealthState) {
+    run { [self] in
+      while true {
+        let found = await current()
+        if isStopping { return }
+        health.state = found
+        try await time.sleep(for: Self.healthInterval)
+      }
+    }
+  }
+
+  // MARK: Life cycle
+
+  func publishContributions() {
+    for value in state.withLock({ $0.contributions }) { context.provide(value) }
+  }
+
+  /// Runs the background work until the task is cancelled.
+  func runJobs() async throws {
+    try await withThrowingDiscardingTaskGroup { group in
+      for job in state.withLock({ $0.jobs }) { group.addTask { try await job() } }
+      group.addTask { [time] in try await time.sleep(until: .never) }
+    }
+  }
+
+  func stop(deadline: MonotonicInstant) async {
+    let cleanups = state.withLock { state in
+      (state.isStopping, state.jobs) = (true, [])
+      return exchange(&state.cleanups, with: [])
+    }
+    for cleanup in cleanups.reversed() { await cleanup(deadline) }
+  }
+}

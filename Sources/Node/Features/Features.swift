@@ -1,0 +1,231 @@
+import CommandLine
+package import Observability
+import Runtime
+
+/// The features of a process. In a node they start in the order of their list; in a command each starts when it is first needed.
+package final class Features: Sendable {
+  private static let commandStopTimeout = Duration.seconds(30)
+
+  package let context: NodeContext
+  /// False in a command.
+  package let isServing: Bool
+  /// The configuration of the node; nil in a process with settings of its own, such as a volume server.
+  package let configuration: NodeConfiguration?
+  private let entries = LockedValue<[any FeatureEntry]>([])
+  private let starts = KeyedMutex<String>()
+
+  /// The features of a serving process, in the order of their start.
+  package init(_ features: [any Feature], in context: NodeContext, configuration: NodeConfiguration? = nil) {
+    self.context = context
+    self.configuration = configuration
+    isServing = true
+    let services = features.map { $0.service(in: self) }
+    entries.withLock { $0 = services }
+  }
+
+  private init(forCommand configuration: NodeConfiguration) throws {
+    context = try NodeContext(configuration)
+    self.configuration = configuration
+    isServing = false
+  }
+
+  /// The features as the services of `NodeContext.node`.
+  package var services: [any Service] { entries.withLock { $0 } }
+
+  /// Returns the running value of a feature. Throws if the feature is off, or if the node has not started it yet. In a command, this
+  /// starts the feature and those that it needs.
+  package func running<Needed: Feature>(_ feature: Needed.Type) async throws -> Needed.Running {
+    if !isServing { try await starts.withLock(Needed.name) { try await startIfMissing(feature) } }
+    guard let service = service(of: feature) else {
+      let key = configuration.flatMap { (feature as? any NodeFeature.Type)?.keyToEnable(in: $0) }
+      throw CommandFailure(.configuration, "the feature \(Needed.name) is off", hint: key.map { "set \($0)" })
+    }
+    return try service.running()
+  }
+
+  /// True for a feature that is on, but does not run.
+  func isWaiting(_ feature: (some Feature).Type) -> Bool { service(of: feature)?.hasStarted == false }
+
+  /// Lets the features that wait try again at once.
+  func wakeWaiting() {
+    for entry in entries.withLock({ $0 }) { entry.wake() }
+  }
+
+  private func service<Found: Feature>(of feature: Found.Type) -> FeatureService<Found>? {
+    entries.withLock { $0 }.lazy.compactMap { $0 as? FeatureService<Found> }.first
+  }
+
+  // MARK: Commands
+
+  /// Locks the data directory for a command, runs `body`, and stops the features that `body` has asked for. Only warnings are
+  /// logged.
+  package static func with<Result: Sendable>(
+    _ configuration: NodeConfiguration, _ body: (Features) async throws -> Result
+  ) async throws -> Result {
+    try configuration.checkCombinations()
+    var configuration = configuration
+    configuration.log.level = LogLevels(.warning)
+    return try await DataDirectory.withLock(of: configuration.dataPath) {
+      let features = try Features(forCommand: configuration)
+      return try await withCleanup {
+        try await body(features)
+      } cleanup: {
+        await features.stop()
+      }
+    }
+  }
+
+  private func startIfMissing(_ feature: (some Feature).Type) async throws {
+    guard service(of: feature) == nil, let configuration, let type = feature as? any NodeFeature.Type,
+      type.isEnabled(in: configuration)
+    else { return }
+    let service = try type.init(configuration, context).service(in: self)
+    try await service.start()
+    // The features that it needs were added during its start, so they stop after it.
+    entries.withLock { $0.append(service) }
+  }
+
+  private func stop() async {
+    let deadline = context.time.monotonic.advanced(by: Self.commandStopTimeout)
+    while let service = entries.withLock({ $0.popLast() }) { await service.stop(deadline: deadline) }
+    await context.loops.shutdown()
+    _ = context.logs.close(within: Node.Limits().flushWithin)
+  }
+}
+
+private protocol FeatureEntry: Service {
+  func wake()
+}
+
+extension Feature {
+  fileprivate func service(in features: Features) -> any FeatureEntry { FeatureService(self, in: features) }
+}
+
+/// A feature as a service of the process. A feature that has to wait counts as started, so that the rest of the node runs without
+/// it. It is not ready meanwhile, and its start is repeated.
+private final class FeatureService<Started: Feature>: FeatureEntry {
+  private static var retryInterval: Duration { .seconds(1) }
+  /// The time for undoing a start that has failed.
+  private static var undoTimeout: Duration { .seconds(5) }
+
+  private enum Phase {
+    case starting
+    /// `failed` is the scope of the last start, if something that it required had stopped working.
+    case waiting(reason: String, failed: FeatureScope?)
+    case running(Started.Running, FeatureScope)
+    case stopped
+  }
+
+  var name: String { Started.name }
+  private let feature: Started
+  private let features: Features
+  private let phase = LockedValue(Phase.starting)
+  /// Keeps `stop` from running during a start.
+  private let mutex = AsyncMutex()
+  private let wakeups = AsyncStream.makeStream(of: Void.self, bufferingPolicy: .bufferingNewest(1))
+  private let stopping = AsyncStream.makeStream(of: Never.self)
+
+  init(_ feature: Started, in features: Features) {
+    self.feature = feature
+    self.features = features
+  }
+
+  private var context: NodeContext { features.context }
+
+  private var scope: FeatureScope? {
+    if case .running(_, let scope) = phase.withLock({ $0 }) { scope } else { nil }
+  }
+
+  var hasStarted: Bool { scope != nil }
+
+  func running() throws -> Started.Running {
+    switch phase.withLock({ $0 }) {
+    case .running(let running, _): return running
+    case .starting: throw CommandFailure(.unavailable, "the feature \(name) is still starting")
+    case .waiting(let reason, _):
+      throw CommandFailure(.unavailable, "the feature \(name) has not started: \(reason)")
+    case .stopped: throw CommandFailure(.unavailable, "the node is stopping")
+    }
+  }
+
+  func wake() { wakeups.continuation.yield() }
+
+  // MARK: Service
+
+  func start() async throws {
+    await mutex.lock()
+    defer { mutex.unlock() }
+    var lastReason: String?
+    switch phase.withLock({ $0 }) {
+    case .starting: break
+    case .waiting(let reason, let failed):
+      // Another start would only fail again, and not every step of a start is cheap to repeat.
+      if let obstacle = failed?.obstacle { return postpone(obstacle, after: reason, failed: failed) }
+      lastReason = reason
+    case .running, .stopped: return
+    }
+    let scope = FeatureScope(of: Started.self, in: features)
+    do {
+      let running = try await feature.start(scope)
+      scope.publishContributions()
+      phase.withLock { $0 = .running(running, scope) }
+    } catch {
+      let obstacle = scope.obstacle
+      await scope.stop(deadline: context.time.monotonic.advanced(by: Self.undoTimeout))
+      if let postponement = error as? Postponement {
+        if !features.isServing || (postponement.isPermanent && lastReason == nil) { throw postponement.cause }
+        return postpone(postponement.reason, after: lastReason, failed: nil)
+      }
+      guard features.isServing, let obstacle else { throw error }
+      return postpone(obstacle, after: lastReason, failed: scope)
+    }
+    guard let lastReason else { return }
+    if scope.health.state == .notReady(reason: lastReason) { scope.health.state = .ready }
+    context.logger("lifecycle").info("service ready", ["service": .string(name)])
+    features.wakeWaiting()
+  }
+
+  private func postpone(_ reason: String, after lastReason: String?, failed: FeatureScope?) {
+    phase.withLock { $0 = .waiting(reason: reason, failed: failed) }
+    if Task.isCancelled { return }
+    context.health.component(name).state = .notReady(reason: reason)
+    if reason == lastReason { return }
+    context.logger("lifecycle").error(
+      "service start postponed", ["service": .string(name), "cause": .string(reason)])
+  }
+
+  func run() async throws {
+    if !hasStarted { try await repeatStart() }
+    try await scope?.runJobs()
+  }
+
+  /// Returns when the feature has started, or when it is stopped. A start may rebuild tables for hours, so the stop cancels it.
+  private func repeatStart() async throws {
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      group.addTask { [self] in
+        for await _ in wakeups.stream {
+          try await start()
+          if hasStarted { return }
+        }
+      }
+      group.addTask { [self] in
+        while true {
+          try await context.time.sleep(for: Self.retryInterval)
+          wake()
+        }
+      }
+      group.addTask { [self] in for await _ in stopping.stream {} }
+      defer { group.cancelAll() }
+      try await group.next()
+    }
+  }
+
+  func stop(deadline: MonotonicInstant) async {
+    stopping.continuation.finish()
+    await mutex.lock()
+    defer { mutex.unlock() }
+    let scope = scope
+    phase.withLock { $0 = .stopped }
+    await scope?.stop(deadline: deadline)
+  }
+}

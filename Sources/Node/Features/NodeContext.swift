@@ -1,0 +1,91 @@
+import CommandLine
+package import Disk
+package import Observability
+package import Runtime
+
+/// The parts that all features of a process share. A node, a volume server, a worker, a mount and a command each have one.
+package struct NodeContext: Sendable {
+  package let logs: LoggingPipeline
+  package let metrics = MetricRegistry()
+  package let health = Health()
+  package let loops: EventLoopGroup
+  package let time = SystemTime()
+  /// The data directory; the working directory for a process that has none.
+  package let data: FilePath
+  private let contributions = LockedValue<[any Sendable]>([])
+
+  /// Starts logging and the event loops.
+  package init(
+    logging: LoggingConfiguration, loops: EventLoopGroup.Configuration = .server,
+    data: FilePath = FilePath(".")
+  ) throws {
+    logs = try Self.pipeline(logging)
+    self.loops = try EventLoopGroup(loops)
+    self.data = data
+    _ = ProcessMetrics(registry: metrics)
+    logs.register(in: metrics)
+    health.register(in: metrics)
+  }
+
+  package init(_ configuration: NodeConfiguration) throws {
+    var loops = EventLoopGroup.Configuration.server
+    if configuration.runtime.loops > 0 { loops.loops = configuration.runtime.loops }
+    loops.poolThreads = configuration.runtime.blockingThreads
+    loops.poolQueueLimit = configuration.runtime.blockingQueue
+    try self.init(logging: configuration.log, loops: loops, data: FilePath(configuration.data))
+  }
+
+  package func logger(_ module: String) -> Logger { logs.logger(module) }
+
+  /// The local disks, for callers on event loops.
+  package var fileSystem: AsyncFileSystem {
+    AsyncFileSystem(LocalFileSystem(), pool: loops.pool, whenFull: .wait)
+  }
+
+  /// Hands a value to the shared parts of the process, which ask for it by its type: a listener for the banner, or certificates
+  /// for the status page. In `Feature.start` use `FeatureScope.provide`, because a start may be repeated.
+  package func provide(_ value: some Sendable) { contributions.withLock { $0.append(value) } }
+
+  /// The values of a type that were provided so far, in their order.
+  package func provided<Value>(_ type: Value.Type) -> [Value] {
+    contributions.withLock { $0 }.compactMap { $0 as? Value }
+  }
+
+  /// Creates the life cycle of the process and installs the crash report. Call it on the main thread.
+  ///
+  /// - Parameters:
+  ///   - services: they start in this order, after the event loops, and stop in reverse.
+  ///   - acceptsClients: false if the limit of connections is of no interest.
+  package func node(
+    _ services: [any Service], stopWithin: Duration = Node.Limits().stopWithin, acceptsClients: Bool = true
+  ) throws -> Node {
+    try CrashReport.install(logs: logs)
+    var limits = Node.Limits()
+    limits.stopWithin = stopWithin
+    let eventLoops = EventLoopService(
+      loops, metrics: metrics, logger: acceptsClients ? logger("node") : .disabled)
+    let node = try Node(services: [eventLoops] + services, logs: logs, health: health, limits: limits)
+    for listener in provided(ListenerTLS.self) {
+      node.onReload("certificates of \(listener.name)") { [pool = loops.pool] in
+        try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in
+          try listener.reload()
+        }
+      }
+    }
+    return node
+  }
+
+  private static func pipeline(_ configuration: LoggingConfiguration) throws -> LoggingPipeline {
+    let format: LoggingFormat = configuration.format == .json ? .json : .logfmt
+    guard let file = configuration.file else {
+      return try LoggingPipeline(
+        sink: DescriptorSink.standardError(), format: format, levels: configuration.level)
+    }
+    do {
+      return try LoggingPipeline(sink: try FileSink(path: file), format: format, levels: configuration.level)
+    } catch let error as LoggingSinkError {
+      throw CommandFailure(
+        .cannotCreate, "opening the log file failed: \(error)", hint: "see the key log.file")
+    }
+  }
+}

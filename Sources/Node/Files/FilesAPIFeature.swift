@@ -1,0 +1,91 @@
+import CommandLine
+import Core
+import Disk
+import FileInterface
+import FileService
+import FilesGateway
+import Mount
+import Namespace
+import Observability
+package import Runtime
+
+/// The gRPC API of the file system, for mounts on other machines and for commands.
+package struct FilesAPIFeature: NodeFeature {
+  package static let name = "files-api"
+  package static let loggingModule = "files"
+  package static let listener: ListenerStatus? = ListenerStatus("files-api", path: nil)
+
+  package static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    FilesFeature.keyToEnable(in: configuration)
+      ?? (configuration.files.addresses.isEmpty ? "files.listen" : nil)
+  }
+
+  private let configuration: FilesConfiguration
+
+  package init(_ node: NodeConfiguration, _ context: NodeContext) { configuration = node.files }
+
+  /// Returns the addresses on which it listens.
+  package func start(_ scope: FeatureScope) async throws -> [SocketAddress] {
+    let files = try await scope.need(FilesFeature.self)
+    var settings = FilesServer.Configuration(
+      addresses: try configuration.addresses.map { try SocketAddress(resolving: $0, key: "files.listen") },
+      identities: try configuration.openIdentities(data: scope.data))
+    settings.service = configuration.api
+    settings.service.lifetime = configuration.lease
+    settings.service.bootID = try Self.bootID()
+    let server = FilesServer(
+      settings, on: scope.loops, administration: files.administrator, time: scope.time,
+      metrics: scope.metrics,
+      logger: scope.logger
+    ) { files.service.connect(as: $0) }
+    try await scope.start(server)
+    scope.provide(ListenerStatus(Self.name, path: nil).at(server.addresses, isEncrypted: true))
+    return server.addresses
+  }
+
+  private static func bootID() throws -> String {
+    var id = ByteBuffer()
+    try LocalFileSystem().open("/proc/sys/kernel/random/boot_id", .read).read(exactly: 36, into: &id, at: 0)
+    return id.withReadableBytes { String(decoding: $0, as: UTF8.self) }
+  }
+}
+
+/// The directories in which the node mounts its own file system.
+struct MountsFeature: NodeFeature {
+  static let name = "mounts"
+  static let loggingModule = "files"
+  static let listener: ListenerStatus? = ListenerStatus("files")
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    FilesFeature.keyToEnable(in: configuration) ?? (configuration.files.mounts.isEmpty ? "files.mounts" : nil)
+  }
+
+  private let directories: [String]
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) {
+    directories = configuration.files.mounts
+  }
+
+  func start(_ scope: FeatureScope) async throws {
+    let service = try await scope.need(FilesFeature.self).service
+    for directory in directories {
+      var random = SystemRandomNumberGenerator()
+      let client = service.connect(as: UUID(version4: &random))
+      let (user, root) = (Caller.process, try await client.attributes(of: .root))
+      // Nobody else may use the mount of a user other than root.
+      if (try? Permissions.check(.changeNames, of: root, for: user)) == nil {
+        scope.logger.warning(
+          "the user of the node cannot write to the root directory of its mount",
+          [
+            "directory": .string(directory), "owner": .string("\(root.user):\(root.group)"),
+            "hint": .string("`varve files chown \(user.user):\(user.group) /` gives it to this user"),
+          ])
+      }
+      let mount = try await Mount(at: directory, of: client, on: scope.loops, logger: scope.logger)
+      scope.onStop { _ in await mount.unmount() }
+    }
+    var listener = ListenerStatus("files")
+    listener.directories = directories
+    scope.provide(listener)
+  }
+}

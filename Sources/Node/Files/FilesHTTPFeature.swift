@@ -1,0 +1,73 @@
+import CommandLine
+import Core
+import Disk
+import FileService
+import FilesGateway
+import FilesHTTP
+import HTTP
+import HTTPServer
+import Observability
+import Runtime
+
+/// The file system over HTTP and WebDAV.
+struct FilesHTTPFeature: NodeFeature {
+  static let name = "files-http"
+  static let loggingModule = "files"
+  static let listener: ListenerStatus? = ListenerStatus("webdav")
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    configuration.files.http.addresses.isEmpty ? "files.http.listen" : nil
+  }
+
+  private static let identitiesInterval = Duration.seconds(1)
+  private static let expiryIntervalMaximum = Duration.seconds(600)
+
+  private let configuration: FilesConfiguration
+  private let http: HTTPServer.Configuration
+
+  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+    guard node.files.isEnabled else {
+      throw CommandFailure(
+        .configuration, "files.http.listen is set, but the node has no file system: set files.disks")
+    }
+    configuration = node.files
+    http = try context.server(configuration.http, key: "files.http", reportsHealth: true)
+  }
+
+  func start(_ scope: FeatureScope) async throws {
+    let service = try await scope.need(FilesFeature.self).service
+    let identities = try IdentityDirectory(
+      try configuration.openIdentities(data: scope.data), time: scope.time, logger: scope.logger)
+    var random = SystemRandomNumberGenerator()
+    let client = service.connect(as: UUID(version4: &random))
+    scope.onStop { _ in await client.disconnect() }
+    let settings = FilesHTTPHandler.Configuration(
+      fileBytesMaximum: UInt64(configuration.fileBytesMaximum), uploadsKept: configuration.uploadsKept)
+    let handler = FilesHTTPHandler(settings, files: client, time: scope.time, logger: scope.logger) {
+      identities.user($0)
+    }
+    scope.every(Self.identitiesInterval, "files-http-identities") { [pool = scope.loops.pool] in
+      try await pool.perform(refusal: { FileError.notRun(.list, path: identities.path, $0) }) {
+        () throws(FileError) in
+        try identities.reload()
+      }
+    }
+    scope.every(min(settings.uploadsKept, Self.expiryIntervalMaximum), "upload-expiry", after: .zero) {
+      await handler.removeExpiredUploads()
+    }
+    // The file system needs the rest of the time to store what was written.
+    try scope.listen(http, as: Self.listener, share: 0.45, handler: handler)
+  }
+}
+
+extension ListenerConfiguration {
+  /// The defaults of the file system's HTTP port: without an address it is disabled.
+  package static var files: ListenerConfiguration {
+    var listener = ListenerConfiguration()
+    listener.connections.connectionsMaximum = 1000
+    listener.connections.connectionsPerAddressMaximum = 1000
+    // The handler applies files.file_size_maximum.
+    listener.limits.bodyBytesMaximum = 1 << 40
+    return listener
+  }
+}

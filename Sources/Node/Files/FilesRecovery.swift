@@ -1,0 +1,74 @@
+import Cluster
+import CommandLine
+import Core
+import Database
+package import Disk
+package import FileService
+import Log
+import Namespace
+import Observability
+import Projections
+import Runtime
+
+/// The steps of `varve files recover`, which starts the features of a stopped node one by one.
+package struct FilesRecovery {
+  private let features: Features
+  private let storage: ReadModelStorage
+  private let copies: FileLogCopies
+  private let isForced: Bool
+
+  /// - Parameter isForced: goes on without a copy of the log, although disks are missing that may have one.
+  package static func with<Result: Sendable>(
+    _ configuration: NodeConfiguration, isForced: Bool, _ body: (FilesRecovery) async throws -> Result
+  ) async throws -> Result {
+    guard configuration.files.isEnabled else {
+      throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks")
+    }
+    var configuration = configuration
+    configuration.files.adoptsDisks = true
+    let (paths, storage) = (try configuration.files.fileDisks().paths, try ReadModelStorage(configuration))
+    return try await Features.with(configuration) { features in
+      try await FileDisks.checkUnused(paths)
+      let copies = try FileLogCopies(
+        on: paths, time: features.context.time, logger: features.context.logger("files"))
+      return try await body(
+        FilesRecovery(features: features, storage: storage, copies: copies, isForced: isForced))
+    }
+  }
+
+  /// The directories of the copies that a node has set aside, and that are not read.
+  package var copiesSetAside: [FilePath] { copies.setAside }
+
+  /// Continues the log from its copies on the disks, before any table is open.
+  package func recoverLog() async throws -> LogRecovery.Report {
+    let context = features.context
+    let path = LogDirectories(anyEngineIn: try FilePath(absolute: context.data.string)).log
+    try await copies.replaceDamagedPartitions(ofLogAt: path, isForced: isForced)
+    let log = try await features.running(LogFeature.self)
+    let report = try await copies.recover(log, at: path, isForced: isForced)
+    try LocalFileSystem().replace(atomically: Self.marker(in: context), with: ByteBuffer())
+    let loop = context.loops.next()
+    try await storage.with(.full, on: loop) { models in
+      try await models.followRestoredTopic(of: try ClusterDomain(), in: log, on: loop)
+      try await models.followRestoredTopic(of: try NamespaceDomain(), in: log, on: loop)
+    }
+    return report
+  }
+
+  /// Adds from the chunks what the copies of the log lack, and ends the recovery.
+  package func recoverFromChunks(progress: (Int) -> Void) async throws -> MetadataRecovery.Report {
+    let report = try await MetadataRecovery(try await features.running(FilesFeature.self).service).run(
+      progress: progress)
+    try LocalFileSystem().removeDurably(Self.marker(in: features.context))
+    return report
+  }
+
+  /// Until a recovery has read the chunks, a node would remove the newest ones as leaks of a crash.
+  static func isInterrupted(in context: NodeContext) throws -> Bool {
+    try LocalFileSystem().exists(marker(in: context))
+      || FileLogCopies.isReplacingPartitions(
+        in: LogDirectories(anyEngineIn: context.data).log, time: context.time)
+  }
+
+  private static func marker(in context: NodeContext) -> FilePath { context.data / "files-recovery" }
+}

@@ -1,0 +1,58 @@
+import CommandLine
+import KafkaGateway
+import Log
+import Observability
+import Runtime
+
+/// The Kafka port: the event log for Kafka clients.
+struct KafkaFeature: NodeFeature {
+  static let name = "kafka"
+  static let listener: ListenerStatus? = ListenerStatus("kafka", path: nil)
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    configuration.kafka.addresses.isEmpty ? "kafka.listen" : nil
+  }
+
+  private let configuration: KafkaConfiguration
+  private let access: AccessConfiguration
+  private let server: KafkaServer.Configuration
+
+  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+    (configuration, access) = (node.kafka, node.access)
+    server = try configuration.server(
+      tls: try context.tls(configuration.tls, key: "kafka", applicationProtocols: []))
+    // It refuses a port that no client could use.
+    _ = try configuration.authenticator(try access.access(), access, verifyToken: nil)
+  }
+
+  /// Returns nil if the port is optional and its address is in use.
+  func start(_ scope: FeatureScope) async throws -> KafkaBroker? {
+    let log = try await scope.need(LogFeature.self)
+    let rules = try await scope.need(AccessFeature.self)
+    let tokens = configuration.issuers.isEmpty ? nil : try await KafkaTokens(configuration, scope)
+    var settings = KafkaBroker.Configuration()
+    settings.createsTopics = configuration.createsTopics
+    settings.defaultPartitions = configuration.defaultPartitions
+    settings.coordinatorMemoryMaximum = configuration.coordinatorMemoryMaximum
+    let broker = try await KafkaBroker(
+      settings, log: log,
+      authenticator: try configuration.authenticator(rules, access, verifyToken: tokens?.verify),
+      on: scope.loops, time: scope.time, logger: scope.logger)
+    do throws(NetworkError) {
+      let port = try KafkaServer(
+        server, broker, on: scope.loops, metrics: scope.metrics, logger: scope.logger)
+      broker.start()
+      scope.onStop { _ in broker.stop() }
+      scope.opened(Self.listener, at: port.addresses, isEncrypted: server.tls != nil) {
+        await port.drain(within: $0)
+      }
+      return broker
+    } catch {
+      guard case .addressInUse(let address) = error, !configuration.isRequired else { throw error }
+      scope.logger.warning(
+        "address in use, running without the Kafka port",
+        ["address": .describing(address), "setting": .string("kafka.listen")])
+      return nil
+    }
+  }
+}

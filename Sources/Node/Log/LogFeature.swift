@@ -1,0 +1,102 @@
+import CommandLine
+import Disk
+package import Log
+import Observability
+import Runtime
+
+/// The event log in the data directory. It applies the topics of the configuration, scrubs the log, and reports the health of the
+/// partitions.
+package struct LogFeature: NodeFeature {
+  package static let name = "log"
+
+  private var configuration: EventLog.Configuration
+  private let topics: [TopicName: TopicChange]
+  private let reserved: ReservedNames
+  private let scrub: LogScrubConfiguration
+
+  package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+    configuration = EventLog.Configuration(path: try node.logDirectories.log)
+    configuration.completeTopics = Features.completeTopics
+    configuration.writerThreads = node.eventLog.writerThreads
+    configuration.maintenanceInterval = node.eventLog.maintenanceInterval
+    configuration.openFilesMaximum = context.loops.descriptors.log
+    configuration.topicDefaults = try node.defaultTopicSettings()
+    (topics, reserved, scrub) = (node.topics, node.reservedNames, node.eventLog.scrub)
+  }
+
+  package func start(_ scope: FeatureScope) async throws -> EventLog {
+    let logger = scope.logger
+    let log = try await EventLog.open(
+      configuration, files: LocalFileSystem(), pool: scope.loops.pool, time: scope.time, logger: logger,
+      registry: scope.metrics)
+    scope.onStop { deadline in
+      do {
+        try await log.close(by: deadline)
+        logger.info("event log closed")
+      } catch {
+        // The next start recovers the log.
+        logger.error("closing event log failed", ["cause": .error(error)])
+      }
+    }
+    try await log.restoreCompleteTopics()
+    for (name, change) in topics.sorted(by: { $0.key < $1.key }) {
+      do {
+        try await apply(change, to: name, in: log, logger)
+      } catch LogError.invalidSetting(_, let key, let reason) {
+        throw CommandFailure(
+          .configuration, "topics.\(name).\(key) is refused: \(reason)", hint: "nothing of it was stored")
+      }
+    }
+    if scrub.rate > 0 {
+      scope.run { await LogScrubber.run(log, bytesPerSecond: scrub.rate, interval: scrub.interval) }
+    }
+    scope.health.state = Self.health(of: log)
+    scope.reportHealth { Self.health(of: log) }
+    logger.info(
+      "event log opened", ["path": .string(configuration.path.string), "topics": .int(log.topics.count)])
+    return log
+  }
+
+  // MARK: Topics of the configuration
+
+  /// Creates the topic, or alters the existing one.
+  private func apply(
+    _ change: TopicChange, to name: TopicName, in log: EventLog, _ logger: Logger
+  ) async throws {
+    if log.topics.contains(where: { $0.name == name }) {
+      try await log.alterTopic(name) { change.apply(to: &$0) }
+      return
+    }
+    var settings = reserved.settings(ofNew: name, defaults: log.topicDefaults)
+    change.apply(to: &settings)
+    try await log.createTopic(name, settings)
+    logger.info(
+      "topic created", ["topic": .string(name.text), "partitions": .int(settings.partitions)])
+  }
+
+  // MARK: Health
+
+  private static func health(of log: EventLog) -> HealthState {
+    let states = log.partitions.map { health(of: $0) }.filter { $0 != .ready }
+    guard case .degraded(let reason) = states.max(), states.count > 1 else { return states.max() ?? .ready }
+    return .degraded(reason: "\(reason); \(states.count) partitions are damaged in all")
+  }
+
+  /// A lack of space or descriptors resolves itself, while any other failed write requires a restart. A restart does
+  /// not repair damage, and the node goes on serving unless the damaged partition is one that it writes itself.
+  private static func health(of partition: Partition) -> HealthState {
+    let topic = partition.id.topic
+    switch partition.status {
+    case .open: return partition.damage.map { .degraded(reason: $0.description) } ?? .ready
+    case .stopped(let error) where partition.openingFailure == nil:
+      if case .stopped(_, let cause) = error, cause.isOutOfResources {
+        return .notReady(reason: error.description)
+      }
+      return .failed(reason: error.description)
+    case .stopped(let error), .readOnly(let error):
+      let isNeeded =
+        topic.isInternal || Features.completeTopics.contains(topic.text) || partition.damage == nil
+      return isNeeded ? .notReady(reason: error.description) : .degraded(reason: error.description)
+    }
+  }
+}

@@ -1,0 +1,68 @@
+import CommandLine
+import Log
+import Observability
+package import Projections
+import Volumes
+
+extension Features {
+  /// The features of a node. They start in this order and stop in reverse, so each comes after those that it needs.
+  package static let all: [any NodeFeature.Type] = [
+    // It is first, so that operators can see what a slow start or stop is waiting for.
+    AdminFeature.self,
+    LogFeature.self,
+    ProjectionsFeature.self,
+    ClusterFeature.self,
+    SyncFeature.self,
+    // Tables must have been compared with their topic before the capture appends to it, or new events would hide a loss.
+    CatalogueTablesFeature.self,
+    CaptureFeature.self,
+    CanalWorkerFeature.self,
+    TimelineWorkerFeature.self,
+    CatalogueFeature.self,
+    FilesFeature.self,
+    FilesAPIFeature.self,
+    MountsFeature.self,
+    FilesHTTPFeature.self,
+    AccessFeature.self,
+    GRPCFeature.self,
+    KafkaFeature.self,
+    BridgesFeature.self,
+  ]
+
+  /// Creates the features that a configuration turns on. They start with `context.node(services)`.
+  package convenience init(of configuration: NodeConfiguration) throws {
+    try configuration.checkCombinations()
+    let context = try NodeContext(configuration)
+    context.logger("node").warnIfExposed(context.data)
+    let enabled = Self.all.filter { $0.isEnabled(in: configuration) }
+    self.init(
+      try enabled.map { try $0.init(configuration, context) }, in: context, configuration: configuration)
+  }
+
+  /// The listeners of all features, also of those that are off or have not started.
+  package var listeners: [ListenerStatus] {
+    let open = context.provided(ListenerStatus.self)
+    return Self.all.compactMap { feature in
+      guard var listener = feature.listener else { return nil }
+      listener.keyToEnable = configuration.flatMap { feature.keyToEnable(in: $0) }
+      return open.first { $0.name == listener.name } ?? listener
+    }
+  }
+
+  /// The projections of this program, sorted by name: those of the features, and the map of a volume server.
+  package static var projections: [any Projection] {
+    get throws {
+      (try all.flatMap { try $0.projections } + [try VolumesDomain()]).sorted { $0.name < $1.name }
+    }
+  }
+
+  /// The topics from which tables are computed, which therefore keep all their events.
+  static let completeTopics: Set<String> = {
+    do {
+      return Set(
+        try projections.filter(\.needsCompleteTopic).map(\.topic.text) + [OperatorDecision.topic.text])
+    } catch {
+      preconditionFailure("the topics of projections have valid names: \(error)")
+    }
+  }()
+}

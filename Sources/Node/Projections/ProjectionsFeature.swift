@@ -1,0 +1,218 @@
+import CommandLine
+import Database
+import Disk
+import Log
+import Observability
+package import Projections
+import Runtime
+
+/// The projection engine, on the place of the log and the store of tables that the configuration names. It opens no projection
+/// itself: each feature opens its own.
+package struct ProjectionsFeature: NodeFeature {
+  package static let name = "projections"
+  private static let maintenanceInterval = Duration.seconds(1)
+
+  private let configuration: NodeConfiguration
+  private let storage: ReadModelStorage
+
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+    self.configuration = configuration
+    storage = try ReadModelStorage(configuration)
+  }
+
+  package func start(_ scope: FeatureScope) async throws -> OpenProjections {
+    let ownLog = try await scope.need(LogFeature.self)
+    // It runs the connections to the catalogue of read models and to a followed node.
+    let loop = try EventLoop.start(name: "read-models", pool: scope.loops.pool, time: scope.time)
+    scope.onStop { _ in await loop.shutdown() }
+    let engine: ProjectionEngine
+    do { engine = try await openEngine(beside: ownLog, on: loop, scope) } catch {
+      throw Postponement(
+        reason: OpenProjections.describe(unavailability: error), cause: error,
+        isPermanent: error is CommandFailure)
+    }
+    let projections = OpenProjections(engine, leader: configuration.follow.address, scope)
+    scope.logger.info("projections open", ["location": .string(engine.readModels.location)])
+    guard scope.isServing else { return projections }
+    // A rebuild may take long, and must not delay the health reports.
+    scope.every(Self.maintenanceInterval, "read-models", on: loop) { try await projections.maintain() }
+    scope.reportHealth { projections.health }
+    return projections
+  }
+
+  private func openEngine(beside ownLog: EventLog, on loop: EventLoop, _ scope: FeatureScope) async throws
+    -> ProjectionEngine
+  {
+    let logger = scope.logger
+    let models = try await storage.open(.full, on: loop)
+    scope.onStop { _ in
+      do { try await models.close() } catch {
+        logger.error("closing read models failed", ["cause": .error(error)])
+      }
+    }
+    let log = try await configuration.openDomainLog(
+      beside: ownLog, on: loop, logger: scope.context.logger("log"))
+    scope.onStop { _ in await log.disconnect() }
+    let engine = ProjectionEngine(
+      ProjectionEngine.Configuration(readModels: models), log: log, pool: scope.loops.pool, time: scope.time,
+      logger: logger, registry: scope.metrics)
+    scope.onStop { _ in
+      do {
+        try await engine.close()
+        logger.info("projections closed")
+      } catch {
+        // The next start applies the missing events.
+        logger.error("closing projections failed", ["cause": .error(error)])
+      }
+    }
+    return engine
+  }
+}
+
+/// A feature's way to get back lost events of some projections. Reports name it before the engine's advice, which is to give them up.
+struct RecoveryAdvice: Sendable {
+  let projections: [ProjectionName]
+  let text: String
+}
+
+/// The projections that are open in a process. Each is opened once, by whichever feature or operation asks for it first.
+package final class OpenProjections: Sendable {
+  package let engine: ProjectionEngine
+  private let leader: NodeAddress?
+  private let context: NodeContext
+  private let component: HealthComponent
+  private let services = LockedValue<[ProjectionName: any Sendable]>([:])
+  private let openings = KeyedMutex<ProjectionName>()
+  /// The error of the last access to the read models or to a log outside this process.
+  private let unavailability = LockedValue<(any Error)?>(nil)
+
+  fileprivate init(_ engine: ProjectionEngine, leader: NodeAddress?, _ scope: FeatureScope) {
+    self.engine = engine
+    self.leader = leader
+    (context, component) = (scope.context, scope.health)
+  }
+
+  /// Opens a domain, wherever its events are.
+  ///
+  /// - Parameter isShared: true if following nodes, or a capture, may append to its topic in this node's log.
+  package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
+    -> DomainService<Decider>
+  {
+    try await service(domain.name) {
+      do throws(EngineError) {
+        return try await engine.open(domain, isShared: isShared)
+      } catch {
+        guard leader != nil, case .log(.notAllowed(let reason)) = error else { throw error }
+        throw CommandFailure(
+          .permission, "the followed node refuses to open \(domain.name): \(reason)",
+          hint: "access.tokens of that node must give follow.token the right node")
+      }
+    }
+  }
+
+  /// Opens a projection without commands, wherever its events are.
+  package func follow<Followed: Projection>(_ projection: Followed) async throws -> ReplicaService<Followed> {
+    try await service(projection.name) { try await engine.follow(projection) }
+  }
+
+  private func service<Opened: Sendable>(_ name: ProjectionName, open: () async throws -> Opened) async throws
+    -> Opened
+  {
+    await openings.lock(name)
+    defer { openings.unlock(name) }
+    if let known = services.withLock({ $0[name] }) {
+      if let service = known as? Opened { return service }
+      throw CommandFailure(
+        .configuration, "this node only reads the tables of \(name), and takes no commands for them",
+        hint: leader.map { "send them to \($0.at)" })
+    }
+    let service = try await open()
+    services.withLock { $0[name] = service }
+    // Tables that are catching up must make the node unready before its next feature starts.
+    component.state = health
+    return service
+  }
+
+  /// Switches to rebuilt tables, and checks that log and read models can be reached.
+  fileprivate func maintain() async throws {
+    do {
+      if let partition = engine.statuses.first?.partition {
+        try await engine.log.checkConnection(to: partition)
+      }
+      try await engine.adoptCurrentTables()
+      unavailability.withLock { $0 = nil }
+    } catch {
+      unavailability.withLock { $0 = error }
+      throw error
+    }
+  }
+
+  // MARK: Health
+
+  /// Not ready while the storage is unavailable, or a projection has stopped or is catching up.
+  fileprivate var health: HealthState {
+    var reasons = unavailability.withLock { $0 }.map { [Self.describe(unavailability: $0)] } ?? []
+    for status in engine.statuses {
+      if let error = status.lastError {
+        reasons.append("\(status.projection), \(status.partition): \(error)")
+      } else if status.backlog > 0 {
+        reasons.append(
+          "\(status.projection), \(status.partition): catching up, \(status.backlog) events left")
+      }
+    }
+    return reasons.isEmpty ? .ready : .notReady(reason: reasons.joined(separator: "; "))
+  }
+
+  fileprivate static func describe(unavailability error: any Error) -> String {
+    "the log or the read models are unavailable: \(error)"
+  }
+
+  /// The reason for the health report of a feature that needs a projection.
+  fileprivate func describe(_ error: any Error, of name: ProjectionName) -> String {
+    let waiting =
+      "waiting for the tables of \(name)\(leader.map { " from the followed node \($0.at)" } ?? "")"
+    switch error as? EngineError {
+    case .lost, .ahead:
+      let advice = context.provided(RecoveryAdvice.self).filter { $0.projections.contains(name) }
+      return ([waiting] + advice.map(\.text) + ["\(error)"]).joined(separator: ": ")
+    default: return "\(waiting): \(error)"
+    }
+  }
+}
+
+extension FeatureScope {
+  /// Opens a domain for this feature. While that fails the feature waits, and the rest of the node runs without it.
+  ///
+  /// - Parameter isShared: true if following nodes, or a capture, may append to its topic in this node's log.
+  package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
+    -> DomainService<Decider>
+  {
+    try await require(domain.name) { try await $0.open(domain, isShared: isShared) }
+  }
+
+  /// Like `open`, for a projection without commands.
+  package func follow<Followed: Projection>(_ projection: Followed) async throws -> ReplicaService<Followed> {
+    try await require(projection.name) { try await $0.follow(projection) }
+  }
+
+  private func require<Opened>(_ name: ProjectionName, _ open: (OpenProjections) async throws -> Opened)
+    async throws -> Opened
+  {
+    let projections = try await need(ProjectionsFeature.self)
+    do {
+      let service = try await open(projections)
+      require { projections.engine.failure(of: name).map { projections.describe($0, of: name) } }
+      return service
+    } catch {
+      throw Postponement(
+        reason: projections.describe(error, of: name), cause: error, isPermanent: Self.isPermanent(error))
+    }
+  }
+
+  private static func isPermanent(_ error: any Error) -> Bool {
+    switch error as? EngineError {
+    case .unsuitableTopic, .missingTopic: true
+    default: error is CommandFailure
+    }
+  }
+}

@@ -1,0 +1,197 @@
+import CommandLine
+import Crypto
+import Disk
+import HTTPClient
+import HTTPServer
+import Identity
+import Log
+import Observability
+import Projections
+import Runtime
+import S3
+import Sync
+import SyncGateway
+import TLS
+
+/// The sync server.
+struct SyncFeature: NodeFeature {
+  static let name = "sync"
+  static let listener: ListenerStatus? = ListenerStatus("sync")
+  static var projections: [any Projection] { get throws { [try SyncDomain()] } }
+
+  static func keyToEnable(in configuration: NodeConfiguration) -> String? {
+    configuration.sync.isEnabled ? nil : "sync.http.listen"
+  }
+
+  private static let maintenanceInterval = Duration.seconds(600)
+  /// The interval of the search for orphaned blobs, which lists all of them.
+  private static let orphanSearchInterval = Duration.seconds(24 * 3600)
+
+  private let configuration: SyncConfiguration
+  private let http: HTTPServer.Configuration
+  private let isShared: Bool
+
+  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+    configuration = node.sync
+    http = try context.server(configuration.http, key: "sync.http", name: "sync", reportsHealth: true)
+    isShared = node.mayHaveFollowers
+  }
+
+  func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
+    let spaces = try await scope.open(try SyncDomain(configuration.policy), isShared: isShared)
+    // This reads the tables, so it comes before anything that could not be repeated after their failure.
+    let signer = try await openSigner(spaces, scope)
+    let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)
+    var limits = ConnectionHub.Configuration()
+    limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
+    limits.connection.outputFrames = configuration.waitingFramesMaximum
+    limits.disabledWorkarounds = configuration.disabledWorkarounds
+    limits.peers = configuration.federation.limits
+    let hub = ConnectionHub(limits, on: scope.loops, metrics: scope.metrics, logger: logger)
+    let accounts = try await openTrialAccounts(scope)
+    let authenticator = try await openAuthenticator(accounts, scope)
+    let homes = try openHomes(hub, signer, scope)
+    let service = SyncService(
+      of: spaces, hub, authenticator, configuration.federation.policy(homes), on: scope.loops,
+      options: try configuration.options(), logger: logger)
+
+    // Created before the first connection, so that subscribers miss no event.
+    let notifier = try ChangeNotifier(of: spaces, for: hub)
+    scope.run { try await notify(notifier, scope) }
+
+    let interruptedPulls = InterruptedPullFile(
+      scope.data / "interrupted-pulls.json", files: fileSystem, for: hub, logger: logger)
+    await interruptedPulls.load()
+    scope.run { await interruptedPulls.run(time) }
+    scope.onStop { _ in await interruptedPulls.store() }
+
+    let files = try await openFiles(scope)
+    let garbageCollector = files.map { BlobGarbageCollector(of: spaces, in: $0, logger: logger) }
+    scope.run { try await runMaintenance(spaces, garbageCollector, scope) }
+    try scope.listen(
+      http, as: Self.listener, handler: SyncHTTPHandler(service, files: files, accounts: accounts))
+    return spaces
+  }
+
+  private func openAuthenticator(_ accounts: TrialAccountsHandler?, _ scope: FeatureScope) async throws
+    -> Authenticator
+  {
+    var settings = HTTPClient.Configuration(name: "sync")
+    settings.tls = try TLSClientContext()
+    let client = HTTPClient(settings, on: scope.loops, metrics: scope.metrics)
+    scope.onStop { _ in await client.shutDown(within: .zero) }
+    let authenticator = Authenticator(
+      configuration.access, issuers: configuration.issuers,
+      ownKeys: try accounts.map { [TrialAccounts.issuer: try $0.issuerKeys()] } ?? [:],
+      in: IssuerKeyDirectory(scope.data / "issuer-keys", files: scope.context.fileSystem), client: client,
+      on: scope.loops, time: scope.time, logger: scope.logger, metrics: scope.metrics)
+    await authenticator.restoreKeys()
+    return authenticator
+  }
+
+  /// Verifies that the signing key can be decrypted.
+  private func openSigner(_ spaces: DomainService<SyncDomain>, _ scope: FeatureScope) async throws
+    -> FederationSigner
+  {
+    let federation = configuration.federation
+    let file = KEKFile(federation, data: scope.data)
+    // Without a file there is no signing key yet, or it cannot be decrypted, which `primary` reports.
+    let kek = try file.load() ?? KeyEncryptionKey(SecretBytes(randomCount: KeyEncryptionKey.byteCount))
+    let signer = FederationSigner(of: spaces, under: kek, time: scope.time)
+    do {
+      if let (id, _) = try await signer.primary() {
+        scope.logger.info("federation signing key loaded", ["key": .string(id.text)])
+      }
+    } catch {
+      throw CommandFailure(
+        .configuration, "\(error)",
+        hint:
+          "sync.federation.key_encryption_key_file must be the key that was used to generate the signing key; `varve sync federation-keygen` generates another signing key"
+      )
+    }
+    return signer
+  }
+
+  /// Creates the client for other sync servers.
+  private func openHomes(_ hub: ConnectionHub, _ signer: FederationSigner, _ scope: FeatureScope) throws
+    -> HomeServers
+  {
+    var trust = TLSClientConfiguration()
+    if let path = configuration.federation.caFile { trust.trust = .authorities(file: path) }
+    let homes = HomeServers(
+      for: hub, tls: try TLSClientContext(trust), on: scope.loops, metrics: scope.metrics,
+      logger: scope.logger
+    ) { request throws(PeerError) in try await signer.sign(request) }
+    scope.run { await homes.runMaintenance(scope.time) }
+    scope.onStop { _ in await homes.close() }
+    return homes
+  }
+
+  private func openTrialAccounts(_ scope: FeatureScope) async throws -> TrialAccountsHandler? {
+    guard configuration.hasTrialAccounts else { return nil }
+    return try await TrialAccountsHandler.open(
+      scope.data / "trial-accounts.json",
+      files: scope.context.fileSystem,
+      configuration.trialAccounts)
+  }
+
+  private func openFiles(_ scope: FeatureScope) async throws -> (any BlobStore)? {
+    let files = configuration.files
+    switch files.store {
+    case .none: return nil
+    case .disk:
+      let path = files.path.map { FilePath($0) } ?? scope.data / "files"
+      if files.path != nil { scope.logger.warnIfExposed(path) }
+      return try await DiskBlobStore(path, files: scope.context.fileSystem)
+    case .s3:
+      guard let endpoint = files.endpoint, let name = files.bucket else {
+        preconditionFailure("the configuration requires both for s3")
+      }
+      let address = try BucketAddress(name, endpoint: endpoint, region: files.region)
+      let key = files.accessKey.flatMap { id in
+        files.secretKey.map { AccessKey(id: id, secret: $0.reveal()) }
+      }
+      let client = try HTTPClient.forObjects(name: "sync-files", on: scope.loops, metrics: scope.metrics)
+      return BucketBlobStore(
+        Bucket(
+          .init(address, region: files.region, key: key), client: client, on: scope.loops, time: scope.time))
+    }
+  }
+
+  /// Notifies subscribers of new events. After an error of another node's log it resumes at the same position.
+  private func notify(_ notifier: ChangeNotifier, _ scope: FeatureScope) async throws {
+    var notifier = notifier
+    while !Task.isCancelled {
+      do throws(EngineError) {
+        try await notifier.notify()
+      } catch {
+        // The engine closes the spaces when the node stops.
+        if Task.isCancelled || error == .closed { return }
+        guard case .log(.remote) = error else { throw error }
+        scope.logger.warning("change feed unavailable, retrying", ["cause": .error(error)])
+        try await scope.time.sleep(for: .seconds(1))
+      }
+    }
+  }
+
+  private func runMaintenance(
+    _ spaces: DomainService<SyncDomain>, _ garbageCollector: BlobGarbageCollector?, _ scope: FeatureScope
+  ) async throws {
+    // Blobs are orphaned only after some time, so the first search can wait.
+    var nextSearch = scope.time.monotonic.advanced(by: Self.orphanSearchInterval / 24)
+    while !Task.isCancelled {
+      if scope.time.monotonic >= nextSearch {
+        await garbageCollector?.findOrphans(at: scope.time.wall)
+        nextSearch = scope.time.monotonic.advanced(by: Self.orphanSearchInterval)
+      }
+      do {
+        try await spaces.submit(.purgeInvitations)
+        try await spaces.submit(.sweepActions())
+      } catch {
+        scope.logger.warning("expiry cleanup failed", ["cause": .string("\(error)")])
+      }
+      await garbageCollector?.run()
+      try await scope.time.sleep(for: Self.maintenanceInterval)
+    }
+  }
+}
