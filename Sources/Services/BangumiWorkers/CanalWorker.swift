@@ -114,7 +114,7 @@ public final class CanalWorker: BangumiWorker {
       try await consumer.retry(
         "updating the search index", with: changes[...], record: \.record, search.apply)
     }
-    for change in changes where members.concerns(change) {
+    for change in changes where MemberEffect.mayFollow(change) {
       try await consumer.retry("updating sessions and images", with: [change], record: \.record) { _ in
         try await members.apply(change)
       }

@@ -5,8 +5,43 @@ import Redis
 import Runtime
 import S3
 
-/// The effects of changed accounts: sessions end with a new password, a new number of notifications is published, and resized images
-/// of an old avatar are removed.
+/// An effect of a changed account.
+enum MemberEffect: Equatable {
+  /// The password has changed.
+  case revokeSessions
+  case publishNotifications(Int64)
+  /// The resized images of the old avatar have the same names as those of the new one.
+  case removeImages(prefix: String)
+
+  static func mayFollow(_ change: RowChange) -> Bool { change.table == "chii_members" && change.operation == .update }
+
+  static func all(of change: RowChange) throws -> [MemberEffect] {
+    guard mayFollow(change) else { return [] }
+    func isChanged(_ column: String) -> Bool { change.before[column] != change.after[column] }
+    var effects: [MemberEffect] = isChanged("password_crypt") ? [.revokeSessions] : []
+    if isChanged("new_notify") {
+      guard let count = Int64(change.after["new_notify"] ?? "0") else {
+        throw WorkerError.rejected("new_notify is not a number")
+      }
+      effects.append(.publishNotifications(count))
+    }
+    if isChanged("avatar"), let prefix = change.after["avatar"].flatMap(imagePrefix) {
+      effects.append(.removeImages(prefix: prefix))
+    }
+    return effects
+  }
+
+  /// The beginning of the names of an avatar's resized images. Nil for a removed avatar, whose prefix would match the
+  /// images of all users.
+  private static func imagePrefix(of avatar: String) -> String? {
+    let parts = avatar.split(separator: "?", maxSplits: 1, omittingEmptySubsequences: false)
+    if parts[0].isEmpty { return nil }
+    let path = "/pic/user/l/\(parts[0])"
+    return parts.count > 1 && parts[1].contains("hd=1") ? "/hd\(path)" : path
+  }
+}
+
+/// Carries out the effects of changed accounts.
 struct MemberUpdater: Sendable {
   let database: MySQLClient
   let redis: RedisClient
@@ -14,24 +49,16 @@ struct MemberUpdater: Sendable {
   let images: Bucket?
   let time: any TimeSource
 
-  func concerns(_ change: RowChange) -> Bool { change.table == "chii_members" && change.operation == .update }
-
   func apply(_ change: RowChange) async throws {
-    if change.before["password_crypt"] != change.after["password_crypt"] {
-      try await revokeSessions(of: change.id)
-    }
-    if change.before["new_notify"] != change.after["new_notify"] {
-      guard let count = Int64(change.after["new_notify"] ?? "0") else {
-        throw WorkerError.rejected("new_notify is not a number")
+    for effect in try MemberEffect.all(of: change) {
+      switch effect {
+      case .revokeSessions: try await revokeSessions(of: change.id)
+      case .publishNotifications(let count):
+        try await run([
+          "PUBLISH", "event-user-notify-\(change.id)", #"{"user_id":\#(change.id),"new_notify":\#(count)}"#,
+        ])
+      case .removeImages(let prefix): try await removeImages(prefix)
       }
-      try await run([
-        "PUBLISH", "event-user-notify-\(change.id)", #"{"user_id":\#(change.id),"new_notify":\#(count)}"#,
-      ])
-    }
-    if let avatar = change.after["avatar"], change.before["avatar"] != avatar,
-      let prefix = Self.imagePrefix(of: avatar)
-    {
-      try await removeImages(prefix)
     }
   }
 
@@ -58,15 +85,6 @@ struct MemberUpdater: Sendable {
       return rows.compactMap(\.first).compactMap { $0 }
     }
     if !keys.isEmpty { try await run(["DEL"] + keys.map { "chii:web:session:\($0)" }) }
-  }
-
-  /// The beginning of the names of an avatar's resized images. Nil for a removed avatar, whose prefix would match the
-  /// images of all users.
-  static func imagePrefix(of avatar: String) -> String? {
-    let parts = avatar.split(separator: "?", maxSplits: 1, omittingEmptySubsequences: false)
-    if parts[0].isEmpty { return nil }
-    let path = "/pic/user/l/\(parts[0])"
-    return parts.count > 1 && parts[1].contains("hd=1") ? "/hd\(path)" : path
   }
 
   private func removeImages(_ prefix: String) async throws {

@@ -18,14 +18,19 @@ struct SearchUpdater: Sendable {
   /// Updates the documents of changed rows. Several changes of a row need one update, since the row is read now.
   func apply(_ changes: ArraySlice<RowChange>) async throws {
     for index in SearchIndex.allCases {
-      var isDeleted: [Int64: Bool] = [:]
-      for change in changes where SearchSource(table: change.table)?.index == index {
-        isDeleted[change.id] = change.operation == .delete
-      }
-      let changed = isDeleted.filter { !$0.value }.keys.sorted()
+      let (changed, deleted) = Self.documents(of: index, after: changes)
       try await update(changed, in: index)
-      try await engine.delete(isDeleted.filter(\.value).keys.sorted(), from: index)
+      try await engine.delete(deleted, from: index)
     }
+  }
+
+  /// The ids of the documents that changes concern. The last change of each decides.
+  static func documents(of index: SearchIndex, after changes: ArraySlice<RowChange>) -> (changed: [Int64], deleted: [Int64]) {
+    var isDeleted: [Int64: Bool] = [:]
+    for change in changes where SearchSource(table: change.table)?.index == index {
+      isDeleted[change.id] = change.operation == .delete
+    }
+    return (isDeleted.filter { !$0.value }.keys.sorted(), isDeleted.filter(\.value).keys.sorted())
   }
 
   /// Reads rows and puts their documents; deletes those of rows that are gone or hidden.
