@@ -28,7 +28,8 @@ enum Optimization: String {
 /// The targets that tests import with `@testable`. Tests link the modules of the release build, so that everything is compiled
 /// once. Other targets do without `-enable-testing`, which costs some code and some checks of exclusive access.
 let testable: Set = [
-  "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Cluster", "Commands", "Crypto", "Database", "FileService",
+  "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Cluster", "Commands", "Crypto", "Database",
+  "FileService",
   "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "Log",
   "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Observability", "Projections", "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket",
@@ -422,8 +423,15 @@ let suites: [Target] = [
       "Core", "Disk", "FileInterface", "FilesTestKit", "Mount", "mount-probe", "Namespace", "Observability",
       "Runtime", "TestKit",
     ]),
-  tests("BangumiWorkersTests", in: "Services", ["Bangumi"]),
-  tests("MySQLCaptureTests", in: "Services", ["MySQLCapture"]),
+  tests(
+    "BangumiWorkersTests", in: "Services",
+    [
+      "Bangumi", "BangumiWorkers", "Core", "Database", "DomainTestKit", "Log", "Observability", "Projections",
+      "Runtime", "TestKit",
+    ]),
+  tests(
+    "MySQLCaptureTests", in: "Services",
+    ["Capture", "Core", "Log", "MySQL", "MySQLCapture", "Protobuf", "Runtime", "TestKit"]),
   tests("MySQLTests", in: "Platform", ["CBOR", "Core", "Crypto", "MySQL", "Runtime", "TestKit", "TLS"]),
   tests(
     "NamespaceTests", in: "Projections",

@@ -1,6 +1,7 @@
 import Bangumi
 import Capture
 import CommandLine
+import Configuration
 import Core
 import Database
 import Node
@@ -14,6 +15,7 @@ struct CatalogueExportCommand: DataCommand {
       Writes statements that replace the rows of the API's tables. The server must have the tables, and nobody should use them \
       meanwhile: some of Bangumi's tables have no transactions. Works beside a running node, on one state of all tables. \
       Without one, tables that are behind the log are updated first. \
+      Entries of the timeline are added to chii_timeline, unless it has them already. \
       The server stops with an error at a value that does not fit its column: widen the column, and export again.
       """,
     examples: [
@@ -30,33 +32,69 @@ struct CatalogueExportCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
+    let others = tables.filter { $0 != TimelineExport.table }
+    if tables.isEmpty || !others.isEmpty { try await exportCatalogue(others, console) }
+    if tables.isEmpty || others != tables { try await exportTimeline(console) }
+  }
+
+  private func exportCatalogue(_ tables: [String], _ console: Console) async throws {
     let creation = "`varve catalogue import` creates the tables"
     let noTables = CommandFailure(.data, "the log has no tables", hint: creation)
     let access = DomainAccess(
       domain: try BangumiDomain(), name: "the tables of the API", creation: creation,
-      updater: "a node at start",
-      missing: noTables)
-    try await access.catchUp(options, console)
-    let selected = Set(tables)
-    let failure = LockedValue<CommandLineError?>(nil)
-    let names: [String]
-    do {
-      names = try await access.read(options, console) { model in
-        try await model.read { reader throws(DatabaseError) in
-          try await TableExport(reader: reader, selected: selected) { text throws(DatabaseError) in
-            do throws(CommandLineError) { try console.write(text) } catch {
-              failure.withLock { $0 = error }
-              throw .cancelled
-            }
-          }.run()
-        }
-      }
-    } catch {
-      throw failure.withLock { $0 } ?? error
+      updater: "a node at start", missing: noTables)
+    let names = try await export(access, console) { reader, write throws(DatabaseError) in
+      try await TableExport(reader: reader, selected: Set(tables), write: write).run()
     }
     if let missing = tables.first(where: { !names.contains($0) }) {
       throw CommandFailure(.data, "the API has no table \(missing) on this log")
     }
     if names.isEmpty { throw noTables }
+  }
+
+  private func exportTimeline(_ console: Console) async throws {
+    struct NoTimeline: Error {}
+    let configuration = try options.load(console).value
+    if tables.isEmpty, let leader = configuration.follow.node {
+      return try console.note(
+        "varve: warning: the timeline is left out, because only \(leader) can export it")
+    }
+    try configuration.requireOwnEvents()
+    let creation = "a node with bangumi.timeline keeps it"
+    let access = DomainAccess(
+      domain: try TimelineDomain(), name: "the tables of the timeline", creation: creation,
+      updater: "a node with bangumi.timeline", missing: NoTimeline())
+    do {
+      try await export(access, console) { reader, write throws(DatabaseError) in
+        try await TimelineExport.run(reading: reader, write: write)
+      }
+    } catch is NoTimeline {
+      if !tables.isEmpty { throw CommandFailure(.data, "the log has no timeline", hint: creation) }
+    }
+  }
+
+  private typealias Writer = (String) throws(DatabaseError) -> Void
+
+  /// Runs `body` on one state of a domain's tables, with a function that writes to the console.
+  private func export<Output: Sendable>(
+    _ access: DomainAccess<some Domain>, _ console: Console,
+    _ body: @escaping @Sendable (TableReader, @escaping Writer) async throws(DatabaseError) -> Output
+  ) async throws -> Output {
+    try await access.catchUp(options, console)
+    let failure = LockedValue<CommandLineError?>(nil)
+    do {
+      return try await access.read(options, console) { model in
+        try await model.read { reader throws(DatabaseError) in
+          try await body(reader) { text throws(DatabaseError) in
+            do throws(CommandLineError) { try console.write(text) } catch {
+              failure.withLock { $0 = error }
+              throw .cancelled
+            }
+          }
+        }
+      }
+    } catch {
+      throw failure.withLock { $0 } ?? error
+    }
   }
 }

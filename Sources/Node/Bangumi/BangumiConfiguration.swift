@@ -49,7 +49,8 @@ package struct BangumiConfiguration: ConfigurationSection {
       "Keep the search engine, sessions, notifications and resized images in step with the topic canal.")
     section.key(
       "timeline", \.hasTimelineWorker, .bool,
-      "Make entries of the timeline from the actions in the topic timeline.")
+      "Make entries of the timeline from the actions in the topic timeline: in the server of canal.mysql, or without one in the projection timeline."
+    )
     section.key("database", \.database, .string(bytes: 1...64), "Name of the database.")
     section.key(
       "redis", \.redis, .secret(bytes: 1...1024),
@@ -87,6 +88,12 @@ package struct BangumiConfiguration: ConfigurationSection {
   func source(_ canal: CaptureConfiguration) throws(CommandFailure) -> CatalogueFeature.Source {
     if !canal.isEnabled { return .log }
     return try services(canal.mysql).map { .mysql($0) } ?? .debezium
+  }
+
+  /// The server that gets the entries of the timeline; nil if they are on the log. They stay with the API's tables.
+  func timelineDatabase(_ canal: CaptureConfiguration) throws(CommandFailure) -> BangumiServices? {
+    if !http.addresses.isEmpty, case .log = try source(canal) { return nil }
+    return try services(canal.mysql)
   }
 
   func services(_ mysql: MySQLConfiguration) throws(CommandFailure) -> BangumiServices? {

@@ -1,6 +1,6 @@
+import Bangumi
 import BangumiWorkers
 import Capture
-import CommandLine
 import Log
 import Observability
 import Projections
@@ -18,7 +18,10 @@ struct CanalWorkerFeature: NodeFeature {
   private let services: BangumiServices
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    services = try configuration.workerServices()
+    guard let services = try configuration.bangumi.services(configuration.canal.mysql) else {
+      preconditionFailure("the configuration requires a MySQL server for this worker")
+    }
+    self.services = services
   }
 
   func start(_ scope: FeatureScope) async throws {
@@ -43,15 +46,17 @@ struct CanalWorkerFeature: NodeFeature {
 struct TimelineWorkerFeature: NodeFeature {
   static let name = "bangumi-timeline"
   static let loggingModule = "bangumi"
+  static var projections: [any Projection] { get throws { [try TimelineDomain()] } }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.bangumi.hasTimelineWorker ? nil : "bangumi.timeline"
   }
 
-  private let services: BangumiServices
+  /// Nil if the entries are on the log.
+  private let mysql: BangumiServices?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    services = try configuration.workerServices()
+    mysql = try configuration.bangumi.timelineDatabase(configuration.canal)
   }
 
   func start(_ scope: FeatureScope) async throws {
@@ -59,25 +64,22 @@ struct TimelineWorkerFeature: NodeFeature {
     let topic = try TopicName(BangumiConfiguration.timelineTopic)
     // Producers may expect the topic as soon as the node is ready.
     _ = try await log.topic(topic, creating: TopicSettings())
+    // Both stores have the same consumer, so that after a move one continues where the other has stopped.
     let input = TopicSource(
       log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: scope.time)
     let loop = scope.loops.next()
+    let store: TimelineWorker.Store
+    if let mysql {
+      store = .mysql(MySQLTimeline(mysql.databaseClient(on: loop)))
+    } else {
+      store = .log(try await scope.open(try TimelineDomain()))
+    }
     let worker = TimelineWorker(
-      .mysql(MySQLTimeline(services.databaseClient(on: loop))),
+      store,
       deadLetters: DeadLetterTopic(log, try TopicName(BangumiConfiguration.timelineDeadLetterTopic)),
       reading: .log(input),
       metrics: scope.metrics, health: scope.health, logger: scope.logger, time: scope.time)
     scope.run(worker, on: loop)
-  }
-}
-
-extension NodeConfiguration {
-  fileprivate func workerServices() throws -> BangumiServices {
-    guard let services = try bangumi.services(canal.mysql) else {
-      throw CommandFailure(
-        .configuration, "the workers of Bangumi need a MySQL server", hint: "set canal.mysql.address")
-    }
-    return services
   }
 }
 

@@ -26,6 +26,9 @@ package struct Combination: Sendable {
       "bangumi.http.listen", CatalogueTablesFeature.self,
       [.kafka: "the catalogue gets its tables from an import or a capture, which write to the node's own log"]
     ),
+    Combination(
+      "bangumi.timeline", TimelineWorkerFeature.self,
+      outside("its messages are in a topic of the node's own log, to which Bangumi's programs append")),
     Combination("canal", CaptureFeature.self, outside("captured changes are written to the node's own log")),
     Combination(
       "files.disks", FilesFeature.self,

@@ -70,11 +70,10 @@ package struct NodeConfiguration: ConfigurationSection {
     section.section(
       "canal", \.canal, "Change data capture: every changed row of a MySQL or MariaDB server as an event.")
     section.section(
-      "bangumi", \.bangumi, "The workers of Bangumi, for the database that canal.mysql is the server of.")
+      "bangumi", \.bangumi, "Bangumi's API and its workers.")
     section.constraint(
-      "the workers of Bangumi need a MySQL server", \.bangumi.hasCanalWorker, \.bangumi.hasTimelineWorker,
-      \.canal.mysql.address
-    ) { !$0.bangumi.hasCanalWorker && !$0.bangumi.hasTimelineWorker || $0.canal.mysql.address != nil }
+      "Bangumi's worker canal needs a MySQL server", \.bangumi.hasCanalWorker, \.canal.mysql.address
+    ) { !$0.bangumi.hasCanalWorker || $0.canal.mysql.address != nil }
     section.section(
       "files", \.files, "The file system: erasure-coded files over several disks.")
     section.section("shutdown", \.shutdown, "Shutdown.")

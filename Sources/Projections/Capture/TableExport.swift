@@ -7,6 +7,8 @@ public struct TableExport {
   private static let statementBytes = 512 << 10
   /// The server refuses a value that it would have to change. It accepts those that a lenient server may have stored.
   private static let sqlMode = "STRICT_ALL_TABLES,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO"
+  /// The first statements of a script.
+  public static let preamble = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = '\(sqlMode)';\n"
 
   private let reader: TableReader
   private let selected: Set<String>
@@ -34,7 +36,7 @@ public struct TableExport {
     if let unknown = selected.subtracting(names).min() {
       throw .inconsistent(reason: "there is no table \(unknown)")
     }
-    try write("SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = '\(Self.sqlMode)';\n")
+    try write(Self.preamble)
     var exported: [String] = []
     for name in names where selected.isEmpty || selected.contains(name) {
       guard let table = described.values.first(where: { $0.name == name }) else { continue }
@@ -72,7 +74,8 @@ public struct TableExport {
     "\(quote)\(name.split(separator: quote, omittingEmptySubsequences: false).joined(separator: "\(quote)\(quote)"))\(quote)"
   }
 
-  private static func literal(_ value: SQLValue, isUnsigned: Bool) -> String {
+  /// A value in MySQL's syntax.
+  public static func literal(_ value: SQLValue, isUnsigned: Bool) -> String {
     switch value {
     case .null: return "NULL"
     case .integer(let number): return isUnsigned ? "\(UInt64(bitPattern: number))" : "\(number)"

@@ -13,7 +13,9 @@ enum MemberEffect: Equatable {
   /// The resized images of the old avatar have the same names as those of the new one.
   case removeImages(prefix: String)
 
-  static func mayFollow(_ change: RowChange) -> Bool { change.table == "chii_members" && change.operation == .update }
+  static func mayFollow(_ change: RowChange) -> Bool {
+    change.table == "chii_members" && change.operation == .update
+  }
 
   static func all(of change: RowChange) throws -> [MemberEffect] {
     guard mayFollow(change) else { return [] }

@@ -25,7 +25,9 @@ struct SearchUpdater: Sendable {
   }
 
   /// The ids of the documents that changes concern. The last change of each decides.
-  static func documents(of index: SearchIndex, after changes: ArraySlice<RowChange>) -> (changed: [Int64], deleted: [Int64]) {
+  static func documents(of index: SearchIndex, after changes: ArraySlice<RowChange>) -> (
+    changed: [Int64], deleted: [Int64]
+  ) {
     var isDeleted: [Int64: Bool] = [:]
     for change in changes where SearchSource(table: change.table)?.index == index {
       isDeleted[change.id] = change.operation == .delete

@@ -12,7 +12,9 @@ import Testing
       ConsumedRecord(topic: "t", partition: 0, stored: StoredRecord(offset: 0, timestamp: 0, record: record)))
   }
 
-  private static func value(_ table: String, _ operation: String, before: String = "null", after: String = "null")
+  private static func value(
+    _ table: String, _ operation: String, before: String = "null", after: String = "null"
+  )
     -> String
   {
     #"{"before":\#(before),"after":\#(after),"source":{"table":"\#(table)"},"op":"\#(operation)"}"#
@@ -36,7 +38,9 @@ import Testing
     #expect(throws: DeadLetter.self) { try Self.change(key: key, Self.value("chii_subjects", "u")) }
   }
 
-  private static func effects(_ table: String = "chii_members", _ operation: String = "u", _ before: String, _ after: String)
+  private static func effects(
+    _ table: String = "chii_members", _ operation: String = "u", _ before: String, _ after: String
+  )
     throws -> [MemberEffect]
   {
     try MemberEffect.all(
@@ -49,7 +53,10 @@ import Testing
       (#"{"password_crypt":"a"}"#, #"{"password_crypt":"b"}"#, [.revokeSessions]),
       (#"{"new_notify":1}"#, #"{"new_notify":0}"#, [.publishNotifications(0)]),
       (#"{"avatar":"a.jpg"}"#, #"{"avatar":"0/7.jpg?r=1"}"#, [.removeImages(prefix: "/pic/user/l/0/7.jpg")]),
-      (#"{"avatar":""}"#, #"{"avatar":"0/7.jpg?r=1&hd=1"}"#, [.removeImages(prefix: "/hd/pic/user/l/0/7.jpg")]),
+      (
+        #"{"avatar":""}"#, #"{"avatar":"0/7.jpg?r=1&hd=1"}"#,
+        [.removeImages(prefix: "/hd/pic/user/l/0/7.jpg")]
+      ),
       // The prefix of an empty name would match the images of all users.
       (#"{"avatar":"a.jpg"}"#, #"{"avatar":""}"#, []), (#"{"avatar":"a.jpg"}"#, #"{"avatar":"?r=1"}"#, []),
       (
@@ -61,9 +68,12 @@ import Testing
     #expect(try Self.effects("chii_members", "u", before, after) == effects)
   }
 
-  @Test(arguments: [("chii_members", "c"), ("chii_members", "r"), ("chii_members", "d"), ("chii_persons", "u")])
+  @Test(arguments: [
+    ("chii_members", "c"), ("chii_members", "r"), ("chii_members", "d"), ("chii_persons", "u"),
+  ])
   func onlyUpdatesOfMembersHaveEffects(table: String, operation: String) throws {
-    #expect(try Self.effects(table, operation, #"{"password_crypt":"a"}"#, #"{"password_crypt":"b"}"#).isEmpty)
+    #expect(
+      try Self.effects(table, operation, #"{"password_crypt":"a"}"#, #"{"password_crypt":"b"}"#).isEmpty)
   }
 
   @Test func aCountThatIsNotANumberIsRejected() {
@@ -74,7 +84,8 @@ import Testing
 
   @Test func theLastChangeOfARowDecidesOnItsDocument() throws {
     let changes = try [
-      ("chii_subjects", "d", 1), ("chii_subjects", "c", 1), ("chii_subjects", "u", 2), ("chii_subject_fields", "d", 2),
+      ("chii_subjects", "d", 1), ("chii_subjects", "c", 1), ("chii_subjects", "u", 2),
+      ("chii_subject_fields", "d", 2),
       ("chii_subject_fields", "u", 3), ("chii_persons", "r", 4), ("chii_episodes", "u", 5),
     ].compactMap { try Self.change(key: #"{"id":\#($2)}"#, Self.value($0, $1)) }
     #expect(SearchUpdater.documents(of: .subjects, after: changes[...]) == (changed: [1, 3], deleted: [2]))

@@ -10,8 +10,10 @@ import Testing
   @Test(
     arguments: [
       ([], "shop.orders", true), ([], "mysql.user", false), (["*"], "SYS.config", false),
-      (["shop.*"], "shop.orders", true), (["shop.*"], "shop2.orders", false), (["shop.orders"], "shop.orders2", false),
-      (["*.orders"], "old.orders", true), (["shop.a*a"], "shop.a", false), (["shop.a*b*c"], "shop.a-b-c", true),
+      (["shop.*"], "shop.orders", true), (["shop.*"], "shop2.orders", false),
+      (["shop.orders"], "shop.orders2", false),
+      (["*.orders"], "old.orders", true), (["shop.a*a"], "shop.a", false),
+      (["shop.a*b*c"], "shop.a-b-c", true),
       (["shop.a*b*c"], "shop.a-c-b", false), (["!shop.tmp_*"], "shop.orders", true),
       (["shop.*", "!shop.tmp_*"], "shop.tmp_1", false), (["shop.a", "other.b"], "other.b", true),
     ] as [([String], String, Bool)])
@@ -26,7 +28,9 @@ import Testing
       (["shop.*", "other.*"], "orders", "shop_orders"), (["sh*.*"], "orders", "shop_orders"),
       ([], "orders", "shop_orders"), (["shop.*"], "Varve_positions", "shop_Varve_positions"),
     ] as [([String], String, String)])
-  func aMirrorHasItsDatabaseInItsNameIfAnotherTableCouldHaveIt(patterns: [String], table: String, mirror: String) {
+  func aMirrorHasItsDatabaseInItsNameIfAnotherTableCouldHaveIt(
+    patterns: [String], table: String, mirror: String
+  ) {
     let source = MySQLCapture.BinlogSource(mysql: MySQLSettings(port: 3306, user: "varve"), serverID: 1)
     var configuration = MySQLCapture.Configuration(.binlog(source), tables: TableSelection(patterns))
     #expect(configuration.mirror(CapturedTables.Name("shop", table)) == mirror)

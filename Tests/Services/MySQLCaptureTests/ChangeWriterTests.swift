@@ -9,15 +9,19 @@ import Testing
 @testable import MySQLCapture
 
 @Suite("Events of the capture") struct ChangeWriterTests {
-  private static func withWriter(_ body: @escaping @Sendable (ChangeWriter, Partition) async throws -> Void) async throws {
+  private static func withWriter(_ body: @escaping @Sendable (ChangeWriter, Partition) async throws -> Void)
+    async throws
+  {
     let (folder, projection) = (try TemporaryFolder(), try CaptureProjection())
     defer { withExtendedLifetime(folder) {} }
     try await withLog(at: folder.path("log")) { log in
       var settings = projection.topicSettings
       settings.recordBytesMaximum = 64 << 10
       let partition = try await log.topic(projection.topic, creating: settings).partitions[0]
-      try await withLoop { loop in
-        try await loop.run { try await body(ChangeWriter(partition, from: .zero, on: loop), partition) }
+      try await withPool { pool in
+        try await withLoop(pool: pool) { loop in
+          try await loop.run { try await body(ChangeWriter(partition, from: .zero, on: loop), partition) }
+        }
       }
     }
   }
@@ -37,7 +41,8 @@ import Testing
         (event.table, event.offset, event.row) = (UInt32(number), UInt64(number) << 32, UInt32(number))
         event.destination = number % 2 == 0 ? .table : .snapshot
         event.after = ByteBuffer([UInt8](repeating: 7, count: bytes))
-        let row = ChangeWriter.Row(table: event.table, offset: event.offset, index: event.row, destination: event.destination)
+        let row = ChangeWriter.Row(
+          table: event.table, offset: event.offset, index: event.row, destination: event.destination)
         try event.after.withReadableBytes { try writer.append(row, image: $0, at: 1) }
         expected.append(try event.serializedBytes())
       }

@@ -53,6 +53,7 @@ STEPS = {
         "MYSQL_DSN": "stop; {}",
         "varve server": "{} & node=$!; await curl -fA test/1 http://127.0.0.1:3000/v0/subjects/1; stop",
     },
+    "docs/guides/bangumi/workers.md": {"--set bangumi.timeline=true": IN_BACKGROUND},
     "docs/internals/fault-testing.md": {"scripts/crash-test": "test -x scripts/crash-test # {}"},
     "docs/guides/files/overview.md": {"cp -r docs": "scripts/run varve data & node=$!; ready; await mountpoint data/mnt\n{}"},
     "docs/reference/protocols/files-grpc.md": {"(umask 077": f"{FILE_SYSTEM}\n{{}}"},
