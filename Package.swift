@@ -479,7 +479,7 @@ let suites: [Target] = [
   tests(
     "VarveTests", in: "Program",
     [
-      "CommandLine", "Commands", "Configuration", "Disk", "DomainTestKit", "Identity", "Log", "Node",
+      "CommandLine", "Commands", "Configuration", "Core", "Disk", "DomainTestKit", "Identity", "Log", "Node",
       "Projections", "Runtime", "Sync", "SyncGateway", "TestKit",
     ]),
   tests(

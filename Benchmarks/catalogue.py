@@ -66,7 +66,7 @@ def prepare(options):
         shutil.rmtree(folder / "new", ignore_errors=True)
         began = time.monotonic()
         subprocess.run(
-            [options.varve, "catalogue", "import", folder / "dump.sql", "--data", folder / "new"], check=True, stdout=sys.stderr
+            [options.varve, "bangumi", "import", folder / "dump.sql", "--data", folder / "new"], check=True, stdout=sys.stderr
         )
         (folder / "new").rename(folder / "varve")
         show("import", f"{(folder / 'dump.sql').stat().st_size / 1e6:,.0f} MB of SQL in {time.monotonic() - began:.0f} s")

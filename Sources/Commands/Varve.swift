@@ -43,9 +43,7 @@ package enum Varve {
       LogCommands.node,
       BridgeCommands.node,
       CaptureCommands.node,
-      CatalogueCommands.node,
-      WorkerCommands.node,
-      .command(ServerCommand.self),
+      BangumiCommands.node,
       .command(ReplayCommand.self),
       ProjectionCommands.node,
       ClusterCommands.node,
@@ -57,5 +55,8 @@ package enum Varve {
         "config", "Show the configuration and its keys.",
         [.command(ConfigShowCommand.self), .command(ConfigSchemaCommand.self)]),
       .command(ManCommand.self),
-    ])
+    ]
+      + BangumiCommands.originalNames.map {
+        $0.listed(under: "Under the names of the programs that Varve replaces")
+      })
 }

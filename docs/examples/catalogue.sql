@@ -1,4 +1,4 @@
--- A made-up database for trying Bangumi's API: `varve catalogue import docs/examples/catalogue.sql`.
+-- A made-up database for trying Bangumi's API: `varve bangumi import docs/examples/catalogue.sql`.
 -- The access token of the user alice is `example-token`.
 
 DROP TABLE IF EXISTS `chii_subjects`;

@@ -12,17 +12,6 @@ import Projections
 import RecordStreams
 import Runtime
 
-/// The commands under `varve catalogue`.
-enum CatalogueCommands {
-  static let node = CommandNode.group(
-    "catalogue", "Bangumi's API on a database of its own.",
-    purpose: """
-      A node serves Bangumi's API on tables that it computes from the topic canal: set bangumi.http.listen. The tables come from a \
-      SQL dump, or from a MySQL server whose changes the node captures.
-      """,
-    [.command(CatalogueImportCommand.self), .command(CatalogueExportCommand.self)])
-}
-
 struct CatalogueImportCommand: DataCommand {
   static let about = CommandDescription(
     "import", "Import tables from SQL dumps.",
@@ -32,10 +21,10 @@ struct CatalogueImportCommand: DataCommand {
       """,
     examples: [
       CommandExample(
-        "mysqldump --single-transaction bangumi | varve catalogue import - --data data",
+        "mysqldump --single-transaction bangumi | varve bangumi import - --data data",
         "Import a server's database."),
       CommandExample(
-        "varve catalogue import bangumi.sql && varve serve --set bangumi.http.listen='[\"127.0.0.1:3000\"]'",
+        "varve bangumi import bangumi.sql && varve serve --set bangumi.http.listen='[\"127.0.0.1:3000\"]'",
         "Serve the API on a dump."),
     ],
     exitCodes: ExitCodes.writingLog)
@@ -57,7 +46,7 @@ struct CatalogueImportCommand: DataCommand {
   func execute(_ console: Console) async throws {
     if files.isEmpty {
       throw CommandFailure(
-        .usage, "no file is given", hint: "for example `varve catalogue import bangumi.sql`")
+        .usage, "no file is given", hint: "for example `varve bangumi import bangumi.sql`")
     }
     let configuration = try options.load(console).value
     if configuration.eventLog.engine == .kafka {

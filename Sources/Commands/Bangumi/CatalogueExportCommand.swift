@@ -19,7 +19,7 @@ struct CatalogueExportCommand: DataCommand {
       The server stops with an error at a value that does not fit its column: widen the column, and export again.
       """,
     examples: [
-      CommandExample("varve catalogue export --data data | mysql bangumi", "Move back to a MySQL server.")
+      CommandExample("varve bangumi export --data data | mysql bangumi", "Move back to a MySQL server.")
     ],
     exitCodes: ExitCodes.projections)
 
@@ -38,7 +38,7 @@ struct CatalogueExportCommand: DataCommand {
   }
 
   private func exportCatalogue(_ tables: [String], _ console: Console) async throws {
-    let creation = "`varve catalogue import` creates the tables"
+    let creation = "`varve bangumi import` creates the tables"
     let noTables = CommandFailure(.data, "the log has no tables", hint: creation)
     let access = DomainAccess(
       domain: try BangumiDomain(), name: "the tables of the API", creation: creation,

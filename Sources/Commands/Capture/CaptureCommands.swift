@@ -41,7 +41,9 @@ struct CaptureStatusCommand: ProjectionCommand {
   }
 
   func execute(_ context: ProjectionContext, _ console: Console) async throws {
-    guard let generation = try await context.readModels.current(of: CaptureProjection().name) else {
+    let separate = try await context.readModels.current(of: CaptureProjection(.separate).name)
+    let topic = context.configuration.captureTopic(hasSeparateTopic: separate != nil)
+    guard let generation = try await context.readModels.current(of: CaptureProjection(topic).name) else {
       throw CommandFailure(
         .data, "nothing was captured yet", hint: "see the keys under canal in the configuration")
     }
@@ -152,7 +154,10 @@ struct CaptureSnapshotCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let partition = PartitionID(try CaptureProjection().topic, 0)
+    let topics = try await target.read(console) { try await $0.topicDescriptions() }
+    let topic = try target.location.configuration.load(console.environment).value.captureTopic(
+      hasSeparateTopic: topics.contains { $0.name.text == CaptureTopic.separate.rawValue })
+    let partition = PartitionID(try CaptureProjection(topic).topic, 0)
     if tables.isEmpty && !isConfirmed {
       try Self.refuse(replacing: try await captured(in: partition, console))
     }
@@ -195,6 +200,6 @@ struct CaptureSnapshotCommand: DataCommand {
           + "there is none: \(captured.tables.keys.sorted().map(\.description).joined(separator: ", ")). \(origin)"
       ],
       hint: "nothing was changed; confirm with --yes, or name the tables to read. "
-        + "`varve catalogue export` saves the tables of Bangumi's API")
+        + "`varve bangumi export` saves the tables of Bangumi's API")
   }
 }

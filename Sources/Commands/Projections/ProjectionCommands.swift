@@ -1,3 +1,4 @@
+import Capture
 import CommandLine
 import Configuration
 import Database
@@ -240,6 +241,7 @@ enum ProjectionCatalogue {
     let (configuration, models) = (context.configuration, context.readModels)
     let all = try Features.projections
     let enabled = try Features.all.filter { $0.isEnabled(in: configuration) }.flatMap { try $0.projections }
+      .filter { !($0 is CaptureProjection) || $0.topic.text == configuration.captureTopic.rawValue }
       .map(\.name)
     var used: [any Projection] = []
     for projection in all {

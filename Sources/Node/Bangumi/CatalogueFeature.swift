@@ -1,13 +1,18 @@
 import Bangumi
 import BangumiGateway
 import BangumiStore
+import BangumiWorkers
 import Capture
+import Core
 import Database
+import HTTPClient
 import HTTPServer
+import KafkaClient
 import Log
 import Observability
 import Projections
 import Runtime
+import S3
 
 /// The tables of Bangumi's API, which are computed from the topic `canal`.
 struct CatalogueTablesFeature: NodeFeature {
@@ -16,15 +21,16 @@ struct CatalogueTablesFeature: NodeFeature {
   static var projections: [any Projection] { get throws { [try BangumiDomain()] } }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
-    configuration.bangumi.http.addresses.isEmpty ? "bangumi.http.listen" : nil
+    if let key = CatalogueFeature.keyToEnable(in: configuration) { return key }
+    return configuration.servesBangumiFromMySQL ? "canal.mysql.address" : nil
   }
 
   private let policy: BangumiPolicy
   private let isShared: Bool
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    policy = try configuration.bangumi.catalogue.policy
-    isShared = configuration.mayHaveFollowers || configuration.canal.isEnabled
+    policy = try configuration.bangumi.policy()
+    isShared = configuration.mayHaveFollowers || configuration.capturesBangumi
   }
 
   func start(_ scope: FeatureScope) async throws -> DomainService<BangumiDomain> {
@@ -38,67 +44,120 @@ struct CatalogueFeature: NodeFeature {
   static let listener: ListenerStatus? = ListenerStatus("bangumi", path: "/docs")
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
-    CatalogueTablesFeature.keyToEnable(in: configuration)
-  }
-
-  /// The owner of the tables.
-  enum Source: Sendable {
-    case log
-    /// The MySQL server whose changes the node captures.
-    case mysql(BangumiServices)
-    case debezium
+    configuration.bangumi.http.addresses.isEmpty ? "bangumi.http.listen" : nil
   }
 
   private let configuration: BangumiConfiguration
-  private let parts: CatalogueParts
-  private let source: Source
+  private let database: BangumiDatabase?
+  private let hasTables: Bool
+  private let isCaptured: Bool
+  private let policy: BangumiPolicy
+  private let codes: CodeTables
+  private let redis: RedisServer?
   private let http: HTTPServer.Configuration
 
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.bangumi
-    parts = try configuration.catalogue
-    source = try configuration.source(node.canal)
+    database = try node.bangumiDatabase()
+    (hasTables, isCaptured) = (!node.servesBangumiFromMySQL, node.capturesBangumi)
+    policy = try configuration.policy()
+    redis = try configuration.redisServer()
     http = try context.server(configuration.http, key: "bangumi.http", name: "catalogue", reportsHealth: true)
+    codes = try configuration.codeTables() ?? CodeTables()
+    if configuration.codes == nil {
+      context.logger(Self.name).warning(
+        "platforms, relations and staff positions are shown as numbers", ["setting": .string("bangumi.codes")]
+      )
+    }
   }
 
   func start(_ scope: FeatureScope) async throws {
+    let (logger, time) = (scope.logger, scope.time)
+    if !hasTables, let database {
+      let log = scope.features.configuration == nil ? nil : try await scope.need(LogFeature.self)
+      let server = try await open(database, log: log, scope)
+      _ = try await serve(CatalogueStore(.mysql(server), time: time), cache: nil, scope)
+      return
+    }
     let domain = try await scope.need(CatalogueTablesFeature.self)
     // Nil if the events are in the log of another node, which also appends the messages for other topics.
     let log = try await scope.need(ProjectionsFeature.self).engine.log.segments
-    let (logger, time) = (scope.logger, scope.time)
-    let location: CatalogueStore.Location =
-      switch source {
-      case .log: .log(domain)
-      case .mysql(let services):
-        .captured(
-          domain,
-          from: services.catalogue(
-            on: scope.loops, policy: try parts.policy, timeline: log.map { TopicMessageSender($0) }))
-      case .debezium: .captured(domain, from: nil)
-      }
-    let cache = ResponseCache(
-      of: domain, bytesMaximum: configuration.cacheBytesMaximum, logger: logger, time: time)
-    let (api, search) = try parts.api(
-      on: CatalogueStore(location, time: time), cache: cache, group: scope.loops,
-      metrics: scope.metrics, logger: logger, time: time)
-    scope.spawn { await cache.run() }
-    if case .log = source, let log {
+    var location = CatalogueStore.Location.log(domain)
+    if let database {
+      location = .captured(domain, from: try await open(database, log: log, scope))
+    } else if isCaptured {
+      location = .captured(domain, from: nil)
+    } else if let log {
       let queue = try QueuedMessages(of: domain, in: log, logger: logger, time: time)
       scope.spawn { await queue.run() }
     }
-    try await scope.start(EmbeddedSearchService(search: search, loop: scope.loops.next()))
+    let cache = ResponseCache(
+      of: domain, bytesMaximum: configuration.cacheBytesMaximum, logger: logger, time: time)
+    scope.spawn { await cache.run() }
+    guard try await serve(CatalogueStore(location, time: time), cache: cache, scope) else { return }
+    let canImport = log != nil && !isCaptured
+    scope.health.state = await health(of: domain, canImport: canImport, wasReady: false)
+    scope.reportHealth {
+      await health(of: domain, canImport: canImport, wasReady: scope.health.state == .ready)
+    }
+  }
+
+  /// - Parameter log: gets the messages for the timeline, unless a Kafka cluster does.
+  private func open(_ database: BangumiDatabase, log: EventLog?, _ scope: FeatureScope) async throws
+    -> MySQLDatabase
+  {
+    var timeline: (any MessageSender)? = log.map { TopicMessageSender($0) }
+    if configuration.kafka.isEnabled {
+      var random = SystemRandomNumberGenerator()
+      let producer = try TimelineProducer(
+        configuration.kafka.cluster.client(name: "server", logger: scope.context.logger("kafka")),
+        topic: configuration.kafka.timelineTopic, name: "bangumi-server-\(UUID(version4: &random))")
+      scope.onStop { _ in await producer.close() }
+      try await producer.start()
+      timeline = producer
+    }
+    return MySQLDatabase(
+      database.pool(of: configuration.mysqlConnections, on: scope.loops), policy: policy, timeline: timeline)
+  }
+
+  private func searchEngine(
+    for store: CatalogueStore, _ cache: ResponseCache?, _ scope: FeatureScope
+  ) throws -> any SearchEngine {
+    let server = try configuration.meilisearch(
+      client: { try HTTPClient.forObjects(name: "search", on: scope.loops, metrics: scope.metrics) },
+      time: scope.time)
+    if let server { return server }
+    let search = try EmbeddedSearch(store, cache: cache, logger: scope.logger, time: scope.time)
+    let loop = scope.loops.next()
+    scope.spawn(on: loop) { await search.run(on: loop) }
+    return search
+  }
+
+  /// Opens the port. Returns false if its address is in use, and the node runs without the API.
+  private func serve(_ store: CatalogueStore, cache: ResponseCache?, _ scope: FeatureScope) async throws
+    -> Bool
+  {
+    let (logger, time) = (scope.logger, scope.time)
+    var limits = RateLimiter.Limits()
+    limits.requestsMaximum = configuration.requests.maximum
+    limits.windowSeconds = Int(configuration.requests.window.components.seconds)
+    limits.refusalSeconds = Int(configuration.requests.refusal.components.seconds)
+    let api = BangumiAPI(
+      BangumiAPI.Backend(
+        store: store, cache: cache, search: try searchEngine(for: store, cache, scope), codes: codes,
+        time: time),
+      limiter: RateLimiter(limits, on: scope.loops, time: time, client: redis.map { redis in redis.client }),
+      version: VarveVersion.text, metrics: scope.metrics)
     do {
       try scope.listen(http, as: Self.listener, share: 0.9, handler: api)
+      return true
     } catch NetworkError.addressInUse(let address) where !configuration.isRequired {
       await scope.stop(deadline: time.monotonic)
       scope.health.state = .degraded(reason: "running without the API: \(address) is in use")
-      return logger.warning(
+      logger.warning(
         "address in use, running without Bangumi's API",
         ["address": .describing(address), "setting": .string("bangumi.http.listen")])
-    }
-    scope.health.state = await health(of: domain, canImport: log != nil, wasReady: false)
-    scope.reportHealth {
-      await health(of: domain, canImport: log != nil, wasReady: scope.health.state == .ready)
+      return false
     }
   }
 
@@ -109,7 +168,7 @@ struct CatalogueFeature: NodeFeature {
     let missing = domain.domain.missingTables
     if !missing.isEmpty {
       var reason = "\(missing.count) tables are missing, such as \(missing[0])"
-      if case .log = source, canImport { reason += ": import them with `varve catalogue import`" }
+      if canImport { reason += ": import them with `varve bangumi import`" }
       return .notReady(reason: reason)
     }
     // A table that is read again keeps its rows meanwhile.
@@ -123,4 +182,9 @@ struct CatalogueFeature: NodeFeature {
       return .notReady(reason: "\(error)")
     }
   }
+}
+
+extension NodeConfiguration {
+  /// True if the API has no tables of its own, and reads Bangumi's MySQL server.
+  fileprivate var servesBangumiFromMySQL: Bool { bangumi.mysql.address != nil && !capturesBangumi }
 }

@@ -1,10 +1,17 @@
 import Bangumi
+import BangumiGateway
 import BangumiWorkers
 import Capture
+import CommandLine
+import GRPC
+import HTTPClient
+import HTTPServer
+import KafkaClient
 import Log
 import Observability
 import Projections
 import Runtime
+import S3
 
 /// The worker that keeps the search engine, sessions, notifications and images in step with the topic `canal`.
 struct CanalWorkerFeature: NodeFeature {
@@ -15,28 +22,44 @@ struct CanalWorkerFeature: NodeFeature {
     configuration.bangumi.hasCanalWorker ? nil : "bangumi.canal"
   }
 
-  private let services: BangumiServices
+  private let configuration: BangumiConfiguration
+  private let database: BangumiDatabase
+  private let redis: RedisServer
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    guard let services = try configuration.bangumi.services(configuration.canal.mysql) else {
-      preconditionFailure("the configuration requires a MySQL server for this worker")
+  init(_ node: NodeConfiguration, _ context: NodeContext) throws {
+    configuration = node.bangumi
+    database = try node.workerDatabase()
+    redis = try configuration.redisServer() ?? RedisServer()
+    guard configuration.kafka.isEnabled ? !configuration.kafka.topics.isEmpty : node.capturesBangumi else {
+      throw CommandFailure(
+        .configuration, "the worker canal has no changes of Bangumi's database to read",
+        hint: "capture it with canal.mysql, or name Debezium's topics in bangumi.kafka.topics")
     }
-    self.services = services
   }
 
   func start(_ scope: FeatureScope) async throws {
-    let log = try await scope.need(LogFeature.self)
-    let readModel = try await scope.follow(try CaptureProjection())
-    let input = CapturedChangeSource(
-      readModel, of: readModel.projection, in: log, consumer: try ConsumerName("bangumi:canal"), for: .effects
-    )
+    let input: CanalWorker.Source
+    let deadLetters: any DeadLetterStore
+    if let kafka = configuration.kafka.source(configuration.kafka.topics, "canal", group: "go-canal", scope) {
+      (input, deadLetters) = (.debezium(kafka.messages), kafka.deadLetters)
+    } else {
+      let log = try await scope.need(LogFeature.self)
+      let readModel = try await scope.follow(try CaptureProjection())
+      input = .captured(
+        CapturedChangeSource(
+          readModel, of: readModel.projection, in: log, consumer: try ConsumerName("bangumi:canal"),
+          for: .effects))
+      deadLetters = DeadLetterTopic(log, try TopicName(BangumiConfiguration.canalDeadLetterTopic))
+    }
     let loop = scope.loops.next()
+    let client = try HTTPClient.forObjects(name: "bangumi", on: scope.loops, metrics: scope.metrics)
+    var services = CanalWorker.Services(
+      database: database.client(on: loop), redis: redis.client(on: loop),
+      search: configuration.meilisearch(client: { client }, time: scope.time),
+      images: try configuration.images.open(with: client, in: scope.context), deadLetters: deadLetters)
+    services.rebuildsSearch = configuration.rebuildsSearch
     let worker = CanalWorker(
-      try services.canalServices(
-        deadLetters: DeadLetterTopic(log, try TopicName(BangumiConfiguration.canalDeadLetterTopic)), on: loop,
-        scope.loops,
-        metrics: scope.metrics, time: scope.time),
-      reading: .captured(input), metrics: scope.metrics, health: scope.health, logger: scope.logger,
+      services, reading: input, metrics: scope.metrics, health: scope.health, logger: scope.logger,
       time: scope.time)
     scope.run(worker, on: loop)
   }
@@ -52,34 +75,94 @@ struct TimelineWorkerFeature: NodeFeature {
     configuration.bangumi.hasTimelineWorker ? nil : "bangumi.timeline"
   }
 
+  private let kafka: BangumiKafkaConfiguration
   /// Nil if the entries are on the log.
-  private let mysql: BangumiServices?
+  private let database: BangumiDatabase?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    mysql = try configuration.bangumi.timelineDatabase(configuration.canal)
+    kafka = configuration.bangumi.kafka
+    database = kafka.isEnabled ? try configuration.workerDatabase() : try configuration.bangumiDatabase()
   }
 
   func start(_ scope: FeatureScope) async throws {
-    let log = try await scope.need(LogFeature.self)
-    let topic = try TopicName(BangumiConfiguration.timelineTopic)
-    // Producers may expect the topic as soon as the node is ready.
-    _ = try await log.topic(topic, creating: TopicSettings())
-    // Both stores have the same consumer, so that after a move one continues where the other has stopped.
-    let input = TopicSource(
-      log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: scope.time)
+    let input: TimelineWorker.Source
+    let deadLetters: any DeadLetterStore
+    if let kafka = kafka.source([kafka.timelineTopic], "timeline", group: "go-timeline-worker", scope) {
+      (input, deadLetters) = (.kafka(kafka.messages), kafka.deadLetters)
+    } else {
+      let log = try await scope.need(LogFeature.self)
+      let topic = try TopicName(BangumiConfiguration.timelineTopic)
+      // Producers may expect the topic as soon as the node is ready.
+      _ = try await log.topic(topic, creating: TopicSettings())
+      // Both stores have the same consumer, so that after a move one continues where the other has stopped.
+      input = .log(
+        TopicSource(log, topic: topic, consumer: try ConsumerName("bangumi:timeline"), time: scope.time))
+      deadLetters = DeadLetterTopic(log, try TopicName(BangumiConfiguration.timelineDeadLetterTopic))
+    }
     let loop = scope.loops.next()
     let store: TimelineWorker.Store
-    if let mysql {
-      store = .mysql(MySQLTimeline(mysql.databaseClient(on: loop)))
+    if let database {
+      store = .mysql(MySQLTimeline(database.client(on: loop)))
     } else {
       store = .log(try await scope.open(try TimelineDomain()))
     }
     let worker = TimelineWorker(
-      store,
-      deadLetters: DeadLetterTopic(log, try TopicName(BangumiConfiguration.timelineDeadLetterTopic)),
-      reading: .log(input),
+      store, deadLetters: deadLetters, reading: input,
       metrics: scope.metrics, health: scope.health, logger: scope.logger, time: scope.time)
     scope.run(worker, on: loop)
+  }
+}
+
+/// The gRPC service of the worker `timeline`. It takes the gRPC port of a process that has no log to serve there.
+struct TimelineRPCFeature: Feature {
+  static let name = "grpc"
+  static let loggingModule = "bangumi"
+
+  private let database: BangumiDatabase
+  private let http: HTTPServer.Configuration
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+    database = try configuration.workerDatabase()
+    http = try context.server(configuration.grpc, key: "grpc")
+  }
+
+  func start(_ scope: FeatureScope) async throws {
+    let loop = scope.loops.next()
+    let timeline = TimelineService(MySQLTimeline(database.client(on: loop)), on: loop, time: scope.time)
+      .service
+    let handler = GRPCRouter(
+      [timeline] + (try GRPCReflection(of: [timeline]).services), GRPCRouter.Configuration(name: "grpc"),
+      metrics: scope.metrics, logger: scope.logger)
+    try scope.listen(http, share: 0.9, handler: handler)
+  }
+}
+
+extension NodeConfiguration {
+  fileprivate func workerDatabase() throws -> BangumiDatabase {
+    guard let database = try bangumiDatabase() else {
+      throw CommandFailure(
+        .configuration, "this worker needs the MySQL server with Bangumi's database",
+        hint: "capture that database with canal.mysql, or set bangumi.mysql.address")
+    }
+    return database
+  }
+}
+
+extension BangumiKafkaConfiguration {
+  /// The messages of a worker in the cluster, and the topic for those that it cannot process; nil without a cluster.
+  ///
+  /// - Parameter standard: the consumer group, unless another is configured.
+  fileprivate func source(_ topics: [String], _ worker: String, group standard: String, _ scope: FeatureScope)
+    -> (messages: KafkaGroupSource, deadLetters: DeadLetterProducer)?
+  {
+    guard isEnabled else { return nil }
+    let (client, group) = (
+      cluster.client(name: worker, logger: scope.context.logger("kafka")), group ?? standard
+    )
+    return (
+      KafkaGroupSource(client, group: group, topics: topics),
+      DeadLetterProducer(client, topic: "\(group).dead-letters")
+    )
   }
 }
 

@@ -1,3 +1,4 @@
+package import Capture
 import CommandLine
 package import Configuration
 package import Core
@@ -11,6 +12,7 @@ package struct CaptureConfiguration: ConfigurationSection {
   package var mysql = MySQLConfiguration()
   package var debezium = DebeziumSourceConfiguration()
   package var tables: [String] = []
+  package var isSeparate: Bool?
   package var isMirrored = true
   package var serverID: Int?
   package var acknowledges = false
@@ -27,6 +29,10 @@ package struct CaptureConfiguration: ConfigurationSection {
     section.list(
       "tables", \.tables, of: .string(bytes: 1...512), count: 0...1000,
       "Tables to capture, as database.table. An * stands for any characters, and ! before a pattern excludes tables. Default: all tables of all databases."
+    )
+    section.key(
+      "separate", \.isSeparate, .bool,
+      "Capture into the topic and read model canal_separate, and leave canal to Bangumi's tables. Default: true if the node serves Bangumi's API, and reads a binlog of which the selected tables leave out Bangumi's database."
     )
     section.key(
       "mirror", \.isMirrored, .bool,
@@ -69,6 +75,27 @@ package struct CaptureConfiguration: ConfigurationSection {
     configuration.isMirrored = isMirrored
     return configuration
   }
+}
+
+extension NodeConfiguration {
+  /// The topic to which this configuration captures.
+  package var captureTopic: CaptureTopic {
+    let readsBinlog = canal.mysql.address != nil && canal.debezium.cluster.brokers.isEmpty
+    let selectsBangumi = TableSelection(canal.tables).contains(
+      database: bangumi.database, table: "chii_subjects")
+    let standard = readsBinlog && !selectsBangumi && !bangumi.http.addresses.isEmpty
+    return canal.isSeparate ?? standard ? .separate : .canal
+  }
+
+  /// The topic of the capture for a command, which may have been given a data directory without its configuration.
+  ///
+  /// - Parameter hasSeparateTopic: true if the log has the topic of a separate capture.
+  package func captureTopic(hasSeparateTopic: Bool) -> CaptureTopic {
+    hasSeparateTopic && !canal.isEnabled && canal.isSeparate == nil ? .separate : captureTopic
+  }
+
+  /// True if Bangumi's tables follow another database, so that nothing else may change them.
+  var capturesBangumi: Bool { canal.isEnabled && captureTopic == .canal }
 }
 
 /// The topics of a Debezium installation.

@@ -6,10 +6,12 @@ import Observability
 import Projections
 import Runtime
 
-/// Change data capture from a MySQL or MariaDB server to the topic `canal`.
+/// Change data capture from a MySQL or MariaDB server.
 struct CaptureFeature: NodeFeature {
   static let name = "canal"
-  static var projections: [any Projection] { get throws { [try CaptureProjection()] } }
+  static var projections: [any Projection] {
+    get throws { try CaptureTopic.allCases.map { try CaptureProjection($0) } }
+  }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.canal.isEnabled ? nil : "canal.mysql.address"
@@ -19,12 +21,14 @@ struct CaptureFeature: NodeFeature {
   private static let namedFailuresMaximum = 10
 
   private let configuration: CaptureConfiguration
+  private let topic: CaptureTopic
   private let progress: CaptureProgress
   /// The tables that have failed, as of the last health check.
   private let failures = LockedValue<[TableFailure]>([])
 
   init(_ node: NodeConfiguration, _ context: NodeContext) {
     configuration = node.canal
+    topic = node.captureTopic
     progress = CaptureProgress(context.metrics)
     context.metrics.gauge(
       "varve_canal_failed_tables", help: "Tables that are not kept up to date.", labels: ["stage"]
@@ -38,7 +42,8 @@ struct CaptureFeature: NodeFeature {
 
   func start(_ scope: FeatureScope) async throws -> CaptureProgress {
     let log = try await scope.need(LogFeature.self)
-    let readModel = try await scope.follow(try CaptureProjection())
+    if configuration.isSeparate == nil { try await refuseChangeOfTopic(scope) }
+    let readModel = try await scope.follow(try CaptureProjection(topic))
     let (projection, logger) = (readModel.projection, scope.logger)
     let topic = try log.topic(projection.topic)
     guard let settings = try configuration.capture(log: topic.id, logger: logger) else { return progress }
@@ -68,6 +73,23 @@ struct CaptureFeature: NodeFeature {
     let loop = scope.loops.next()
     scope.spawn(on: loop) { await capture.run(on: loop) }
     return progress
+  }
+
+  /// The default topic depends on other keys. A change of those must not leave the mirror that programs read out of date.
+  private func refuseChangeOfTopic(_ scope: FeatureScope) async throws {
+    let models = try await scope.need(ProjectionsFeature.self).engine.readModels
+    var used: [CaptureTopic] = []
+    for topic in CaptureTopic.allCases
+    where try await models.current(of: CaptureProjection(topic).name) != nil {
+      used.append(topic)
+    }
+    guard let earlier = used.first, !used.contains(topic) else { return }
+    throw CommandFailure(
+      .configuration,
+      "this configuration captures into \(topic.rawValue), but earlier changes went to \(earlier.rawValue)",
+      hint:
+        "set canal.separate: \(earlier == .separate) to continue there, or canal.separate: \(topic == .separate) to read all "
+        + "selected tables into \(topic.rawValue)")
   }
 
   /// - Parameter failedLater: the tables that have failed in a stage after the capture itself.

@@ -71,9 +71,6 @@ package struct NodeConfiguration: ConfigurationSection {
       "canal", \.canal, "Change data capture: every changed row of a MySQL or MariaDB server as an event.")
     section.section(
       "bangumi", \.bangumi, "Bangumi's API and its workers.")
-    section.constraint(
-      "Bangumi's worker canal needs a MySQL server", \.bangumi.hasCanalWorker, \.canal.mysql.address
-    ) { !$0.bangumi.hasCanalWorker || $0.canal.mysql.address != nil }
     section.section(
       "files", \.files, "The file system: erasure-coded files over several disks.")
     section.section("shutdown", \.shutdown, "Shutdown.")

@@ -21,7 +21,7 @@ struct GRPCFeature: NodeFeature {
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     http = try context.server(configuration.grpc, key: "grpc")
-    isCapturing = configuration.canal.isEnabled
+    isCapturing = configuration.capturesBangumi
     if try configuration.access.access().isClosed {
       throw CommandFailure(
         .configuration, "grpc.listen is set, but no client has access",

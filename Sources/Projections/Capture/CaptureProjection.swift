@@ -9,7 +9,7 @@ public enum CaptureTopic: String, CaseIterable, Sendable {
   /// The usual topic, and the one from which Bangumi's tables are computed.
   case canal
   /// The topic for other databases, on a node that keeps Bangumi's tables in `canal`.
-  case capture
+  case separate = "canal_separate"
 }
 
 /// The read model of captured changes: the source's tables with their rows, their descriptions, and the position in the binlog.

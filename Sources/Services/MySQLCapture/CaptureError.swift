@@ -66,8 +66,8 @@ public struct OwnRowsError: Error, Sendable, CustomStringConvertible {
   }
 
   public var remedy: String {
-    "give the capture a data directory of its own with --data, or remove canal from the configuration; "
-      + "if the server already has these rows from `varve catalogue export`, see `\(CaptureError.snapshotCommand)`"
+    "set canal.separate: true to capture other databases beside them; "
+      + "if the server already has these rows from `varve bangumi export`, see `\(CaptureError.snapshotCommand)`"
   }
 
   public var description: String { "\(reason): \(remedy)" }

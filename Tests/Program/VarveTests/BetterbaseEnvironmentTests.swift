@@ -8,8 +8,6 @@ import Sync
 import SyncGateway
 import Testing
 
-@testable import Commands
-
 @Suite("The variables of the original") struct BetterbaseEnvironmentTests {
   private static let issuer = ["TRUSTED_ISSUERS": "https://accounts.example.com/"]
   private static let bucket = [

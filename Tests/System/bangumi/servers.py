@@ -53,7 +53,7 @@ class BangumiNode(Node):
         super().__init__(folder, own | (settings or {}))
 
     def import_dumps(self, *dumps):
-        self.run("catalogue", "import", *dumps, *self.arguments())
+        self.run("bangumi", "import", *dumps, *self.arguments())
 
     def start(self, **options):
         super().start(**options)

@@ -16,7 +16,7 @@ def rows(name):
 
 
 def load(node, dump, code=0):
-    return node.run("catalogue", "import", "-", input=dump, code=code)
+    return node.run("bangumi", "import", "-", input=dump, code=code)
 
 
 @pytest.mark.parametrize(
@@ -34,9 +34,9 @@ def test_a_dump_that_is_cut_between_statements_is_refused(folder, opening, closi
     for cut in (TABLE + "LOCK TABLES chii_subjects WRITE;\n", TABLE + rows("cut")):
         refusal = load(node, opening + cut, code=65).stderr
         assert "is cut off" in refusal and "nothing was imported" in refusal
-    assert "'old'" in node.run("catalogue", "export").stdout
+    assert "'old'" in node.run("bangumi", "export").stdout
     load(node, opening + TABLE + rows("new") + closing)
-    assert "'new'" in node.run("catalogue", "export").stdout
+    assert "'new'" in node.run("bangumi", "export").stdout
 
 
 def test_an_export_has_the_events_that_the_tables_lack(folder):
@@ -47,5 +47,11 @@ def test_an_export_has_the_events_that_the_tables_lack(folder):
     load(node, TABLE + rows("new"))
     shutil.rmtree(tables)
     shutil.copytree(older, tables)
-    export = node.run("catalogue", "export")
+    export = node.run("bangumi", "export")
     assert "behind the log" in export.stderr and "'new'" in export.stdout and "'old'" not in export.stdout
+
+
+def test_the_former_name_of_the_commands_works_with_a_warning(folder):
+    node = BangumiNode(folder)
+    assert "is now `varve bangumi`" in node.run("catalogue", "import", "-", input=TABLE + rows("old")).stderr
+    assert "'old'" in node.run("catalogue", "export").stdout

@@ -37,7 +37,7 @@ def test_the_api_moves_from_mysql_to_the_log_and_back(folder, database):
     assert rates() == [(7, 1), (8, 9)], "the collections on the log"
     assert collections() == [(7, 8)], "the rows of the server"
     # Back again.
-    database.load(node.run("catalogue", "export", text=False).stdout)
+    database.load(node.run("bangumi", "export", text=False).stdout)
     assert collections() == [(7, 1), (8, 9)], "the rows of the server after moving back"
     node.stop()
     # The node cannot know that the server has the rows of its log, so it captures again only with the operator's word.

@@ -51,7 +51,7 @@ STEPS = {
         "mysqldump": f"{MYSQL}\n{{}}",
         "--set bangumi.http.listen=127.0.0.1:3000": IN_BACKGROUND,
         "MYSQL_DSN": "stop; {}",
-        "varve server": "{} & node=$!; await curl -fA test/1 http://127.0.0.1:3000/v0/subjects/1; stop",
+        "varve bangumi serve": "{} & node=$!; await curl -fA test/1 http://127.0.0.1:3000/v0/subjects/1; stop",
     },
     "docs/guides/bangumi/workers.md": {"--set bangumi.timeline=true": IN_BACKGROUND},
     "docs/internals/fault-testing.md": {"scripts/crash-test": "test -x scripts/crash-test # {}"},

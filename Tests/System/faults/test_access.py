@@ -251,7 +251,7 @@ def public_node(module_folder):
     provider = IdentityProvider()
     provider.open()
     node = PublicNode(module_folder / "public", provider.url)
-    node.run("catalogue", "import", ROOT / "docs/examples/catalogue.sql")
+    node.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql")
     node.start().wait_until("the node to be ready", node.is_ready)
     yield node
     provider.close()

@@ -44,7 +44,7 @@ class LimitedNode(FilesNode):
             "sasl.username": "tester",
             "sasl.password": TOKEN,
         }
-        self.run("catalogue", "import", EXAMPLES / "catalogue.sql")
+        self.run("bangumi", "import", EXAMPLES / "catalogue.sql")
 
     def launch(self, prefix=(), env=None):
         return super().launch(["prlimit", self.limits, *prefix], env)

@@ -63,7 +63,7 @@ def node(module_folder):
     provider = IdentityProvider()
     provider.open()
     node = SweptNode(module_folder, provider.url)
-    node.run("catalogue", "import", ROOT / "docs/examples/catalogue.sql")
+    node.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql")
     node.start()
     node.add_user("alice", "ab" * 32, f"uid={UID}")
     node.stop()

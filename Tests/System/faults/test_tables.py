@@ -145,10 +145,10 @@ def test_a_node_starts_without_postgresql_and_opens_its_domains_when_it_is_there
 def test_a_catalogue_without_tables_is_not_ready_and_disabled_components_are_not_listed(folder):
     with BangumiNode(folder) as node:
         Node.start(node)
-        body = wait_until_not_ready(node, "varve catalogue import")
+        body = wait_until_not_ready(node, "varve bangumi import")
         for name in ("sync", "grpc", "kafka", "canal", "bridges", "files", "files-http"):
             assert f'"{name}"' not in body
-        assert "no tables" in node.run("catalogue", "export", code=BAD_DATA).stderr
+        assert "no tables" in node.run("bangumi", "export", code=BAD_DATA).stderr
 
 
 def test_a_capturing_node_is_ready_with_all_tables_and_its_follower_cannot_write(folder):
@@ -207,7 +207,7 @@ def test_a_follower_waits_for_its_leader_and_its_commands_use_the_log_of_that(fo
         assert "catalogue.chii_subjects" in command("replay", "--verify").stdout
         for words in (["replay", "--verify"], ["projections", "list"], ["cluster", "status"]):
             assert "if the node follows another" in follower.run(*words, code=BAD_DATA).stderr
-        for words in (["cluster", "init", "other"], ["log", "verify"], ["catalogue", "import", CATALOGUE]):
+        for words in (["cluster", "init", "other"], ["log", "verify"], ["bangumi", "import", CATALOGUE]):
             assert "follow.node is set" in command(*words, code=BAD_CONFIGURATION).stderr
 
 
@@ -282,7 +282,7 @@ def test_replay_verifies_and_builds_what_the_node_has(folder):
     with Node(folder) as node:
         node.run("log", "topic", "create", "jobs")
         assert "nothing to verify" in node.run("replay", "--verify", code=BAD_DATA).stderr
-        node.run("catalogue", "import", CATALOGUE)
+        node.run("bangumi", "import", CATALOGUE)
         node.settings = {"sync.http.listen": f"127.0.0.1:{free_port()}", "sync.trial_accounts": True}
         node.start()
         # The first maintenance of the spaces is a command that changes nothing.

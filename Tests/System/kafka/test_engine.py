@@ -40,7 +40,7 @@ def test_data_directory_remembers_that_its_events_have_moved(folder, cluster):
     assert "0 events copied" in command(node, "log", "migrate", "to-kafka")
     assert "`varve log migrate from-kafka`" in command(node, "cluster", "status", code=CONFIGURATION_ERROR)
     add_policy(node, "/on-kafka", ON_KAFKA)
-    for words in [["serve"], ["cluster", "init", "again"], ["replay", "--verify"], ["catalogue", "import", "-"]]:
+    for words in [["serve"], ["cluster", "init", "again"], ["replay", "--verify"], ["bangumi", "import", "-"]]:
         refusal = command(node, *words, code=CONFIGURATION_ERROR)
         assert "are in a Kafka cluster" in refusal and "set event_log.engine to kafka" in refusal, words
     for engine in [[], [ON_KAFKA]]:
@@ -68,7 +68,7 @@ def test_data_directory_remembers_a_run_on_kafka(folder, cluster):
     node = node_of(cluster.address, folder)
     node.options = [ON_KAFKA]
     node.start().stop()
-    refusal = command(node, "catalogue", "import", "-", code=CONFIGURATION_ERROR)
+    refusal = command(node, "bangumi", "import", "-", code=CONFIGURATION_ERROR)
     assert "does not work with event_log.engine: kafka" in refusal
     node.options = []
     assert "are in a Kafka cluster" in command(node, "serve", code=CONFIGURATION_ERROR)

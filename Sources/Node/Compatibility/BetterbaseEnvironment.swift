@@ -1,17 +1,17 @@
-import CommandLine
-import Configuration
+package import CommandLine
+package import Configuration
 
 /// Maps the environment variables of betterbase-sync to configuration keys, so that its containers can run this program
 /// unchanged. Errors name the variable.
-struct BetterbaseEnvironment {
+package struct BetterbaseEnvironment {
   private static let defaultListenAddress = "0.0.0.0:5379"
 
   private let variables: [String: String]
 
-  init(_ variables: [String: String]) { self.variables = variables }
+  package init(_ variables: [String: String]) { self.variables = variables }
 
   /// The configuration of a server.
-  func serverFlags() throws(CommandFailure) -> [ConfigurationFlag] {
+  package func serverFlags() throws(CommandFailure) -> [ConfigurationFlag] {
     guard let issuers = text("TRUSTED_ISSUERS") else { throw Self.missing("TRUSTED_ISSUERS") }
     var flags = try databaseFlags()
     flags.append(flag("LISTEN_ADDR", "sync.http.listen", text("LISTEN_ADDR") ?? Self.defaultListenAddress))
@@ -29,7 +29,7 @@ struct BetterbaseEnvironment {
   }
 
   /// The configuration of other commands: the location of the read models.
-  func databaseFlags() throws(CommandFailure) -> [ConfigurationFlag] {
+  package func databaseFlags() throws(CommandFailure) -> [ConfigurationFlag] {
     guard let address = variables["DATABASE_URL"] else { return [] }
     if address.allSatisfy(\.isWhitespace) { throw Self.missing("DATABASE_URL") }
     return [
@@ -109,13 +109,8 @@ struct BetterbaseEnvironment {
     ConfigurationFlag(name, key: key, value: value)
   }
 
-  /// Quotes the elements, which may contain separators.
   private static func list(_ text: String, isSeparator: (Character) -> Bool) -> String {
-    let words = text.split(whereSeparator: isSeparator).map(trimmed).filter { !$0.isEmpty }
-    let quoted = words.map { word in
-      "'\(word.split(separator: "'", omittingEmptySubsequences: false).joined(separator: "''"))'"
-    }
-    return "[\(quoted.joined(separator: ", "))]"
+    ConfigurationFlag.list(text.split(whereSeparator: isSeparator).map(trimmed).filter { !$0.isEmpty })
   }
 
   private static func missing(_ name: String) -> CommandFailure {
