@@ -243,7 +243,7 @@ let services: [Target] = [
 let gateways: [Target] = [
   library(
     "AdminGateway", in: "Gateways/Admin", .off,
-    ["Core", "HTTP", "HTTPServer", "JSON", "Observability", "Runtime"]),
+    ["CommandLine", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log", "Observability", "Runtime", "TLS"]),
   library(
     "LogGateway", in: "Gateways/Log", .size,
     ["Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
@@ -334,6 +334,7 @@ let programs: [Target] = [
 ]
 
 let suites: [Target] = [
+  tests("AdminGatewayTests", in: "Gateways", ["AdminGateway", "CommandLine", "Core", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log", "Observability", "Runtime", "TestKit"]),
   tests("ArchitectureTests", in: "Program", ["TestKit"]),
   tests(
     "CaptureTests", in: "Projections",
@@ -534,13 +535,7 @@ let suites: [Target] = [
   probe(
     "websocket-probe", "WebSocketProbe", .off,
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
-  fuzzTargets([
-    "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Disk",
-    "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON", "KafkaProtocol", "Log",
-    "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections", "Protobuf",
-    "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS",
-    "VolumeGateway", "WebSocket", "XML",
-  ]),
+  fuzzTargets(["AdminGateway", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Disk", "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON", "KafkaProtocol", "Log", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML"]),
 ]
 
 /// The libraries that the package in Benchmarks/ builds on.

@@ -14,6 +14,7 @@ struct FuzzTarget: Sendable {
 let allTargets: [FuzzTarget] = [
   accessTokenFuzz,
   accessControlListFuzz,
+  adminRequestFuzz,
   appliedRangeFuzz,
   base58Fuzz,
   base64Fuzz,

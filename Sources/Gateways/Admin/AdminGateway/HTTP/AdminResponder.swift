@@ -34,23 +34,35 @@ public struct CertificateReport: Sendable {
   }
 }
 
-/// The pages of the admin port: `/`, `/healthz`, `/readyz`, `/metrics` and `/version`, described at
-/// `/openapi.json`.
+/// The admin port: the API under `/api`, and the pages `/`, `/healthz`, `/readyz`, `/metrics`, `/version` and `/openapi.json`.
 ///
-/// They are read-only, and need no authentication.
+/// The pages are read-only, and need no authentication.
 public struct AdminResponder: HTTPHandler {
   private let router: Router
+  private let api: APIResponder?
   /// True if only programs on this machine are meant to reach the port.
   private let isLocal: Bool
 
+  /// - Parameters:
+  ///   - api: nil for a process that is not a node.
+  ///   - servicesOff: the names of the services that the configuration does not enable.
   public init(
     for listener: HTTPServer.Configuration, health: Health, metrics: MetricRegistry, version: BuildVersion,
-    time: some TimeSource,
+    time: some TimeSource, api: APIResponder? = nil, servicesOff: [String] = [],
     certificates: @escaping @Sendable () -> [CertificateReport] = { [] }
   ) {
     let pages = AdminPages(
-      health: health, metrics: metrics, version: version, time: time, certificates: certificates)
-    router = Router(pages.routes, server: "admin", metrics: metrics, respondsToOptions: false)
+      health: health, metrics: metrics, version: version, time: time, certificates: certificates,
+      servicesOff: servicesOff, started: time.monotonic)
+    self.api = api
+    var routes = pages.routes
+    let document = LockedValue<ByteBuffer?>(nil)
+    routes.get("/openapi.json") { _, _ in
+      let body = try document.withLock { $0 } ?? pages.document(with: api?.operations() ?? [])
+      document.withLock { $0 = body }
+      return HTTPResponse(contentType: "application/json", body: body)
+    }
+    router = Router(routes, server: "admin", metrics: metrics, respondsToOptions: false)
     isLocal =
       listener.tls == nil && listener.proxies == nil
       && listener.addresses.allSatisfy { $0.ip?.isLoopback ?? true }
@@ -65,6 +77,8 @@ public struct AdminResponder: HTTPHandler {
         403, code: "foreign_host",
         "an admin port on the loopback interface must be called localhost or by its address")
     }
+    if let api, exchange.request.path.hasPrefix("/api/") { return try await api.respond(to: &exchange) }
+    if exchange.bodyLength != .none { _ = try await exchange.collect(limit: 0) }
     try await router.respond(to: &exchange)
   }
 
@@ -111,19 +125,8 @@ private struct AdminPages: Sendable {
   let version: BuildVersion
   let time: any TimeSource
   let certificates: @Sendable () -> [CertificateReport]
+  let servicesOff: [String]
   let started: MonotonicInstant
-
-  init(
-    health: Health, metrics: MetricRegistry, version: BuildVersion, time: some TimeSource,
-    certificates: @escaping @Sendable () -> [CertificateReport]
-  ) {
-    self.health = health
-    self.metrics = metrics
-    self.version = version
-    self.time = time
-    self.certificates = certificates
-    started = time.monotonic
-  }
 
   var routes: Routes {
     var routes = Routes()
@@ -174,11 +177,21 @@ private struct AdminPages: Sendable {
       Operation("version", summary: "What runs, and for how long").responds(
         200, "The release.", .json(release))
     ) { _, _ in versionResponse() }
+    return routes
+  }
+
+  /// Generates the OpenAPI document of the pages and the operations, which takes too long to do it at each start.
+  func document(with operations: [BoundOperation]) throws -> ByteBuffer {
+    var routes = routes
+    try routes.describe(operations)
     routes.describe(
       .init(
-        title: "Varve admin port", version: version.release, summary: "Health, metrics and version of a node")
-    )
-    return routes
+        title: "Varve admin port", version: version.release,
+        summary: "Health, metrics, version and administration of a node"))
+    guard let document = Router(routes, server: "admin", metrics: MetricRegistry()).openAPIDocument else {
+      preconditionFailure("the routes are described")
+    }
+    return document
   }
 
   private var uptimeSeconds: Int64 { time.monotonic.since(started).components.seconds }
@@ -230,6 +243,7 @@ private struct AdminPages: Sendable {
       let state = component.state.reason.map { "\(component.state.word): \($0)" } ?? component.state.word
       return "<tr><td>\(component.name.escapedForHTML)</td><td>\(state.escapedForHTML)</td></tr>"
     }
+    let off = servicesOff.map { "<tr><td>\($0.escapedForHTML)</td><td>off</td></tr>" }
     let certificates = certificates().map { certificate in
       let warning = certificate.failure.map { ". Loading the current files failed: \($0)" } ?? ""
       let text = "\(certificate.subject), valid until \(certificate.notAfter)\(warning)"
@@ -243,7 +257,7 @@ private struct AdminPages: Sendable {
       <style>body { font: 16px system-ui; margin: 3em auto; max-width: 40em } td { padding: .2em 1em .2em 0 }</style>
       <h1>Varve \(version.release.escapedForHTML)</h1>
       <p>\(report.isReady ? "Ready" : report.isLive ? "Alive, not ready" : "Failed"), up \(uptimeSeconds) s.</p>
-      <table>\((rows + certificates).joined())</table>
+      <table>\((rows + off + certificates).joined())</table>
       <p><a href="/healthz">healthz</a> <a href="/readyz">readyz</a> <a href="/metrics">metrics</a>
       <a href="/version">version</a> <a href="/openapi.json">openapi.json</a></p>
       </html>

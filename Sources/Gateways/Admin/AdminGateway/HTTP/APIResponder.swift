@@ -1,0 +1,273 @@
+import CommandLine
+import Core
+public import HTTP
+public import HTTPServer
+import JSON
+public import Log
+public import Observability
+public import Runtime
+
+/// Serves the operations under `/api/v1`.
+public final class APIResponder: HTTPHandler {
+  /// The way in which a listener knows its callers.
+  public enum Authentication: Sendable {
+    /// Only the owner of the data directory can connect.
+    case owner
+    /// Each request has a bearer token. The rules exist once the API is open.
+    case tokens(@Sendable () -> LogAccess)
+  }
+
+  static let lineType = "application/x-ndjson"
+  /// The beginning of the line that ends a stream after an error.
+  static let problemLinePrefix = #"{"problem":"#
+  /// The time for which a command waits for a node that starts.
+  private static let startTimeout = Duration.seconds(30)
+
+  private let api: AdminAPI
+  let operations: @Sendable () -> [BoundOperation]
+  private let authentication: Authentication
+  private let time: any TimeSource
+  private let logger: Logger
+  private let router = LockedValue<Router?>(nil)
+  private let signIns = LockedValue(SignInLimit())
+
+  /// - Parameter operations: called for the first request, so that the routes cost nothing when a node starts.
+  public init(
+    _ api: AdminAPI, _ authentication: Authentication, time: any TimeSource, logger: Logger,
+    operations: @escaping @Sendable () -> [BoundOperation]
+  ) {
+    self.api = api
+    self.authentication = authentication
+    self.time = time
+    self.logger = logger
+    self.operations = operations
+  }
+
+  public func respond(to exchange: inout Exchange) async throws(HTTPError) {
+    let router = router.withLock { router in
+      let made = router ?? makeRouter()
+      router = made
+      return made
+    }
+    do throws(HTTPError) {
+      try await router.respond(to: &exchange)
+    } catch {
+      var error = error
+      if error.status == 404 { error.explanation = "this node has no such operation; /openapi.json lists those that it has" }
+      let body = Self.line(Problem(error, requestID: exchange.id.description))
+      error.representation = .init(contentType: ProblemDetailsMiddleware.contentType, body: body)
+      throw error
+    }
+  }
+
+  private func makeRouter() -> Router {
+    var routes = Routes()
+    for operation in operations() {
+      routes.on(operation.route.method, RoutePattern(OperationRoute.prefix + operation.route.path)) {
+        exchange, context in
+        try await self.respond(operation, &exchange, context)
+      }
+    }
+    // Histograms for each of these routes would be most of `/metrics`. The totals of the server count the requests.
+    return Router(routes, server: "admin", metrics: MetricRegistry(), respondsToOptions: false)
+  }
+
+  // MARK: Requests
+
+  private func respond(
+    _ operation: BoundOperation, _ exchange: inout Exchange, _ context: RouteContext
+  ) async throws -> HTTPResponse? {
+    do {
+      return try await perform(operation, &exchange, context)
+    } catch let failure as CommandFailure {
+      return Self.response(Problem(failure, requestID: exchange.id.description))
+    }
+  }
+
+  private func perform(
+    _ operation: BoundOperation, _ exchange: inout Exchange, _ context: RouteContext
+  ) async throws -> HTTPResponse? {
+    var origin = RequestOrigin(try caller(exchange.request, from: exchange.clientAddress), id: exchange.id.description)
+    origin.position = exchange.request.fields["x-varve-position"]
+    origin.idempotencyKey = exchange.request.fields["idempotency-key"]
+    guard (1...128).contains(origin.idempotencyKey?.utf8.count ?? 1) else {
+      throw CommandFailure(.usage, "an Idempotency-Key has 1 to 128 bytes")
+    }
+    let request = try await Self.members(operation.route, &exchange, context)
+    let deadline = time.monotonic.advanced(by: Self.startTimeout)
+    while api.isStarting && !operation.route.isAlwaysAvailable && time.monotonic < deadline {
+      try await time.sleep(for: .milliseconds(10))
+    }
+    let call = await api.begin(operation, request, from: origin)
+    defer { call.abandon() }
+    return try await drive(call, &exchange)
+  }
+
+  private func caller(_ request: HTTPRequestHead, from address: IPAddress?) throws -> Caller {
+    guard case .tokens(let rules) = authentication else { return .owner(at: "socket") }
+    // Browsers add no bearer token by themselves, so other sites have none. This is the second barrier.
+    let isOwnOrigin = request.fields["origin"].map { $0.hasSuffix("://\(request.authority ?? "")") } ?? true
+    guard isOwnOrigin, ["same-origin", "none"].contains(request.fields["sec-fetch-site"] ?? "none") else {
+      throw CommandFailure(.permission, "the admin API takes no requests from pages of other sites", reason: "cross_site")
+    }
+    let words = request.fields["authorization"]?.split(separator: " ", maxSplits: 1) ?? []
+    guard words.count == 2, words[0].lowercased() == "bearer" else {
+      throw CommandFailure(
+        .permission, "the admin API needs a token",
+        hint: "`varve access add` on the node's machine makes one; name its file with --token-file, or send it as a bearer token",
+        reason: "unauthenticated")
+    }
+    // The principals of the log are not known yet.
+    if api.isStarting { throw CommandFailure.nodeIsStarting }
+    var access = rules()
+    // A token must not gain the permission that other ports give to everybody.
+    access.anonymous = .none
+    access.servesNodes = false
+    let name = address.map { "\($0)" } ?? "proxy"
+    let rights = try signIns.withLock { signIns in
+      // A valid token is refused as well, or the limit would not slow down guessing.
+      if signIns.isBlocked(address, at: time.monotonic) {
+        throw CommandFailure(
+          .temporary, "too many requests from \(name) had an unknown token", hint: "try again in a minute",
+          reason: "too_many_requests")
+      }
+      let rights = access.rights(ofToken: String(words[1]))
+      if rights == nil { signIns.recordFailure(address, at: time.monotonic) }
+      return rights
+    }
+    if let rights { return Caller(rights, address: name) }
+    logger.info("sign-in refused", ["client": .string(name)])
+    throw CommandFailure(.permission, "the token is not known", reason: "unauthenticated")
+  }
+
+  /// The members of a request, from its path, its query and its body.
+  private static func members(
+    _ route: OperationRoute, _ exchange: inout Exchange, _ context: RouteContext
+  ) async throws -> JSONValue {
+    var members = JSONObject()
+    if route.kind == .readsLines {
+      if case .exactly(let count) = exchange.bodyLength, count > route.bodyBytesMaximum {
+        throw HTTPError.bodyTooLarge(limit: route.bodyBytesMaximum)
+      }
+    } else if !route.hasJSONBody {
+      _ = try await exchange.collect(limit: 0)
+    } else if exchange.bodyLength != .none && exchange.bodyLength != .exactly(0) {
+      guard let body = try await exchange.jsonBody(limit: route.bodyBytesMaximum).object else {
+        throw CommandFailure(.usage, "the body must be a JSON object")
+      }
+      members = body
+    }
+    let query = try exchange.request.queryParameters()
+    var named = route.parameters.map { (name: $0, value: JSONValue.string(context[$0])) }
+    for name in Set(query.parameters.map(\.name)).sorted() {
+      let values = query.values(of: name).map { JSONValue.string($0) }
+      named.append((name, values.count == 1 ? values[0] : .array(values)))
+    }
+    for (name, value) in named {
+      guard members[name] == nil else { throw CommandFailure(.usage, "\(Quoting.quoted(name.prefix(64))) is given twice") }
+      members[name] = value
+    }
+    return .object(members)
+  }
+
+  // MARK: Responses
+
+  /// Moves lines between the connection and the work until it ends. Returns nil if the response was a stream.
+  private func drive(_ call: RunningCall, _ exchange: inout Exchange) async throws -> HTTPResponse? {
+    var (input, received, isIdle) = (LineBuffer(), 0, true)
+    for await event in call.events {
+      switch event {
+      case .needsLines:
+        var lines: ByteBuffer?
+        while lines == nil && !input.hasEnded {
+          let piece = try await exchange.nextChunk()
+          received += piece?.count ?? 0
+          if received > call.route.bodyBytesMaximum { throw HTTPError.bodyTooLarge(limit: call.route.bodyBytesMaximum) }
+          lines = try input.add(piece)
+        }
+        await call.reply(lines)
+      case .lines(let lines):
+        // The work prepares its next lines while these are sent.
+        await call.reply()
+        try await Self.send(lines, of: call, &exchange)
+        isIdle = false
+      case .tick:
+        // Only writing reveals that a client has gone. JSON allows a space before the next line's value.
+        if isIdle { try await Self.send(ByteBuffer(" "), of: call, &exchange) }
+        isIdle = true
+      case .ended(.failure(let problem)):
+        if exchange.status == nil { return Self.response(problem) }
+        try await Self.send(Self.line(["problem": problem]), of: call, &exchange)
+        return nil
+      case .ended(.success(let outcome)):
+        if call.route.kind != .writesLines { return Self.response(outcome, isJob: call.route.kind == .job) }
+        try await Self.send(ByteBuffer(), of: call, &exchange)
+        return nil
+      }
+      // HEAD has no body, so its client would never be found to have gone.
+      if exchange.request.method == .head && exchange.status != nil { return nil }
+    }
+    // The server has cancelled the connection's task.
+    throw HTTPError.connectionLost(.cancelled)
+  }
+
+  private static func send(_ bytes: ByteBuffer, of call: RunningCall, _ exchange: inout Exchange) async throws {
+    if exchange.status == nil {
+      var head = fields(lineType, warnings: call.state.withLock { $0.warnings })
+      head.append("X-Accel-Buffering", "no")
+      try await exchange.start(HTTPResponseHead(200, fields: head))
+    }
+    if !bytes.isEmpty { try await exchange.write(bytes) }
+    try await exchange.flush()
+  }
+
+  private static func response(_ outcome: OperationOutcome, isJob: Bool) -> HTTPResponse {
+    var fields = fields("application/json", warnings: outcome.warnings)
+    if let position = outcome.position { fields.append("X-Varve-Position", position) }
+    if isJob, let id = outcome.response["id"]?.string { fields.append("Location", "\(OperationRoute.prefix)/jobs/\(id)") }
+    return HTTPResponse(isJob ? 202 : 200, fields: fields, body: .bytes(line(outcome.response)))
+  }
+
+  private static func response(_ problem: Problem) -> HTTPResponse {
+    var fields = fields(ProblemDetailsMiddleware.contentType, warnings: [])
+    if problem.status == 401 { fields.append("WWW-Authenticate", "Bearer") }
+    if problem.status == 429 || problem.status == 503 { fields.append("Retry-After", problem.status == 429 ? "60" : "1") }
+    return HTTPResponse(HTTPStatus(problem.status), fields: fields, body: .bytes(line(problem)))
+  }
+
+  private static func fields(_ type: String, warnings: [String]) -> HTTPFields {
+    var fields: HTTPFields = ["Content-Type": type, "Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"]
+    for warning in warnings { fields.append("X-Varve-Warning", PercentEncoding.encode(warning)) }
+    return fields
+  }
+
+  private static func line(_ value: some Encodable) -> ByteBuffer {
+    do { return ByteBuffer(try JSONValue(encoding: value).text() + "\n") } catch { unsupported() }
+  }
+}
+
+/// Allows each address ten unknown tokens a minute.
+struct SignInLimit {
+  static let failuresMaximum = 10
+  static let window = Duration.seconds(60)
+
+  private var failures = BoundedCache<IPAddress?, (since: MonotonicInstant, count: Int)>(capacity: 20_000)
+
+  mutating func isBlocked(_ address: IPAddress?, at now: MonotonicInstant) -> Bool {
+    (recent(address, at: now)?.count ?? 0) >= Self.failuresMaximum
+  }
+
+  mutating func recordFailure(_ address: IPAddress?, at now: MonotonicInstant) {
+    let recent = recent(address, at: now) ?? (now, 0)
+    failures[Self.network(of: address)] = (recent.since, recent.count + 1)
+  }
+
+  private mutating func recent(_ address: IPAddress?, at now: MonotonicInstant) -> (since: MonotonicInstant, count: Int)? {
+    failures[Self.network(of: address)].flatMap { now.since($0.since) < Self.window ? $0 : nil }
+  }
+
+  /// One client of IPv6 usually has a whole network of 64 bits.
+  private static func network(of address: IPAddress?) -> IPAddress? {
+    if case .v6(let high, _, _)? = address { .v6(high, 0, scope: 0) } else { address }
+  }
+}

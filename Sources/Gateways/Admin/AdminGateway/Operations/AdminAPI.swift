@@ -1,0 +1,271 @@
+public import CommandLine
+public import Core
+import HTTP
+public import JSON
+public import Observability
+public import Runtime
+
+/// Runs operations: it checks the caller's right, recognizes repeated requests, audits changes, and keeps the jobs. A node has one
+/// behind its admin port and its socket, and a command that finds no running node has its own.
+public final class AdminAPI: Sendable {
+  /// The maximum number of operations at work, with their streams.
+  public static let callsMaximum = 128
+  private static let repeatableFor = Duration.seconds(86_400)
+  private static let tickInterval = Duration.seconds(2)
+
+  private enum Phase { case starting, running, stopping }
+
+  /// A change with an idempotency key.
+  private struct Repeatable {
+    let fingerprint: String
+    let began: MonotonicInstant
+    /// Nil while it is at work.
+    var outcome: OperationOutcome?
+  }
+
+  private struct State {
+    var phase = Phase.starting
+    var calls: [ObjectIdentifier: RunningCall] = [:]
+    var repeatables = BoundedCache<[String], Repeatable>(capacity: 4096)
+    /// Keeps a client without rights from filling the disk with refusals.
+    var refusals = TokenBucket(RateLimit(burst: 100, perSecond: 1))
+  }
+
+  private let jobs: JobTable
+  private let loop: EventLoop
+  private let time: any TimeSource
+  private let logger: Logger
+  private let audit: @Sendable (AuditEntry) async throws -> Void
+  private let describe: @Sendable (any Error) -> CommandFailure?
+  private let state = LockedValue(State())
+
+  /// - Parameters:
+  ///   - loop: owns the tasks of the operations.
+  ///   - audit: records an entry durably.
+  ///   - describe: gives the message and the exit code for an error of the work; nil if it is unexpected.
+  public init(
+    on loop: EventLoop, time: any TimeSource, logger: Logger,
+    audit: @escaping @Sendable (AuditEntry) async throws -> Void,
+    describe: @escaping @Sendable (any Error) -> CommandFailure?
+  ) {
+    jobs = JobTable(time: time)
+    self.loop = loop
+    self.time = time
+    self.logger = logger
+    self.audit = audit
+    self.describe = describe
+  }
+
+  // MARK: Life cycle
+
+  var isStarting: Bool { state.withLock { $0.phase == .starting } }
+
+  /// Admits the operations that need the node's services.
+  public func open() { state.withLock { if $0.phase == .starting { $0.phase = .running } } }
+
+  /// Admits them no more, stops jobs and streams, and waits for all work, so that the services can stop after it.
+  public func close() async {
+    let calls = state.withLock { state in
+      state.phase = .stopping
+      return state.calls.values.filter { !$0.route.isAlwaysAvailable }
+    }
+    for call in calls where call.route.kind != .plain { call.cancel(.nodeIsStopping) }
+    for call in calls { await call.state.withLock { $0.task }?.value }
+  }
+
+  // MARK: Calls
+
+  /// Runs an operation for a caller in this process. Throws a `Problem`, or the error of `input` or `output`.
+  public func perform(
+    _ operation: BoundOperation, _ request: JSONValue, from origin: RequestOrigin,
+    input: () async throws -> ByteBuffer? = { nil }, output: (ByteBuffer) async throws -> Void = { _ in }
+  ) async throws -> OperationOutcome {
+    let call = await begin(operation, request, from: origin)
+    defer { call.abandon() }
+    var lines = LineBuffer()
+    for await event in call.events {
+      switch event {
+      case .needsLines:
+        var next: ByteBuffer?
+        while next == nil && !lines.hasEnded { next = try lines.add(try await input()) }
+        await call.reply(next)
+      case .lines(let block):
+        try await output(block)
+        await call.reply()
+      case .tick: break
+      case .ended(let result): return try result.get()
+      }
+    }
+    throw CancellationError()
+  }
+
+  /// Starts an operation. The caller must handle the events of the call up to its end, or abandon it.
+  func begin(_ operation: BoundOperation, _ request: JSONValue, from origin: RequestOrigin) async -> RunningCall {
+    let call = RunningCall(operation.route, request, origin, jobs: jobs, time: time)
+    do {
+      try await authorize(call)
+      let work = try operation.prepare(request)
+      if let first = try admit(call, work) { call.end(.success(first)) }
+    } catch {
+      call.end(.failure(problem(error, of: call)))
+    }
+    return call
+  }
+
+  private func authorize(_ call: RunningCall) async throws {
+    do {
+      try call.origin.caller.requireRight(to: call.route, topic: call.topic)
+    } catch {
+      let isRecorded =
+        call.route.audit != .never && state.withLock { $0.phase == .running && $0.refusals.take(at: time.monotonic) }
+      if isRecorded { _ = await record(.refused, of: call) }
+      throw error
+    }
+  }
+
+  /// Starts the task of a call, unless it repeats an earlier one, whose outcome is returned.
+  private func admit(_ call: RunningCall, _ work: @escaping BoundOperation.Work) throws -> OperationOutcome? {
+    try state.withLock { state in
+      if state.phase != .running && !call.route.isAlwaysAvailable {
+        throw state.phase == .starting ? CommandFailure.nodeIsStarting : .nodeIsStopping
+      }
+      if let key = key(of: call), let first = state.repeatables[key],
+        time.monotonic.since(first.began) < Self.repeatableFor
+      {
+        guard first.fingerprint == call.fingerprint else {
+          throw CommandFailure(.data, "the Idempotency-Key was used for another request", reason: "key_reused")
+        }
+        if let outcome = first.outcome { return outcome }
+        throw CommandFailure(.temporary, "the first request with this Idempotency-Key is still running", reason: "running")
+      }
+      // The owner must be able to look at a node that others keep busy, and to end their access.
+      guard state.calls.count < Self.callsMaximum || call.origin.caller.rights == nil else {
+        throw CommandFailure(
+          .temporary, "\(Self.callsMaximum) operations are running, which is the maximum", reason: "too_many_requests")
+      }
+      let job = call.route.kind == .job ? try jobs.add(call) : nil
+      let accepted = try job.map { OperationOutcome(response: try JSONValue(encoding: $0)) }
+      if let key = key(of: call) {
+        state.repeatables[key] = Repeatable(fingerprint: call.fingerprint, began: time.monotonic, outcome: accepted)
+      }
+      state.calls[ObjectIdentifier(call)] = call
+      call.state.withLock { callState in
+        callState.task = loop.spawn { [self] in
+          // The work is not optimized and may take long, so it must not hold up the connections of a loop.
+          let result = await withTaskExecutorPreference(globalConcurrentExecutor) { await run(call, work) }
+          finish(call, job: job?.id, result)
+        }
+      }
+      return accepted
+    }
+  }
+
+  private func key(of call: RunningCall) -> [String]? {
+    call.route.method == .get ? nil : call.origin.idempotencyKey.map { [call.origin.caller.name, $0] }
+  }
+
+  private func run(_ call: RunningCall, _ work: BoundOperation.Work) async -> Result<OperationOutcome, Problem> {
+    let isAudited = call.route.audit != .never
+    if isAudited, let error = await record(.begun, of: call) {
+      // The owner could change the files without any audit, and must never be locked out of freeing space.
+      guard call.route.audit == .attempted || call.origin.caller.rights == nil else {
+        let cause = describe(error)
+        let failure = CommandFailure(
+          .temporary, "nothing was changed, because the audit cannot be written: \(cause?.messages.first ?? "\(error)")",
+          hint: "on the node's machine, commands with --data work without it", reason: cause?.reason)
+        return .failure(problem(failure, of: call))
+      }
+      call.state.withLock { $0.warnings.append("the audit topic cannot be written; the node's log file names this change") }
+    }
+    do {
+      let response = try await withThrowingTaskGroup(of: Void.self) { group in
+        if call.route.kind == .writesLines {
+          group.addTask { [time] in
+            while true {
+              try await time.sleep(for: Self.tickInterval)
+              call.tick()
+            }
+          }
+        }
+        defer { group.cancelAll() }
+        return try await work(call)
+      }
+      if isAudited { _ = await record(.succeeded, of: call) }
+      return .success(
+        call.state.withLock { OperationOutcome(response: response, position: $0.position, warnings: $0.warnings) })
+    } catch {
+      let problem = problem(call.cancellation ?? error, of: call)
+      if isAudited { _ = await record(call.cancellation == nil ? .failed : .stopped, code: problem.code, of: call) }
+      return .failure(problem)
+    }
+  }
+
+  private func finish(_ call: RunningCall, job: String?, _ result: Result<OperationOutcome, Problem>) {
+    state.withLock { state in
+      state.calls[ObjectIdentifier(call)] = nil
+      guard job == nil, let key = key(of: call) else { return }
+      // A request that has failed may be tried again with its key.
+      if case .success(let outcome) = result { state.repeatables[key]?.outcome = outcome } else { state.repeatables[key] = nil }
+    }
+    if let job { jobs.end(job, result) } else { call.end(result) }
+  }
+
+  private func problem(_ error: any Error, of call: RunningCall) -> Problem {
+    let known =
+      error as? CommandFailure ?? (error as? InvalidMember).map { CommandFailure(.usage, $0.description) } ?? describe(error)
+    if known == nil {
+      logger.error(
+        "operation failed",
+        ["operation": .string(call.route.name), "request_id": .string(call.origin.id), "cause": .error(error)])
+    }
+    return Problem(known ?? CommandFailure(.internalError, "unexpected: \(error)"), requestID: call.origin.id)
+  }
+
+  // MARK: Audit
+
+  /// Records an entry. If that fails, it logs the entry and returns the error.
+  private func record(_ outcome: AuditEntry.Outcome, code: String? = nil, of call: RunningCall) async -> (any Error)? {
+    let caller = call.origin.caller
+    let entry = AuditEntry(
+      time: time.wall, requestID: call.origin.id, actor: caller.name, right: caller.permissionName,
+      address: caller.address, operation: call.route.name, subject: call.subject, outcome: outcome, code: code)
+    do {
+      try await loop.runUncancelled { [audit] in try await audit(entry) }
+      return nil
+    } catch {
+      logger.warning(
+        "writing audit entry failed",
+        [
+          "operation": .string(entry.operation), "subject": .string(entry.subject), "outcome": .string(outcome.rawValue),
+          "actor": .string(entry.actor), "address": .string(entry.address), "request_id": .string(entry.requestID),
+          "cause": .error(error),
+        ])
+      return error
+    }
+  }
+}
+
+/// Joins the pieces of a stream into blocks of whole lines.
+struct LineBuffer {
+  static let lineBytesMaximum = 256 << 20
+
+  private let lineBytesMaximum: Int
+  private var pending = ByteBuffer()
+  private(set) var hasEnded = false
+
+  init(lineBytesMaximum: Int = Self.lineBytesMaximum) { self.lineBytesMaximum = lineBytesMaximum }
+
+  /// Returns the lines that a piece completes. At the end, which nil stands for, it returns the rest.
+  mutating func add(_ piece: ByteBuffer?) throws -> ByteBuffer? {
+    guard let piece else {
+      hasEnded = true
+      return pending.isEmpty ? nil : pending.split(pending.count)
+    }
+    if pending.isEmpty { pending = piece } else { pending.append(piece) }
+    if let last = piece.withReadableBytes({ $0.lastIndex(of: UInt8(ascii: "\n")) }) {
+      return pending.split(pending.count - piece.count + last + 1)
+    }
+    if pending.count <= lineBytesMaximum { return nil }
+    throw CommandFailure(.data, "a line has more than \(lineBytesMaximum) bytes")
+  }
+}

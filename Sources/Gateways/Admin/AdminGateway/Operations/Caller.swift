@@ -1,0 +1,81 @@
+import CommandLine
+public import Log
+
+/// The right that an operation needs.
+public enum OperationRight: String, Sendable {
+  /// See names, settings and numbers. The permission `read` grants it.
+  case describe
+  /// Read records.
+  case read
+  case append
+  case manage
+  /// Read or replace the private data of a domain, as the reserved topics have it.
+  case node
+  /// Only through the socket in the data directory, because the operation reveals secrets or takes paths of the node's machine.
+  case owner
+
+  /// Nil if no permission is enough.
+  var permission: LogAccess.Permission? { self == .node ? .node : logOperation?.permission }
+
+  fileprivate var logOperation: LogOperation? {
+    switch self {
+    case .describe: .describe
+    case .read: .read
+    case .append: .append
+    case .manage: .manage
+    case .node, .owner: nil
+    }
+  }
+}
+
+/// The client of an operation.
+public struct Caller: Sendable {
+  /// Nil for the owner of the data directory, who may do everything.
+  public let rights: LogAccess.Rights?
+  /// An IP address, `socket`, or `command` for a command that has found no running node.
+  public let address: String
+
+  public init(_ rights: LogAccess.Rights?, address: String) {
+    self.rights = rights
+    self.address = address
+  }
+
+  public static func owner(at address: String) -> Caller { Caller(nil, address: address) }
+
+  public var name: String { rights.map { $0.name ?? "" } ?? OperationRight.owner.rawValue }
+
+  /// The caller's permission, for the audit.
+  var permissionName: String {
+    rights.map { ($0.principal?.permission ?? .none).rawValue } ?? OperationRight.owner.rawValue
+  }
+
+  public func allows(_ operation: LogOperation, on resource: LogResource) -> Bool {
+    rights?.allows(operation, on: resource) ?? true
+  }
+
+  /// Throws the reason if the caller may not do this.
+  public func require(_ operation: LogOperation, on resource: LogResource) throws {
+    if let denial = rights?.denial(of: operation, on: resource) { throw CommandFailure(.permission, "\(denial)") }
+  }
+
+  /// Throws the reason if the caller may not use a route.
+  ///
+  /// - Parameter topic: the request's member `topic`.
+  func requireRight(to route: OperationRoute, topic: String?) throws {
+    guard let rights else { return }
+    guard let needed = route.right.permission else {
+      throw CommandFailure(
+        .permission, "\(route.name) is not available over the network",
+        hint: "run it on the node's machine, with --data instead of --node")
+    }
+    if route.scope == .topic, let topic, let operation = route.right.logOperation {
+      return try require(operation, on: .topic(topic))
+    }
+    guard let principal = rights.principal, !rights.isRevoked, principal.permission >= needed else {
+      throw CommandFailure(.permission, "\(name) lacks the permission \(needed.rawValue) for \(route.name)")
+    }
+    guard route.scope == .checkedByWork || principal.topics?.contains("*") ?? true else {
+      throw CommandFailure(.permission, "\(name) is limited to some topics, and \(route.name) concerns the whole node")
+    }
+  }
+}

@@ -1,0 +1,182 @@
+import CommandLine
+public import JSON
+public import Runtime
+
+/// A long operation, as the API shows it.
+public struct Job: Codable, Sendable {
+  public enum State: String, Codable, CaseIterable, Sendable {
+    case running, succeeded, failed, stopped
+  }
+
+  public struct Progress: Codable, Sendable {
+    public let step: String
+    /// `bytes`, or the name of the items in the plural.
+    public let unit: String
+    public let done: Int
+    public let total: Int?
+    /// The rate of the last ten seconds.
+    public let perSecond: Double
+    public let secondsLeft: Int?
+  }
+
+  public let id: String
+  public let operation: String
+  public let subject: String
+  public let actor: String
+  public fileprivate(set) var state = State.running
+  public let startedAt: Timestamp
+  public fileprivate(set) var endedAt: Timestamp?
+  public fileprivate(set) var progress: Progress?
+  public fileprivate(set) var warnings: [String] = []
+  /// The response of the operation. Lists of jobs leave it out.
+  public fileprivate(set) var result: JSONValue?
+  public fileprivate(set) var problem: Problem?
+}
+
+/// A step of a job, whose progress the work reports from any thread.
+public final class JobStep: Sendable {
+  private let state: LockedValue<ProgressState>
+  private let time: any TimeSource
+  private let start: MonotonicInstant
+
+  init(_ state: ProgressState, time: any TimeSource) {
+    self.state = LockedValue(state)
+    self.time = time
+    start = time.monotonic
+  }
+
+  private var elapsed: Duration { time.monotonic.since(start) }
+
+  public func advance(by count: Int) { state.withLock { $0.advance(to: $0.done + count, at: elapsed) } }
+
+  public func advance(to done: Int) { state.withLock { $0.advance(to: done, at: elapsed) } }
+
+  fileprivate var progress: Job.Progress {
+    let (state, now) = (state.withLock { $0 }, elapsed)
+    let unit = if case .items(let name) = state.unit { name } else { "bytes" }
+    return Job.Progress(
+      step: state.label, unit: unit, done: state.done, total: state.total,
+      perSecond: (state.rate(at: now) * 10).rounded() / 10,
+      secondsLeft: state.timeLeft(at: now).map { Int($0.components.seconds) })
+  }
+}
+
+/// The running and the latest ended jobs of a process. The audit keeps their outcomes beyond it.
+public final class JobTable: Sendable {
+  public static let runningMaximum = 8
+  public static let endedMaximum = 100
+  /// The longest time for which a request may wait for the end of a job.
+  public static let waitMaximum = Duration.seconds(20)
+
+  private struct Entry {
+    var job: Job
+    let call: RunningCall
+    /// Gets its permit when the job ends.
+    let ended = AsyncSemaphore(permits: 0)
+
+    var current: Job {
+      if job.state != .running { return job }
+      var job = job
+      let state = call.state.withLock { $0 }
+      (job.progress, job.warnings) = (state.step?.progress, state.warnings)
+      return job
+    }
+
+    /// A job shows as much as its operation, so it is for those who could have started it.
+    func isVisible(to caller: Caller) -> Bool {
+      if call.route.scope == .checkedByWork && caller.rights != nil && caller.name != job.actor { return false }
+      return (try? caller.requireRight(to: call.route, topic: call.topic)) != nil
+    }
+  }
+
+  /// The oldest first.
+  private let entries = LockedValue<[Entry]>([])
+  private let time: any TimeSource
+
+  init(time: any TimeSource) { self.time = time }
+
+  public func all(for caller: Caller) -> [Job] {
+    entries.withLock { $0 }.filter { $0.isVisible(to: caller) }.map { entry in
+      var job = entry.current
+      job.result = nil
+      return job
+    }
+  }
+
+  /// Returns a job when it has ended, or after `timeout`.
+  public func job(_ id: String, for caller: Caller, waiting timeout: Duration = .zero) async throws -> Job {
+    let ended = try entry(id, for: caller).ended
+    if timeout > .zero {
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        group.addTask { [time] in try await time.sleep(for: min(timeout, Self.waitMaximum)) }
+        group.addTask {
+          try await ended.acquire()
+          ended.release()
+        }
+        defer { group.cancelAll() }
+        try await group.next()
+      }
+    }
+    return try entry(id, for: caller).current
+  }
+
+  /// Cancels the work of a job, which ends as soon as it can do so safely.
+  public func stop(_ id: String, for caller: Caller) throws {
+    try entry(id, for: caller).call.cancel(
+      CommandFailure(.temporary, "the job was stopped by \(caller.name)", reason: "stopped"))
+  }
+
+  private func entry(_ id: String, for caller: Caller) throws -> Entry {
+    guard let entry = entries.withLock({ $0.first { $0.job.id == id } }), entry.isVisible(to: caller) else {
+      throw CommandFailure.notFound(
+        "there is no job \(id.prefix(64))",
+        hint: "a node keeps its last \(Self.endedMaximum) jobs until it stops; `varve audit` has the outcomes of all")
+    }
+    return entry
+  }
+
+  // MARK: For the API
+
+  func add(_ call: RunningCall) throws -> Job {
+    let job = Job(
+      id: String(UInt64.random(in: 1 << 44..<1 << 48), radix: 16), operation: call.route.name, subject: call.subject,
+      actor: call.origin.caller.name, startedAt: time.wall)
+    try entries.withLock { entries in
+      let running = entries.map(\.job).filter { $0.state == .running }
+      if let same = running.first(where: { $0.operation == job.operation && $0.subject == job.subject }) {
+        throw CommandFailure(
+          .temporary, "\(job.operation) is running already, as the job \(same.id)",
+          hint: "`varve jobs wait \(same.id)` follows it, `varve jobs stop \(same.id)` stops it", reason: "running")
+      }
+      guard running.count < Self.runningMaximum else {
+        throw CommandFailure(
+          .temporary, "\(Self.runningMaximum) jobs are running, which is the maximum",
+          hint: "`varve jobs list` lists them", reason: "too_many_requests")
+      }
+      entries.append(Entry(job: job, call: call))
+    }
+    return job
+  }
+
+  func end(_ id: String, _ result: Result<OperationOutcome, Problem>) {
+    let ended = entries.withLock { entries in
+      guard let index = entries.firstIndex(where: { $0.job.id == id }) else {
+        preconditionFailure("a running job is never forgotten")
+      }
+      var entry = entries.remove(at: index)
+      entry.job = entry.current
+      entry.job.endedAt = time.wall
+      switch result {
+      case .success(let outcome): (entry.job.state, entry.job.result) = (.succeeded, outcome.response)
+      case .failure(let problem):
+        (entry.job.state, entry.job.problem) = (entry.call.cancellation == nil ? .failed : .stopped, problem)
+      }
+      // It goes to the end, so that a long job is not forgotten before those that ended earlier.
+      entries.append(entry)
+      let old = entries.indices.filter { entries[$0].job.state != .running }
+      if old.count > Self.endedMaximum { entries.remove(at: old[0]) }
+      return entry.ended
+    }
+    ended.release()
+  }
+}

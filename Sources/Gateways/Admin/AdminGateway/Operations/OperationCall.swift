@@ -1,0 +1,191 @@
+public import CommandLine
+public import Core
+import Crypto
+public import JSON
+import Log
+import Runtime
+
+/// The node, the caller and the streams that the work of an operation uses.
+public struct OperationCall<Host: Sendable>: Sendable {
+  public let node: Host
+  let running: RunningCall
+
+  public var caller: Caller { running.origin.caller }
+  public var jobs: JobTable { running.jobs }
+
+  /// The position that a read must reflect, from `X-Varve-Position`.
+  public var requestedPosition: String? { running.origin.position }
+
+  /// Reports the position that a change has reached.
+  public func reached(position: String) { running.state.withLock { $0.position = position } }
+
+  /// The ID for the next command to a domain, which makes a repeated request harmless even after a restart. Nil without
+  /// `Idempotency-Key`.
+  public func nextCommandID() -> ByteBuffer? {
+    guard let key = running.origin.idempotencyKey else { return nil }
+    let number = running.state.withLock { state in
+      state.commands += 1
+      return state.commands
+    }
+    return ByteBuffer(RunningCall.digest(of: [caller.name, key, running.fingerprint, "\(number)"]))
+  }
+
+  /// Sends a warning, which a command prints on standard error.
+  public func warn(_ text: String) {
+    running.state.withLock { state in
+      if state.warnings.count < RunningCall.warningsMaximum { state.warnings.append(String(text.prefix(500))) }
+    }
+  }
+
+  /// Begins a step of a job. The job shows the progress of its latest step.
+  public func progress(_ state: ProgressState) -> JobStep {
+    let step = JobStep(state, time: running.time)
+    running.state.withLock { $0.step = step }
+    return step
+  }
+
+  /// Waits for more of the request's lines: one or more whole ones with their line breaks, of which the very last may be missing.
+  /// Returns nil at the end, and throws if the request breaks off.
+  public func read() async throws -> ByteBuffer? {
+    precondition(running.route.kind == .readsLines, "the operation is not declared to read lines")
+    return try await running.exchange(.needsLines)
+  }
+
+  /// Sends whole JSON lines with their line breaks, and waits while the client is slow. Send many at a time.
+  public func write(_ lines: ByteBuffer) async throws {
+    precondition(running.route.kind == .writesLines, "the operation is not declared to write lines")
+    if lines.isEmpty { return }
+    precondition(lines[lines.count - 1] == UInt8(ascii: "\n"), "only whole lines are written")
+    _ = try await running.exchange(.lines(lines))
+  }
+
+  /// Sends one value as a line, for streams that are not long.
+  public func write(line value: some Encodable) async throws {
+    try await write(ByteBuffer(try JSONValue(encoding: value).text() + "\n"))
+  }
+}
+
+/// The facts about a request that are not among its members.
+public struct RequestOrigin: Sendable {
+  public let caller: Caller
+  public let id: String
+  public var idempotencyKey: String?
+  public var position: String?
+
+  public init(_ caller: Caller, id: String) {
+    self.caller = caller
+    self.id = id
+  }
+}
+
+/// The result of an operation that has succeeded.
+public struct OperationOutcome: Sendable {
+  public var response: JSONValue
+  public var position: String?
+  public var warnings: [String] = []
+}
+
+/// An operation at work. The work has a task of its own, and passes events to the driver that has the connection.
+final class RunningCall: Sendable {
+  static let warningsMaximum = 10
+
+  enum Event: Sendable {
+    /// The driver replies with the next lines of the request.
+    case needsLines
+    /// The driver replies when it has sent them.
+    case lines(ByteBuffer)
+    /// The driver may check that the client of a stream is still there.
+    case tick
+    case ended(Result<OperationOutcome, Problem>)
+  }
+
+  struct State {
+    var position: String?
+    var warnings: [String] = []
+    var commands = 0
+    var step: JobStep?
+    var task: Task<Void, Never>?
+    /// The reason why the work was cancelled.
+    var cancellation: CommandFailure?
+  }
+
+  let route: OperationRoute
+  let origin: RequestOrigin
+  let subject: String
+  let topic: String?
+  /// The digest of the operation and its request, if it has an idempotency key.
+  let fingerprint: String
+  let jobs: JobTable
+  let time: any TimeSource
+  let state = LockedValue(State())
+  let events: AsyncStream<Event>
+  private let sink: AsyncStream<Event>.Continuation
+  private let replies = AsyncChannel<ByteBuffer?>()
+  /// Lets the child tasks of the work write one after the other.
+  private let mutex = AsyncMutex()
+
+  init(_ route: OperationRoute, _ request: JSONValue, _ origin: RequestOrigin, jobs: JobTable, time: any TimeSource) {
+    self.route = route
+    self.origin = origin
+    let names = route.subject.compactMap { request[$0] }.filter { $0 != .null }.map { $0.string ?? $0.text() }
+    subject = String(decoding: names.joined(separator: " ").utf8.prefix(512), as: UTF8.self)
+    topic = request["topic"]?.string
+    fingerprint = origin.idempotencyKey == nil ? "" : Self.digest(of: [route.name, request.text()])
+    self.jobs = jobs
+    self.time = time
+    // The work waits for the reply to each event, so only ticks can pile up.
+    (events, sink) = AsyncStream.makeStream(of: Event.self)
+  }
+
+  static func digest(of parts: [String]) -> String {
+    "\(SHA256.hash(ByteBuffer(JSONValue.array(parts.map { .string($0) }).text())))"
+  }
+
+  // MARK: For the work
+
+  fileprivate func exchange(_ event: Event) async throws -> ByteBuffer? {
+    await mutex.lock()
+    defer { mutex.unlock() }
+    cancelIfRevoked()
+    sink.yield(event)
+    guard let reply = await replies.receive() else { throw CancellationError() }
+    return reply
+  }
+
+  func tick() {
+    cancelIfRevoked()
+    sink.yield(.tick)
+  }
+
+  private func cancelIfRevoked() {
+    guard origin.caller.rights?.isRevoked == true else { return }
+    cancel(CommandFailure(.permission, "the access of \(origin.caller.name) has been revoked"))
+  }
+
+  func end(_ result: Result<OperationOutcome, Problem>) {
+    sink.yield(.ended(result))
+    sink.finish()
+  }
+
+  // MARK: For the driver
+
+  var cancellation: CommandFailure? { state.withLock { $0.cancellation } }
+
+  func reply(_ lines: ByteBuffer? = nil) async { _ = await replies.send(lines) }
+
+  /// Stops the work, which then fails with `reason`.
+  func cancel(_ reason: CommandFailure) {
+    let task = state.withLock { state in
+      state.cancellation = state.cancellation ?? reason
+      return state.task
+    }
+    task?.cancel()
+    replies.end()
+  }
+
+  /// Stops a stream whose driver leaves. Other work goes on to its end, so that a lost connection leaves no change half done.
+  func abandon() {
+    guard route.kind == .readsLines || route.kind == .writesLines else { return }
+    cancel(CommandFailure(.temporary, "the client has gone", reason: "stopped"))
+  }
+}

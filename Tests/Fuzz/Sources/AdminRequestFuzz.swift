@@ -1,0 +1,19 @@
+import AdminGateway
+import Core
+import JSON
+
+/// The JSON of the admin API, with types that have members of every kind: what is decoded is encoded and decoded to the same.
+let adminRequestFuzz = FuzzTarget(name: "admin-request") { bytes in
+  let buffer = ByteBuffer(copying: bytes)
+  guard let json = try? JSONValue(parsing: buffer.readable) else { return }
+  func check<Value: Codable>(_ type: Value.Type) {
+    guard let value = try? json.decoded(as: type, isStrict: true) else { return }
+    let written = try? JSONValue(encoding: value)
+    let again = try? JSONValue(encoding: written?.decoded(as: type, isStrict: true))
+    law(written != nil && written == again, "written, and read as something else")
+  }
+  check(Page<AuditEntry>.self)
+  check(Problem.self)
+  check([String: [UInt16]].self)
+  if let request = try? json.decoded(as: ListRequest.self) { _ = try? Page(["a", "b"], request) { $0 } }
+}
