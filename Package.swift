@@ -243,7 +243,10 @@ let services: [Target] = [
 let gateways: [Target] = [
   library(
     "AdminGateway", in: "Gateways/Admin", .off,
-    ["CommandLine", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log", "Observability", "Runtime", "TLS"]),
+    [
+      "CommandLine", "Core", "Crypto", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log", "Observability",
+      "Runtime", "TLS",
+    ]),
   library(
     "LogGateway", in: "Gateways/Log", .size,
     ["Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
@@ -306,7 +309,7 @@ let node: [Target] = [
       "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture", "Chunks",
       "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "DomainLogs",
       "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC",
-      "HTTP", "HTTPClient", "HTTPServer", "Identity", "KafkaBridge", "KafkaClient", "KafkaGateway",
+      "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
       "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles",
       "Observability", "Projections", "Redis", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS",
       "VolumeGateway", "VolumeProtocol", "Volumes",
@@ -318,11 +321,11 @@ let programs: [Target] = [
   library(
     "Commands", .off,
     [
-      "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
-      "Disk", "DomainLogs", "FileInterface", "FileService", "FilesProtocol", "GRPC", "HTTP", "JSON",
-      "KafkaBridge", "KafkaGateway", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace",
-      "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync", "SyncGateway",
-      "TLS", "Volumes",
+      "AdminGateway", "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core",
+      "Crypto", "Database", "Disk", "DomainLogs", "FileInterface", "FileService", "FilesProtocol", "GRPC",
+      "HTTP", "HTTPClient", "JSON", "KafkaBridge", "KafkaGateway", "Log", "LogClient", "Mount", "MySQL",
+      "MySQLCapture", "Namespace", "Node", "Observability", "Projections", "Protobuf", "RecordStreams",
+      "Runtime", "Sync", "SyncGateway", "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(
@@ -334,7 +337,12 @@ let programs: [Target] = [
 ]
 
 let suites: [Target] = [
-  tests("AdminGatewayTests", in: "Gateways", ["AdminGateway", "CommandLine", "Core", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log", "Observability", "Runtime", "TestKit"]),
+  tests(
+    "AdminGatewayTests", in: "Gateways",
+    [
+      "AdminGateway", "CommandLine", "Core", "HTTP", "HTTPClient", "HTTPServer", "JSON", "Log",
+      "Observability", "Runtime", "TestKit",
+    ]),
   tests("ArchitectureTests", in: "Program", ["TestKit"]),
   tests(
     "CaptureTests", in: "Projections",
@@ -535,7 +543,13 @@ let suites: [Target] = [
   probe(
     "websocket-probe", "WebSocketProbe", .off,
     ["Core", "HTTP", "HTTPServer", "Observability", "Runtime", "TLS", "WebSocket"]),
-  fuzzTargets(["AdminGateway", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto", "Disk", "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON", "KafkaProtocol", "Log", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability", "Projections", "Protobuf", "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway", "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML"]),
+  fuzzTargets([
+    "AdminGateway", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto",
+    "Disk", "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
+    "KafkaProtocol", "Log", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability",
+    "Projections", "Protobuf", "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway",
+    "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
+  ]),
 ]
 
 /// The libraries that the package in Benchmarks/ builds on.

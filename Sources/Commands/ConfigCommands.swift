@@ -2,33 +2,37 @@ import CommandLine
 import Configuration
 import Node
 
-struct ConfigShowCommand: Command {
-  enum Format: String, CaseIterable, Sendable {
-    case text, yaml, json
-  }
-
+struct ConfigShowCommand: DataCommand {
   static let about = CommandDescription(
     "show", "Print the effective configuration with the source of each value.",
     purpose: """
       Precedence, from lowest to highest: defaults, configuration file, VARVE_… variables, options. Secrets \
-      are masked. The output of --format yaml is a valid configuration file.
+      are masked. The output of --format yaml is a valid configuration file. Without a file, variables or \
+      --set, it prints the configuration of the node that runs on the data directory, if there is one.
       """,
     examples: [
       CommandExample("varve config show -c varve.yaml", "Print the configuration of a node with this file."),
       CommandExample("varve config show --format json", "Print the configuration as JSON."),
     ],
-    exitCodes: [.configuration])
+    exitCodes: ExitCodes.runningNode)
 
-  var options = ConfigurationOptions()
-  var format = Format.text
+  var options = NodeOptions()
+  var format = NodeOperations.ConfigurationQuery.Format.text
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("format", short: "f", \.format, .choice, "Output format.")
   }
 
-  func run(_ console: Console) async throws {
-    let loaded = try options.load(console)
+  func execute(_ console: Console) async throws {
+    if options.url != nil || !options.configuration.hasSettings(console.environment) {
+      let query = NodeOperations.ConfigurationQuery(format: format)
+      let running = try await options.with(console) {
+        try await $0.callIfRunning(NodeOperations.configuration, query)
+      }
+      if let document = running?.document { return try console.write(document) }
+    }
+    let loaded = try options.configuration.load(console)
     switch format {
     case .text: try console.write(loaded.text)
     case .yaml: try console.write(loaded.yaml)

@@ -24,6 +24,7 @@ extension DataCommand {
 enum ExitCodes {
   static let readingLog: [ExitCode] = [.data, .inputOutput, .permission, .configuration]
   static let writingLog: [ExitCode] = [.data, .inputOutput, .temporary, .permission, .configuration]
+  static let runningNode: [ExitCode] = [.unavailable, .temporary, .permission, .configuration]
   static let projections: [ExitCode] = [
     .data, .unavailable, .inputOutput, .temporary, .permission, .configuration,
   ]

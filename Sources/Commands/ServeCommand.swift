@@ -32,21 +32,23 @@ struct ServeCommand: Command {
   }
 
   func run(_ console: Console) async throws {
-    try NodeRun(configuration: try options.load(console).value, isQuiet: isQuiet).run(console)
+    try NodeRun(started: try options.loadWithSources(console), isQuiet: isQuiet).run(console)
   }
 }
 
 /// Runs a node with a configuration.
 struct NodeRun {
-  let configuration: NodeConfiguration
+  let started: StartedConfiguration
   let isQuiet: Bool
   /// The text to print instead of the banner, made from the addresses of the sync server.
   var notice: (@Sendable (Console, [SocketAddress]) -> String)?
 
   /// Runs the node and exits the process.
   func run(_ console: Console) throws {
+    let configuration = started.value
     let data = try openDataDirectory(configuration)
     let features = try Features(of: configuration)
+    features.context.provide(started)
     features.context.logger("node").info(
       "starting",
       [

@@ -39,6 +39,7 @@ package enum Varve {
     environmentPrefix: NodeConfiguration.schema.environmentPrefix,
     commands: [
       .command(ServeCommand.self),
+      .command(StatusCommand.self),
       .command(VolumeCommand.self),
       LogCommands.node,
       BridgeCommands.node,
@@ -51,6 +52,8 @@ package enum Varve {
       FilesCommands.node,
       .command(MountCommand.self),
       SyncCommands.node,
+      JobCommands.node,
+      .command(AuditCommand.self),
       .group(
         "config", "Show the configuration and its keys.",
         [.command(ConfigShowCommand.self), .command(ConfigSchemaCommand.self)]),

@@ -46,7 +46,17 @@ extension CommandFailure {
   }
 
   init(_ error: LogError) {
-    self.init(Self.code(of: error), error.description, hint: Self.hint(for: error))
+    self.init(
+      Self.code(of: error), error.description, hint: Self.hint(for: error), reason: Self.reason(for: error))
+  }
+
+  private static func reason(for error: LogError) -> String? {
+    switch error {
+    case .unknownTopic, .unknownPartition, .unknownConsumer: "not_found"
+    case .topicExists: "exists"
+    case .file(let cause), .stopped(_, let cause): cause.isOutOfSpace ? "no_space" : nil
+    default: nil
+    }
   }
 
   private static func code(of error: LogError) -> ExitCode {

@@ -27,6 +27,8 @@ extension Features {
     GRPCFeature.self,
     KafkaFeature.self,
     BridgesFeature.self,
+    // It is last, so that operations find all others started.
+    OperationsFeature.self,
   ]
 
   /// Creates the features that a configuration turns on. They start with `context.node(services)`.
@@ -47,6 +49,16 @@ extension Features {
       listener.keyToEnable = configuration.flatMap { feature.keyToEnable(in: $0) }
       return open.first { $0.name == listener.name } ?? listener
     }
+  }
+
+  /// The reason why a feature that is on has not opened a projection of its own; nil if there is no such feature.
+  func reasonForWaiting(of projection: ProjectionName) throws -> String? {
+    for feature in Self.all
+    where try isWaiting(feature) && feature.projections.contains(where: { $0.name == projection }) {
+      if case .notReady(let reason) = context.health.component(feature.name).state { return reason }
+      return "\(feature.name) has not started"
+    }
+    return nil
   }
 
   /// The projections of this program, sorted by name: those of the features, and the map of a volume server.

@@ -1,128 +1,102 @@
 import Cluster
 import CommandLine
-import Configuration
 import Core
-import JSON
-import RecordStreams
+import Node
 import Runtime
 
-extension ClusterNode {
-  static func table(_ nodes: [ClusterNode], disks: [ClusterDisk]) -> TextTable {
+private func size(_ bytes: Int) -> String { ByteSize(bytes: max(0, bytes)).approximate }
+
+extension ClusterAPI.Change {
+  func text(_ message: String) -> String { TerminalText.sanitized(message) + (changed ? "" : " (no change)") }
+}
+
+extension ClusterAPI.Summary {
+  var text: String {
+    func counts(_ counts: [String: Int], _ states: [String]) -> String {
+      let parts = states.filter { counts[$0] ?? 0 > 0 }.map { "\(counts[$0] ?? 0) \($0)" }
+      return parts.isEmpty ? "none" : parts.joined(separator: ", ")
+    }
+    let policy = ErasureCoding(dataShards: dataShards, parityShards: parityShards, stripeBytes: stripeBytes)
+    return """
+      cluster   \(TerminalText.sanitized(name))
+      id        \(TerminalText.sanitized(id))
+      created   \(createdAt.brief)
+      nodes     \(counts(nodes, NodeState.allCases.map(\.rawValue)))
+      disks     \(counts(disks, DiskState.allCases.map(\.description)))
+      capacity  \(size(totalBytes)), \(size(freeBytes)) free
+      writable  \(size(writableBytes)): \(size(writableDataBytes)) of files
+      policies  \(policies); that of / is \(policy.text)
+      """
+  }
+}
+
+extension ClusterAPI.Node {
+  static func table(_ nodes: [Self]) -> TextTable {
     var table = TextTable(
       .text("NAME"), .text("STATE"), .text("FAILURE DOMAIN"), .number("DISKS"), .number("FREE"),
       .text("ADDRESS"), .text("ID"))
     for node in nodes {
-      let nodeDisks = disks.filter { $0.node == node.id && $0.state != .retired }
       table.append(
-        node.name, node.state.rawValue, node.failureDomain.isEmpty ? "-" : node.failureDomain,
-        String(nodeDisks.count),
-        ByteSize(bytes: nodeDisks.reduce(0) { $0 + $1.freeBytes }).approximate,
-        node.addresses.first ?? "-", node.id.description)
+        node.name, node.state, node.failureDomain.isEmpty ? "-" : node.failureDomain,
+        String(node.disks.count),
+        size(node.disks.reduce(0) { $0 &+ $1.freeBytes }), node.addresses.first ?? "-", node.id)
     }
     return table
   }
 
-  /// All details, one per line.
+  /// All details, one per line, and the table of its disks.
   var text: String {
+    let isActive = standing == NodeAdministrativeState.active.description
     var lines = [
-      "node      \(name)", "id        \(id)",
-      "state     \(state.rawValue)" + (standing == .active ? "" : ", \(liveness)"),
-      "joined    \(RecordFormatter.time(joined))",
-      "liveness  \(liveness) since \(RecordFormatter.time(livenessSince))",
+      "node      \(name)", "id        \(id)", "state     \(state)" + (isActive ? "" : ", \(liveness)"),
+      "joined    \(joinedAt.brief)", "liveness  \(liveness) since \(livenessSince.brief)",
     ]
-    if standing != .active {
-      let forced = isForced ? ", by force" : ""
+    if !isActive {
       lines.append(
-        "standing  \(standing) since \(RecordFormatter.time(standingSince))\(forced)"
+        "standing  \(standing) since \(standingSince.brief)\(forced ? ", by force" : "")"
           + (standingReason.isEmpty ? "" : ": \(standingReason)"))
     }
     if !failureDomain.isEmpty { lines.append("domain    \(failureDomain)") }
-    if !softwareRelease.isEmpty { lines.append("release   \(softwareRelease)") }
+    if !release.isEmpty { lines.append("release   \(release)") }
     for address in addresses { lines.append("address   \(address)") }
-    return lines.map { TerminalText.sanitized($0) + "\n" }.joined()
-  }
-
-  func write(to writer: inout JSONWriter, disks: [ClusterDisk]? = nil) {
-    writer.beginObject()
-    writer.member("id", id.description)
-    writer.member("name", name)
-    writer.member("state", state.rawValue)
-    writer.member("standing", standing.description)
-    writer.member("standing_since", standingSince)
-    writer.member("standing_reason", standingReason)
-    writer.member("forced", isForced)
-    writer.member("liveness", liveness.description)
-    writer.member("liveness_since", livenessSince)
-    writer.member("joined_at", joined)
-    writer.member("failure_domain", failureDomain)
-    writer.member("release", softwareRelease)
-    writer.key("addresses")
-    writer.beginArray()
-    for address in addresses { writer.string(address) }
-    writer.endArray()
-    if let disks {
-      writer.key("disks")
-      writer.beginArray()
-      for disk in disks { disk.write(to: &writer) }
-      writer.endArray()
-    }
-    writer.endObject()
+    let details = lines.map(TerminalText.sanitized).joined(separator: "\n")
+    return disks.isEmpty ? details : "\(details)\n\n\(ClusterAPI.Disk.table(disks).text().dropLast())"
   }
 }
 
-extension ClusterDisk {
-  static func table(_ disks: [ClusterDisk], names: [NodeID: String]) -> TextTable {
+extension ClusterAPI.Disk {
+  static func table(_ disks: [Self]) -> TextTable {
     var table = TextTable(
       .text("NODE"), .text("DISK"), .text("STATE"), .number("TOTAL"), .number("FREE"), .number("MIN FREE"),
       .text("PATH"), .text("ID"), .text("ERROR"))
     for disk in disks {
       table.append(
-        names[disk.node] ?? disk.node.description, disk.name, disk.state.description,
-        disk.totalBytes == 0 ? "-" : ByteSize(bytes: disk.totalBytes).approximate,
-        disk.totalBytes == 0 ? "-" : ByteSize(bytes: disk.freeBytes).approximate,
-        ByteSize(bytes: disk.minFreeBytes).approximate, disk.path, disk.id.description, disk.error)
+        disk.nodeName, disk.name, disk.state, disk.totalBytes == 0 ? "-" : size(disk.totalBytes),
+        disk.totalBytes == 0 ? "-" : size(disk.freeBytes), size(disk.minFreeBytes), disk.path, disk.id,
+        disk.error)
     }
     return table
-  }
-
-  func write(to writer: inout JSONWriter) {
-    writer.beginObject()
-    writer.member("id", id.description)
-    writer.member("node", node.description)
-    writer.member("name", name)
-    writer.member("path", path)
-    writer.member("state", state.description)
-    writer.member("total_bytes", totalBytes)
-    writer.member("free_bytes", freeBytes)
-    writer.member("min_free_bytes", minFreeBytes)
-    writer.member("error", error)
-    writer.member("added_at", added)
-    writer.member("updated_at", updated)
-    writer.endObject()
   }
 }
 
-extension ClusterPolicy {
-  static func table(_ policies: [ClusterPolicy]) -> TextTable {
+extension ClusterAPI.Policy {
+  var coding: ErasureCoding {
+    ErasureCoding(dataShards: dataShards, parityShards: parityShards, stripeBytes: stripeBytes)
+  }
+
+  static func table(_ policies: [Self]) -> TextTable {
     var table = TextTable(.text("PATH"), .text("SHARDS"), .text("STRIPE"), .text("SET"), .text("ID"))
     for policy in policies {
       table.append(
-        policy.path.text, policy.coding.description, policy.coding.stripe, RecordFormatter.time(policy.set),
-        policy.id.description)
+        policy.path, policy.coding.description, policy.coding.stripe, policy.setAt.brief, policy.id)
     }
     return table
-  }
-
-  func writeMembers(to writer: inout JSONWriter) {
-    writer.member("id", id.description)
-    writer.member("data_shards", coding.dataShards)
-    writer.member("parity_shards", coding.parityShards)
-    writer.member("stripe_bytes", coding.stripeBytes)
-    writer.member("set_at", set)
   }
 }
 
 extension ErasureCoding {
   /// The stripe size in the format of `--stripe`.
   var stripe: String { ByteSize(bytes: stripeBytes).description }
+
+  var text: String { "\(self) with stripes of \(stripe)" }
 }

@@ -1,19 +1,18 @@
+import AdminGateway
 import Cluster
 import CommandLine
-import Configuration
-import Database
+import Node
 
 struct DiskAddCommand: DataCommand {
   static let about = CommandDescription(
     "add", "Add a disk to a node.",
-    purpose: "Needs the data directory's lock.",
     examples: [
       CommandExample(
         "varve cluster disk add alpha main /srv/main --total '4 TiB' --free '4 TiB'", "Add an empty disk.")
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var id: DiskID?
   var total = ByteSize(bytes: 0)
   var free = ByteSize(bytes: 0)
@@ -34,13 +33,13 @@ struct DiskAddCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let disk = NewDisk(
-      id: id, name: name, path: path, totalBytes: total.bytes, freeBytes: free.bytes,
+    let disk = ClusterAPI.NewDisk(
+      id: id?.description, name: name, path: path, totalBytes: total.bytes, freeBytes: free.bytes,
       minFreeBytes: minFree.bytes)
-    try await options.submit(console) { cluster in
-      .addDisk(try await cluster.node(node).id, disk)
-    } message: { reply in
-      "disk \(name) added to \(node): \(reply.diskIds.first.flatMap { DiskID(bytes: $0) }?.description ?? "")"
+    try await options.report(
+      ClusterOperations.addDisk, ClusterAPI.DiskAddition(node: node, disk: disk), console
+    ) {
+      $0.text("disk \(name) added to \(node): \($0.disks.first ?? "")")
     }
   }
 }
@@ -48,7 +47,6 @@ struct DiskAddCommand: DataCommand {
 struct DiskListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the disks of one or all nodes.",
-    purpose: "Works beside a running node.",
     examples: [
       CommandExample("varve cluster disk list", "List the disks in use."),
       CommandExample(
@@ -56,7 +54,7 @@ struct DiskListCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var includesRetired = false
   var node: String?
 
@@ -67,42 +65,15 @@ struct DiskListCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let includesRetired = includesRetired
-    let (disks, names) = try await options.read(console) { cluster in
-      try await cluster.requireCluster()
-      let id: NodeID?
-      if let node { id = try await cluster.node(node).id } else { id = nil }
-      return try await cluster.query { queries throws(DatabaseError) in
-        let nodes = try await queries.nodes(includingRemoved: true)
-        let disks = try await queries.disks(of: id, includingRetired: includesRetired)
-        return (disks, Dictionary(uniqueKeysWithValues: nodes.map { ($0.id, $0.name) }))
-      }
-    }
-    if options.isJSON {
-      for disk in disks { try console.printJSON { disk.write(to: &$0) } }
-    } else {
-      try console.print(ClusterDisk.table(disks, names: names))
-    }
+    let request = ClusterAPI.DiskFilter(node: node, all: includesRetired)
+    try await options.list(ClusterOperations.listDisks, request, console, table: ClusterAPI.Disk.table)
   }
 }
 
 struct DiskUpdateCommand: DataCommand {
-  /// The states of a disk in use.
-  enum State: String, CaseIterable, Sendable {
-    case online, suspect, offline
-
-    var diskState: DiskState {
-      switch self {
-      case .online: .online
-      case .suspect: .suspect
-      case .offline: .offline
-      }
-    }
-  }
-
   static let about = CommandDescription(
     "update", "Update a disk's size, free space, state or error.",
-    purpose: "Options that are not given stay as they are. Needs the data directory's lock.",
+    purpose: "Options that are not given stay as they are.",
     examples: [
       CommandExample("varve cluster disk update alpha main --free '1 TiB'", "Update the free space."),
       CommandExample(
@@ -112,11 +83,11 @@ struct DiskUpdateCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var total: ByteSize?
   var free: ByteSize?
   var minFree: ByteSize?
-  var state: State?
+  var state: ClusterAPI.DiskUpdate.State?
   var error: String?
   var node = ""
   var disk = ""
@@ -136,14 +107,12 @@ struct DiskUpdateCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let change = DiskChange(
-      totalBytes: total?.bytes, freeBytes: free?.bytes, minFreeBytes: minFree?.bytes, state: state?.diskState,
+    let request = ClusterAPI.DiskUpdate(
+      node: node, disk: disk, totalBytes: total?.bytes, freeBytes: free?.bytes, minFreeBytes: minFree?.bytes,
+      state: state,
       error: error)
-    try await options.submit(console) { cluster in
-      let node = try await cluster.node(self.node)
-      return .updateDisk(node.id, try await cluster.disk(disk, of: node).id, change)
-    } message: { _ in
-      "disk \(disk) of \(node) updated"
+    try await options.report(ClusterOperations.updateDisk, request, console) {
+      $0.text("disk \(disk) of \(node) updated")
     }
   }
 }

@@ -1,16 +1,14 @@
-import Chunks
+import AdminGateway
 import Cluster
 import CommandLine
-import Configuration
-import Database
-import Disk
+import Node
 
 struct NodeJoinCommand: DataCommand {
   static let about = CommandDescription(
     "join", "Add a node to the cluster.",
     purpose: """
       Without --id the node gets a new id. Repeating the command with the same id and description has no \
-      effect; the id of a removed node cannot be used again. Needs the data directory's lock.
+      effect; the id of a removed node cannot be used again.
       """,
     examples: [
       CommandExample(
@@ -22,7 +20,7 @@ struct NodeJoinCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var id: NodeID?
   var addresses: [String] = []
   var failureDomain = ""
@@ -45,20 +43,11 @@ struct NodeJoinCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let disks = disks.map { disk in
-      var disk = disk
-      disk.minFreeBytes = minFree.bytes
-      return disk
-    }
-    let command = ClusterCommand.join(
-      NewNode(
-        id: id, name: name, addresses: addresses, failureDomain: failureDomain, softwareRelease: release,
-        disks: disks))
-    try command.check()
-    try await options.submit(console) { _ in
-      command
-    } message: { reply in
-      "node \(name) joined: \(NodeID(bytes: reply.nodeID)?.description ?? "")"
+    let request = ClusterAPI.Joining(
+      id: id?.description, name: name, addresses: addresses, failureDomain: failureDomain, release: release,
+      disks: disks.map { ClusterAPI.NewDisk(name: $0.name, path: $0.path, minFreeBytes: minFree.bytes) })
+    try await options.report(ClusterOperations.joinNode, request, console) {
+      $0.text("node \(name) joined: \($0.node ?? "")")
     }
   }
 }
@@ -66,14 +55,13 @@ struct NodeJoinCommand: DataCommand {
 struct NodeListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the nodes.",
-    purpose: "Works beside a running node.",
     examples: [
       CommandExample("varve cluster node list --data ./data", "List the members."),
       CommandExample("varve cluster node list --all --json", "Include removed nodes, for programs."),
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var includesRemoved = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -82,31 +70,20 @@ struct NodeListCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let includesRemoved = includesRemoved
-    let (nodes, disks) = try await options.read(console) { cluster in
-      try await cluster.requireCluster()
-      return try await cluster.query { queries throws(DatabaseError) in
-        let nodes = try await queries.nodes(includingRemoved: includesRemoved)
-        let disks = try await queries.disks()
-        return (nodes, disks)
-      }
-    }
-    if options.isJSON {
-      for node in nodes { try console.printJSON { node.write(to: &$0) } }
-    } else {
-      try console.print(ClusterNode.table(nodes, disks: disks))
-    }
+    try await options.list(
+      ClusterOperations.listNodes, ClusterAPI.NodeFilter(all: includesRemoved), console,
+      table: ClusterAPI.Node.table)
   }
 }
 
 struct NodeShowCommand: DataCommand {
   static let about = CommandDescription(
     "show", "Show a node and its disks.",
-    purpose: "Works beside a running node. A removed node is found by its id only.",
+    purpose: "A removed node is found by its id only.",
     examples: [CommandExample("varve cluster node show alpha", "Show all details of a node.")],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var node = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -115,18 +92,8 @@ struct NodeShowCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let (node, disks) = try await options.read(console) { cluster in
-      let node = try await cluster.node(self.node)
-      let disks = try await cluster.query { queries throws(DatabaseError) in
-        try await queries.disks(of: node.id, includingRetired: true)
-      }
-      return (node, disks)
-    }
-    if options.isJSON { return try console.printJSON { node.write(to: &$0, disks: disks) } }
-    try console.write(node.text)
-    if disks.isEmpty { return }
-    try console.write("\n")
-    try console.print(ClusterDisk.table(disks, names: [node.id: node.name]))
+    try await options.report(
+      ClusterOperations.showNode, ClusterAPI.NodeName(node: node), console, text: \.text)
   }
 }
 
@@ -134,8 +101,7 @@ struct NodeUpdateCommand: DataCommand {
   static let about = CommandDescription(
     "update", "Update a node's name, addresses, failure domain or release.",
     purpose: """
-      Options that are not given stay as they are; --address replaces all addresses. Needs the data \
-      directory's lock.
+      Options that are not given stay as they are; --address replaces all addresses.
       """,
     examples: [
       CommandExample(
@@ -144,7 +110,7 @@ struct NodeUpdateCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var name: String?
   var addresses: [String] = []
   var failureDomain: String?
@@ -166,13 +132,11 @@ struct NodeUpdateCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let change = NodeChange(
-      name: name, addresses: addresses.isEmpty ? nil : addresses, failureDomain: failureDomain,
-      softwareRelease: release)
-    try await options.submit(console) { cluster in
-      .updateNode(try await cluster.node(node).id, change)
-    } message: { _ in
-      "node \(node) updated"
+    let request = ClusterAPI.NodeUpdate(
+      node: node, name: name, addresses: addresses.isEmpty ? nil : addresses, failureDomain: failureDomain,
+      release: release)
+    try await options.report(ClusterOperations.updateNode, request, console) {
+      $0.text("node \(node) updated")
     }
   }
 }
@@ -181,8 +145,7 @@ struct NodeDrainCommand: DataCommand {
   static let about = CommandDescription(
     "drain", "Move a node's data to other nodes and send it no new data.",
     purpose: """
-      The first step of removing a node; `varve cluster node reactivate` reverts it. Needs the data \
-      directory's lock.
+      The first step of removing a node; `varve cluster node reactivate` reverts it.
       """,
     examples: [
       CommandExample(
@@ -190,7 +153,7 @@ struct NodeDrainCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var reason = ""
   var node = ""
 
@@ -201,10 +164,9 @@ struct NodeDrainCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    try await options.submit(console) { cluster in
-      .drain(try await cluster.node(node).id, reason: reason)
-    } message: { _ in
-      "node \(node) is draining"
+    let request = ClusterAPI.Drain(node: node, reason: reason)
+    try await options.report(ClusterOperations.drainNode, request, console) {
+      $0.text("node \(node) is draining")
     }
   }
 }
@@ -212,11 +174,11 @@ struct NodeDrainCommand: DataCommand {
 struct NodeReactivateCommand: DataCommand {
   static let about = CommandDescription(
     "reactivate", "Stop draining a node.",
-    purpose: "The node gets new data again. Needs the data directory's lock.",
+    purpose: "The node gets new data again.",
     examples: [CommandExample("varve cluster node reactivate alpha", "Revert `varve cluster node drain`.")],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var node = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -225,10 +187,9 @@ struct NodeReactivateCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    try await options.submit(console) { cluster in
-      .reactivate(try await cluster.node(node).id)
-    } message: { _ in
-      "node \(node) is active"
+    let request = ClusterAPI.NodeName(node: node)
+    try await options.report(ClusterOperations.reactivateNode, request, console) {
+      $0.text("node \(node) is active")
     }
   }
 }
@@ -238,7 +199,7 @@ struct NodeRemoveCommand: DataCommand {
     "remove", "Remove a node from the cluster.",
     purpose: """
       Its disks are retired, and its id is never used again. A node that was not drained needs --force; the \
-      last node cannot be removed, nor the one whose disks hold the file system. Needs the data directory's lock.
+      last node cannot be removed, nor the one whose disks hold the file system.
       """,
     examples: [
       CommandExample("varve cluster node remove alpha", "Remove a drained node."),
@@ -246,7 +207,7 @@ struct NodeRemoveCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var reason = ""
   var isForced = false
   var node = ""
@@ -259,22 +220,9 @@ struct NodeRemoveCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    try await options.submit(console) { cluster in
-      let id = try await cluster.node(node).id
-      let disks = try await cluster.query { queries throws(DatabaseError) in try await queries.disks(of: id) }
-      // Draining a node moves no chunks, and the file system's disks are on the machine with the log.
-      for disk in disks where try LocalFileSystem().exists(FilePath(disk.path) / DiskMarker.fileName) {
-        guard try DiskMarker(at: FilePath(disk.path), in: LocalFileSystem()).nodeID == "\(id.uuid)" else {
-          continue
-        }
-        throw CommandFailure(
-          .data,
-          "the disk \(disk.name) of \(node) holds chunks of the file system, which would become unreadable",
-          hint: "`varve files disk retire` moves the chunks of a disk to others")
-      }
-      return .remove(id, reason: reason, isForced: isForced)
-    } message: { _ in
-      "node \(node) removed"
+    let request = ClusterAPI.Removal(node: node, reason: reason, force: isForced)
+    try await options.report(ClusterOperations.removeNode, request, console) {
+      $0.text("node \(node) removed")
     }
   }
 }

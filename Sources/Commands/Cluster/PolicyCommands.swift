@@ -1,8 +1,7 @@
+import AdminGateway
 import Cluster
 import CommandLine
-import Configuration
-import Database
-import JSON
+import Node
 
 /// The options of a storage policy: `--data-shards`, `--parity-shards`, `--stripe`.
 struct CodingOptions: ArgumentGroup {
@@ -36,7 +35,7 @@ struct PolicySetCommand: DataCommand {
     "set", "Set the storage policy of a path.",
     purpose: """
       The policy applies to new data at the path and below it, except below paths with their own policy. \
-      Existing data is not changed. The default is 4+2 with stripes of 1 MiB. Needs the data directory's lock.
+      Existing data is not changed. The default is 4+2 with stripes of 1 MiB.
       """,
     examples: [
       CommandExample("varve cluster policy set /photos -k 6 -m 3 --stripe '2 MiB'", "Store photos as 6+3."),
@@ -44,7 +43,7 @@ struct PolicySetCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var policy = CodingOptions()
   var path = ""
 
@@ -55,15 +54,12 @@ struct PolicySetCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let scope = try ScopePath(path)
     let coding = policy.coding(defaults: .standard)
-    let command = ClusterCommand.setPolicy(scope, coding)
-    try command.check()
-    try await options.submit(console) { _ in
-      command
-    } message: { reply in
-      let id = PolicyID(bytes: reply.policyID)?.description ?? ""
-      return "\(scope) is stored \(coding) with stripes of \(coding.stripe): \(id)"
+    let request = ClusterAPI.PolicyChange(
+      path: path, dataShards: coding.dataShards, parityShards: coding.parityShards,
+      stripeBytes: coding.stripeBytes)
+    try await options.report(ClusterOperations.setPolicy, request, console) {
+      $0.text("\(path) is stored \(coding.text): \($0.policy ?? "")")
     }
   }
 }
@@ -71,14 +67,14 @@ struct PolicySetCommand: DataCommand {
 struct PolicyGetCommand: DataCommand {
   static let about = CommandDescription(
     "get", "Show the effective storage policy of a path.",
-    purpose: "Works beside a running node. The nearest policy at or above the path applies.",
+    purpose: "The nearest policy at or above the path applies.",
     examples: [
       CommandExample(
         "varve cluster policy get /photos/2026", "Show the policy, which may be that of /photos.")
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var path = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -87,55 +83,25 @@ struct PolicyGetCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let path = try ScopePath(path)
-    let effective = try await options.read(console) { cluster in
-      try await cluster.query { queries throws(DatabaseError) in
-        try await queries.effectivePolicy(for: path)
-      }
+    try await options.report(ClusterOperations.getPolicy, ClusterAPI.PolicyPath(path: path), console) {
+      TerminalText.sanitized("\($0.path) is stored \($0.coding.text), by the policy of \($0.from)")
     }
-    guard let effective else { throw ClusterError.noCluster }
-    if options.isJSON {
-      return try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("path", path.text)
-        writer.member("from", effective.policy.path.text)
-        writer.member("inherited", effective.isInherited)
-        effective.policy.writeMembers(to: &writer)
-        writer.endObject()
-      }
-    }
-    let coding = effective.policy.coding
-    try console.print(
-      "\(path) is stored \(coding) with stripes of \(coding.stripe), by the policy of \(effective.policy.path)"
-    )
   }
 }
 
 struct PolicyListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the storage policies.",
-    purpose: "Works beside a running node.",
     examples: [CommandExample("varve cluster policy list --json", "List all policies for programs.")],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let policies = try await options.read(console) { cluster in
-      try await cluster.requireCluster()
-      return try await cluster.query { queries throws(DatabaseError) in try await queries.policies() }
-    }
-    if !options.isJSON { return try console.print(ClusterPolicy.table(policies)) }
-    for policy in policies {
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("path", policy.path.text)
-        policy.writeMembers(to: &writer)
-        writer.endObject()
-      }
-    }
+    try await options.list(
+      ClusterOperations.listPolicies, ListRequest(), console, table: ClusterAPI.Policy.table)
   }
 }
 
@@ -144,12 +110,12 @@ struct PolicyRemoveCommand: DataCommand {
     "remove", "Remove the storage policy of a path.",
     purpose: """
       The nearest policy above the path then applies to new data. The policy of / can be changed but not \
-      removed. Needs the data directory's lock.
+      removed.
       """,
     examples: [CommandExample("varve cluster policy remove /photos", "Store photos by the default policy.")],
     exitCodes: ExitCodes.projections)
 
-  var options = ClusterOptions()
+  var options = ReportOptions()
   var path = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -158,11 +124,9 @@ struct PolicyRemoveCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let path = try ScopePath(path)
-    try await options.submit(console) { _ in
-      .removePolicy(path)
-    } message: { _ in
-      "policy of \(path) removed"
+    let request = ClusterAPI.PolicyPath(path: path)
+    try await options.report(ClusterOperations.removePolicy, request, console) {
+      $0.text("policy of \(path) removed")
     }
   }
 }

@@ -91,12 +91,12 @@ struct SyncServeCommand: Command {
     if options.file == nil {
       options.defaults = try BetterbaseEnvironment(console.environment).serverFlags()
     }
-    let configuration = try options.load(console).value
-    guard configuration.sync.isEnabled else {
+    let started = try options.loadWithSources(console)
+    guard started.value.sync.isEnabled else {
       throw CommandFailure(
         .configuration, "sync.http.listen is not set", hint: "set it to the address for clients")
     }
-    try NodeRun(configuration: configuration, isQuiet: isQuiet).run(console)
+    try NodeRun(started: started, isQuiet: isQuiet).run(console)
   }
 }
 

@@ -32,11 +32,11 @@ struct SyncTryCommand: Command {
       ConfigurationFlag("--listen", key: "sync.http.listen", value: "['\(address)']"),
       ConfigurationFlag("varve sync try", key: "sync.trial_accounts", value: "true"),
     ]
-    let configuration = try options.load(console).value
+    let started = try options.loadWithSources(console)
     let notice = { @Sendable (console: Console, addresses: [SocketAddress]) in
-      Self.notice(console, addresses, data: configuration.data)
+      Self.notice(console, addresses, data: started.value.data)
     }
-    try NodeRun(configuration: configuration, isQuiet: false, notice: notice).run(console)
+    try NodeRun(started: started, isQuiet: false, notice: notice).run(console)
   }
 
   private static func notice(_ console: Console, _ addresses: [SocketAddress], data: String) -> String {

@@ -1,3 +1,4 @@
+import AdminGateway
 import CommandLine
 import Core
 import KafkaBridge
@@ -62,7 +63,7 @@ extension NodeConfiguration {
   package var reservedNames: ReservedNames {
     var reserved = ReservedNames()
     reserved.topics = Features.completeTopics.union([
-      ResourceOwners.topicName, BangumiConfiguration.canalDeadLetterTopic,
+      ResourceOwners.topicName, AuditTopic.text, BangumiConfiguration.canalDeadLetterTopic,
       BangumiConfiguration.timelineDeadLetterTopic,
     ])
     if let prefix = canal.debeziumPrefix { reserved.topicPrefixes = ["\(prefix)."] }

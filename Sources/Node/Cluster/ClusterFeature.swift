@@ -7,6 +7,7 @@ import Projections
 struct ClusterFeature: NodeFeature {
   static let name = "cluster"
   static var projections: [any Projection] { get throws { [try ClusterDomain()] } }
+  static var operations: [AnyNodeOperation] { ClusterOperations.all }
 
   private let leader: NodeAddress?
 

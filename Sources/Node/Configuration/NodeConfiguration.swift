@@ -7,12 +7,13 @@ package import Observability
 /// The configuration of a node. Initial values are the defaults; `varve config schema` prints every key.
 package struct NodeConfiguration: ConfigurationSection {
   package static let topicsMaximum = 1000
+  package static let defaultData = "data"
 
   package static let schema = ConfigurationSchema(
     NodeConfiguration.self,
     reservedEnvironment: [ConfigurationOptions.fileVariable, ConfigurationOptions.tokenVariable])
 
-  package var data = "data"
+  package var data = defaultData
   package var log = LoggingConfiguration()
   package var topics: [TopicName: TopicChange] = [:]
   package var topicDefaults = TopicChange()
@@ -51,7 +52,7 @@ package struct NodeConfiguration: ConfigurationSection {
     section.section("runtime", \.runtime, "Threads and queues.")
     section.section(
       "admin", \.admin,
-      "The admin port: health, readiness, metrics, version. It has no authentication: keep it on a private address."
+      "The admin port: the admin API, which needs a token, and health, metrics and version, which do not. Keep it on a private address."
     )
     section.section(
       "grpc", \.grpc,
@@ -223,6 +224,8 @@ package struct ConfigurationOptions: ArgumentGroup {
   package static let fileVariable = "VARVE_CONFIG"
   /// The variable with the access token for another node.
   package static let tokenVariable = "VARVE_TOKEN"
+  /// The variable of the key `data`.
+  package static let dataVariable = "VARVE_DATA"
 
   package var file: String?
   package var data: String?
@@ -243,13 +246,30 @@ package struct ConfigurationOptions: ArgumentGroup {
 
   /// Loads the configuration, and prints a warning for each deprecated or ignored key.
   package func load(_ console: Console) throws -> LoadedConfiguration<NodeConfiguration> {
-    let loaded = try load(console.environment) { try console.note("varve: warning: \($0)") }
-    for warning in loaded.warnings { try console.note("varve: warning: \(warning)") }
-    return loaded
+    try loadWithSources(console).loaded
   }
 
-  package func load(_ environment: [String: String], warn: (String) throws -> Void = { _ in }) throws
-    -> LoadedConfiguration<NodeConfiguration>
+  /// Like `load`, for a node that is about to start.
+  package func loadWithSources(_ console: Console) throws -> StartedConfiguration {
+    let started = try load(console.environment) { try console.note("varve: warning: \($0)") }
+    for warning in started.loaded.warnings { try console.note("varve: warning: \(warning)") }
+    return started
+  }
+
+  package func load(_ environment: [String: String]) throws -> LoadedConfiguration<NodeConfiguration> {
+    try load(environment) { _ in }.loaded
+  }
+
+  /// True if the command line or the environment configures more than the data directory.
+  package func hasSettings(_ environment: [String: String]) -> Bool {
+    file != nil || !settings.isEmpty
+      || environment.keys.contains {
+        $0.hasPrefix("VARVE_") && $0 != Self.dataVariable && $0 != Self.tokenVariable
+      }
+  }
+
+  private func load(_ environment: [String: String], warn: (String) throws -> Void) throws
+    -> StartedConfiguration
   {
     var flags = settings.map { ConfigurationFlag(setting: $0) }
     if let data { flags.append(ConfigurationFlag("--data", key: "data", value: data)) }
@@ -261,7 +281,9 @@ package struct ConfigurationOptions: ArgumentGroup {
         file = translation.file
         for warning in translation.warnings { try warn("\(original.path): \(warning)") }
       }
-      return try NodeConfiguration.schema.load(file: file, environment: environment, flags: flags)
+      return StartedConfiguration(
+        loaded: try NodeConfiguration.schema.load(file: file, environment: environment, flags: flags),
+        sources: ConfigurationSources(file: file, environment: environment, flags: flags))
     } catch let error as ConfigurationError {
       throw CommandFailure(
         .configuration, messages: error.lines,

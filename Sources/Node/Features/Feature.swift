@@ -28,6 +28,8 @@ package protocol NodeFeature: Feature {
   static var projections: [any Projection] { get throws }
   /// The listener that it opens, still without addresses.
   static var listener: ListenerStatus? { get }
+  /// Its operations. The admin API has them even while the feature is off, so that they can say so.
+  static var operations: [AnyNodeOperation] { get }
 
   /// Checks the configuration. A mistake in it ends the node before any feature has started.
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws
@@ -41,6 +43,7 @@ extension NodeFeature {
   package static func keyToEnable(in configuration: NodeConfiguration) -> String? { nil }
   package static var projections: [any Projection] { [] }
   package static var listener: ListenerStatus? { nil }
+  package static var operations: [AnyNodeOperation] { [] }
 
   package static func isEnabled(in configuration: NodeConfiguration) -> Bool {
     keyToEnable(in: configuration) == nil

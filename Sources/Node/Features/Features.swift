@@ -1,4 +1,5 @@
 import CommandLine
+import Disk
 package import Observability
 import Runtime
 
@@ -13,6 +14,8 @@ package final class Features: Sendable {
   package let configuration: NodeConfiguration?
   private let entries = LockedValue<[any FeatureEntry]>([])
   private let starts = KeyedMutex<String>()
+  /// The lock that a command has taken.
+  private let lock = LockedValue<DataDirectory?>(nil)
 
   /// The features of a serving process, in the order of their start.
   package init(_ features: [any Feature], in context: NodeContext, configuration: NodeConfiguration? = nil) {
@@ -23,10 +26,17 @@ package final class Features: Sendable {
     entries.withLock { $0 = services }
   }
 
-  private init(forCommand configuration: NodeConfiguration) throws {
+  /// Locks the data directory for a command, until `close`. Only warnings are logged.
+  init(lockingForCommand configuration: NodeConfiguration) throws {
+    try configuration.checkCombinations()
+    var configuration = configuration
+    configuration.log.level = LogLevels(.warning)
+    var directory: DataDirectory? = try DataDirectory(
+      LocalFileSystem(), at: configuration.dataPath, time: SystemTime())
     context = try NodeContext(configuration)
     self.configuration = configuration
     isServing = false
+    lock.withLock { $0 = directory.take() }
   }
 
   /// The features as the services of `NodeContext.node`.
@@ -43,6 +53,11 @@ package final class Features: Sendable {
     return try service.running()
   }
 
+  /// The running value of a feature if it has started. Unlike `running`, it starts nothing.
+  package func started<Found: Feature>(_ feature: Found.Type) -> Found.Running? {
+    try? service(of: feature)?.running()
+  }
+
   /// True for a feature that is on, but does not run.
   func isWaiting(_ feature: (some Feature).Type) -> Bool { service(of: feature)?.hasStarted == false }
 
@@ -57,22 +72,12 @@ package final class Features: Sendable {
 
   // MARK: Commands
 
-  /// Locks the data directory for a command, runs `body`, and stops the features that `body` has asked for. Only warnings are
-  /// logged.
+  /// Locks the data directory for a command, runs `body`, and stops the features that `body` has asked for.
   package static func with<Result: Sendable>(
     _ configuration: NodeConfiguration, _ body: (Features) async throws -> Result
   ) async throws -> Result {
-    try configuration.checkCombinations()
-    var configuration = configuration
-    configuration.log.level = LogLevels(.warning)
-    return try await DataDirectory.withLock(of: configuration.dataPath) {
-      let features = try Features(forCommand: configuration)
-      return try await withCleanup {
-        try await body(features)
-      } cleanup: {
-        await features.stop()
-      }
-    }
+    let features = try Features(lockingForCommand: configuration)
+    return try await withCleanup({ try await body(features) }, cleanup: { try await features.close() })
   }
 
   private func startIfMissing(_ feature: (some Feature).Type) async throws {
@@ -85,11 +90,12 @@ package final class Features: Sendable {
     entries.withLock { $0.append(service) }
   }
 
-  private func stop() async {
+  func close() async throws {
     let deadline = context.time.monotonic.advanced(by: Self.commandStopTimeout)
     while let service = entries.withLock({ $0.popLast() }) { await service.stop(deadline: deadline) }
     await context.loops.shutdown()
     _ = context.logs.close(within: Node.Limits().flushWithin)
+    try lock.withLock { try $0.take()?.release() }
   }
 }
 

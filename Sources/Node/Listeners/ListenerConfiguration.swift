@@ -64,8 +64,8 @@ extension ListenerConfiguration {
     listener.addresses = [.tcp(HostPort(host: "127.0.0.1", port: 7070))]
     listener.connections.connectionsMaximum = 256
     listener.connections.connectionsPerAddressMaximum = 256
-    // No page of the admin port takes a request body.
-    listener.limits.bodyBytesMaximum = 0
+    // Each route has a limit of its own, and only imports come near this one.
+    listener.limits.bodyBytesMaximum = 1 << 40
     return listener
   }
 

@@ -115,6 +115,9 @@ package final class OpenProjections: Sendable {
     try await service(projection.name) { try await engine.follow(projection) }
   }
 
+  /// The `DomainService` or `ReplicaService` of a projection; nil if nobody has opened it.
+  func opened(_ name: ProjectionName) -> (any Sendable)? { services.withLock { $0[name] } }
+
   private func service<Opened: Sendable>(_ name: ProjectionName, open: () async throws -> Opened) async throws
     -> Opened
   {

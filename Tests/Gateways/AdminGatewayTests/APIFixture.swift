@@ -33,23 +33,37 @@ struct Target: Codable, Equatable {
 enum Operations {
   typealias Operation<Response: Codable & Sendable> = AdminOperation<Bench, Target, Response>
 
-  static let show = Operation("show", .get, "/topics/{topic}", right: .describe, "Show.", example: Target()) { request, call in
-    if request.fails { throw CommandFailure.notFound("there is no topic \(request.topic)", hint: "create it") }
+  static let show = Operation("show", .get, "/topics/{topic}", right: .describe, "Show.", example: Target()) {
+    request, call in
+    if request.fails {
+      throw CommandFailure.notFound("there is no topic \(request.topic)", hint: "create it")
+    }
     call.warn("100% ünusual")
     return request
   }
-  static let whole = Operation("whole", .get, "/whole", right: .describe, "Show all.", example: Target()) { _, _ in 0 }
-  static let secret = Operation("secret", .get, "/secret", right: .owner, "Reveal.", example: Target()) { _, _ in 0 }
-  static let change = Operation("change", .post, "/topics/{topic}", right: .manage, "Change.", example: Target(), work: increment)
+  static let whole = Operation("whole", .get, "/whole", right: .describe, "Show all.", example: Target()) {
+    _, _ in 0
+  }
+  static let secret = Operation("secret", .get, "/secret", right: .owner, "Reveal.", example: Target()) {
+    _, _ in 0
+  }
+  static let change = Operation(
+    "change", .post, "/topics/{topic}", right: .manage, "Change.", example: Target()
+  ) { try increment($0, $1) }
   static let free = Operation(
-    "free", .delete, "/topics/{topic}", right: .manage, "Free.", example: Target(), audit: .attempted, work: increment)
-  static let job = Operation("job", .post, "/topics/{topic}/job", right: .manage, "Work.", example: Target(), kind: .job) {
+    "free", .delete, "/topics/{topic}", right: .manage, "Free.", example: Target(), audit: .attempted
+  ) { try increment($0, $1) }
+  static let job = Operation(
+    "job", .post, "/topics/{topic}/job", right: .manage, "Work.", example: Target(), kind: .job
+  ) {
     _, call in
     call.progress(ProgressState("copy", unit: .items("rows"), total: 10)).advance(by: 4)
     try await call.node.gate.acquire()
     return 7
   }
-  static let lines = Operation("lines", .get, "/topics/{topic}/lines", right: .read, "Read.", example: Target(), kind: .writesLines) {
+  static let lines = Operation(
+    "lines", .get, "/topics/{topic}/lines", right: .read, "Read.", example: Target(), kind: .writesLines
+  ) {
     request, call in
     call.node.openStreams.withLock { $0 += 1 }
     defer { call.node.openStreams.withLock { $0 -= 1 } }
@@ -62,7 +76,9 @@ enum Operations {
     bodyBytesMaximum: 64
   ) { _, call in
     var lines: [String] = []
-    while let block = try await call.read() { lines += (String(validating: block) ?? "").split(separator: "\n").map(String.init) }
+    while let block = try await call.read() {
+      lines += (String(validating: block) ?? "").split(separator: "\n").map(String.init)
+    }
     return lines
   }
 
@@ -100,26 +116,32 @@ struct APIFixture {
     access.add(shop)
     try await withLoops { [access] group in
       let api = AdminAPI(on: group.loops[0], time: time, logger: .disabled) { entry in
-        if bench.isDiskFull.withLock({ $0 }) { throw CommandFailure(.inputOutput, "no space", reason: "no_space") }
+        if bench.isDiskFull.withLock({ $0 }) {
+          throw CommandFailure(.inputOutput, "no space", reason: "no_space")
+        }
         bench.audit.withLock { $0.append(entry) }
       } describe: {
         $0 as? CommandFailure
       }
       if isOpen { api.open() }
-      func serve(_ address: SocketAddress, _ authentication: APIResponder.Authentication) throws -> HTTPServer {
+      func serve(_ address: SocketAddress, _ authentication: APIResponder.Authentication) throws -> HTTPServer
+      {
         let listener = HTTPServer.Configuration(name: "admin", address: address)
         let operations = APIResponder(api, authentication, time: time, logger: .disabled) {
           Operations.all.map { $0.bound(to: bench) }
         }
         let responder = AdminResponder(
-          for: listener, health: Health(), metrics: MetricRegistry(), version: BuildVersion(release: "1", swift: "6"),
+          for: listener, health: Health(), metrics: MetricRegistry(),
+          version: BuildVersion(release: "1", swift: "6"),
           time: time, api: operations)
-        return try HTTPServer(listener, on: group, time: time, metrics: MetricRegistry(), logger: .disabled, handler: responder)
+        return try HTTPServer(
+          listener, on: group, time: time, metrics: MetricRegistry(), logger: .disabled, handler: responder)
       }
       let port = try serve(.ip(.loopbackV4, port: 0), .tokens { access })
       let socket = try serve(.unix(path: folder.path("socket")), .owner)
       let fixture = APIFixture(
-        bench: bench, api: api, access: access, group: group, url: try HTTPClientURL("http://\(port.address)"),
+        bench: bench, api: api, access: access, group: group,
+        url: try HTTPClientURL("http://\(port.address)"),
         socket: socket.address)
       let result = await Result { try await body(fixture) }
       await api.close()
@@ -138,9 +160,11 @@ struct APIFixture {
     let members = try JSONValue(encoding: request)
     if way == .process {
       let origin = RequestOrigin(.owner(at: "command"), id: "1")
-      return try await api.perform(operation.bound(to: bench), members, from: origin, input: input, output: output)
+      return try await api.perform(
+        operation.bound(to: bench), members, from: origin, input: input, output: output)
     }
-    let client = AdminClient(url, socket: way == .socket ? socket : nil, token: way == .port ? token : nil, on: group)
+    let client = AdminClient(
+      url, socket: way == .socket ? socket : nil, token: way == .port ? token : nil, on: group)
     return try await client.perform(operation.route, members, input: input, output: output)
   }
 
@@ -151,7 +175,8 @@ struct APIFixture {
     var fields = fields
     fields.append("Authorization", "Bearer manager")
     if body != nil && !fields.contains("content-type") { fields.append("Content-Type", "application/json") }
-    let request = HTTPClientRequest(method, try url.resolving(target), fields: fields, body: body.map { .bytes(ByteBuffer($0)) } ?? .none)
+    let request = HTTPClientRequest(
+      method, try url.resolving(target), fields: fields, body: body.map { .bytes(ByteBuffer($0)) } ?? .none)
     let client = HTTPClient(HTTPClient.Configuration(name: "test"), on: group)
     let response = try await client.execute(request)
     let bytes = try await response.collect(limit: 1 << 20)

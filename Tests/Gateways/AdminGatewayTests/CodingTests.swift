@@ -47,11 +47,16 @@ private struct Sample: Codable, Equatable {
       (#"{"node_id":"","colour":"blue"}"#, "colour must be one of red, green"),
       (#"{"node_id":"","since":"today"}"#, "since must be a time such as"),
       (#"{"node_id":"","rate":1e999}"#, "rate must be a number"),
-      (#"{"node_id":"","parts":[{"size_bytes":65536}]}"#, "parts[0].size_bytes must be a whole number from 0 to 65535"),
+      (
+        #"{"node_id":"","parts":[{"size_bytes":65536}]}"#,
+        "parts[0].size_bytes must be a whole number from 0 to 65535"
+      ),
       (#"{"node_id":"","dryrun":true}"#, #""dryrun" is not a known member; known are colour, dry_run"#),
     ])
   func mistakesNameTheirMember(text: String, message: String) throws {
-    let error = #expect(throws: InvalidMember.self) { try JSONValue(parsing: text).decoded(as: Sample.self, isStrict: true) }
+    let error = #expect(throws: InvalidMember.self) {
+      try JSONValue(parsing: text).decoded(as: Sample.self, isStrict: true)
+    }
     #expect(error?.description.hasPrefix(message) == true, "\(error?.description ?? "")")
   }
 }

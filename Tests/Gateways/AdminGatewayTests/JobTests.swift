@@ -13,7 +13,8 @@ import Testing
 
   private func table(of node: APIFixture) async throws -> JobTable {
     let found = LockedValue<JobTable?>(nil)
-    let operation = Operations.Operation("table", .get, "/", right: .describe, "", example: Target()) { _, call in
+    let operation = Operations.Operation("table", .get, "/", right: .describe, "", example: Target()) {
+      _, call in
       found.withLock { $0 = call.jobs }
       return 0
     }
@@ -74,7 +75,9 @@ import Testing
       try await withThrowingTaskGroup(of: Void.self) { group in
         for _ in 0..<AdminAPI.callsMaximum {
           group.addTask {
-            try await node.call(Operations.lines, Target(count: 1), by: .process, output: { _ in try await node.bench.gate.acquire() })
+            try await node.call(
+              Operations.lines, Target(count: 1), by: .process,
+              output: { _ in try await node.bench.gate.acquire() })
           }
         }
         try await waitUntil { node.bench.openStreams.withLock { $0 } == AdminAPI.callsMaximum }
@@ -91,8 +94,11 @@ import Testing
     let first = try Page(["c", "a", "d", "b"], request) { $0 }
     request.cursor = first.next
     let second = try Page(["d", "c"], request) { $0 }
-    #expect(first.items == ["a", "b"] && first.total == 4 && second.items == ["c", "d"] && second.next == nil)
-    for limit in [0, 1001] { #expect(throws: CommandFailure.self) { try Page([""], ListRequest(limit: limit)) { $0 } } }
+    #expect(
+      first.items == ["a", "b"] && first.total == 4 && second.items == ["c", "d"] && second.next == nil)
+    for limit in [0, 1001] {
+      #expect(throws: CommandFailure.self) { try Page([""], ListRequest(limit: limit)) { $0 } }
+    }
   }
 
   @Test func theAuditIsReadBackwardsInPages() async throws {
@@ -105,7 +111,9 @@ import Testing
         let partition = try log.partition(AuditTopic.partition)
         var (request, read) = (ListRequest(limit: 4), [AuditEntry]())
         repeat {
-          let page = try AuditTopic.page(request, of: partition.extent()) { try partition.reader(from: .offset($0)) }
+          let page = try AuditTopic.page(request, of: partition.extent()) {
+            try partition.reader(from: .offset($0))
+          }
           read += page.items
           request.cursor = page.next
         } while request.cursor != nil

@@ -13,7 +13,8 @@ import Testing
     try await APIFixture.with { node in
       let request = Target(topic: "a/b ü&", count: 3)
       let outcome = try await node.call(Operations.show, request, by: way)
-      #expect(try outcome.response.decoded(as: Target.self) == request && outcome.warnings == ["100% ünusual"])
+      #expect(
+        try outcome.response.decoded(as: Target.self) == request && outcome.warnings == ["100% ünusual"])
       #expect(try await node.call(Operations.change, by: way).position == "orders-0@1")
       let missing = try await problem { try await node.call(Operations.show, Target(fails: true), by: way) }
       #expect(missing?.status == 404)
@@ -24,11 +25,13 @@ import Testing
   @Test(arguments: Way.allCases) func linesArriveWholeInBothDirections(way: Way) async throws {
     try await APIFixture.with { node in
       var pieces = ["1\n2", "2", "\n3"].map { ByteBuffer($0) }
-      let outcome = try await node.call(Operations.upload, by: way, input: { pieces.isEmpty ? nil : pieces.removeFirst() })
+      let outcome = try await node.call(
+        Operations.upload, by: way, input: { pieces.isEmpty ? nil : pieces.removeFirst() })
       #expect(outcome.response == ["1", "22", "3"])
       var received = ByteBuffer()
       let failure = try await problem {
-        try await node.call(Operations.lines, Target(count: 3, fails: true), by: way, output: { received.append($0) })
+        try await node.call(
+          Operations.lines, Target(count: 3, fails: true), by: way, output: { received.append($0) })
       }
       #expect(String(validating: received) == "0\n1\n2\n" && failure?.detail == "damaged")
     }
@@ -66,14 +69,17 @@ import Testing
         #expect(refusal?.status == status, "\(token ?? "anonymous") \(operation.route.name) \(topic)")
       }
       #expect(
-        node.bench.outcomes == ["reader orders refused", "shop orders refused", "shop shop.a begun", "shop shop.a succeeded"])
+        node.bench.outcomes == [
+          "reader orders refused", "shop orders refused", "shop shop.a begun", "shop shop.a succeeded",
+        ])
     }
   }
 
   @Test func aRevokedTokenLosesItsStream() async throws {
     try await APIFixture.with { node in
       let failure = try await problem {
-        try await node.call(Operations.lines, output: { _ in node.access.principals.replace(.configuration, with: []) })
+        try await node.call(
+          Operations.lines, output: { _ in node.access.principals.replace(.configuration, with: []) })
       }
       #expect(failure?.status == 403)
     }
@@ -81,7 +87,9 @@ import Testing
 
   @Test func guessingTokensIsLimited() async throws {
     try await APIFixture.with { node in
-      for _ in 0..<10 { #expect(try await problem { try await node.call(Operations.whole, token: "x") }?.status == 401) }
+      for _ in 0..<10 {
+        #expect(try await problem { try await node.call(Operations.whole, token: "x") }?.status == 401)
+      }
       #expect(try await problem { try await node.call(Operations.whole) }?.status == 429)
       try await node.call(Operations.whole, by: .socket)
     }
@@ -89,24 +97,27 @@ import Testing
 
   @Test func badRequestsAreRefusedWithProblems() async throws {
     let path = "/api/v1/topics/orders"
-    let cases: [(method: HTTPMethod, target: String, fields: HTTPFields, body: String?, status: Int, code: String)] = [
-      (.post, path, ["Origin": "http://evil.example"], nil, 403, "cross_site"),
-      (.post, path, ["Sec-Fetch-Site": "cross-site"], nil, 403, "cross_site"),
-      (.post, path, ["Content-Type": "text/plain"], "{}", 415, "unsupported_media_type"),
-      (.post, path, [:], #"{"cuont": 1}"#, 400, "invalid_request"),
-      (.post, path, [:], #"{"topic": "other"}"#, 400, "invalid_request"),
-      (.post, path, [:], "[]", 400, "invalid_request"),
-      (.post, path, ["Idempotency-Key": String(repeating: "k", count: 129)], nil, 400, "invalid_request"),
-      (.post, path + "/lines", [:], String(repeating: "\n", count: 65), 413, "body_too_large"),
-      (.delete, path, [:], "{}", 413, "body_too_large"),
-      (.get, path + "?count=x", [:], nil, 400, "invalid_request"),
-      (.put, path, [:], nil, 405, "method_not_allowed"),
-      (.get, "/api/v2", [:], nil, 404, "not_found"),
-    ]
+    let cases:
+      [(method: HTTPMethod, target: String, fields: HTTPFields, body: String?, status: Int, code: String)] = [
+        (.post, path, ["Origin": "http://evil.example"], nil, 403, "cross_site"),
+        (.post, path, ["Sec-Fetch-Site": "cross-site"], nil, 403, "cross_site"),
+        (.post, path, ["Content-Type": "text/plain"], "{}", 415, "unsupported_media_type"),
+        (.post, path, [:], #"{"cuont": 1}"#, 400, "invalid_request"),
+        (.post, path, [:], #"{"topic": "other"}"#, 400, "invalid_request"),
+        (.post, path, [:], "[]", 400, "invalid_request"),
+        (.post, path, ["Idempotency-Key": String(repeating: "k", count: 129)], nil, 400, "invalid_request"),
+        (.post, path + "/lines", [:], String(repeating: "\n", count: 65), 413, "body_too_large"),
+        (.delete, path, [:], "{}", 413, "body_too_large"),
+        (.get, path + "?count=x", [:], nil, 400, "invalid_request"),
+        (.put, path, [:], nil, 405, "method_not_allowed"),
+        (.get, "/api/v2", [:], nil, 404, "not_found"),
+      ]
     try await APIFixture.with { node in
       for (method, target, fields, body, status, code) in cases {
         let response = try await node.send(method, target, fields: fields, body: body)
-        #expect(response.status == status && response.body?["code"] == .string(code), "\(method) \(target) \(fields)")
+        #expect(
+          response.status == status && response.body?["code"] == .string(code),
+          "\(method) \(target) \(fields)")
         #expect(response.body?["request_id"]?.string == response.fields["x-request-id"])
       }
       #expect(node.bench.outcomes.isEmpty)
@@ -114,14 +125,17 @@ import Testing
   }
 
   @Test func aRepeatedRequestGetsTheFirstResponse() async throws {
+    let steps: [(key: String, body: String, response: JSONValue)] = [
+      ("a", "{}", 1), ("a", "{}", 1), ("b", "{}", 2), ("a", #"{"count": 1}"#, "key_reused"),
+      ("c", #"{"fails": true}"#, "refused"), ("c", "{}", 3),
+    ]
     try await APIFixture.with { node in
-      func send(_ key: String, _ body: String) async throws -> JSONValue? {
-        let body = try await node.send(.post, "/api/v1/topics/orders", fields: ["Idempotency-Key": key], body: body).body
-        return body?["code"] ?? body
+      for step in steps {
+        let body = try await node.send(
+          .post, "/api/v1/topics/orders", fields: ["Idempotency-Key": step.key], body: step.body
+        ).body
+        #expect((body?["code"] ?? body) == step.response, "\(step)")
       }
-      #expect(try await [send("a", "{}"), send("a", "{}"), send("b", "{}")] == [1, 1, 2])
-      #expect(try await send("a", #"{"count": 1}"#) == "key_reused")
-      #expect(try await [send("c", #"{"fails": true}"#), send("c", "{}")] == ["refused", 3])
     }
   }
 
@@ -135,16 +149,25 @@ import Testing
     }
   }
 
-  @Test func operationsWaitForTheStartAndEndBeforeTheStop() async throws {
+  @Test func theOwnerWaitsForTheStart() async throws {
     try await APIFixture.with(isOpen: false) { node in
-      #expect(try await problem { try await node.call(Operations.whole) }?.code == "starting")
+      let early = try await problem { try await node.call(Operations.whole) }
       async let waiting = node.call(Operations.change, by: .socket)
       node.api.open()
-      #expect(try await waiting.response == 1)
+      let outcome = try await waiting
+      #expect(early?.code == "starting" && outcome.response == 1)
+    }
+  }
+
+  @Test func jobsAndStreamsEndBeforeTheStop() async throws {
+    try await APIFixture.with { node in
       try await node.call(Operations.job)
-      let ended = try await problem { try await node.call(Operations.lines, output: { _ in await node.api.close() }) }
-      #expect(ended?.code == "stopping" && node.bench.outcomes.last == "manager orders stopped")
-      #expect(try await problem { try await node.call(Operations.change, by: .socket) }?.code == "stopping")
+      let stream = try await problem {
+        try await node.call(Operations.lines, output: { _ in await node.api.close() })
+      }
+      let late = try await problem { try await node.call(Operations.change, by: .socket) }
+      #expect(stream?.code == "stopping" && late?.code == "stopping")
+      #expect(node.bench.outcomes == ["manager orders begun", "manager orders stopped"])
     }
   }
 
@@ -152,10 +175,15 @@ import Testing
     try await APIFixture.with { node in
       let paths = try await node.send(.get, "/openapi.json").body?["paths"]
       let topic = paths?["/api/v1/topics/{topic}"]
-      #expect(topic?["get"]?["parameters"]?.array?.map { $0["name"] } == ["topic", "count", "fails", "X-Varve-Position"])
+      #expect(
+        topic?["get"]?["parameters"]?.array?.map { $0["name"] } == [
+          "topic", "count", "fails", "X-Varve-Position",
+        ])
       let body = topic?["post"]?["requestBody"]?["content"]?["application/json"]?["schema"]
       #expect(body?["properties"]?["count"]?["type"] == ["integer", "null"] && body?["required"] == nil)
-      #expect(paths?["/api/v1/topics/{topic}/job"]?["post"]?["responses"]?["202"] != nil && paths?["/healthz"] != nil)
+      #expect(
+        paths?["/api/v1/topics/{topic}/job"]?["post"]?["responses"]?["202"] != nil
+          && paths?["/healthz"] != nil)
     }
   }
 }

@@ -76,11 +76,14 @@ private final class ValueDecoder: Decoder, SingleValueDecodingContainer {
       decoded = try T(from: self)
     } catch is DecodingError {
       // The messages of the standard library name Swift types.
-      if let choices = choices(of: type) { throw invalid("must be one of \(choices.joined(separator: ", "))") }
+      if let choices = choices(of: type) {
+        throw invalid("must be one of \(choices.joined(separator: ", "))")
+      }
       throw invalid(type == Timestamp.self ? "must be a time such as 2026-03-01T12:00:00Z" : "is not valid")
     }
     if isStrict, let unknown = value.object?.members.first(where: { !knownMembers.contains($0.key) }) {
-      let known = knownMembers.isEmpty ? "there are none" : "known are \(knownMembers.sorted().joined(separator: ", "))"
+      let known =
+        knownMembers.isEmpty ? "there are none" : "known are \(knownMembers.sorted().joined(separator: ", "))"
       throw member(Quoting.quoted(unknown.key.prefix(64))).invalid("is not a known member; \(known)")
     }
     return decoded
@@ -120,7 +123,9 @@ private final class ValueDecoder: Decoder, SingleValueDecodingContainer {
   }
 
   func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
-    guard let elements = value.string == nil ? value.array : [value] else { throw invalid("must be an array") }
+    guard let elements = value.string == nil ? value.array : [value] else {
+      throw invalid("must be an array")
+    }
     return Elements(decoder: self, elements: elements)
   }
 
@@ -141,7 +146,9 @@ private final class ValueDecoder: Decoder, SingleValueDecodingContainer {
     }
 
     func decodeNil() -> Bool { unsupported() }
-    func nestedContainer<Key: CodingKey>(keyedBy type: Key.Type) -> KeyedDecodingContainer<Key> { unsupported() }
+    func nestedContainer<Key: CodingKey>(keyedBy type: Key.Type) -> KeyedDecodingContainer<Key> {
+      unsupported()
+    }
     func nestedUnkeyedContainer() -> any UnkeyedDecodingContainer { unsupported() }
     func superDecoder() -> any Decoder { unsupported() }
   }
@@ -164,11 +171,15 @@ private final class ValueDecoder: Decoder, SingleValueDecodingContainer {
     func decode<T: Decodable>(_ type: T.Type, forKey key: Key) throws -> T {
       let member = member(key)
       if !member.decodeNil() || type == JSONValue.self { return try member.decode(type) }
-      guard let omitted = (type as? any Omissible.Type)?.init() as? T else { throw member.invalid("is required") }
+      guard let omitted = (type as? any Omissible.Type)?.init() as? T else {
+        throw member.invalid("is required")
+      }
       return omitted
     }
 
-    func nestedContainer<Inner: CodingKey>(keyedBy type: Inner.Type, forKey key: Key) -> KeyedDecodingContainer<Inner> {
+    func nestedContainer<Inner: CodingKey>(keyedBy type: Inner.Type, forKey key: Key)
+      -> KeyedDecodingContainer<Inner>
+    {
       unsupported()
     }
     func nestedUnkeyedContainer(forKey key: Key) -> any UnkeyedDecodingContainer { unsupported() }

@@ -27,7 +27,9 @@ extension JSONValue: Codable {
     try container.encode(self)
   }
 
-  public init(from decoder: any Decoder) throws { self = try decoder.singleValueContainer().decode(Self.self) }
+  public init(from decoder: any Decoder) throws {
+    self = try decoder.singleValueContainer().decode(Self.self)
+  }
 }
 
 /// A time is a string in the format of RFC 3339.
@@ -111,7 +113,9 @@ private final class ValueEncoder: Encoder {
     func encodeNil() { encoder.elements?.append(.null) }
     func encode<T: Encodable>(_ value: T) throws { encoder.elements?.append(try JSONValue(encoding: value)) }
 
-    func nestedContainer<Key: CodingKey>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> { unsupported() }
+    func nestedContainer<Key: CodingKey>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> {
+      unsupported()
+    }
     func nestedUnkeyedContainer() -> any UnkeyedEncodingContainer { unsupported() }
     func superEncoder() -> any Encoder { unsupported() }
   }
@@ -142,7 +146,9 @@ private final class ValueEncoder: Encoder {
       if let value { try encode(value, forKey: key) } else { try encodeNil(forKey: key) }
     }
 
-    func nestedContainer<Inner: CodingKey>(keyedBy type: Inner.Type, forKey key: Key) -> KeyedEncodingContainer<Inner> {
+    func nestedContainer<Inner: CodingKey>(keyedBy type: Inner.Type, forKey key: Key)
+      -> KeyedEncodingContainer<Inner>
+    {
       unsupported()
     }
     func nestedUnkeyedContainer(forKey key: Key) -> any UnkeyedEncodingContainer { unsupported() }

@@ -86,7 +86,9 @@ private final class Probe: Decoder, SingleValueDecodingContainer {
     }
 
     func decodeNil() -> Bool { unsupported() }
-    func nestedContainer<Key: CodingKey>(keyedBy type: Key.Type) -> KeyedDecodingContainer<Key> { unsupported() }
+    func nestedContainer<Key: CodingKey>(keyedBy type: Key.Type) -> KeyedDecodingContainer<Key> {
+      unsupported()
+    }
     func nestedUnkeyedContainer() -> any UnkeyedDecodingContainer { unsupported() }
     func superDecoder() -> any Decoder { unsupported() }
   }
@@ -116,7 +118,9 @@ private final class Probe: Decoder, SingleValueDecodingContainer {
       return value
     }
 
-    func nestedContainer<Inner: CodingKey>(keyedBy type: Inner.Type, forKey key: Key) -> KeyedDecodingContainer<Inner> {
+    func nestedContainer<Inner: CodingKey>(keyedBy type: Inner.Type, forKey key: Key)
+      -> KeyedDecodingContainer<Inner>
+    {
       unsupported()
     }
     func nestedUnkeyedContainer(forKey key: Key) -> any UnkeyedDecodingContainer { unsupported() }

@@ -5,13 +5,18 @@ import JSON
 extension Routes {
   /// Adds the descriptions of operations, to routes that only serve to generate the OpenAPI document.
   mutating func describe(_ operations: [BoundOperation]) throws {
-    let problem = OperationContent(ProblemDetailsMiddleware.contentType, .named("Problem", TypeSchema(of: Problem.self).schema))
+    let problem = OperationContent(
+      ProblemDetailsMiddleware.contentType, .named("Problem", TypeSchema(of: Problem.self).schema))
     let job = OpenAPISchema.named("Job", TypeSchema(of: Job.self).schema)
     for operation in operations {
       let route = operation.route
       let words = route.name.split { $0 == " " || $0 == "-" }
-      var described = Operation(words.joined(separator: "_"), summary: route.summary, tags: [String(words[0])])
-        .secured(by: .bearer("token", "The token of a principal. The scope names the right."), scopes: [route.right.rawValue])
+      var described = Operation(
+        words.joined(separator: "_"), summary: route.summary, tags: [String(words[0])]
+      )
+      .secured(
+        by: .bearer("token", "The token of a principal. The scope names the right."),
+        scopes: [route.right.rawValue])
       described = try operation.describingRequest(described)
       let response = TypeSchema(of: operation.responseType).schema
       switch route.kind {
@@ -52,10 +57,16 @@ extension BoundOperation {
         operation = operation.parameter(member.name, in: .query, schema, isRequired: member.isRequired)
       }
     }
-    if !body.isEmpty { operation = operation.accepts(.json(TypeSchema.object(body).example(.object(bodyExample)))) }
+    if !body.isEmpty {
+      operation = operation.accepts(.json(TypeSchema.object(body).example(.object(bodyExample))))
+    }
     if route.kind == .readsLines { operation = operation.accepts(OperationContent(APIResponder.lineType)) }
     return route.method == .get
-      ? operation.parameter("X-Varve-Position", in: .header, .string(), "The position of a change that the response must reflect.")
-      : operation.parameter("Idempotency-Key", in: .header, .string(), "A repeated request with this key gets the first response.")
+      ? operation.parameter(
+        "X-Varve-Position", in: .header, .string(), "The position of a change that the response must reflect."
+      )
+      : operation.parameter(
+        "Idempotency-Key", in: .header, .string(), "A repeated request with this key gets the first response."
+      )
   }
 }

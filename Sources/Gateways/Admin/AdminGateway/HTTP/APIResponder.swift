@@ -13,8 +13,8 @@ public final class APIResponder: HTTPHandler {
   public enum Authentication: Sendable {
     /// Only the owner of the data directory can connect.
     case owner
-    /// Each request has a bearer token. The rules exist once the API is open.
-    case tokens(@Sendable () -> LogAccess)
+    /// Each request has a bearer token. The rules are requested only once the API is open.
+    case tokens(@Sendable () async throws -> LogAccess)
   }
 
   static let lineType = "application/x-ndjson"
@@ -53,7 +53,9 @@ public final class APIResponder: HTTPHandler {
       try await router.respond(to: &exchange)
     } catch {
       var error = error
-      if error.status == 404 { error.explanation = "this node has no such operation; /openapi.json lists those that it has" }
+      if error.status == 404 {
+        error.explanation = "this node has no such operation; /openapi.json lists those that it has"
+      }
       let body = Self.line(Problem(error, requestID: exchange.id.description))
       error.representation = .init(contentType: ProblemDetailsMiddleware.contentType, body: body)
       throw error
@@ -87,7 +89,8 @@ public final class APIResponder: HTTPHandler {
   private func perform(
     _ operation: BoundOperation, _ exchange: inout Exchange, _ context: RouteContext
   ) async throws -> HTTPResponse? {
-    var origin = RequestOrigin(try caller(exchange.request, from: exchange.clientAddress), id: exchange.id.description)
+    var origin = RequestOrigin(
+      try await caller(exchange.request, from: exchange.clientAddress), id: exchange.id.description)
     origin.position = exchange.request.fields["x-varve-position"]
     origin.idempotencyKey = exchange.request.fields["idempotency-key"]
     guard (1...128).contains(origin.idempotencyKey?.utf8.count ?? 1) else {
@@ -103,23 +106,30 @@ public final class APIResponder: HTTPHandler {
     return try await drive(call, &exchange)
   }
 
-  private func caller(_ request: HTTPRequestHead, from address: IPAddress?) throws -> Caller {
+  private func caller(_ request: HTTPRequestHead, from address: IPAddress?) async throws -> Caller {
     guard case .tokens(let rules) = authentication else { return .owner(at: "socket") }
     // Browsers add no bearer token by themselves, so other sites have none. This is the second barrier.
     let isOwnOrigin = request.fields["origin"].map { $0.hasSuffix("://\(request.authority ?? "")") } ?? true
     guard isOwnOrigin, ["same-origin", "none"].contains(request.fields["sec-fetch-site"] ?? "none") else {
-      throw CommandFailure(.permission, "the admin API takes no requests from pages of other sites", reason: "cross_site")
+      throw CommandFailure(
+        .permission, "the admin API takes no requests from pages of other sites", reason: "cross_site")
     }
     let words = request.fields["authorization"]?.split(separator: " ", maxSplits: 1) ?? []
     guard words.count == 2, words[0].lowercased() == "bearer" else {
       throw CommandFailure(
         .permission, "the admin API needs a token",
-        hint: "`varve access add` on the node's machine makes one; name its file with --token-file, or send it as a bearer token",
+        hint:
+          "`varve access add` on the node's machine makes one; name its file with --token-file, or send it as a bearer token",
         reason: "unauthenticated")
     }
     // The principals of the log are not known yet.
     if api.isStarting { throw CommandFailure.nodeIsStarting }
-    var access = rules()
+    // The reason for missing rules may name paths and servers, and the client has not proved anything yet.
+    guard var access = try? await rules() else {
+      throw CommandFailure(
+        .temporary, "the node cannot check tokens at present",
+        hint: "`varve status` on its machine shows the reason")
+    }
     // A token must not gain the permission that other ports give to everybody.
     access.anonymous = .none
     access.servesNodes = false
@@ -164,7 +174,9 @@ public final class APIResponder: HTTPHandler {
       named.append((name, values.count == 1 ? values[0] : .array(values)))
     }
     for (name, value) in named {
-      guard members[name] == nil else { throw CommandFailure(.usage, "\(Quoting.quoted(name.prefix(64))) is given twice") }
+      guard members[name] == nil else {
+        throw CommandFailure(.usage, "\(Quoting.quoted(name.prefix(64))) is given twice")
+      }
       members[name] = value
     }
     return .object(members)
@@ -182,7 +194,9 @@ public final class APIResponder: HTTPHandler {
         while lines == nil && !input.hasEnded {
           let piece = try await exchange.nextChunk()
           received += piece?.count ?? 0
-          if received > call.route.bodyBytesMaximum { throw HTTPError.bodyTooLarge(limit: call.route.bodyBytesMaximum) }
+          if received > call.route.bodyBytesMaximum {
+            throw HTTPError.bodyTooLarge(limit: call.route.bodyBytesMaximum)
+          }
           lines = try input.add(piece)
         }
         await call.reply(lines)
@@ -211,7 +225,8 @@ public final class APIResponder: HTTPHandler {
     throw HTTPError.connectionLost(.cancelled)
   }
 
-  private static func send(_ bytes: ByteBuffer, of call: RunningCall, _ exchange: inout Exchange) async throws {
+  private static func send(_ bytes: ByteBuffer, of call: RunningCall, _ exchange: inout Exchange) async throws
+  {
     if exchange.status == nil {
       var head = fields(lineType, warnings: call.state.withLock { $0.warnings })
       head.append("X-Accel-Buffering", "no")
@@ -224,19 +239,25 @@ public final class APIResponder: HTTPHandler {
   private static func response(_ outcome: OperationOutcome, isJob: Bool) -> HTTPResponse {
     var fields = fields("application/json", warnings: outcome.warnings)
     if let position = outcome.position { fields.append("X-Varve-Position", position) }
-    if isJob, let id = outcome.response["id"]?.string { fields.append("Location", "\(OperationRoute.prefix)/jobs/\(id)") }
+    if isJob, let id = outcome.response["id"]?.string {
+      fields.append("Location", "\(OperationRoute.prefix)/jobs/\(id)")
+    }
     return HTTPResponse(isJob ? 202 : 200, fields: fields, body: .bytes(line(outcome.response)))
   }
 
   private static func response(_ problem: Problem) -> HTTPResponse {
     var fields = fields(ProblemDetailsMiddleware.contentType, warnings: [])
     if problem.status == 401 { fields.append("WWW-Authenticate", "Bearer") }
-    if problem.status == 429 || problem.status == 503 { fields.append("Retry-After", problem.status == 429 ? "60" : "1") }
+    if problem.status == 429 || problem.status == 503 {
+      fields.append("Retry-After", problem.status == 429 ? "60" : "1")
+    }
     return HTTPResponse(HTTPStatus(problem.status), fields: fields, body: .bytes(line(problem)))
   }
 
   private static func fields(_ type: String, warnings: [String]) -> HTTPFields {
-    var fields: HTTPFields = ["Content-Type": type, "Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"]
+    var fields: HTTPFields = [
+      "Content-Type": type, "Cache-Control": "no-store", "X-Content-Type-Options": "nosniff",
+    ]
     for warning in warnings { fields.append("X-Varve-Warning", PercentEncoding.encode(warning)) }
     return fields
   }
@@ -262,7 +283,9 @@ struct SignInLimit {
     failures[Self.network(of: address)] = (recent.since, recent.count + 1)
   }
 
-  private mutating func recent(_ address: IPAddress?, at now: MonotonicInstant) -> (since: MonotonicInstant, count: Int)? {
+  private mutating func recent(_ address: IPAddress?, at now: MonotonicInstant) -> (
+    since: MonotonicInstant, count: Int
+  )? {
     failures[Self.network(of: address)].flatMap { now.since($0.since) < Self.window ? $0 : nil }
   }
 

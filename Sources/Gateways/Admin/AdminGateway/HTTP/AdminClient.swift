@@ -47,17 +47,20 @@ public final class AdminClient: Sendable {
     output: (ByteBuffer) async throws -> Void = { _ in }
   ) async throws -> OperationOutcome {
     let request = try request(route, members)
-    let response = route.kind == .readsLines ? try await upload(request, input) : try await client.execute(request)
+    let response =
+      route.kind == .readsLines ? try await upload(request, input) : try await client.execute(request)
     let warnings = response.fields.values(of: "x-varve-warning").compactMap { value in
       ByteBuffer(value).withReadableBytes { PercentEncoding.decode($0) }
     }
-    var outcome = OperationOutcome(response: [:], position: response.fields["x-varve-position"], warnings: warnings)
+    var outcome = OperationOutcome(
+      response: [:], position: response.fields["x-varve-position"], warnings: warnings)
     if response.status == 200 && response.fields["content-type"] == APIResponder.lineType {
       try await download(response, output)
       return outcome
     }
     let body = try await response.collect(limit: Self.responseBytesMaximum)
-    let limits = JSONLimits(documentBytesMaximum: Self.responseBytesMaximum, valuesMaximum: Self.responseBytesMaximum)
+    let limits = JSONLimits(
+      documentBytesMaximum: Self.responseBytesMaximum, valuesMaximum: Self.responseBytesMaximum)
     let json = try? JSONValue(parsing: body.readable, limits: limits)
     if response.status.category == 2, route.kind != .writesLines, let json {
       outcome.response = json
@@ -100,7 +103,9 @@ public final class AdminClient: Sendable {
   }
 
   /// Sends a request whose body comes from `input`. That may block, so it runs in the caller's task and not on the loop.
-  private func upload(_ request: HTTPClientRequest, _ input: () async throws -> ByteBuffer?) async throws -> HTTPClientResponse {
+  private func upload(_ request: HTTPClientRequest, _ input: () async throws -> ByteBuffer?) async throws
+    -> HTTPClientResponse
+  {
     let (demands, pieces) = (AsyncChannel<Void>(), AsyncChannel<ByteBuffer?>())
     var streamed = request
     streamed.fields.append("Content-Type", APIResponder.lineType)
@@ -128,7 +133,9 @@ public final class AdminClient: Sendable {
     }
   }
 
-  private func download(_ response: HTTPClientResponse, _ output: (ByteBuffer) async throws -> Void) async throws {
+  private func download(_ response: HTTPClientResponse, _ output: (ByteBuffer) async throws -> Void)
+    async throws
+  {
     var buffer = LineBuffer()
     while !buffer.hasEnded {
       guard var lines = try buffer.add(try await response.nextChunk()) else { continue }
@@ -149,7 +156,9 @@ public final class AdminClient: Sendable {
     }
     guard let start else { return nil }
     let last = lines.slice(from: start, count: lines.count - start)
-    guard let problem = try? JSONValue(parsing: last.readable)["problem"]?.decoded(as: Problem.self) else { return nil }
+    guard let problem = try? JSONValue(parsing: last.readable)["problem"]?.decoded(as: Problem.self) else {
+      return nil
+    }
     lines.truncate(to: start)
     return problem
   }

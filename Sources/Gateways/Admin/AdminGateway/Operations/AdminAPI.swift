@@ -100,7 +100,9 @@ public final class AdminAPI: Sendable {
   }
 
   /// Starts an operation. The caller must handle the events of the call up to its end, or abandon it.
-  func begin(_ operation: BoundOperation, _ request: JSONValue, from origin: RequestOrigin) async -> RunningCall {
+  func begin(_ operation: BoundOperation, _ request: JSONValue, from origin: RequestOrigin) async
+    -> RunningCall
+  {
     let call = RunningCall(operation.route, request, origin, jobs: jobs, time: time)
     do {
       try await authorize(call)
@@ -117,7 +119,8 @@ public final class AdminAPI: Sendable {
       try call.origin.caller.requireRight(to: call.route, topic: call.topic)
     } catch {
       let isRecorded =
-        call.route.audit != .never && state.withLock { $0.phase == .running && $0.refusals.take(at: time.monotonic) }
+        call.route.audit != .never
+        && state.withLock { $0.phase == .running && $0.refusals.take(at: time.monotonic) }
       if isRecorded { _ = await record(.refused, of: call) }
       throw error
     }
@@ -133,20 +136,24 @@ public final class AdminAPI: Sendable {
         time.monotonic.since(first.began) < Self.repeatableFor
       {
         guard first.fingerprint == call.fingerprint else {
-          throw CommandFailure(.data, "the Idempotency-Key was used for another request", reason: "key_reused")
+          throw CommandFailure(
+            .data, "the Idempotency-Key was used for another request", reason: "key_reused")
         }
         if let outcome = first.outcome { return outcome }
-        throw CommandFailure(.temporary, "the first request with this Idempotency-Key is still running", reason: "running")
+        throw CommandFailure(
+          .temporary, "the first request with this Idempotency-Key is still running", reason: "running")
       }
       // The owner must be able to look at a node that others keep busy, and to end their access.
       guard state.calls.count < Self.callsMaximum || call.origin.caller.rights == nil else {
         throw CommandFailure(
-          .temporary, "\(Self.callsMaximum) operations are running, which is the maximum", reason: "too_many_requests")
+          .temporary, "\(Self.callsMaximum) operations are running, which is the maximum",
+          reason: "too_many_requests")
       }
       let job = call.route.kind == .job ? try jobs.add(call) : nil
       let accepted = try job.map { OperationOutcome(response: try JSONValue(encoding: $0)) }
       if let key = key(of: call) {
-        state.repeatables[key] = Repeatable(fingerprint: call.fingerprint, began: time.monotonic, outcome: accepted)
+        state.repeatables[key] = Repeatable(
+          fingerprint: call.fingerprint, began: time.monotonic, outcome: accepted)
       }
       state.calls[ObjectIdentifier(call)] = call
       call.state.withLock { callState in
@@ -164,18 +171,21 @@ public final class AdminAPI: Sendable {
     call.route.method == .get ? nil : call.origin.idempotencyKey.map { [call.origin.caller.name, $0] }
   }
 
-  private func run(_ call: RunningCall, _ work: BoundOperation.Work) async -> Result<OperationOutcome, Problem> {
+  private func run(_ call: RunningCall, _ work: BoundOperation.Work) async -> Result<
+    OperationOutcome, Problem
+  > {
     let isAudited = call.route.audit != .never
     if isAudited, let error = await record(.begun, of: call) {
+      let cause = describe(error)
+      let text = "the audit cannot be written: \(cause?.messages.first ?? "\(error)")"
       // The owner could change the files without any audit, and must never be locked out of freeing space.
       guard call.route.audit == .attempted || call.origin.caller.rights == nil else {
-        let cause = describe(error)
         let failure = CommandFailure(
-          .temporary, "nothing was changed, because the audit cannot be written: \(cause?.messages.first ?? "\(error)")",
+          .temporary, "nothing was changed, because \(text)",
           hint: "on the node's machine, commands with --data work without it", reason: cause?.reason)
         return .failure(problem(failure, of: call))
       }
-      call.state.withLock { $0.warnings.append("the audit topic cannot be written; the node's log file names this change") }
+      call.state.withLock { $0.warnings.append(text) }
     }
     do {
       let response = try await withThrowingTaskGroup(of: Void.self) { group in
@@ -192,10 +202,14 @@ public final class AdminAPI: Sendable {
       }
       if isAudited { _ = await record(.succeeded, of: call) }
       return .success(
-        call.state.withLock { OperationOutcome(response: response, position: $0.position, warnings: $0.warnings) })
+        call.state.withLock {
+          OperationOutcome(response: response, position: $0.position, warnings: $0.warnings)
+        })
     } catch {
       let problem = problem(call.cancellation ?? error, of: call)
-      if isAudited { _ = await record(call.cancellation == nil ? .failed : .stopped, code: problem.code, of: call) }
+      if isAudited {
+        _ = await record(call.cancellation == nil ? .failed : .stopped, code: problem.code, of: call)
+      }
       return .failure(problem)
     }
   }
@@ -205,18 +219,26 @@ public final class AdminAPI: Sendable {
       state.calls[ObjectIdentifier(call)] = nil
       guard job == nil, let key = key(of: call) else { return }
       // A request that has failed may be tried again with its key.
-      if case .success(let outcome) = result { state.repeatables[key]?.outcome = outcome } else { state.repeatables[key] = nil }
+      if case .success(let outcome) = result {
+        state.repeatables[key]?.outcome = outcome
+      } else {
+        state.repeatables[key] = nil
+      }
     }
     if let job { jobs.end(job, result) } else { call.end(result) }
   }
 
   private func problem(_ error: any Error, of call: RunningCall) -> Problem {
     let known =
-      error as? CommandFailure ?? (error as? InvalidMember).map { CommandFailure(.usage, $0.description) } ?? describe(error)
+      error as? CommandFailure ?? (error as? InvalidMember).map { CommandFailure(.usage, $0.description) }
+      ?? describe(error)
     if known == nil {
       logger.error(
         "operation failed",
-        ["operation": .string(call.route.name), "request_id": .string(call.origin.id), "cause": .error(error)])
+        [
+          "operation": .string(call.route.name), "request_id": .string(call.origin.id),
+          "cause": .error(error),
+        ])
     }
     return Problem(known ?? CommandFailure(.internalError, "unexpected: \(error)"), requestID: call.origin.id)
   }
@@ -224,11 +246,14 @@ public final class AdminAPI: Sendable {
   // MARK: Audit
 
   /// Records an entry. If that fails, it logs the entry and returns the error.
-  private func record(_ outcome: AuditEntry.Outcome, code: String? = nil, of call: RunningCall) async -> (any Error)? {
+  private func record(_ outcome: AuditEntry.Outcome, code: String? = nil, of call: RunningCall) async -> (
+    any Error
+  )? {
     let caller = call.origin.caller
     let entry = AuditEntry(
       time: time.wall, requestID: call.origin.id, actor: caller.name, right: caller.permissionName,
-      address: caller.address, operation: call.route.name, subject: call.subject, outcome: outcome, code: code)
+      address: caller.address, operation: call.route.name, subject: call.subject, outcome: outcome, code: code
+    )
     do {
       try await loop.runUncancelled { [audit] in try await audit(entry) }
       return nil
@@ -236,8 +261,10 @@ public final class AdminAPI: Sendable {
       logger.warning(
         "writing audit entry failed",
         [
-          "operation": .string(entry.operation), "subject": .string(entry.subject), "outcome": .string(outcome.rawValue),
-          "actor": .string(entry.actor), "address": .string(entry.address), "request_id": .string(entry.requestID),
+          "operation": .string(entry.operation), "subject": .string(entry.subject),
+          "outcome": .string(outcome.rawValue),
+          "actor": .string(entry.actor), "address": .string(entry.address),
+          "request_id": .string(entry.requestID),
           "cause": .error(error),
         ])
       return error

@@ -5,7 +5,9 @@ import JSON
 ///
 /// The members of the request are taken from the path where it names them. The others come from the JSON body of a POST, PUT or
 /// PATCH, and from the query if there is no such body. docs/internals/admin-operations.md shows how to add an operation.
-public struct AdminOperation<Host: Sendable, Request: Codable & Sendable, Response: Codable & Sendable>: Sendable {
+public struct AdminOperation<Host: Sendable, Request: Codable & Sendable, Response: Codable & Sendable>:
+  Sendable
+{
   public let route: OperationRoute
   private let example: Request
   private let work: @Sendable (Request, OperationCall<Host>) async throws -> Response
@@ -20,8 +22,10 @@ public struct AdminOperation<Host: Sendable, Request: Codable & Sendable, Respon
   ///   - bodyBytesMaximum: by default 1 MiB of JSON, or 1 TiB of lines.
   ///   - work: runs on the global executor. Blocking calls belong on a `BlockingPool`.
   public init(
-    _ name: String, _ method: HTTPMethod, _ path: String, right: OperationRight, scope: OperationRoute.Scope? = nil,
-    _ summary: String, example: Request, kind: OperationRoute.Kind = .plain, audit: OperationRoute.Audit? = nil,
+    _ name: String, _ method: HTTPMethod, _ path: String, right: OperationRight,
+    scope: OperationRoute.Scope? = nil,
+    _ summary: String, example: Request, kind: OperationRoute.Kind = .plain,
+    audit: OperationRoute.Audit? = nil,
     subject: [String]? = nil, isAlwaysAvailable: Bool = false, bodyBytesMaximum: Int? = nil,
     work: @escaping @Sendable (Request, OperationCall<Host>) async throws -> Response
   ) {
@@ -46,9 +50,12 @@ public protocol AnyAdminOperation<Host>: Sendable {
 
 extension AdminOperation: AnyAdminOperation {
   public func bound(to host: Host) -> BoundOperation {
-    BoundOperation(route: route, example: example, requestType: Request.self, responseType: Response.self) { json in
+    BoundOperation(route: route, example: example, requestType: Request.self, responseType: Response.self) {
+      json in
       let request = try json.decoded(as: Request.self, isStrict: true)
-      return { call in try JSONValue(encoding: try await work(request, OperationCall(node: host, running: call))) }
+      return { call in
+        try JSONValue(encoding: try await work(request, OperationCall(node: host, running: call)))
+      }
     }
   }
 }

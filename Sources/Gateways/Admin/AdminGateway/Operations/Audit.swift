@@ -56,7 +56,8 @@ public enum AuditTopic {
     }
     let end = max(first, min(cursor, extent.end.value))
     let start = max(first, end - Int64(limit))
-    var records = RecordReader(try reader(LogOffset(start)), of: try partition, ends: [.offset(LogOffset(end))])
+    var records = RecordReader(
+      try reader(LogOffset(start)), of: try partition, ends: [.offset(LogOffset(end))])
     var entries: [AuditEntry] = []
     while let stored = try records.next() {
       do {
@@ -69,6 +70,7 @@ public enum AuditTopic {
       }
     }
     return Page(
-      items: entries.reversed(), lastKey: start > first ? "\(start)" : nil, total: Int(extent.end.value - first))
+      items: entries.reversed(), lastKey: start > first ? "\(start)" : nil,
+      total: Int(extent.end.value - first))
   }
 }

@@ -55,7 +55,9 @@ public struct Caller: Sendable {
 
   /// Throws the reason if the caller may not do this.
   public func require(_ operation: LogOperation, on resource: LogResource) throws {
-    if let denial = rights?.denial(of: operation, on: resource) { throw CommandFailure(.permission, "\(denial)") }
+    if let denial = rights?.denial(of: operation, on: resource) {
+      throw CommandFailure(.permission, "\(denial)")
+    }
   }
 
   /// Throws the reason if the caller may not use a route.
@@ -75,7 +77,8 @@ public struct Caller: Sendable {
       throw CommandFailure(.permission, "\(name) lacks the permission \(needed.rawValue) for \(route.name)")
     }
     guard route.scope == .checkedByWork || principal.topics?.contains("*") ?? true else {
-      throw CommandFailure(.permission, "\(name) is limited to some topics, and \(route.name) concerns the whole node")
+      throw CommandFailure(
+        .permission, "\(name) is limited to some topics, and \(route.name) concerns the whole node")
     }
   }
 }

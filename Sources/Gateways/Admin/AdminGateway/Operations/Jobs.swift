@@ -84,7 +84,9 @@ public final class JobTable: Sendable {
 
     /// A job shows as much as its operation, so it is for those who could have started it.
     func isVisible(to caller: Caller) -> Bool {
-      if call.route.scope == .checkedByWork && caller.rights != nil && caller.name != job.actor { return false }
+      if call.route.scope == .checkedByWork && caller.rights != nil && caller.name != job.actor {
+        return false
+      }
       return (try? caller.requireRight(to: call.route, topic: call.topic)) != nil
     }
   }
@@ -130,7 +132,9 @@ public final class JobTable: Sendable {
     guard let entry = entries.withLock({ $0.first { $0.job.id == id } }), entry.isVisible(to: caller) else {
       throw CommandFailure.notFound(
         "there is no job \(id.prefix(64))",
-        hint: "a node keeps its last \(Self.endedMaximum) jobs until it stops; `varve audit` has the outcomes of all")
+        hint:
+          "a node keeps its last \(Self.endedMaximum) jobs until it stops; `varve audit` has the outcomes of all"
+      )
     }
     return entry
   }
@@ -139,14 +143,16 @@ public final class JobTable: Sendable {
 
   func add(_ call: RunningCall) throws -> Job {
     let job = Job(
-      id: String(UInt64.random(in: 1 << 44..<1 << 48), radix: 16), operation: call.route.name, subject: call.subject,
+      id: String(UInt64.random(in: 1 << 44..<1 << 48), radix: 16), operation: call.route.name,
+      subject: call.subject,
       actor: call.origin.caller.name, startedAt: time.wall)
     try entries.withLock { entries in
       let running = entries.map(\.job).filter { $0.state == .running }
       if let same = running.first(where: { $0.operation == job.operation && $0.subject == job.subject }) {
         throw CommandFailure(
           .temporary, "\(job.operation) is running already, as the job \(same.id)",
-          hint: "`varve jobs wait \(same.id)` follows it, `varve jobs stop \(same.id)` stops it", reason: "running")
+          hint: "`varve jobs wait \(same.id)` follows it, `varve jobs stop \(same.id)` stops it",
+          reason: "running")
       }
       guard running.count < Self.runningMaximum else {
         throw CommandFailure(

@@ -33,7 +33,9 @@ public struct OperationCall<Host: Sendable>: Sendable {
   /// Sends a warning, which a command prints on standard error.
   public func warn(_ text: String) {
     running.state.withLock { state in
-      if state.warnings.count < RunningCall.warningsMaximum { state.warnings.append(String(text.prefix(500))) }
+      if state.warnings.count < RunningCall.warningsMaximum {
+        state.warnings.append(String(text.prefix(500)))
+      }
     }
   }
 
@@ -124,7 +126,10 @@ final class RunningCall: Sendable {
   /// Lets the child tasks of the work write one after the other.
   private let mutex = AsyncMutex()
 
-  init(_ route: OperationRoute, _ request: JSONValue, _ origin: RequestOrigin, jobs: JobTable, time: any TimeSource) {
+  init(
+    _ route: OperationRoute, _ request: JSONValue, _ origin: RequestOrigin, jobs: JobTable,
+    time: any TimeSource
+  ) {
     self.route = route
     self.origin = origin
     let names = route.subject.compactMap { request[$0] }.filter { $0 != .null }.map { $0.string ?? $0.text() }

@@ -62,6 +62,7 @@ public struct Page<Item: Codable & Sendable>: Codable, Sendable {
     let keyed = all.map { (key: key($0), item: $0) }
     let rest = keyed.filter { entry in last.map { entry.key > $0 } ?? true }.sorted { $0.key < $1.key }
     self.init(
-      items: rest.prefix(limit).map(\.item), lastKey: rest.count > limit ? rest[limit - 1].key : nil, total: all.count)
+      items: rest.prefix(limit).map(\.item), lastKey: rest.count > limit ? rest[limit - 1].key : nil,
+      total: all.count)
   }
 }

@@ -17,7 +17,8 @@ public struct Problem: Error, Codable, Equatable, Sendable {
 
   /// The statuses of the reasons that say more than their exit code.
   private static let statuses: [String: HTTPStatus] = [
-    "unauthenticated": 401, "not_found": 404, "exists": 409, "running": 409, "stopped": 409, "too_many_requests": 429,
+    "unauthenticated": 401, "not_found": 404, "exists": 409, "running": 409, "stopped": 409,
+    "too_many_requests": 429,
     "no_space": 507,
   ]
 
@@ -48,7 +49,8 @@ public struct Problem: Error, Codable, Equatable, Sendable {
       case ..<500: .usage
       default: .internalError
       }
-    self.init(CommandFailure(exitCode, error.explanation), error.status, code: error.code, requestID: requestID)
+    self.init(
+      CommandFailure(exitCode, error.explanation), error.status, code: error.code, requestID: requestID)
   }
 
   private init(_ failure: CommandFailure, _ status: HTTPStatus, code: String, requestID: String) {
@@ -65,7 +67,8 @@ public struct Problem: Error, Codable, Equatable, Sendable {
   public var failure: CommandFailure {
     let known = ExitCode(rawValue: exitCode).flatMap { $0 == .success ? nil : $0 }
     return CommandFailure(
-      known ?? .internalError, messages: detail.split(separator: "\n").map { TerminalText.sanitized(String($0)) },
+      known ?? .internalError,
+      messages: detail.split(separator: "\n").map { TerminalText.sanitized(String($0)) },
       hint: hint.map { TerminalText.sanitized($0) }, reason: code)
   }
 }
@@ -77,8 +80,10 @@ extension CommandFailure {
   }
 
   public static let nodeIsStopping = CommandFailure(
-    .temporary, "the node is stopping", hint: "repeat the command when it has stopped, or runs again", reason: "stopping")
+    .temporary, "the node is stopping", hint: "repeat the command when it has stopped, or runs again",
+    reason: "stopping")
 
   public static let nodeIsStarting = CommandFailure(
-    .temporary, "the node is starting", hint: "`varve status` shows what it is waiting for", reason: "starting")
+    .temporary, "the node is starting", hint: "`varve status` shows what it is waiting for",
+    reason: "starting")
 }

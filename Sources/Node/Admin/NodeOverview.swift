@@ -1,0 +1,138 @@
+import AdminGateway
+import CommandLine
+import Core
+import Disk
+import Log
+import Observability
+import Projections
+package import Runtime
+
+/// The state of a running node at a glance.
+package struct NodeOverview: Codable, Sendable {
+  package struct Service: Codable, Sendable {
+    package enum State: String, Codable, CaseIterable, Sendable {
+      case ready, degraded
+      case notReady = "not ready"
+      case failed, off
+    }
+
+    package let name: String
+    package let state: State
+    package let reason: String?
+    /// URLs, addresses or mounted directories.
+    package let addresses: [String]
+    /// The key of the configuration that would turn the service on.
+    package let keyToEnable: String?
+  }
+
+  /// Something that needs an operator.
+  package struct Finding: Codable, Equatable, Sendable {
+    package enum Severity: String, Codable, CaseIterable, Sendable {
+      case error, warning
+    }
+
+    package let severity: Severity
+    package let subject, text, remedy: String
+  }
+
+  private static let certificateNotice = 14 * 86_400 as Int64
+
+  package let version: String
+  package let startedAt: Timestamp
+  package let ready: Bool
+  package let data: String
+  package let totalBytes, freeBytes: UInt64
+  /// The setting that says where the events of the domains are.
+  package let log: String
+  /// Nil until the log is open.
+  package let topics: Int?
+  /// The location of the read models, and the largest number of events that one of them lacks; nil until they are open.
+  package let tables: String?
+  package let lagMaximum: Int64?
+  package let runningJobs: Int
+  package let services: [Service]
+  package private(set) var attention: [Finding] = []
+
+  init(_ call: NodeCall) async throws {
+    let (node, features) = (call.node, try call.node.requireRunning())
+    let (context, path) = (features.context, node.dataPath)
+    let space = try await node.blocking { try LocalFileSystem().space(at: path) }
+    let (report, engine) = (context.health.report, features.started(ProjectionsFeature.self)?.engine)
+    (version, startedAt, ready) = (VarveVersion.text, node.startedAt, report.isReady)
+    (data, totalBytes, freeBytes) = (path.string, space.totalBytes, space.availableBytes)
+    (log, topics) = (node.configuration.logPlace.setting, features.started(LogFeature.self)?.topics.count)
+    tables = engine?.readModels.location
+    lagMaximum = engine.map { $0.statuses.map { Int64($0.backlog) }.max() ?? 0 }
+    runningJobs = call.jobs.all(for: .owner(at: "")).count { $0.state == .running }
+    services = Self.services(of: features, report, node.configuration)
+    attention = findings(
+      certificates: context.provided(ListenerTLS.self).flatMap(\.report), at: context.time.wall)
+  }
+
+  /// The features in the order of their start, and then the other components that report their health, such as bridges.
+  private static func services(
+    of features: Features, _ report: HealthReport, _ configuration: NodeConfiguration
+  ) -> [Service] {
+    let listeners = features.listeners
+    let names = Features.all.map { $0.name }
+    return (names + report.components.map(\.name).filter { !names.contains($0) && $0 != "node" }).map {
+      name in
+      let feature = Features.all.first { $0.name == name }
+      let (state, reason): (Service.State, String?) =
+        switch report.components.first(where: { $0.name == name })?.state {
+        case nil: (.off, nil)
+        case .ready: (.ready, nil)
+        case .degraded(let reason): (.degraded, reason)
+        case .notReady(let reason): (.notReady, reason)
+        case .failed(let reason): (.failed, reason)
+        }
+      return Service(
+        name: name, state: state, reason: reason,
+        addresses: listeners.first { $0.name == feature?.listener?.name }?.locations ?? [],
+        keyToEnable: feature?.keyToEnable(in: configuration))
+    }
+  }
+
+  private func findings(certificates: [CertificateReport], at now: Timestamp) -> [Finding] {
+    var findings: [Finding] = []
+    func add(_ severity: Finding.Severity, _ subject: String, _ text: String, remedy: String) {
+      findings.append(Finding(severity: severity, subject: subject, text: text, remedy: remedy))
+    }
+    for service in services {
+      guard let reason = service.reason else { continue }
+      let remedy =
+        switch service.state {
+        case .failed: "remove the cause, and restart the node"
+        case .degraded: "the rest of the service works; repair what the message names"
+        default: "the node goes on by itself when the cause is gone"
+        }
+      add(service.state == .failed ? .error : .warning, service.name, reason, remedy: remedy)
+    }
+    if freeBytes < totalBytes / 20 && freeBytes < 20 << 30 {
+      add(
+        freeBytes < 16 << 20 ? .error : .warning, "data directory",
+        "only \(ByteSize(bytes: Int(freeBytes)).approximate) are free",
+        remedy: "enlarge the disk, or shorten the retention of topics; `varve log stat` shows their sizes")
+    }
+    for (index, certificate) in certificates.enumerated() {
+      let subject =
+        "certificate \(certificates[...index].count { $0.listener == certificate.listener }) of \(certificate.listener)"
+      let remedy = "replace the files under \(certificate.listener).tls, and send the node SIGHUP"
+      let left = certificate.notAfter.seconds - now.seconds
+      if left < Self.certificateNotice {
+        add(
+          left < 0 ? .error : .warning, subject,
+          "\(certificate.subject) is valid until \(certificate.notAfter)", remedy: remedy)
+      } else if let failure = certificate.failure {
+        add(.warning, subject, "loading the current files failed: \(failure)", remedy: remedy)
+      }
+    }
+    for job in PeriodicJobRegistry.process.jobs where job.lastErrorAt == job.lastRun {
+      guard let error = job.lastError else { continue }
+      add(
+        .warning, "periodic job \(job.name)", error,
+        remedy: "its next run tries again; `varve jobs periodic` shows its runs")
+    }
+    return findings.filter { $0.severity == .error } + findings.filter { $0.severity != .error }
+  }
+}

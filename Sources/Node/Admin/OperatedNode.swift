@@ -1,0 +1,122 @@
+package import AdminGateway
+import Cluster
+import CommandLine
+package import Disk
+package import Log
+package import Observability
+import Projections
+package import Runtime
+
+package typealias NodeOperation<Request: Codable & Sendable, Response: Codable & Sendable> = AdminOperation<
+  OperatedNode, Request, Response
+>
+package typealias AnyNodeOperation = any AnyAdminOperation<OperatedNode>
+package typealias NodeCall = OperationCall<OperatedNode>
+
+/// The node that an operation works on: the running one, or the data directory of a stopped one in the process of a command.
+///
+/// The work of an operation is the same in both cases. In a command, the lock is taken and each feature is started when the work first
+/// asks for it, so a read takes no lock, and an invalid request creates nothing.
+package final class OperatedNode: Sendable {
+  package let configuration: NodeConfiguration
+  /// Runs connections. Its pool is for blocking calls.
+  package let loop: EventLoop
+  /// The features of the running node; nil in a command.
+  package let serving: Features?
+  let startedAt = SystemTime().wall
+  private let locked = LockedValue<Features?>(nil)
+  private let openLog = LockedValue<EventLog?>(nil)
+  /// The audit entries of a command that has not opened the log yet.
+  private let pendingEntries = LockedValue<[AuditEntry]>([])
+  private let mutex = AsyncMutex()
+
+  package init(_ configuration: NodeConfiguration, on loop: EventLoop, serving: Features? = nil) {
+    self.configuration = configuration
+    self.loop = loop
+    self.serving = serving
+  }
+
+  /// Returns the features. A command creates the data directory if it is missing and locks it, but opens nothing in it.
+  package func features() async throws -> Features {
+    if let serving { return serving }
+    await mutex.lock()
+    defer { mutex.unlock() }
+    let features = try locked.withLock { $0 } ?? Features(lockingForCommand: configuration)
+    locked.withLock { $0 = features }
+    return features
+  }
+
+  /// The features, unless a command would have to take the lock for them.
+  var presentFeatures: Features? { serving ?? locked.withLock { $0 } }
+
+  /// Returns the node's own log, open for writing.
+  ///
+  /// - Parameter mayCreate: creates a missing log; otherwise that is an error.
+  package func log(mayCreate: Bool = false) async throws -> EventLog {
+    if let log = openLog.withLock({ $0 }) { return log }
+    if serving == nil {
+      let directories = try configuration.logDirectories
+      if !mayCreate && configuration.logPlace == .ownLog { try directories.requireLog() }
+    }
+    let log = try await features().running(LogFeature.self)
+    openLog.withLock { $0 = log }
+    // Like every change by the owner, one by a command goes on without the audit, for instance to free space.
+    try? await flushAudit(to: log)
+    return log
+  }
+
+  /// Returns the running value of a feature. Throws if it is off, or is waiting for something.
+  package func running<Needed: Feature>(_ feature: Needed.Type) async throws -> Needed.Running {
+    _ = try await log()
+    return try await features().running(feature)
+  }
+
+  /// Opens the files of the node's own log for reading, which needs no lock. Use them in `blocking`.
+  package func logDirectory() throws -> LogDirectory { try configuration.logDirectories.openForReading() }
+
+  /// Runs a blocking call on a thread of the pool.
+  package func blocking<Output: Sendable>(_ body: @escaping @Sendable () throws -> Output) async throws
+    -> Output
+  {
+    try await loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in
+      try body()
+    }
+  }
+
+  /// The absolute path of the data directory.
+  package var dataPath: FilePath {
+    ConfigurationSources.absolute(configuration.data, in: ConfigurationSources.workingDirectory)
+  }
+
+  /// Stops what a command has started, and releases the lock.
+  package func close() async throws { try await locked.withLock { $0.take() }?.close() }
+
+  // MARK: Audit
+
+  /// Records an entry durably. In a command it waits until the work opens the log, which it does before it changes anything.
+  package func audit(_ entry: AuditEntry) async throws {
+    if serving != nil { return try await AuditTopic.append(entry, to: try await log()) }
+    pendingEntries.withLock { $0.append(entry) }
+    if let log = openLog.withLock({ $0 }) { try await flushAudit(to: log) }
+  }
+
+  private func flushAudit(to log: EventLog) async throws {
+    // A log that only commands have used belongs to no node yet, and gets no topics that nobody has asked for.
+    let own = [AuditTopic.text, ClusterDomain.topicText]
+    guard configuration.logPlace != .ownLog || log.topics.contains(where: { own.contains($0.name.text) })
+    else { return }
+    for entry in pendingEntries.withLock({ exchange(&$0, with: []) }) {
+      try await AuditTopic.append(entry, to: log)
+    }
+  }
+}
+
+extension AdminAPI {
+  package convenience init(for node: OperatedNode, logger: Logger) {
+    self.init(on: node.loop, time: SystemTime(), logger: logger) { entry in
+      try await node.audit(entry)
+    } describe: { error in
+      CommandFailure(describing: error)
+    }
+  }
+}

@@ -1,0 +1,273 @@
+import AdminGateway
+import Cluster
+import Core
+package import Runtime
+
+/// The requests and responses of `ClusterOperations`. A node or disk is named by its name or its id.
+package enum ClusterAPI {
+  package struct Creation: Codable, Sendable {
+    package var name: String
+    package var dataShards: Int?
+    package var parityShards: Int?
+    package var stripeBytes: Int?
+
+    package init(name: String, dataShards: Int? = nil, parityShards: Int? = nil, stripeBytes: Int? = nil) {
+      (self.name, self.dataShards, self.parityShards) = (name, dataShards, parityShards)
+      self.stripeBytes = stripeBytes
+    }
+  }
+
+  package struct Joining: Codable, Sendable {
+    package var id: String?
+    package var name: String
+    package var addresses: [String]
+    package var failureDomain: String?
+    package var release: String?
+    package var disks: [NewDisk]
+
+    package init(
+      id: String? = nil, name: String, addresses: [String] = [], failureDomain: String? = nil,
+      release: String? = nil, disks: [NewDisk] = []
+    ) {
+      (self.id, self.name, self.addresses) = (id, name, addresses)
+      (self.failureDomain, self.release, self.disks) = (failureDomain, release, disks)
+    }
+  }
+
+  package struct NodeFilter: PageRequest {
+    package var all: Bool
+    package var limit: Int?
+    package var cursor: String?
+
+    package init(all: Bool = false) {
+      self.all = all
+    }
+  }
+
+  package struct NodeName: Codable, Sendable {
+    package var node: String
+
+    package init(node: String) {
+      self.node = node
+    }
+  }
+
+  /// Members that are nil stay as they are.
+  package struct NodeUpdate: Codable, Sendable {
+    package var node: String
+    package var name: String?
+    package var addresses: [String]?
+    package var failureDomain: String?
+    package var release: String?
+
+    package init(
+      node: String, name: String? = nil, addresses: [String]? = nil, failureDomain: String? = nil,
+      release: String? = nil
+    ) {
+      (self.node, self.name, self.addresses) = (node, name, addresses)
+      (self.failureDomain, self.release) = (failureDomain, release)
+    }
+  }
+
+  package struct Drain: Codable, Sendable {
+    package var node: String
+    package var reason: String?
+
+    package init(node: String, reason: String? = nil) {
+      (self.node, self.reason) = (node, reason)
+    }
+  }
+
+  package struct Removal: Codable, Sendable {
+    package var node: String
+    package var reason: String?
+    package var force: Bool
+
+    package init(node: String, reason: String? = nil, force: Bool = false) {
+      (self.node, self.reason, self.force) = (node, reason, force)
+    }
+  }
+
+  package struct NewDisk: Codable, Sendable {
+    package var id: String?
+    package var name: String
+    package var path: String
+    package var totalBytes: Int?
+    package var freeBytes: Int?
+    package var minFreeBytes: Int?
+
+    package init(
+      id: String? = nil, name: String, path: String, totalBytes: Int? = nil, freeBytes: Int? = nil,
+      minFreeBytes: Int? = nil
+    ) {
+      (self.id, self.name, self.path) = (id, name, path)
+      (self.totalBytes, self.freeBytes, self.minFreeBytes) = (totalBytes, freeBytes, minFreeBytes)
+    }
+  }
+
+  package struct DiskAddition: Codable, Sendable {
+    package var node: String
+    package var disk: NewDisk
+
+    package init(node: String, disk: NewDisk) {
+      (self.node, self.disk) = (node, disk)
+    }
+  }
+
+  package struct DiskFilter: PageRequest {
+    package var node: String?
+    package var all: Bool
+    package var limit: Int?
+    package var cursor: String?
+
+    package init(node: String? = nil, all: Bool = false) {
+      (self.node, self.all) = (node, all)
+    }
+  }
+
+  /// Members that are nil stay as they are.
+  package struct DiskUpdate: Codable, Sendable {
+    /// The states of a disk in use.
+    package enum State: String, Codable, CaseIterable, Sendable {
+      case online, suspect, offline
+    }
+
+    package var node: String
+    package var disk: String
+    package var totalBytes: Int?
+    package var freeBytes: Int?
+    package var minFreeBytes: Int?
+    package var state: State?
+    package var error: String?
+
+    package init(
+      node: String, disk: String, totalBytes: Int? = nil, freeBytes: Int? = nil, minFreeBytes: Int? = nil,
+      state: State? = nil, error: String? = nil
+    ) {
+      (self.node, self.disk, self.totalBytes) = (node, disk, totalBytes)
+      (self.freeBytes, self.minFreeBytes, self.state) = (freeBytes, minFreeBytes, state)
+      self.error = error
+    }
+  }
+
+  package struct PolicyChange: Codable, Sendable {
+    package var path: String
+    package var dataShards: Int?
+    package var parityShards: Int?
+    package var stripeBytes: Int?
+
+    package init(path: String, dataShards: Int? = nil, parityShards: Int? = nil, stripeBytes: Int? = nil) {
+      (self.path, self.dataShards, self.parityShards) = (path, dataShards, parityShards)
+      self.stripeBytes = stripeBytes
+    }
+  }
+
+  package struct PolicyPath: Codable, Sendable {
+    package var path: String
+
+    package init(path: String) {
+      self.path = path
+    }
+  }
+
+  // MARK: Responses
+
+  /// The result of a change, with the ids of what it concerns.
+  package struct Change: Codable, Sendable {
+    package let changed: Bool
+    package let cluster, node: String?
+    package let disks: [String]
+    package let policy: String?
+
+    init(_ reply: ClusterDomain.Reply) {
+      changed = !reply.unchanged
+      (cluster, node) = (
+        ClusterID(bytes: reply.clusterID)?.description, NodeID(bytes: reply.nodeID)?.description
+      )
+      disks = reply.diskIds.compactMap { DiskID(bytes: $0)?.description }
+      policy = PolicyID(bytes: reply.policyID)?.description
+    }
+  }
+
+  package struct Summary: Codable, Sendable {
+    package let id, name: String
+    package let createdAt: Timestamp
+    /// The numbers of nodes and disks by their states.
+    package let nodes, disks: [String: Int]
+    package let totalBytes, freeBytes, writableBytes, writableDataBytes, policies: Int
+    /// The policy of the root.
+    package let dataShards, parityShards, stripeBytes: Int
+
+    init(_ summary: ClusterSummary) {
+      (id, name, createdAt) = (summary.id.description, summary.name, time(summary.created))
+      nodes = Dictionary(
+        uniqueKeysWithValues: NodeState.allCases.map { ($0.rawValue, summary.nodes[$0] ?? 0) })
+      disks = Dictionary(
+        uniqueKeysWithValues: DiskState.allCases.map { ($0.description, summary.disks[$0] ?? 0) })
+      (totalBytes, freeBytes, policies) = (summary.totalBytes, summary.freeBytes, summary.policies)
+      (writableBytes, writableDataBytes) = (summary.writableBytes, summary.writableDataBytes)
+      (dataShards, parityShards) = (summary.policy.dataShards, summary.policy.parityShards)
+      stripeBytes = summary.policy.stripeBytes
+    }
+  }
+
+  package struct Node: Codable, Sendable {
+    package let id, name, state, standing: String
+    package let standingSince: Timestamp
+    package let standingReason: String
+    package let forced: Bool
+    package let liveness: String
+    package let livenessSince, joinedAt: Timestamp
+    package let failureDomain, release: String
+    package let addresses: [String]
+    package let disks: [Disk]
+
+    init(_ node: ClusterNode, _ disks: [ClusterDisk]) {
+      (id, name, state, standing) = (
+        node.id.description, node.name, node.state.rawValue, node.standing.description
+      )
+      (standingSince, standingReason, forced) = (time(node.standingSince), node.standingReason, node.isForced)
+      (liveness, livenessSince, joinedAt) = (
+        node.liveness.description, time(node.livenessSince), time(node.joined)
+      )
+      (failureDomain, release, addresses) = (node.failureDomain, node.softwareRelease, node.addresses)
+      self.disks = disks.map { Disk($0, nodeName: node.name) }
+    }
+  }
+
+  package struct Disk: Codable, Sendable {
+    package let id, node, nodeName, name, path, state: String
+    package let totalBytes, freeBytes, minFreeBytes: Int
+    package let error: String
+    package let addedAt, updatedAt: Timestamp
+
+    init(_ disk: ClusterDisk, nodeName: String) {
+      (id, node, self.nodeName) = (disk.id.description, disk.node.description, nodeName)
+      (name, path, state, error) = (disk.name, disk.path, disk.state.description, disk.error)
+      (totalBytes, freeBytes, minFreeBytes) = (disk.totalBytes, disk.freeBytes, disk.minFreeBytes)
+      (addedAt, updatedAt) = (time(disk.added), time(disk.updated))
+    }
+  }
+
+  package struct Policy: Codable, Sendable {
+    package let path: String
+    /// The path for which the policy was set.
+    package let from: String
+    package let inherited: Bool
+    package let id: String
+    package let dataShards, parityShards, stripeBytes: Int
+    package let setAt: Timestamp
+
+    init(_ policy: ClusterPolicy, of path: ScopePath) {
+      (self.path, from, inherited) = (path.text, policy.path.text, path != policy.path)
+      (id, setAt) = (policy.id.description, time(policy.set))
+      (dataShards, parityShards) = (policy.coding.dataShards, policy.coding.parityShards)
+      stripeBytes = policy.coding.stripeBytes
+    }
+  }
+}
+
+private func time(_ milliseconds: Int64) -> Timestamp {
+  let limit = Int64.max / 1_000_000
+  return Timestamp(nanoseconds: min(max(milliseconds, -limit), limit) * 1_000_000)
+}

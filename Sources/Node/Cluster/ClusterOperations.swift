@@ -1,0 +1,276 @@
+package import AdminGateway
+import Chunks
+import Cluster
+import CommandLine
+import Database
+import Disk
+import HTTP
+import Log
+import Projections
+
+/// The operations on the nodes, disks and storage policies of the cluster.
+package enum ClusterOperations {
+  static let all: [AnyNodeOperation] = [
+    create, status, joinNode, listNodes, showNode, updateNode, drainNode, reactivateNode, removeNode, addDisk,
+    listDisks,
+    updateDisk, setPolicy, getPolicy, listPolicies, removePolicy,
+  ]
+
+  package static let create = NodeOperation(
+    "cluster init", .post, "/cluster", right: .manage, "Create the cluster.",
+    example: ClusterAPI.Creation(name: "lake"),
+    subject: ["name"]
+  ) { request, call in
+    let files = call.node.configuration.files
+    let policy = ErasureCoding(
+      dataShards: request.dataShards ?? files.dataChunks,
+      parityShards: request.parityShards ?? files.parityChunks,
+      stripeBytes: request.stripeBytes ?? files.stripeBytes)
+    return try await call.submit(.create(name: request.name, policy: policy), mayCreate: true)
+  }
+
+  package static let status = NodeOperation(
+    "cluster status", .get, "/cluster", right: .describe, "Show a summary of the cluster.", example: Nothing()
+  ) { _, call in
+    ClusterAPI.Summary(try await call.query { queries throws(DatabaseError) in try await queries.summary() })
+  }
+
+  // MARK: Nodes
+
+  package static let joinNode = NodeOperation(
+    "cluster node join", .post, "/nodes", right: .manage, "Add a node to the cluster.",
+    example: ClusterAPI.Joining(name: "alpha", addresses: ["/ip4/10.0.0.1/tcp/4001"]), subject: ["name"]
+  ) { request, call in
+    try await call.submit(
+      .join(
+        NewNode(
+          id: try identifier(request.id), name: request.name, addresses: request.addresses,
+          failureDomain: request.failureDomain ?? "", softwareRelease: request.release ?? "",
+          disks: try request.disks.map(newDisk))))
+  }
+
+  package static let listNodes = NodeOperation(
+    "cluster node list", .get, "/nodes", right: .describe, "List the nodes.", example: ClusterAPI.NodeFilter()
+  ) { request, call in
+    let nodes = try await call.query { queries throws(DatabaseError) in
+      let disks = Dictionary(grouping: try await queries.disks(), by: \.node)
+      return try await queries.nodes(includingRemoved: request.all).map {
+        ClusterAPI.Node($0, disks[$0.id] ?? [])
+      }
+    }
+    return try Page(nodes, request) { "\($0.name) \($0.id)" }
+  }
+
+  package static let showNode = NodeOperation(
+    "cluster node show", .get, "/nodes/{node}", right: .describe, "Show a node and its disks.",
+    example: ClusterAPI.NodeName(node: "alpha")
+  ) { request, call in
+    let node = try await call.member(request.node)
+    return try await call.query { queries throws(DatabaseError) in
+      ClusterAPI.Node(node, try await queries.disks(of: node.id, includingRetired: true))
+    }
+  }
+
+  package static let updateNode = NodeOperation(
+    "cluster node update", .patch, "/nodes/{node}", right: .manage, "Update a node.",
+    example: ClusterAPI.NodeUpdate(node: "alpha", failureDomain: "rack2")
+  ) { request, call in
+    let change = NodeChange(
+      name: request.name, addresses: request.addresses, failureDomain: request.failureDomain,
+      softwareRelease: request.release)
+    return try await call.submit(.updateNode(try await call.target(request.node).id, change))
+  }
+
+  package static let drainNode = NodeOperation(
+    "cluster node drain", .post, "/nodes/{node}/drain", right: .manage, "Send a node no new data.",
+    example: ClusterAPI.Drain(node: "alpha", reason: "new disks")
+  ) { request, call in
+    try await call.submit(.drain(try await call.target(request.node).id, reason: request.reason ?? ""))
+  }
+
+  package static let reactivateNode = NodeOperation(
+    "cluster node reactivate", .delete, "/nodes/{node}/drain", right: .manage, "Stop draining a node.",
+    example: ClusterAPI.NodeName(node: "alpha")
+  ) { request, call in
+    try await call.submit(.reactivate(try await call.target(request.node).id))
+  }
+
+  package static let removeNode = NodeOperation(
+    "cluster node remove", .delete, "/nodes/{node}", right: .manage, "Remove a node from the cluster.",
+    example: ClusterAPI.Removal(node: "beta", reason: "sold")
+  ) { request, call in
+    let id = try await call.target(request.node).id
+    let disks = try await call.query { queries throws(DatabaseError) in try await queries.disks(of: id) }
+    // Draining a node moves no chunks, and the file system's disks are on the machine with the log.
+    let used = try await call.node.blocking {
+      try disks.first { disk in
+        try LocalFileSystem().exists(FilePath(disk.path) / DiskMarker.fileName)
+          && DiskMarker(at: FilePath(disk.path), in: LocalFileSystem()).nodeID == "\(id.uuid)"
+      }
+    }
+    if let used {
+      throw CommandFailure(
+        .data,
+        "the disk \(used.name) of \(request.node) holds chunks of the file system, which would become unreadable",
+        hint: "`varve files disk retire` moves the chunks of a disk to others")
+    }
+    return try await call.submit(.remove(id, reason: request.reason ?? "", isForced: request.force))
+  }
+
+  // MARK: Disks
+
+  package static let addDisk = NodeOperation(
+    "cluster disk add", .post, "/nodes/{node}/disks", right: .manage, "Add a disk to a node.",
+    example: ClusterAPI.DiskAddition(node: "alpha", disk: ClusterAPI.NewDisk(name: "main", path: "/srv/main"))
+  ) { request, call in
+    try await call.submit(.addDisk(try await call.target(request.node).id, try newDisk(request.disk)))
+  }
+
+  package static let listDisks = NodeOperation(
+    "cluster disk list", .get, "/disks", right: .describe, "List the disks of one or all nodes.",
+    example: ClusterAPI.DiskFilter()
+  ) { request, call in
+    let id = if let node = request.node { try await call.member(node).id } else { NodeID?.none }
+    let disks = try await call.query { queries throws(DatabaseError) in
+      let names = Dictionary(
+        uniqueKeysWithValues: try await queries.nodes(includingRemoved: true).map { ($0.id, $0.name) })
+      return try await queries.disks(of: id, includingRetired: request.all).map {
+        ClusterAPI.Disk($0, nodeName: names[$0.node] ?? "")
+      }
+    }
+    return try Page(disks, request) { "\($0.nodeName) \($0.name) \($0.id)" }
+  }
+
+  package static let updateDisk = NodeOperation(
+    "cluster disk update", .patch, "/nodes/{node}/disks/{disk}", right: .manage, "Update a disk.",
+    example: ClusterAPI.DiskUpdate(node: "alpha", disk: "main", totalBytes: 1 << 40, freeBytes: 1 << 39)
+  ) { request, call in
+    let node = try await call.target(request.node)
+    let disks = try await call.query { queries throws(DatabaseError) in
+      try await queries.disks(of: node.id, includingRetired: true)
+    }
+    // A retired disk is found by its id only.
+    let id = DiskID(request.disk)
+    guard
+      let disk = disks.first(where: {
+        id == nil ? $0.name == request.disk && $0.state != .retired : $0.id == id
+      })
+    else {
+      throw CommandFailure.notFound(
+        "node \(node.name) has no disk \(request.disk)",
+        hint: "`varve cluster disk list \(node.name)` lists its disks")
+    }
+    let change = DiskChange(
+      totalBytes: request.totalBytes, freeBytes: request.freeBytes, minFreeBytes: request.minFreeBytes,
+      state: DiskState.allCases.first { $0.description == request.state?.rawValue }, error: request.error)
+    return try await call.submit(.updateDisk(node.id, disk.id, change))
+  }
+
+  // MARK: Policies
+
+  package static let setPolicy = NodeOperation(
+    "cluster policy set", .put, "/policy", right: .manage, "Set the storage policy of a path.",
+    example: ClusterAPI.PolicyChange(path: "/photos", dataShards: 6, parityShards: 3), subject: ["path"]
+  ) { request, call in
+    let standard = ErasureCoding.standard
+    let coding = ErasureCoding(
+      dataShards: request.dataShards ?? standard.dataShards,
+      parityShards: request.parityShards ?? standard.parityShards,
+      stripeBytes: request.stripeBytes ?? standard.stripeBytes)
+    return try await call.submit(.setPolicy(try ScopePath(request.path), coding))
+  }
+
+  package static let getPolicy = NodeOperation(
+    "cluster policy get", .get, "/policy", right: .describe, "Show the effective storage policy of a path.",
+    example: ClusterAPI.PolicyPath(path: "/photos/2026")
+  ) { request, call in
+    let path = try ScopePath(request.path)
+    let effective = try await call.query { queries throws(DatabaseError) in
+      try await queries.effectivePolicy(for: path)
+    }
+    return ClusterAPI.Policy(effective.policy, of: path)
+  }
+
+  package static let listPolicies = NodeOperation(
+    "cluster policy list", .get, "/policies", right: .describe, "List the storage policies.",
+    example: ListRequest()
+  ) { request, call in
+    let policies = try await call.query { queries throws(DatabaseError) in try await queries.policies() }
+    return try Page(policies.map { ClusterAPI.Policy($0, of: $0.path) }, request, sortedBy: \.path)
+  }
+
+  package static let removePolicy = NodeOperation(
+    "cluster policy remove", .delete, "/policy", right: .manage, "Remove the storage policy of a path.",
+    example: ClusterAPI.PolicyPath(path: "/photos"), subject: ["path"]
+  ) { request, call in
+    try await call.submit(.removePolicy(try ScopePath(request.path)))
+  }
+
+  // MARK: Conversions
+
+  private static func identifier<Kind>(_ text: String?) throws -> Identifier<Kind>? {
+    try text.map { text in
+      guard let id = Identifier<Kind>(text) else {
+        throw InvalidValue("id", text, accepted: "a UUID with hyphens")
+      }
+      return id
+    }
+  }
+
+  private static func newDisk(_ disk: ClusterAPI.NewDisk) throws -> NewDisk {
+    NewDisk(
+      id: try identifier(disk.id), name: disk.name, path: disk.path, totalBytes: disk.totalBytes ?? 0,
+      freeBytes: disk.freeBytes ?? 0, minFreeBytes: disk.minFreeBytes ?? NewDisk.minFreeBytesStandard)
+  }
+}
+
+extension NodeCall {
+  private var cluster: DomainAccess<ClusterDomain> {
+    get throws {
+      DomainAccess(
+        domain: try ClusterDomain(), name: "the cluster's read models",
+        creation: "`varve cluster init NAME` creates a cluster in it",
+        updater: "a node at start, or a command that changes the cluster,", missing: ClusterError.noCluster)
+    }
+  }
+
+  /// Runs a query. Throws if there is no cluster, for which the query may also return nil.
+  fileprivate func query<Output: Sendable>(
+    _ body: @escaping @Sendable (ClusterQueries) async throws(DatabaseError) -> Output?
+  ) async throws -> Output {
+    let output: Output? = try await cluster.read(self) { tables throws(DatabaseError) in
+      let queries = ClusterQueries(tables)
+      if try await queries.policy(of: .root) == nil { return nil }
+      return try await body(queries)
+    }
+    guard let output else { throw ClusterError.noCluster }
+    return output
+  }
+
+  fileprivate func submit(_ command: ClusterCommand, mayCreate: Bool = false) async throws
+    -> ClusterAPI.Change
+  {
+    // This comes before anything is created on disk.
+    try command.check()
+    return ClusterAPI.Change(try await cluster.submit(command, self, mayCreate: mayCreate))
+  }
+
+  /// Finds a node by its id, or a member by its name.
+  fileprivate func member(_ text: String) async throws -> ClusterNode {
+    let nodes = try await query { queries throws(DatabaseError) in
+      try await queries.nodes(includingRemoved: true)
+    }
+    let id = NodeID(text)
+    if let node = nodes.first(where: { id == nil ? $0.name == text && $0.state != .removed : $0.id == id }) {
+      return node
+    }
+    throw CommandFailure.notFound(
+      "there is no node \(text)", hint: "`varve cluster node list` lists the nodes")
+  }
+
+  /// Finds the node that a change is for, in tables that are up to date.
+  fileprivate func target(_ text: String) async throws -> ClusterNode {
+    try await cluster.service(self)
+    return try await member(text)
+  }
+}

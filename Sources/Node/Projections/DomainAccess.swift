@@ -1,0 +1,171 @@
+import AdminGateway
+package import CommandLine
+import Configuration
+package import Database
+import Disk
+import Log
+package import Projections
+import Runtime
+
+/// The way from an operation to a domain, in a running node or in the data directory of a stopped one.
+package struct DomainAccess<Decider: Domain>: Sendable {
+  private let domain: Decider
+  private let name: String
+  private let hint: String
+  private let updater: String
+  private let missing: any Error
+
+  /// - Parameters:
+  ///   - name: the read models in messages: `the cluster's read models`.
+  ///   - creation: the hint for a missing log: `… creates a cluster in it`.
+  ///   - updater: the subject of hints for missing or outdated read models: `a node at start`.
+  ///   - missing: the error when the log has no topic of the domain.
+  package init(domain: Decider, name: String, creation: String, updater: String, missing: any Error) {
+    self.domain = domain
+    self.name = name
+    hint = "name the data directory with --data; \(creation)"
+    self.updater = updater
+    self.missing = missing
+  }
+
+  /// Runs a query on a snapshot of the tables. Without a running node it takes no lock and changes nothing.
+  package func read<Output: Sendable>(
+    _ call: NodeCall, _ query: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
+  ) async throws -> Output {
+    let position = try call.requestedPosition.map { text in
+      guard let position = ConsistencyToken(text) else {
+        throw CommandFailure(.usage, "X-Varve-Position is not a position such as cluster-0@12")
+      }
+      return position
+    }
+    // A client sends the position of its last change, whichever domain that was made in.
+    let own = position?.partition.topic == domain.topic ? position : nil
+    switch opened(in: call.node) {
+    case let service as DomainService<Decider>: return try await service.read(atLeast: own, query)
+    case let replica as ReplicaService<Decider>: return try await replica.read(atLeast: own, query)
+    default:
+      return try await open(call.node.configuration) { model, lag in
+        if lag > 0 { call.warn("\(describe(lag: lag)); \(updater) updates them") }
+        return try await model.read(query)
+      }
+    }
+  }
+
+  /// Executes a command, and reports the position that it has reached.
+  ///
+  /// - Parameter mayCreate: creates a missing log and topic; otherwise that is an error.
+  @discardableResult
+  package func submit(_ command: Decider.Command, _ call: NodeCall, mayCreate: Bool = false) async throws
+    -> Decider.Reply
+  {
+    let accepted = try await service(call, mayCreate: mayCreate).submit(command, id: call.nextCommandID())
+    call.reached(position: accepted.position.description)
+    return accepted.reply
+  }
+
+  /// Returns the domain, ready for commands. Without a running node this takes the lock and brings the tables up to date, so call it
+  /// before the reads on which a command depends.
+  @discardableResult
+  package func service(_ call: NodeCall, mayCreate: Bool = false) async throws -> DomainService<Decider> {
+    let (node, configuration) = (call.node, call.node.configuration)
+    if let service = opened(in: node) as? DomainService<Decider> { return service }
+    try configuration.requireOwnEvents()
+    if let features = node.serving, let reason = try features.reasonForWaiting(of: domain.name) {
+      // Its feature opens the domain with settings of its own, and must find it closed.
+      throw CommandFailure(.unavailable, "\(name) are not open: \(reason)", hint: "`varve status` shows more")
+    }
+    if !mayCreate {
+      let exists = try await DomainEvents.read(configuration, on: node.loop, hint: hint) {
+        try await $0.contains(domain.topic)
+      }
+      if !exists { throw missing }
+    }
+    _ = try await node.log(mayCreate: true)
+    return try await node.running(ProjectionsFeature.self).open(domain)
+  }
+
+  /// The service of the domain, if this process has opened it.
+  private func opened(in node: OperatedNode) -> (any Sendable)? {
+    node.presentFeatures?.started(ProjectionsFeature.self)?.opened(domain.name)
+  }
+
+  // MARK: Commands that use no operation
+
+  /// Opens the read models, runs `body`, and closes them. Takes no lock and changes nothing.
+  package func read<Result: Sendable>(
+    _ options: ConfigurationOptions, _ console: Console, _ body: (ReadOnlyModel) async throws -> Result
+  ) async throws -> Result {
+    try await open(options.load(console).value) { model, lag in
+      if lag > 0 { try console.note("varve: warning: \(describe(lag: lag)); \(updater) updates them") }
+      return try await body(model)
+    }
+  }
+
+  /// Applies the events that the read models of a stopped node lack. Takes the lock only if there are any.
+  package func catchUp(_ options: ConfigurationOptions, _ console: Console) async throws {
+    let lag = try await open(options.load(console).value) { _, lag in lag }
+    guard lag > 0 else { return }
+    try console.note("varve: \(describe(lag: lag)), and must be updated first")
+    try options.load(console).value.requireOwnEvents(hint: "start this node, or run the command there")
+    try await write(options, console) { _ in }
+  }
+
+  /// Locks the log, opens the domain, runs `body`, and closes everything.
+  ///
+  /// - Parameter mayCreate: creates a missing log; otherwise that is an error.
+  package func write<Result: Sendable>(
+    _ options: ConfigurationOptions, _ console: Console, mayCreate: Bool = false,
+    _ body: (DomainService<Decider>) async throws -> Result
+  ) async throws -> Result {
+    let configuration = try options.load(console).value
+    try configuration.requireOwnEvents()
+    if !mayCreate && configuration.eventLog.engine == .segments {
+      try LogDirectories(data: FilePath(configuration.data)).requireLog(hint: hint)
+    }
+    return try await WritableDomain.with(domain, configuration, missing: mayCreate ? nil : missing) {
+      domain in
+      try await body(domain.service)
+    }
+  }
+
+  // MARK: Tables that this process has not opened
+
+  /// Runs `body` with the read models and their lag.
+  private func open<Result: Sendable>(
+    _ configuration: NodeConfiguration, _ body: (ReadOnlyModel, Int) async throws -> Result
+  ) async throws -> Result {
+    let models = try ReadModelStorage(configuration)
+    return try await TemporaryEventLoop.with { loop in
+      try await DomainEvents.read(configuration, on: loop, hint: hint) { source in
+        try await models.with(.reading, on: loop) { models in
+          guard try await models.hasTopic(of: domain, in: source) else { throw missing }
+          guard let model = try await models.openForReading(domain, of: source, on: loop) else {
+            throw CommandFailure(.data, "\(name) do not exist yet", hint: "\(updater) creates them")
+          }
+          return try await withCleanup {
+            try await body(model, lag(of: model, behind: source, configuration))
+          } cleanup: {
+            try await model.close()
+          }
+        }
+      }
+    }
+  }
+
+  /// The number of missing events; 0 if a running process is about to apply them. In a Kafka cluster nobody knows how many offsets
+  /// are events.
+  private func lag(
+    of model: ReadOnlyModel, behind source: any EventSource, _ configuration: NodeConfiguration
+  ) async throws -> Int {
+    guard configuration.eventLog.engine == .segments,
+      try LogDirectories(data: FilePath(configuration.data)).openForReading().holder() == nil
+    else { return 0 }
+    let partition = PartitionID(domain.topic, 0)
+    let end = try await source.extent(of: partition).end.value
+    return Int(end - (try await model.position(in: partition)).value)
+  }
+
+  private func describe(lag: Int) -> String {
+    "\(name) are \(lag) \(lag == 1 ? "event" : "events") behind the log"
+  }
+}
