@@ -205,6 +205,9 @@ let projections: [Target] = [
   library(
     "Bangumi", in: "Projections", .size,
     ["Capture", "Core", "CUtf8proc", "CZlib", "Database", "JSON", "Log", "Projections", "Protobuf"]),
+  library(
+    "Access", in: "Projections", .off,
+    ["Core", "Crypto", "Database", "JSON", "Log", "Projections", "Protobuf"]),
   library("Cluster", in: "Projections", .off, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
     "Namespace", in: "Projections", .speed,
@@ -270,7 +273,7 @@ let gateways: [Target] = [
     ]),
   library(
     "FilesProtocol", in: "Gateways/Files", .speed,
-    ["Core", "Crypto", "Disk", "FileInterface", "GRPC", "Namespace", "Protobuf", "Runtime"]),
+    ["Core", "Crypto", "Disk", "FileInterface", "GRPC", "Log", "Namespace", "Protobuf", "Runtime"]),
   library(
     "FilesClient", in: "Gateways/Files", .size,
     [
@@ -281,7 +284,7 @@ let gateways: [Target] = [
     "FilesGateway", in: "Gateways/Files", .speed,
     [
       "Cluster", "Core", "Crypto", "Disk", "FileInterface", "FilesProtocol", "GRPC", "HTTP", "HTTPServer",
-      "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
+      "Log", "Namespace", "Observability", "Protobuf", "Runtime", "TLS",
     ]),
   library(
     "FilesHTTP", in: "Gateways/Files", .size,
@@ -306,8 +309,8 @@ let node: [Target] = [
   library(
     "Node", .off,
     [
-      "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture", "Chunks",
-      "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "DomainLogs",
+      "Access", "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture",
+      "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "DomainLogs",
       "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC",
       "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
       "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles",
@@ -364,6 +367,9 @@ let suites: [Target] = [
   tests(
     "ClusterTests", in: "Projections",
     ["Cluster", "Core", "Database", "DomainTestKit", "Log", "Projections", "Protobuf", "Runtime", "TestKit"]),
+  tests(
+    "AccessTests", in: "Projections",
+    ["Access", "Core", "Crypto", "Database", "DomainTestKit", "Log", "Projections"]),
   tests("CommandLineTests", in: "Platform", ["CommandLine", "Core", "Runtime", "TestKit"]),
   tests("ConfigurationTests", in: "Platform", ["Configuration"]),
   tests("CoreTests", in: "Platform", ["Core", "TestKit"]),
@@ -382,7 +388,8 @@ let suites: [Target] = [
     "FilesClientTests", in: "Gateways",
     [
       "Cluster", "Core", "Crypto", "Disk", "FileInterface", "FilesClient", "FileService", "FilesGateway",
-      "FilesProtocol", "FilesTestKit", "GRPC", "Namespace", "Observability", "Runtime", "TestKit", "TLS",
+      "FilesProtocol", "FilesTestKit", "GRPC", "Log", "Namespace", "Observability", "Runtime", "TestKit",
+      "TLS",
     ]),
   tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime", "XML"]),
   tests("DiskTests", in: "Platform", ["Core", "Disk", "Runtime", "SimulatedDisk", "TestKit"]),

@@ -33,8 +33,8 @@ package enum Varve {
     name: "varve", version: VarveVersion.text,
     summary: "An event-sourced storage and sync platform.",
     purpose: """
-      All metadata changes are events in a log. All other state is a projection of the log and can be \
-      rebuilt from it.
+      Changes of metadata are events in a log, and every table can be rebuilt from it. The contents of files, \
+      secret keys and a few local files are kept beside the log, so back them up with it.
       """,
     environmentPrefix: NodeConfiguration.schema.environmentPrefix,
     commands: [
@@ -52,6 +52,7 @@ package enum Varve {
       FilesCommands.node,
       .command(MountCommand.self),
       SyncCommands.node,
+      AccessCommands.node,
       JobCommands.node,
       .command(AuditCommand.self),
       .group(

@@ -1,3 +1,5 @@
+import Access
+import AdminGateway
 import Cluster
 package import CommandLine
 import Database
@@ -26,6 +28,8 @@ extension CommandFailure {
       // A database named on the command line, so without the hint at the configuration.
       self.init(CommandFailure(EngineError.database(error)).code, error.description)
     case let error as InvalidValue: self.init(.usage, error.description)
+    case let error as AccessError: self.init(error)
+    case let error as CommandError<AccessError>: self.init(error) { CommandFailure($0) }
     case let error as ClusterError: self.init(error)
     case let error as CommandError<ClusterError>: self.init(error) { CommandFailure($0) }
     case let error as CommandError<VolumesError>: self.init(error) { CommandFailure($0) }
@@ -42,6 +46,18 @@ extension CommandFailure {
     case .overloaded: self.init(.temporary, error.description)
     case .tooLarge, .badIdentifier: self.init(.usage, error.description)
     case .unavailable(let cause, _): self.init(CommandFailure(cause).code, error.description)
+    }
+  }
+
+  private init(_ error: AccessError) {
+    switch error {
+    case .invalid: self.init(.usage, error.description)
+    case .exceedsGrantor: self.init(.permission, error.description)
+    case .unknown:
+      self = .notFound(error.description, hint: "`varve access list` lists all")
+    case .exists:
+      self.init(.data, error.description, hint: "to give it a new secret, revoke it first", reason: "exists")
+    case .signInTaken, .full: self.init(.data, error.description)
     }
   }
 

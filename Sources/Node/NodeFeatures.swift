@@ -12,6 +12,7 @@ extension Features {
     LogFeature.self,
     ProjectionsFeature.self,
     ClusterFeature.self,
+    AccessFeature.self,
     SyncFeature.self,
     // Tables must have been compared with their topic before the capture appends to it, or new events would hide a loss.
     CatalogueTablesFeature.self,
@@ -23,7 +24,6 @@ extension Features {
     FilesAPIFeature.self,
     MountsFeature.self,
     FilesHTTPFeature.self,
-    AccessFeature.self,
     GRPCFeature.self,
     KafkaFeature.self,
     BridgesFeature.self,

@@ -2,7 +2,7 @@ package import CommandLine
 package import Configuration
 package import Log
 
-/// Clients of the event log, over gRPC and the Kafka protocol.
+/// The principals that the configuration defines, and the rights of clients without a token.
 package struct AccessConfiguration: ConfigurationSection {
   package static let tokensMaximum = 1000
 
@@ -71,6 +71,7 @@ package struct AccessConfiguration: ConfigurationSection {
     var access = LogAccess()
     access.anonymous = anonymous
     if !anonymousTopics.isEmpty { access.anonymousTopics = anonymousTopics }
+    var principals: [Principal] = []
     for (name, grant) in tokens {
       guard grant.token != nil || grant.certificate != nil || grant.subject != nil else {
         throw CommandFailure(
@@ -83,8 +84,9 @@ package struct AccessConfiguration: ConfigurationSection {
       if !grant.transactionalIDs.isEmpty { rule.transactionalIDs = grant.transactionalIDs }
       rule.certificate = grant.certificate
       rule.subject = grant.subject
-      access.add(rule)
+      principals.append(rule)
     }
+    access.principals.replace(.configuration, with: principals)
     return access
   }
 }

@@ -1,37 +1,72 @@
+import Access
 import AdminGateway
 import CommandLine
 import Core
+import Disk
+import FilesGateway
 import KafkaBridge
 import KafkaGateway
 package import Log
 import Observability
+package import Projections
 import Runtime
 
-/// The access rules that the gRPC port and the Kafka port share. At its start it warns of ports that are open to the network.
-struct AccessFeature: NodeFeature {
-  static let name = "access"
+/// The principals and the access rules that all ports share. At its start it warns of ports that are open to the network.
+package struct AccessFeature: NodeFeature {
+  package static let name = "access"
+  package static var operations: [AnyNodeOperation] { AccessOperations.all }
+  package static var projections: [any Projection] { get throws { [try AccessDomain()] } }
 
+  private static let keyFilesInterval = Duration.seconds(1)
+
+  private let configuration: NodeConfiguration
   private var rules: LogAccess
-  private let exposures: [Exposure]
 
-  init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+    self.configuration = configuration
     rules = try configuration.access.access()
     rules.reserved = configuration.reservedNames
     rules.owners = ResourceOwners(time: context.time, logger: context.logger(Self.name))
-    exposures = configuration.exposures
   }
 
-  func start(_ scope: FeatureScope) async throws -> LogAccess {
+  package func start(_ scope: FeatureScope) async throws -> Principals {
     let log = try await scope.need(LogFeature.self)
-    for exposure in exposures {
-      scope.logger.warning(
-        exposure.message, ["address": .describing(exposure.address), "setting": .string(exposure.setting)])
-    }
     do { try await rules.owners.open(in: log) } catch {
       // Clients claim their names again as they use them, so the loss of this topic need not stop the node.
       scope.logger.error("reading owners of groups and positions failed", ["cause": .error(error)])
     }
-    return rules
+    if FilesAPIFeature.isEnabled(in: configuration) || FilesHTTPFeature.isEnabled(in: configuration) {
+      try readKeyFiles(scope)
+    }
+    let principals = Principals(rules, isFollower: configuration.logPlace == .followedNode, scope)
+    // With a log outside this process only the admin API uses principals, and it asks for them with the first unknown token.
+    if configuration.logPlace == .ownLog, log.hasTopic(try AccessDomain().topic) {
+      principals.startFollowing()
+      do { try await principals.refresh() } catch {
+        // The ports serve the other principals meanwhile.
+        scope.logger.error("starting without the principals of the log", ["cause": .error(error)])
+      }
+    }
+    guard scope.isServing else { return principals }
+    scope.spawn { await principals.follow() }
+    for exposure in configuration.exposures(hasTokens: !rules.principals.clients.isEmpty) {
+      scope.logger.warning(
+        exposure.message, ["address": .describing(exposure.address), "setting": .string(exposure.setting)])
+    }
+    return principals
+  }
+
+  private func readKeyFiles(_ scope: FeatureScope) throws {
+    let path = configuration.files.identitiesPath(data: scope.data)
+    try FileIdentities.createLocal(in: path)
+    let directory = IdentityDirectory(
+      path, into: rules.principals, time: scope.time, logger: scope.context.logger("files"))
+    try directory.reload()
+    scope.every(Self.keyFilesInterval, "key-files") { [pool = scope.loops.pool] in
+      try await pool.perform(refusal: { FileError.notRun(.list, path: path, $0) }) { () throws(FileError) in
+        try directory.reload()
+      }
+    }
   }
 }
 
@@ -44,13 +79,26 @@ private struct Exposure {
 }
 
 extension NodeConfiguration {
-  fileprivate var exposures: [Exposure] {
+  /// Throws if no client could use a port. A node whose log has had principals passes, so that it starts after the last is revoked.
+  func requireClients(of port: String, anonymous: LogAccess.Permission, key: String) throws {
+    let topic = PartitionID(try AccessDomain().topic, 0).directoryName
+    var rules = try access.access()
+    rules.anonymous = anonymous
+    guard rules.isClosed,
+      try !LocalFileSystem().exists(LogDirectories(anyEngineIn: dataPath).log / topic)
+    else { return }
+    throw CommandFailure(
+      .configuration, "\(port).listen is set, but no client has access",
+      hint: "run `varve access add NAME`, add a token under access.tokens, or set \(key)")
+  }
+
+  fileprivate func exposures(hasTokens: Bool) -> [Exposure] {
     let anonymous = "clients on the network can delete topics without a token"
     let plain = "clients on the network send their credentials without TLS"
     let ports = [
       (kafka.anonymousPermission(access) >= .manage, kafka.addresses, anonymous, "kafka.anonymous"),
       (access.anonymous >= .manage, grpc.addresses, anonymous, "access.anonymous"),
-      (!access.tokens.isEmpty && !grpc.tls.isEnabled, grpc.addresses, plain, "grpc.tls"),
+      (hasTokens && !grpc.tls.isEnabled, grpc.addresses, plain, "grpc.tls"),
       (!files.http.tls.isEnabled, files.http.addresses, plain, "files.http.tls"),
     ]
     return ports.compactMap { isExposed, addresses, message, setting in

@@ -44,7 +44,7 @@ struct AdminFeature: NodeFeature {
     openSocket(scope, handler: responder(.owner))
     try scope.serveStatusPages(
       http, as: Self.listener, share: 0.9,
-      api: responder(.tokens { try await features.running(AccessFeature.self) }),
+      api: responder(.tokens { try await features.running(AccessFeature.self).rules(for: $0) }),
       servicesOff: Features.all.filter { !$0.isEnabled(in: configuration) }.map { $0.name })
     // After a start that has failed, commands are still waiting for it.
     scope.onStop { _ in await api.close() }

@@ -4,6 +4,7 @@ import Disk
 import FileInterface
 import FileService
 import FilesGateway
+import Log
 import Mount
 import Namespace
 import Observability
@@ -27,14 +28,15 @@ package struct FilesAPIFeature: NodeFeature {
   /// Returns the addresses on which it listens.
   package func start(_ scope: FeatureScope) async throws -> [SocketAddress] {
     let files = try await scope.need(FilesFeature.self)
+    let principals = try await scope.need(AccessFeature.self).rules.principals
     var settings = FilesServer.Configuration(
-      addresses: try configuration.addresses.map { try SocketAddress(resolving: $0, key: "files.listen") },
-      identities: try configuration.openIdentities(data: scope.data))
+      addresses: try configuration.addresses.map { try SocketAddress(resolving: $0, key: "files.listen") })
     settings.service = configuration.api
     settings.service.lifetime = configuration.lease
     settings.service.bootID = try Self.bootID()
     let server = FilesServer(
-      settings, on: scope.loops, administration: files.administrator, time: scope.time,
+      settings, principals: principals, on: scope.loops, administration: files.administrator,
+      time: scope.time,
       metrics: scope.metrics,
       logger: scope.logger
     ) { files.service.connect(as: $0) }

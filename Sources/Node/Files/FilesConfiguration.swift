@@ -135,11 +135,9 @@ package struct FilesConfiguration: ConfigurationSection {
       }, mounts: try mounts.map { try FilePath(absolute: $0) }, adoptsDisks: adoptsDisks)
   }
 
-  /// Returns the directory with the users' keys, and creates the key of the local user in it.
-  func openIdentities(data: FilePath) throws -> FilePath {
-    let directory = identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
-    try FileIdentities.createLocal(in: directory)
-    return directory
+  /// The directory with the key files.
+  func identitiesPath(data: FilePath) -> FilePath {
+    identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
   }
 
   func service() throws(InvalidStripeCoding) -> FileService.Configuration {

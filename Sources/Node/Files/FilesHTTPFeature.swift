@@ -1,11 +1,11 @@
 import CommandLine
 import Core
-import Disk
 import FileService
-import FilesGateway
 import FilesHTTP
+import FilesProtocol
 import HTTP
 import HTTPServer
+import Log
 import Observability
 import Runtime
 
@@ -19,7 +19,6 @@ struct FilesHTTPFeature: NodeFeature {
     configuration.files.http.addresses.isEmpty ? "files.http.listen" : nil
   }
 
-  private static let identitiesInterval = Duration.seconds(1)
   private static let expiryIntervalMaximum = Duration.seconds(600)
 
   private let configuration: FilesConfiguration
@@ -36,21 +35,14 @@ struct FilesHTTPFeature: NodeFeature {
 
   func start(_ scope: FeatureScope) async throws {
     let service = try await scope.need(FilesFeature.self).service
-    let identities = try IdentityDirectory(
-      try configuration.openIdentities(data: scope.data), time: scope.time, logger: scope.logger)
+    let principals = try await scope.need(AccessFeature.self).rules.principals
     var random = SystemRandomNumberGenerator()
     let client = service.connect(as: UUID(version4: &random))
     scope.onStop { _ in await client.disconnect() }
     let settings = FilesHTTPHandler.Configuration(
       fileBytesMaximum: UInt64(configuration.fileBytesMaximum), uploadsKept: configuration.uploadsKept)
     let handler = FilesHTTPHandler(settings, files: client, time: scope.time, logger: scope.logger) {
-      identities.user($0)
-    }
-    scope.every(Self.identitiesInterval, "files-http-identities") { [pool = scope.loops.pool] in
-      try await pool.perform(refusal: { FileError.notRun(.list, path: identities.path, $0) }) {
-        () throws(FileError) in
-        try identities.reload()
-      }
+      principals.user($0)
     }
     scope.every(min(settings.uploadsKept, Self.expiryIntervalMaximum), "upload-expiry", after: .zero) {
       await handler.removeExpiredUploads()

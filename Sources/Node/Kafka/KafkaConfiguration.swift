@@ -78,26 +78,6 @@ extension KafkaConfiguration {
     return server
   }
 
-  /// Checks the passwords of Kafka clients, which are the access tokens.
-  ///
-  /// - Parameters:
-  ///   - rules: the rules that `access` has made.
-  ///   - verifyToken: nil without `issuers`.
-  package func authenticator(
-    _ rules: LogAccess, _ access: AccessConfiguration, verifyToken: KafkaAuthenticator.TokenVerifier?
-  ) throws(CommandFailure) -> KafkaAuthenticator {
-    var rules = rules
-    rules.anonymous = anonymousPermission(access)
-    if rules.isClosed {
-      throw CommandFailure(
-        .configuration, "kafka.listen is set, but no client has access",
-        hint: "add a token under access.tokens, or set kafka.anonymous")
-    }
-    var tokens: [String: String] = [:]
-    for (name, grant) in access.tokens { tokens[name.text] = grant.token?.reveal() }
-    return KafkaAuthenticator(rules, tokens: tokens, verifyToken: verifyToken)
-  }
-
   /// The permission of clients without authentication.
   func anonymousPermission(_ access: AccessConfiguration) -> LogAccess.Permission {
     anonymous ?? (addresses.contains(where: \.isOnNetwork) ? access.anonymous : .manage)

@@ -14,21 +14,21 @@ struct KafkaFeature: NodeFeature {
   }
 
   private let configuration: KafkaConfiguration
-  private let access: AccessConfiguration
+  private let anonymous: LogAccess.Permission
   private let server: KafkaServer.Configuration
 
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
-    (configuration, access) = (node.kafka, node.access)
+    (configuration, anonymous) = (node.kafka, node.kafka.anonymousPermission(node.access))
     server = try configuration.server(
       tls: try context.tls(configuration.tls, key: "kafka", applicationProtocols: []))
-    // It refuses a port that no client could use.
-    _ = try configuration.authenticator(try access.access(), access, verifyToken: nil)
+    try node.requireClients(of: "kafka", anonymous: anonymous, key: "kafka.anonymous")
   }
 
   /// Returns nil if the port is optional and its address is in use.
   func start(_ scope: FeatureScope) async throws -> KafkaBroker? {
     let log = try await scope.need(LogFeature.self)
-    let rules = try await scope.need(AccessFeature.self)
+    var rules = try await scope.need(AccessFeature.self).rules
+    rules.anonymous = anonymous
     let tokens = configuration.issuers.isEmpty ? nil : try await KafkaTokens(configuration, scope)
     var settings = KafkaBroker.Configuration()
     settings.createsTopics = configuration.createsTopics
@@ -36,7 +36,7 @@ struct KafkaFeature: NodeFeature {
     settings.coordinatorMemoryMaximum = configuration.coordinatorMemoryMaximum
     let broker = try await KafkaBroker(
       settings, log: log,
-      authenticator: try configuration.authenticator(rules, access, verifyToken: tokens?.verify),
+      authenticator: KafkaAuthenticator(rules, verifyToken: tokens?.verify),
       on: scope.loops, time: scope.time, logger: scope.logger)
     do throws(NetworkError) {
       let port = try KafkaServer(

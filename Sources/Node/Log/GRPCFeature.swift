@@ -22,17 +22,14 @@ struct GRPCFeature: NodeFeature {
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     http = try context.server(configuration.grpc, key: "grpc")
     isCapturing = configuration.capturesBangumi
-    if try configuration.access.access().isClosed {
-      throw CommandFailure(
-        .configuration, "grpc.listen is set, but no client has access",
-        hint: "add a token under access.tokens, or set access.anonymous")
-    }
+    try configuration.requireClients(
+      of: "grpc", anonymous: configuration.access.anonymous, key: "access.anonymous")
   }
 
   func start(_ scope: FeatureScope) async throws {
     let log = try await scope.need(LogFeature.self)
     var logService = LogRPCService.Configuration()
-    logService.access = try await scope.need(AccessFeature.self)
+    logService.access = try await scope.need(AccessFeature.self).rules
     if isCapturing {
       logService.readOnlyForGateways[CaptureProjection.topicText] =
         "the node with the log captures these tables from another database, so changes must go through that node"

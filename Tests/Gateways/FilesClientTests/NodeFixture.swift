@@ -8,6 +8,7 @@ import FilesGateway
 import FilesTestKit
 import Foundation
 import GRPC
+import Log
 import Namespace
 import Observability
 import Runtime
@@ -32,6 +33,7 @@ final class NodeFixture: @unchecked Sendable {
   private let pipeline: LoggingPipeline
   private let folder: TemporaryFolder
   private let settings: FilesServer.Configuration
+  private let principals = PrincipalTable()
   private let server = LockedValue<FilesServer?>(nil)
   private let port = LockedValue<UInt16>(0)
 
@@ -44,9 +46,10 @@ final class NodeFixture: @unchecked Sendable {
     pipeline = try LoggingPipeline(sink: logs, levels: try LogLevels(parsing: "debug"))
     model = CrashingFileSystem()
     for (name, lines) in Self.users { try Self.write(Self.content(name, lines), name, folder) }
-    var settings = FilesServer.Configuration(
-      addresses: [.ip(.loopbackV4, port: 0)], identities: FilePath(folder.path))
-    settings.reloadInterval = .milliseconds(20)
+    let identities = IdentityDirectory(
+      FilePath(folder.path), into: principals, logger: pipeline.logger("files"))
+    try identities.reload()
+    var settings = FilesServer.Configuration(addresses: [.ip(.loopbackV4, port: 0)])
     configure(&settings)
     self.settings = settings
   }
@@ -85,7 +88,8 @@ final class NodeFixture: @unchecked Sendable {
     settings.addresses = [.ip(.loopbackV4, port: port.withLock { $0 })]
     let model = model
     let started = FilesServer(
-      settings, on: group, administration: TestAdministration(model), metrics: MetricRegistry(),
+      settings, principals: principals, on: group, administration: TestAdministration(model),
+      metrics: MetricRegistry(),
       logger: logger
     ) { _ in model.anotherClient() }
     try await started.start()
@@ -115,11 +119,6 @@ final class NodeFixture: @unchecked Sendable {
 
   static func content(_ name: String, _ lines: String) -> String { "\(hexKey(name))\n\(lines)\n" }
 
-  /// Replaces the file of a user.
-  func write(_ content: String, for user: String, mode: Int = 0o600) throws {
-    try Self.write(content, user, folder, mode: mode)
-  }
-
   private static func write(_ content: String, _ user: String, _ folder: TemporaryFolder, mode: Int = 0o600)
     throws
   {
@@ -128,8 +127,6 @@ final class NodeFixture: @unchecked Sendable {
     try FileManager.default.setAttributes([.posixPermissions: mode], ofItemAtPath: new.path)
     guard rename(new.path, file.path) == 0 else { throw CocoaError(.fileWriteUnknown) }
   }
-
-  func removeUser(_ user: String) throws { try FileManager.default.removeItem(at: folder.url("\(user).psk")) }
 
   // MARK: Clients
 

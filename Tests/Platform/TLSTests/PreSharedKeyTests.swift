@@ -38,6 +38,8 @@ import Testing
       pair.handshake()
       #expect(pair.failure == nil)
       #expect(try pair.sendFromServer("hello") == "hello")
+      let digest = try #require(Self.keys[identity]).withUnsafeBytes { SHA256.hash($0) }
+      #expect(pair.server.info?.preSharedKeyDigest == digest)
       for info in [pair.client.info, pair.server.info] {
         #expect(info?.preSharedKeyIdentity == identity)
         #expect(info?.isResumed == false)

@@ -5,6 +5,7 @@ public import FileInterface
 public import FilesProtocol
 public import GRPC
 import HTTPServer
+public import Log
 import Namespace
 public import Observability
 public import Runtime
@@ -47,7 +48,7 @@ public final class FilesRPCService: Sendable {
   static let partBytes = 1 << 20
 
   let configuration: Configuration
-  let identities: IdentityDirectory
+  let principals: PrincipalTable
   let administration: any FileAdministration
   let sessions: FileSessions
   let time: any TimeSource
@@ -68,12 +69,12 @@ public final class FilesRPCService: Sendable {
   ///   - files: returns the file system as a new client sees it: `watch` delivers the changes of all others. The client owns the
   ///     locks with its id.
   public init(
-    _ configuration: Configuration = Configuration(), identities: IdentityDirectory,
+    _ configuration: Configuration = Configuration(), principals: PrincipalTable,
     administration: any FileAdministration, time: any TimeSource, logger: Logger,
     files: @escaping @Sendable (_ client: UUID) -> any FileOperations
   ) {
     self.configuration = configuration
-    self.identities = identities
+    self.principals = principals
     self.administration = administration
     self.time = time
     self.logger = logger
@@ -174,7 +175,7 @@ public final class FilesRPCService: Sendable {
   }
 
   func user(of call: GRPCCall, _ access: Access) throws(GRPCStatus) -> FileUser {
-    guard let name = call.connection?.security?.preSharedKeyIdentity, let user = identities.user(name) else {
+    guard let name = call.connection?.security?.preSharedKeyIdentity, let user = principals.user(name) else {
       try call.trailingMetadata.append(
         FileOperationError.trailer, String(ErrorNumber.accessDenied.rawValue))
       throw GRPCStatus(.unauthenticated, "the connection has no pre-shared key of a known user")

@@ -1,10 +1,11 @@
 public import Core
-public import Disk
+import Crypto
 public import FileInterface
 import FilesProtocol
 import GRPC
 import HTTP
 import HTTPServer
+public import Log
 import Namespace
 public import Observability
 public import Runtime
@@ -15,28 +16,21 @@ public final class FilesServer: Service {
   public struct Configuration: Sendable {
     /// Addresses to listen on.
     public var addresses: [SocketAddress]
-    /// The directory with a file `<user>.psk` for each user.
-    public var identities: FilePath
     public var service = FilesRPCService.Configuration()
-    /// The interval at which the directory is checked for changes.
-    public var reloadInterval = Duration.seconds(2)
     /// Concurrent calls of a connection, of which those that wait for locks are many.
     public var callsMaximum = 1024
 
-    public init(addresses: [SocketAddress], identities: FilePath) {
-      self.addresses = addresses
-      self.identities = identities
-    }
+    public init(addresses: [SocketAddress]) { self.addresses = addresses }
   }
 
   private struct Running {
     let server: HTTPServer
     let service: FilesRPCService
-    let reloading: Task<Void, Never>
   }
 
   public let name = "files-api"
   private let configuration: Configuration
+  private let principals: PrincipalTable
   private let group: EventLoopGroup
   private let time: any TimeSource
   private let metrics: MetricRegistry
@@ -48,11 +42,13 @@ public final class FilesServer: Service {
 
   /// - Parameter files: see `FilesRPCService`.
   public init(
-    _ configuration: Configuration, on group: EventLoopGroup, administration: any FileAdministration,
+    _ configuration: Configuration, principals: PrincipalTable, on group: EventLoopGroup,
+    administration: any FileAdministration,
     time: any TimeSource = SystemTime(), metrics: MetricRegistry, logger: Logger,
     files: @escaping @Sendable (_ client: UUID) -> any FileOperations
   ) {
     self.configuration = configuration
+    self.principals = principals
     self.group = group
     self.administration = administration
     self.time = time
@@ -65,39 +61,32 @@ public final class FilesServer: Service {
   public var addresses: [SocketAddress] { running.withLock { $0?.server.addresses ?? [] } }
 
   public func start() async throws {
-    let (path, time, logger) = (configuration.identities, time, logger)
-    let identities = try await group.pool.perform(refusal: { FileError.notRun(.list, path: path, $0) }) {
-      () throws(FileError) in
-      try IdentityDirectory(path, time: time, logger: logger)
-    }
     // The node has crashed during these.
     for inode in try await administration.uploads() {
       try await administration.discard(inode)
       logger.info("unfinished upload removed", ["inode": .describing(inode)])
     }
     let service = FilesRPCService(
-      configuration.service, identities: identities, administration: administration, time: time,
+      configuration.service, principals: principals, administration: administration, time: time,
       logger: logger, files: files)
     let server = try HTTPServer(
-      try http(identities), on: group, time: time, metrics: metrics, logger: logger,
+      try http(), on: group, time: time, metrics: metrics, logger: logger,
       handler: try router(service))
-    let interval = configuration.reloadInterval
-    let reloading = group.next().spawn { await Self.reload(identities, every: interval, logger) }
-    running.withLock { $0 = Running(server: server, service: service, reloading: reloading) }
+    running.withLock { $0 = Running(server: server, service: service) }
     health.set(.serving)
     for address in server.addresses {
-      logger.info("listening", ["address": .describing(address), "users": .int(identities.count)])
+      logger.info("listening", ["address": .describing(address)])
     }
   }
 
-  private func http(_ identities: IdentityDirectory) throws -> HTTPServer.Configuration {
+  private func http() throws -> HTTPServer.Configuration {
     var tls = TLSServerConfiguration()
     tls.applicationProtocols = ["h2"]
     tls.minimumVersion = .v1_3
     tls.resumesSessions = false
     let refusals = LogThrottle(every: .seconds(1), time: time)
-    tls.preSharedKeys = { [logger] name in
-      let key = identities.key(of: name)
+    tls.preSharedKeys = { [principals, logger] name in
+      let key = principals.user(name)?.key
       if key == nil {
         refusals.log("unknown user refused", ["user": .string(String(name.prefix(255)))], to: logger)
       }
@@ -105,7 +94,8 @@ public final class FilesServer: Service {
     }
     var http = HTTPServer.Configuration(name: name, addresses: configuration.addresses)
     http.tls = try TLSServerContext(tls, time: time)
-    http.onHTTP2Connection = { identities.track($0) }
+    let connections = UserConnections(principals, logger: logger)
+    http.onHTTP2Connection = { connections.track($0) }
     // Open files may belong to a connection.
     http.requestsPerConnectionMaximum = .max
     var limits = HTTP2Limits()
@@ -126,32 +116,45 @@ public final class FilesServer: Service {
     return GRPCRouter(services, router, metrics: metrics, logger: logger)
   }
 
-  private static func reload(_ identities: IdentityDirectory, every interval: Duration, _ logger: Logger)
-    async
-  {
-    guard let loop = EventLoop.current else { preconditionFailure("the task runs on an event loop") }
-    while true {
-      do throws(CancellationError) { try await loop.sleep(for: interval) } catch { return }
-      do throws(FileError) {
-        try await loop.pool.perform(refusal: { .notRun(.list, path: identities.path, $0) }) {
-          () throws(FileError) in
-          try identities.reload()
-        }
-      } catch {
-        logger.error(
-          "reading identities failed", ["path": .describing(identities.path), "cause": .error(error)])
-      }
-    }
-  }
-
   /// Waits for calls in flight, then closes the files of all clients.
   public func stop(deadline: MonotonicInstant) async {
     health.shutDown()
     guard let running = running.withLock({ $0.take() }) else { return }
-    running.reloading.cancel()
     running.service.sessions.beginDraining()
     let aborted = await running.server.drain(within: deadline.since(time.monotonic) * 8 / 10)
     if aborted > 0 { logger.warning("connections cut at the deadline", ["count": .int(aborted)]) }
     await running.service.close()
+  }
+}
+
+/// Ends the connections of a user when it is removed or gets another key.
+private final class UserConnections: Sendable {
+  private let principals: PrincipalTable
+  private let logger: Logger
+  private let connections = LockedValue<[ObjectIdentifier: HTTPServerConnection]>([:])
+
+  init(_ principals: PrincipalTable, logger: Logger) {
+    self.principals = principals
+    self.logger = logger
+    principals.observe { [weak self] _ in
+      guard let self else { return }
+      for connection in connections.withLock({ Array($0.values) }) { check(connection) }
+    }
+  }
+
+  func track(_ connection: HTTPServerConnection) {
+    let id = ObjectIdentifier(connection)
+    connections.withLock { $0[id] = connection }
+    connection.onClose { [weak self] in self?.connections.withLock { $0[id] = nil } }
+    // The user may have been removed during the handshake.
+    check(connection)
+  }
+
+  private func check(_ connection: HTTPServerConnection) {
+    guard let security = connection.security, let name = security.preSharedKeyIdentity else { return }
+    let current = principals.user(name)?.key.withUnsafeBytes { SHA256.hash($0) }
+    if let current, current == security.preSharedKeyDigest { return }
+    logger.info("closing connection of a removed user", ["user": .string(name)])
+    connection.abort()
   }
 }

@@ -1,16 +1,11 @@
 import Core
-public import Crypto
 public import Disk
-import FileInterface
-public import FilesProtocol
-public import HTTPServer
+import FilesProtocol
+public import Log
 public import Observability
 public import Runtime
-import TLS
 
-/// The users of the API: the files `<user>.psk` of a directory, which is read again when it changes.
-///
-/// Thread-safe. The connections of a user end when the file is removed, is disabled, or gets another key.
+/// The key files `<user>.psk` of a directory, as a source of principals.
 public final class IdentityDirectory: Sendable {
   public static let usersMaximum = 10_000
 
@@ -26,75 +21,57 @@ public final class IdentityDirectory: Sendable {
     var users: [String: FileUser] = [:]
     /// Files that were read, also invalid ones.
     var stamps: [String: Stamp] = [:]
-    var connections: [ObjectIdentifier: (user: String, connection: HTTPServerConnection)] = [:]
   }
 
   public let path: FilePath
+  private let principals: PrincipalTable
   private let files: any FileSystem
   private let time: any TimeSource
   private let logger: Logger
   private let state = LockedValue(State())
 
-  /// Reads the directory, which blocks.
   public init(
-    _ path: FilePath, files: any FileSystem = LocalFileSystem(), time: any TimeSource = SystemTime(),
+    _ path: FilePath, into principals: PrincipalTable, files: any FileSystem = LocalFileSystem(),
+    time: any TimeSource = SystemTime(),
     logger: Logger
-  ) throws(FileError) {
+  ) {
     self.path = path
+    self.principals = principals
     self.files = files
     self.time = time
     self.logger = logger
-    try reload()
   }
-
-  /// nil for an unknown or disabled user.
-  public func user(_ name: String) -> FileUser? { state.withLock { $0.users[name] } }
-
-  public func key(of name: String) -> SecretBytes? { user(name)?.key }
-
-  public var count: Int { state.withLock { $0.users.count } }
-
-  // MARK: Connections
-
-  /// Ends the connection when its user may no longer connect.
-  public func track(_ connection: HTTPServerConnection) {
-    guard let name = connection.security?.preSharedKeyIdentity else { return }
-    let id = ObjectIdentifier(connection)
-    let isKnown = state.withLock { state in
-      state.connections[id] = (name, connection)
-      return state.users[name] != nil
-    }
-    connection.onClose { [weak self] in self?.state.withLock { $0.connections[id] = nil } }
-    // The user was removed after the handshake.
-    if !isKnown { connection.abort() }
-  }
-
-  // MARK: Reading
 
   /// Reads new and changed files. It blocks: not for an event loop.
   public func reload() throws(FileError) {
+    // The lock is held throughout, so that an older listing never replaces a newer one.
+    try state.withLock { state throws(FileError) in
+      defer { principals.replace(.keyFile, with: state.users.values.map(\.principal)) }
+      try reload(&state)
+    }
+  }
+
+  private func reload(_ state: inout State) throws(FileError) {
     let suffix = FileUser.fileExtension
     let entries: [Disk.DirectoryEntry]
     do throws(FileError) {
       entries = try files.list(path, entriesMaximum: 2 * Self.usersMaximum)
     } catch {
       // The key files have gone with their directory.
-      if error.isNotFound { replace([:], [:]) }
+      if error.isNotFound { state = State() }
       throw error
     }
     let names = entries.map(\.name).filter { $0.hasSuffix(suffix) && !$0.hasPrefix(".") }
       .map { String($0.dropLast(suffix.utf8.count)) }
-    var (users, stamps) = state.withLock { ($0.users, $0.stamps) }
     let remaining = Set(names.prefix(Self.usersMaximum))
     if names.count > Self.usersMaximum {
       logger.error(
         "too many identity files", ["path": .describing(path), "maximum": .int(Self.usersMaximum)])
     }
     // A file that was new when it was read has a user but no stamp, and an invalid one a stamp but no user.
-    users = users.filter { remaining.contains($0.key) }
-    stamps = stamps.filter { remaining.contains($0.key) }
-    for name in remaining { read(name, &users[name], &stamps[name]) }
-    replace(users, stamps)
+    state.users = state.users.filter { remaining.contains($0.key) }
+    state.stamps = state.stamps.filter { remaining.contains($0.key) }
+    for name in remaining { read(name, &state.users[name], &state.stamps[name]) }
   }
 
   private func read(_ name: String, _ user: inout FileUser?, _ known: inout Stamp?) {
@@ -134,18 +111,6 @@ public final class IdentityDirectory: Sendable {
         previous == nil ? "identity ignored" : "identity not reloaded",
         ["path": .describing(file), "cause": .error(error)])
       return previous
-    }
-  }
-
-  private func replace(_ users: [String: FileUser], _ stamps: [String: Stamp]) {
-    let ended = state.withLock { state in
-      let changed = state.users.filter { $0.value.key != users[$0.key]?.key }
-      (state.users, state.stamps) = (users, stamps)
-      return state.connections.values.filter { changed[$0.user] != nil }
-    }
-    for (user, connection) in ended {
-      logger.info("closing connection of a removed user", ["user": .string(user)])
-      connection.abort()
     }
   }
 }

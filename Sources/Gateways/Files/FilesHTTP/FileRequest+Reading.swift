@@ -65,6 +65,7 @@ extension FileRequest {
     for (index, part) in parts.enumerated() {
       if let framing { try await exchange.write(framing.head(of: index)) }
       try await files.read(part, of: file, into: contentMemory()) { bytes, _ in
+        try server.checkNotRevoked(user)
         try await exchange.write(bytes)
       }
     }

@@ -106,12 +106,19 @@ public final class FilesHTTPHandler: HTTPHandler {
   private func authenticate(_ head: HTTPRequestHead) throws(HTTPError) -> FileUser {
     guard let credentials = head.fields["authorization"].flatMap({ BasicCredentials(parsing: $0) }),
       let user = users(credentials.name), credentials.authenticate(user)
-    else {
-      throw HTTPError(
-        401, code: "unauthorized", "a user's name and key are required",
-        fields: ["WWW-Authenticate": "Basic realm=\"Varve\", charset=\"UTF-8\""])
-    }
+    else { throw Self.unauthorized }
     return user
+  }
+
+  /// Ends a transfer whose user has been revoked since it began.
+  func checkNotRevoked(_ user: FileUser) throws(HTTPError) {
+    if users(user.name)?.key != user.key { throw Self.unauthorized }
+  }
+
+  private static var unauthorized: HTTPError {
+    HTTPError(
+      401, code: "unauthorized", "a user's name and key are required",
+      fields: ["WWW-Authenticate": "Basic realm=\"Varve\", charset=\"UTF-8\""])
   }
 
   private var options: HTTPResponse {

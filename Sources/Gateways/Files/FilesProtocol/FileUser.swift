@@ -1,17 +1,36 @@
 public import Core
 public import Crypto
+public import Log
 public import Namespace
 
-/// A user of the API: the name and the content of a file `<name>.psk`.
+/// A principal as the file system's ports see it. It can be parsed from a key file `<name>.psk`.
 ///
 /// The first line is the pre-shared key in hexadecimal. Further lines are `uid=`, `gid=`, `groups=`, `role=` and `disabled`.
-public struct FileUser: Sendable {
+public struct FileUser: Equatable, Sendable {
+  /// The words of key files and of the protocol for the permissions `manage`, `append` and `read`.
   public enum Role: String, CaseIterable, Sendable {
     /// May act as every user, and administer the cluster.
     case admin
     case user
     /// May not change anything.
     case readonly
+
+    init?(_ permission: LogAccess.Permission) {
+      switch permission {
+      case .manage, .node: self = .admin
+      case .append: self = .user
+      case .read: self = .readonly
+      case .none: return nil
+      }
+    }
+
+    var permission: LogAccess.Permission {
+      switch self {
+      case .admin: .manage
+      case .user: .append
+      case .readonly: .read
+      }
+    }
   }
 
   public enum Limit {
@@ -43,12 +62,13 @@ public struct FileUser: Sendable {
   public var role = Role.user
   public var isDisabled = false
 
-  public init(name: String, key: SecretBytes, user: UInt32, group: UInt32, role: Role = .user) {
-    self.name = name
-    self.key = key
-    self.user = user
-    self.group = group
-    self.role = role
+  /// Nil if the principal may not use the file system, or this node does not know its key.
+  public init?(_ principal: Principal) {
+    guard let files = principal.files, let key = files.key,
+      let role = Role(files.permission)
+    else { return nil }
+    (name, self.key, self.role) = (principal.name, key, role)
+    (user, group, groups) = (files.user, files.group, files.groups)
   }
 
   /// Parses the content of a file. Without `uid`, an admin is root and others are nobody (65534); without `gid`, the group
@@ -88,6 +108,13 @@ public struct FileUser: Sendable {
     self.group = group ?? self.user
   }
 
+  /// A key file gives no permission on the event log.
+  public var principal: Principal {
+    var principal = Principal(.none, name: name)
+    principal.files = Principal.Files(role.permission, user: user, group: group, groups: groups, key: key)
+    return principal
+  }
+
   /// The user as the file system checks its permissions.
   public var caller: Caller { Caller(user: user, group: group, groups: groups) }
 
@@ -119,9 +146,7 @@ public struct FileUser: Sendable {
   }
 }
 
-extension FileUser: Equatable {
-  public static func == (left: Self, right: Self) -> Bool {
-    left.name == right.name && left.key == right.key && left.user == right.user && left.group == right.group
-      && left.groups == right.groups && left.role == right.role && left.isDisabled == right.isDisabled
-  }
+extension PrincipalTable {
+  /// Nil for a user that cannot sign in to the file system.
+  public func user(_ name: String) -> FileUser? { fileUser(named: name).flatMap { FileUser($0.principal) } }
 }

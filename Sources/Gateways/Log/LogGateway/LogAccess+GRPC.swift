@@ -36,10 +36,16 @@ extension LogAccess.Rights {
     case .position(let consumer, let topic): try checkLengths(of: consumer, topic)
     }
     guard let denial = denial(of: operation, on: resource) else { return }
+    try checkNotRevoked()
     if name == nil, case .lacks = denial.reason {
       throw GRPCStatus(.unauthenticated, "the call needs a token: authorization: Bearer …")
     }
     throw GRPCStatus(.permissionDenied, denial.description)
+  }
+
+  /// For streams, which outlast the check at their beginning.
+  func checkNotRevoked() throws(GRPCStatus) {
+    if isRevoked { throw GRPCStatus(.unauthenticated, "the token has been revoked") }
   }
 }
 

@@ -109,8 +109,8 @@ extension LogRPCService {
     _ request: Varve_Log_V1_ReadRequest, _ responses: GRPCResponseWriter<Varve_Log_V1_ReadResponse>,
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
-    let partition = try await partition(request, call)
-    var stream = try await RecordStream(request, partition, .init(readMemory, user: call.user))
+    let (partition, rights) = try await partition(request, call)
+    var stream = try await RecordStream(request, partition, rights, .init(readMemory, user: call.user))
     stream.end = min(stream.end, partition.extent().end.value)
     while let response = try await stream.next() { try await responses.send(response) }
     // An empty read returns the position too.
@@ -122,8 +122,8 @@ extension LogRPCService {
     _ request: Varve_Log_V1_ReadRequest, _ responses: GRPCResponseWriter<Varve_Log_V1_ReadResponse>,
     _ call: GRPCCall
   ) async throws(GRPCStatus) {
-    let partition = try await partition(request, call)
-    var stream = try await RecordStream(request, partition, .init(readMemory, user: call.user))
+    let (partition, rights) = try await partition(request, call)
+    var stream = try await RecordStream(request, partition, rights, .init(readMemory, user: call.user))
     // The first response reports the position, even if no record follows for a long time.
     try await responses.send(stream.emptyResponse)
     while true {
@@ -152,11 +152,12 @@ extension LogRPCService {
 
   private func partition(
     _ request: Varve_Log_V1_ReadRequest, _ call: GRPCCall
-  ) async throws(GRPCStatus) -> Partition {
-    let log = try authorize(call, .read, on: .topic(request.topic)).log
-    return try await mapError { () throws(LogError) in
+  ) async throws(GRPCStatus) -> (Partition, LogAccess.Rights) {
+    let (log, rights) = try authorize(call, .read, on: .topic(request.topic))
+    let partition = try await mapError { () throws(LogError) in
       try log.partition(try Self.partition(request.topic, request.partition))
     }
+    return (partition, rights)
   }
 
   /// The responses of a read.
@@ -165,6 +166,7 @@ extension LogRPCService {
     var end: Int64
     private(set) var hasResponded = false
     private let partition: Partition
+    private let rights: LogAccess.Rights
     private let givesBatches: Bool
     private var subscription: LogSubscription
     private var recordsLeft: UInt64
@@ -176,9 +178,10 @@ extension LogRPCService {
     /// The uncompressed or stored sizes of the batches that were read for the current response: their sum, and the largest.
     private var batchBytes = (sum: 0, largest: 0)
 
-    init(_ request: Varve_Log_V1_ReadRequest, _ partition: Partition, _ memory: MemoryBudget.Reservation)
-      async throws(GRPCStatus)
-    {
+    init(
+      _ request: Varve_Log_V1_ReadRequest, _ partition: Partition, _ rights: LogAccess.Rights,
+      _ memory: MemoryBudget.Reservation
+    ) async throws(GRPCStatus) {
       let start: ReadStart =
         switch request.from {
         case .offset(let offset): .offset(try LogOffset(offset, field: "offset"))
@@ -192,6 +195,7 @@ extension LogRPCService {
       case .UNRECOGNIZED(let number): throw GRPCStatus(.invalidArgument, "unknown form \(number)")
       }
       self.partition = partition
+      self.rights = rights
       self.memory = memory
       subscription = try await mapError { () throws(LogError) in try await partition.subscribe(from: start) }
       position = subscription.nextOffset.value
@@ -229,6 +233,8 @@ extension LogRPCService {
       } catch {
         throw GRPCStatus(error)
       }
+      // After the reading, so that no record leaves that was appended after the revocation.
+      try rights.checkNotRevoked()
       guard batchBytes.largest <= MemoryBudget.smallMessageBytes || memory.hasCapacity else {
         throw GRPCStatus(
           .unavailable, "the memory for reading large batches is held by other reads: retry later")

@@ -15,7 +15,6 @@ import Testing
     try await KafkaNode.with {
       $0.access = LogAccess()
       for name in ["alice", "bob"] {
-        $0.users[name] = "\(name)-\(Self.token)"
         $0.access.grant(.append, to: name, token: "\(name)-\(Self.token)")
       }
     } _: { node in

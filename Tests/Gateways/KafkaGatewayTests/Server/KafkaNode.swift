@@ -15,8 +15,6 @@ struct KafkaNode: Sendable {
     var broker = KafkaBroker.Configuration()
     var server = KafkaServer.Configuration(addresses: [.ip(.loopbackV4, port: 0)])
     var access = LogAccess()
-    /// Tokens of `access` by the names of their users.
-    var users: [String: String] = [:]
     /// The clock of the timeouts of connections.
     var time: any TimeSource = SystemTime()
 
@@ -41,7 +39,7 @@ struct KafkaNode: Sendable {
       log = try await EventLog.open(
         EventLog.Configuration(path: FilePath(folder)), files: LocalFileSystem(), pool: group.pool)
       broker = try await KafkaBroker(
-        settings.broker, log: log, authenticator: KafkaAuthenticator(settings.access, tokens: settings.users),
+        settings.broker, log: log, authenticator: KafkaAuthenticator(settings.access),
         on: group, time: SystemTime(), logger: logger)
       server = try KafkaServer(
         settings.server, broker, on: group, metrics: MetricRegistry(), logger: logger)

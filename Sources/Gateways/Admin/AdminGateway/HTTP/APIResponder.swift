@@ -14,7 +14,7 @@ public final class APIResponder: HTTPHandler {
     /// Only the owner of the data directory can connect.
     case owner
     /// Each request has a bearer token. The rules are requested only once the API is open.
-    case tokens(@Sendable () async throws -> LogAccess)
+    case tokens(@Sendable (_ token: String) async throws -> LogAccess)
   }
 
   static let lineType = "application/x-ndjson"
@@ -125,7 +125,7 @@ public final class APIResponder: HTTPHandler {
     // The principals of the log are not known yet.
     if api.isStarting { throw CommandFailure.nodeIsStarting }
     // The reason for missing rules may name paths and servers, and the client has not proved anything yet.
-    guard var access = try? await rules() else {
+    guard var access = try? await rules(String(words[1])) else {
       throw CommandFailure(
         .temporary, "the node cannot check tokens at present",
         hint: "`varve status` on its machine shows the reason")

@@ -21,5 +21,5 @@ package struct BasicCredentials: Sendable {
   }
 
   /// Compares the keys in constant time.
-  func authenticate(_ user: FileUser) -> Bool { key == user.key && !user.isDisabled }
+  func authenticate(_ user: FileUser) -> Bool { key == user.key }
 }

@@ -62,6 +62,7 @@ extension FileRequest {
         try await write(batch, offset)
         throw error
       }
+      try server.checkNotRevoked(user)
       guard let piece else { return try await write(batch, offset) }
       batch.append(piece)
       if offset + UInt64(batch.count) > end { throw HTTPError.bodyTooLarge(limit: Int(end - start)) }

@@ -2,14 +2,23 @@ import Core
 import Crypto
 import KafkaProtocol
 public import Log
+import Runtime
 
-/// The accounts of Kafka clients: the access tokens of the event log, with their names as users and the tokens as
-/// passwords.
+/// Signs Kafka clients in as principals, with their names as users and their tokens as passwords.
 public final class KafkaAuthenticator: Sendable {
   private struct User: Sendable {
-    let rights: LogAccess.Rights
+    let entry: PrincipalTable.Entry
     let sha256: SCRAM.Credentials<SHA256>
     let sha512: SCRAM.Credentials<SHA512>
+
+    /// Nil if this node does not know the principal's token.
+    init?(_ entry: PrincipalTable.Entry) {
+      guard let token = entry.principal.token else { return nil }
+      let password = token.withUnsafeBytes { String(decoding: $0, as: UTF8.self) }
+      self.entry = entry
+      sha256 = SCRAM.Credentials(password: password)
+      sha512 = SCRAM.Credentials(password: password)
+    }
   }
 
   /// A user of an identity provider.
@@ -26,30 +35,31 @@ public final class KafkaAuthenticator: Sendable {
 
   let access: LogAccess
   private let verifyToken: TokenVerifier?
-  private let users: [String: User]
+  /// SCRAM's keys exist only in memory: with the stored key and one overheard exchange, anybody could sign in.
+  private let users = LockedValue<[String: User]>([:])
   /// Credentials of users that do not exist, whose passwords nobody knows. Checking them takes as long as others.
   private let unknown256 = SCRAM.Credentials<SHA256>(password: KafkaAuthenticator.nonce)
   private let unknown512 = SCRAM.Credentials<SHA512>(password: KafkaAuthenticator.nonce)
   /// For the salts of users that do not exist. They never change, as those of real users.
   private let saltKey = SecureRandom.bytes(count: 32)
 
-  /// - Parameters:
-  ///   - tokens: the tokens of `access`, by their names.
-  ///   - verifyToken: nil if there is no identity provider.
-  public init(_ access: LogAccess, tokens: [String: String], verifyToken: TokenVerifier? = nil) {
+  /// - Parameter verifyToken: nil if there is no identity provider.
+  public init(_ access: LogAccess, verifyToken: TokenVerifier? = nil) {
     var access = access
     access.servesNodes = false
     access.reserved.internalTopics.formUnion(KafkaBroker.internalTopics)
     self.access = access
     self.verifyToken = verifyToken
-    var users: [String: User] = [:]
-    for (name, token) in tokens {
-      guard let rights = access.rights(ofToken: token) else { continue }
-      users[name] = User(
-        rights: rights, sha256: SCRAM.Credentials(password: token), sha512: SCRAM.Credentials(password: token)
-      )
+    // Deriving keys takes milliseconds. If that happened at a first sign-in, its duration would reveal that the user exists.
+    access.principals.observe { [users] table in
+      let known = users.withLock { $0 }
+      var current: [String: User] = [:]
+      for entry in table.clients {
+        let name = entry.principal.name
+        current[name] = known[name]?.entry === entry ? known[name] : User(entry)
+      }
+      users.withLock { $0 = current }
     }
-    self.users = users
   }
 
   /// The state of a new connection.
@@ -95,26 +105,35 @@ public final class KafkaAuthenticator: Sendable {
         // After a refusal the client sends one more message, which is refused with an error.
         return await bearer(text) ?? (.refused, #"{"status":"invalid_token"}"#)
       case .begins(.scramSHA256):
-        let next = try SCRAM.Exchange(text, serverNonce: Self.nonce) { [self] in
-          users[$0]?.sha256 ?? unknown(unknown256, $0)
-        }
-        return (.scramSHA256(next), next.serverFirst)
+        let (next, entry) = try beginSCRAM(text, \.sha256, unknown256)
+        return (.scramSHA256(next, entry), next.serverFirst)
       case .begins(.scramSHA512):
-        let next = try SCRAM.Exchange(text, serverNonce: Self.nonce) { [self] in
-          users[$0]?.sha512 ?? unknown(unknown512, $0)
-        }
-        return (.scramSHA512(next), next.serverFirst)
-      case .scramSHA256(let exchange):
-        let reply = try exchange.finish(text)
-        return users[exchange.user].map { (.succeeded($0.rights, expires: nil), reply) }
-      case .scramSHA512(let exchange):
-        let reply = try exchange.finish(text)
-        return users[exchange.user].map { (.succeeded($0.rights, expires: nil), reply) }
+        let (next, entry) = try beginSCRAM(text, \.sha512, unknown512)
+        return (.scramSHA512(next, entry), next.serverFirst)
+      case .scramSHA256(let exchange, let entry): return succeed(entry, reply: try exchange.finish(text))
+      case .scramSHA512(let exchange, let entry): return succeed(entry, reply: try exchange.finish(text))
       case .succeeded, .refused: return nil
       }
     } catch {
       return nil
     }
+  }
+
+  private func beginSCRAM<Function>(
+    _ text: String, _ credentials: KeyPath<User, SCRAM.Credentials<Function>>,
+    _ nobody: SCRAM.Credentials<Function>
+  ) throws(SCRAM.Failure) -> (SCRAM.Exchange<Function>, PrincipalTable.Entry?) {
+    var user: User?
+    let exchange = try SCRAM.Exchange(text, serverNonce: Self.nonce) { name in
+      user = users.withLock { $0[name] }
+      return user?[keyPath: credentials] ?? unknown(nobody, name)
+    }
+    return (exchange, user?.entry)
+  }
+
+  private func succeed(_ entry: PrincipalTable.Entry?, reply: String) -> (SASLExchange, reply: String)? {
+    guard let entry, !entry.isRevoked else { return nil }
+    return (.succeeded(access.rights(of: entry), expires: nil), reply)
   }
 
   /// The message is `authorization id NUL user NUL password`.
@@ -159,8 +178,9 @@ public final class KafkaAuthenticator: Sendable {
 enum SASLExchange: Sendable {
   /// The client has named its mechanism.
   case begins(KafkaAuthenticator.Mechanism)
-  case scramSHA256(SCRAM.Exchange<SHA256>)
-  case scramSHA512(SCRAM.Exchange<SHA512>)
+  /// With the principal whose password is being checked, since its name may be another's by the end; nil for an unknown user.
+  case scramSHA256(SCRAM.Exchange<SHA256>, PrincipalTable.Entry?)
+  case scramSHA512(SCRAM.Exchange<SHA512>, PrincipalTable.Entry?)
   /// - Parameter expires: when the client has to authenticate again, in seconds since 1970.
   case succeeded(LogAccess.Rights, expires: Int64?)
   case refused
@@ -183,6 +203,9 @@ struct AuthenticationState: Sendable {
   var exchange: SASLExchange?
   /// True once the client was refused. The connection is then closed after the response.
   var hasFailed = false
+
+  /// False as long as the client is unknown, and again once its principal is revoked.
+  var isAdmitted: Bool { isComplete && !rights.isRevoked }
 
   /// Limit of requests from clients that are not authenticated.
   static let requestBytesMaximum = 64 << 10

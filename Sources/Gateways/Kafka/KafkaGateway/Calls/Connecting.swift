@@ -82,11 +82,11 @@ extension KafkaBroker {
     }
   }
 
-  /// Consoles for Kafka call this once and then show no access control. Tokens are configured on the node.
+  /// Consoles for Kafka call this once and then show no access control. Principals are managed on the node.
   func describeACLs(_ request: DescribeAclsRequest, _ context: CallContext) -> DescribeAclsResponse {
     DescribeAclsResponse {
       $0.errorCode = .securityDisabled
-      $0.errorMessage = "access is configured on the node, under access.tokens"
+      $0.errorMessage = "access is managed on the node, with `varve access` and under access.tokens"
     }
   }
 

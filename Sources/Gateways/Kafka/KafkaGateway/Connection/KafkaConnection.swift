@@ -151,7 +151,7 @@ struct KafkaConnection {
       }
       if let entry = requests.first {
         if session.authentication.isComplete { activity.markBusy() }
-        if entry.frame.key == ProduceRequest.call.key && session.authentication.isComplete {
+        if entry.frame.key == ProduceRequest.call.key && session.authentication.isAdmitted {
           if produces.count < shared.configuration.pendingProducesMaximum {
             requests.removeFirst()
             guard let produce = await beginProduce(entry) else { return }
@@ -234,12 +234,13 @@ struct KafkaConnection {
     if let clientID = frame.clientID { session.clientID = clientID }
     let hasExpired = session.authentication.expires.map { $0 < shared.broker.time.wall.seconds } ?? false
     guard
-      (session.authentication.isComplete && !hasExpired) || OfferedCalls.all.authenticates(frame)
+      (session.authentication.isAdmitted && !hasExpired) || OfferedCalls.all.authenticates(frame)
     else {
       var found: LoggingFields = ["client": .string(session.clientID)]
       if let certificate = session.authentication.certificate {
         found.append("certificate", .string(certificate))
       }
+      if session.rights.isRevoked { found.append("revoked", .string(session.rights.name ?? "")) }
       close("unauthenticated", "Kafka client without authentication refused", found)
       return nil
     }

@@ -1,0 +1,134 @@
+import AdminGateway
+import CommandLine
+import Core
+import Node
+import Runtime
+
+/// The commands under `varve access`.
+enum AccessCommands {
+  static let node = CommandNode.group(
+    "access", "Add, list and revoke the principals that may sign in.",
+    purpose:
+      "One secret serves for the Kafka port, gRPC, the admin API and files. Changes hold at once, without a restart.",
+    [.command(AccessAddCommand.self), .command(AccessListCommand.self), .command(AccessRevokeCommand.self)])
+}
+
+private struct AccessAddCommand: DataCommand {
+  static let about = CommandDescription(
+    "add", "Add a principal, and print its secret.",
+    purpose: """
+      The secret is printed only now. It is the token for gRPC and the admin API, the password for Kafka and WebDAV, and the \
+      content of a key file for mounts. Nobody can give more rights than they have.
+      """,
+    examples: [
+      CommandExample(
+        "varve access add billing --right append --topic 'shop.*'", "Let a program append to some topics."),
+      CommandExample("varve access add anna --files append --uid 1000", "Add a user of the file system."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var request = AccessOperations.Addition(name: "")
+  var filesRight: AccessOperations.Right?
+  var uid: UInt32?
+  var gid: UInt32?
+  var gids: [UInt32] = []
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    let (pattern, number) = (
+      ValueFormat<String>.string(bytes: 1...250), ValueFormat<UInt32>.integer(0...UInt32.max - 1)
+    )
+    arguments.group(\.options)
+    arguments.argument(
+      "NAME", \.request.name, .string(bytes: 1...64), "Letters, digits, dashes and underscores.")
+    arguments.option(
+      "right", \.request.right, .choice,
+      "Right on the log and the admin API; default: read, or none with --files.")
+    arguments.repeatedOption(
+      "topic", \.request.topics, pattern.placeholder("NAME"),
+      "Limit the right to this topic. `shop.*` stands for all that begin with `shop.`.")
+    arguments.repeatedOption(
+      "group", \.request.groups, pattern.placeholder("NAME"),
+      "Limit it to this consumer group, with `*` as in --topic.")
+    arguments.repeatedOption(
+      "transactional-id", \.request.transactionalIds, pattern.placeholder("NAME"),
+      "Limit it to this transactional ID, with `*` as in --topic.")
+    arguments.option(
+      "certificate", \.request.certificate, .string(bytes: 1...1000),
+      "Subject, host name or URI of a client certificate that also signs it in on the Kafka port.")
+    arguments.option(
+      "subject", \.request.subject, .string(bytes: 1...1000),
+      "Claim `sub` of tokens from kafka.issuers that also sign it in on the Kafka port.")
+    arguments.option(
+      "files", \.filesRight, .choice,
+      "Right on the file system: read; append, to change files too; or manage, to act as any user.")
+    arguments.option("uid", \.uid, number, "Its user number in the file system.")
+    arguments.option("gid", \.gid, number, "Its group number; default: the user number.")
+    arguments.repeatedOption("extra-gid", \.gids, number, "The number of a supplementary group.")
+    arguments.rule("--files and --uid need each other") { ($0.filesRight == nil) == ($0.uid == nil) }
+    arguments.rule("--gid and --extra-gid are for --files") {
+      $0.filesRight != nil || $0.gid == nil && $0.gids.isEmpty
+    }
+  }
+
+  func execute(_ console: Console) async throws {
+    var request = request
+    if let filesRight, let uid {
+      request.files = AccessOperations.FileRights(right: filesRight, uid: uid, gid: gid, gids: gids)
+    }
+    // The secret is alone on standard output, so that a redirection makes a token file or a key file.
+    try await options.report(AccessOperations.add, request, console, text: \.secret)
+    if !options.isJSON { try console.note("added \(request.name); its secret is not shown again") }
+  }
+}
+
+private struct AccessListCommand: DataCommand {
+  static let about = CommandDescription(
+    "list", "List the principals: those that were added, the tokens of the configuration, and the key files.",
+    examples: [CommandExample("varve access list --json", "List all their rights, for programs.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+
+  func execute(_ console: Console) async throws {
+    try await options.list(AccessOperations.list, ListRequest(), console) { entries in
+      var table = TextTable(
+        .text("NAME"), .text("RIGHT"), .text("TOPICS"), .text("FILES"), .text("SOURCE"), .text("ADDED"))
+      for entry in entries {
+        let topics =
+          entry.right == .none ? "-" : entry.topics.isEmpty ? "*" : entry.topics.joined(separator: ",")
+        table.append(
+          entry.name, entry.right.rawValue, topics,
+          entry.files.map { "\($0.right.rawValue) as \($0.uid):\($0.gid ?? $0.uid)" } ?? "none",
+          entry.source.rawValue,
+          entry.addedAt.map { "\($0.brief) by \(entry.addedBy ?? "")" } ?? "-")
+      }
+      return table
+    }
+  }
+}
+
+private struct AccessRevokeCommand: DataCommand {
+  static let about = CommandDescription(
+    "revoke", "Revoke a principal.",
+    purpose: "Connections, streams and mounts that it has open get nothing more. Its name is free again.",
+    examples: [CommandExample("varve access revoke billing", "End the access of a program.")],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var name = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument(
+      "NAME", \.name, .string(bytes: 1...64), "A principal that was added with `varve access add`.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.report(AccessOperations.revoke, AccessOperations.Name(name: name), console) {
+      "revoked \($0.name)"
+    }
+  }
+}

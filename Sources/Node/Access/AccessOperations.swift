@@ -1,0 +1,217 @@
+import Access
+package import AdminGateway
+import CommandLine
+import Database
+import Disk
+import FilesGateway
+import HTTP
+import Log
+import Observability
+import Projections
+package import Runtime
+
+/// The operations on principals.
+package enum AccessOperations {
+  static let all: [AnyNodeOperation] = [list, add, revoke]
+
+  /// A right as requests and responses write it.
+  package enum Right: String, Codable, CaseIterable, Sendable {
+    case none, read, append, manage, node
+
+    init(_ permission: LogAccess.Permission) { self = Self(rawValue: permission.rawValue) ?? .none }
+
+    var permission: LogAccess.Permission { LogAccess.Permission(rawValue: rawValue) ?? .none }
+  }
+
+  package struct FileRights: Codable, Sendable {
+    package let right: Right
+    package let uid: UInt32
+    /// By default the number of the user.
+    package let gid: UInt32?
+    /// The supplementary groups.
+    package let gids: [UInt32]
+
+    package init(right: Right, uid: UInt32, gid: UInt32?, gids: [UInt32]) {
+      (self.right, self.uid, self.gid, self.gids) = (right, uid, gid, gids)
+    }
+  }
+
+  /// An empty list sets no limit.
+  package struct Addition: Codable, Sendable {
+    package var name: String
+    /// By default `read`, or `none` for a user of files.
+    package var right: Right?
+    package var topics: [String] = []
+    package var groups: [String] = []
+    package var transactionalIds: [String] = []
+    package var files: FileRights?
+    package var certificate: String?
+    package var subject: String?
+
+    package init(name: String) { self.name = name }
+  }
+
+  package struct Credentials: Codable, Sendable {
+    package let name, secret: String
+  }
+
+  package struct Name: Codable, Sendable {
+    package let name: String
+
+    package init(name: String) { self.name = name }
+  }
+
+  package struct Entry: Codable, Sendable {
+    package enum Source: String, Codable, CaseIterable, Sendable {
+      case configuration
+      case keyFile = "key file"
+      case log
+    }
+
+    package let name: String
+    package let source: Source
+    package let right: Right
+    package let topics, groups, transactionalIds: [String]
+    package let files: FileRights?
+    package let certificate, subject: String?
+    /// Only for principals of the log.
+    package let addedBy: String?
+    package let addedAt: Timestamp?
+  }
+
+  package static let list = NodeOperation(
+    "access list", .get, "/access", right: .manage, "List the principals, without their secrets.",
+    example: ListRequest()
+  ) { request, call in
+    let table = try await call.principalsOutsideLog()
+    let entries =
+      table.map { Entry($0) } + (try await call.storedPrincipals()).map { Entry($0.principal, stored: $0) }
+    return try Page(entries, request) { "\($0.name) \($0.source.rawValue)" }
+  }
+
+  package static let add = NodeOperation(
+    "access add", .post, "/access", right: .manage, scope: .checkedByWork,
+    "Add a principal with no more rights than the caller's. Only this response has its secret.",
+    example: Addition(name: "reports"), subject: ["name"]
+  ) { request, call in
+    let principal = Principal(request)
+    if let reason = principal.invalidity { throw AccessError.invalid(reason) }
+    // The first is the actor of commands on the node's machine, and the second has the key file that the node creates.
+    if [OperationRight.owner.rawValue, FileIdentities.localUser].contains(request.name) {
+      throw CommandFailure(.usage, "the name \(request.name) is reserved for the node")
+    }
+    if let other = try await call.principalsOutsideLog().first(where: { $0.name == request.name }) {
+      throw CommandFailure(
+        .data, "the principal \(other.name) already exists, in \(other.origin)", reason: "exists")
+    }
+    try call.node.configuration.requireOwnEvents(
+      hint: "this node has the principals of that one; add it there")
+    _ = try await call.node.log(mayCreate: true)
+    let principals = try await call.node.running(AccessFeature.self)
+    let secret = try await principals.add(principal, by: call.grantor(principals))
+    return Credentials(name: request.name, secret: secret)
+  }
+
+  package static let revoke = NodeOperation(
+    "access revoke", .delete, "/access/{name}", right: .manage, scope: .checkedByWork,
+    "Revoke a principal that has no more rights than the caller, and end its connections.",
+    example: Name(name: "reports"), audit: .attempted
+  ) { request, call in
+    try call.node.configuration.requireOwnEvents(
+      hint: "this node has the principals of that one; revoke it there")
+    let other = try await call.principalsOutsideLog().first { $0.name == request.name }
+    let hint = other.map {
+      $0.source == .keyFile ? "delete that file" : "remove that entry, and restart the node"
+    }
+    let principals = try await call.node.running(AccessFeature.self)
+    do { try await principals.revoke(request.name, by: call.grantor(principals)) } catch AccessError.unknown {
+      guard let other else { throw AccessError.unknown(request.name) }
+      throw CommandFailure(
+        .data, "\(other.name) is defined in \(other.origin), which commands do not change", hint: hint)
+    }
+    if let other, let hint {
+      call.warn("\(other.origin) has another principal of this name; to end that one, \(hint)")
+    }
+    return request
+  }
+}
+
+/// The log has never had a principal.
+private struct NoTopic: Error {}
+
+extension NodeCall {
+  fileprivate func grantor(_ principals: Principals) -> Grantor {
+    guard let rights = caller.rights else { return Grantor(owner: caller.name) }
+    return Grantor(
+      rights.principal ?? Principal(.none, name: caller.name), reserved: principals.rules.reserved)
+  }
+
+  /// The principals of the configuration and of the key files.
+  fileprivate func principalsOutsideLog() async throws -> [Principal] {
+    let configuration = node.configuration
+    let table = try configuration.access.access().principals
+    let path = configuration.files.identitiesPath(data: configuration.dataPath)
+    try await node.blocking {
+      if try LocalFileSystem().exists(path) {
+        try IdentityDirectory(path, into: table, logger: .disabled).reload()
+      }
+    }
+    return table.all
+  }
+
+  /// The principals of the log. Without a running node this takes no lock.
+  fileprivate func storedPrincipals() async throws -> [StoredPrincipal] {
+    if node.serving != nil { return try await node.running(AccessFeature.self).refresh() }
+    let access = DomainAccess(
+      domain: try AccessDomain(), name: "the tables of principals",
+      creation: "`varve access add` creates a log in it",
+      updater: "a node at start", missing: NoTopic())
+    do {
+      return try await access.read(self) { tables throws(DatabaseError) in
+        try await StoredPrincipal.all(in: tables)
+      }
+    } catch is NoTopic {
+      return []
+    }
+  }
+}
+
+extension Principal {
+  fileprivate init(_ request: AccessOperations.Addition) {
+    self.init(request.right?.permission ?? (request.files == nil ? .read : .none), name: request.name)
+    topics = request.topics.isEmpty ? nil : request.topics
+    groups = request.groups.isEmpty ? nil : request.groups
+    transactionalIDs = request.transactionalIds.isEmpty ? nil : request.transactionalIds
+    files = request.files.map {
+      Files($0.right.permission, user: $0.uid, group: $0.gid ?? $0.uid, groups: $0.gids)
+    }
+    (certificate, subject) = (request.certificate, request.subject)
+  }
+
+  /// The place of a principal that is not in the log.
+  fileprivate var origin: String { source == .keyFile ? "the key file \(name).psk" : "access.tokens.\(name)" }
+}
+
+extension AccessOperations.Entry {
+  fileprivate init(_ principal: Principal, stored: StoredPrincipal? = nil) {
+    name = principal.name
+    source =
+      switch principal.source {
+      case .configuration: .configuration
+      case .keyFile: .keyFile
+      case .log: .log
+      }
+    right = AccessOperations.Right(principal.permission)
+    (topics, groups) = (principal.topics ?? [], principal.groups ?? [])
+    transactionalIds = principal.transactionalIDs ?? []
+    files = principal.files.map {
+      AccessOperations.FileRights(
+        right: AccessOperations.Right($0.permission), uid: $0.user, gid: $0.group, gids: $0.groups)
+    }
+    (certificate, subject) = (principal.certificate, principal.subject)
+    (addedBy, addedAt) = (
+      stored?.addedBy,
+      stored.flatMap { Timestamp(seconds: $0.addedAt / 1000, nanoseconds: $0.addedAt % 1000 * 1_000_000) }
+    )
+  }
+}

@@ -1,0 +1,195 @@
+import Access
+import CommandLine
+import Core
+import Crypto
+import Database
+import Disk
+package import Log
+import Observability
+import Projections
+import Runtime
+
+/// The principals of a node. It keeps those of the log in the table that all ports use, and adds and revokes them.
+///
+/// The domain is opened only once its topic exists, so a node that has never had such a principal pays nothing for it.
+package final class Principals: Sendable {
+  private typealias Reader = @Sendable (TableReader) async throws(DatabaseError) -> [StoredPrincipal]
+
+  private static let keyFileName = "access.key"
+  private static let retryInterval = Duration.seconds(1)
+
+  /// The rules for all ports, with the table.
+  package let rules: LogAccess
+  private let features: Features
+  private let isFollower: Bool
+  private let logger: Logger
+  private let health: HealthComponent
+  /// Keeps an older snapshot of the table from replacing a newer one, and two keys from being created.
+  private let mutex = AsyncMutex()
+  /// A later failure to read the file must not end the connections that depend on the key.
+  private let knownKey = LockedValue<AccessKey?>(nil)
+  /// The principals whose secret this node cannot derive, so that each is logged once.
+  private let locked = LockedValue<Set<String>>([])
+  private let topicFound = AsyncStream.makeStream(of: Void.self, bufferingPolicy: .bufferingNewest(1))
+  private let isLookingUp = LockedValue(false)
+
+  init(_ rules: LogAccess, isFollower: Bool, _ scope: FeatureScope) {
+    self.rules = rules
+    self.isFollower = isFollower
+    (features, logger, health) = (scope.features, scope.logger, scope.health)
+  }
+
+  // MARK: Changes
+
+  /// Adds a principal, and returns its secret. All ports of this node accept it when this returns.
+  func add(_ principal: Principal, by grantor: Grantor) async throws -> String {
+    let service = try await commands()
+    let (secret, command) = try await readOrCreateKey().issue(principal, by: grantor)
+    try await service.submit(command)
+    try await refresh()
+    return secret
+  }
+
+  /// Revokes a principal. No port of this node serves it when this returns.
+  func revoke(_ name: String, by grantor: Grantor) async throws {
+    // A mistyped name must not create the topic.
+    guard try await refresh().contains(where: { $0.principal.name == name }) else {
+      throw AccessError.unknown(name)
+    }
+    try await commands().submit(.revoke(name: name, by: grantor))
+    try await refresh()
+  }
+
+  private func commands() async throws -> DomainService<AccessDomain> {
+    precondition(!isFollower, "a node that follows another takes no commands for principals")
+    return try await features.running(ProjectionsFeature.self).open(try AccessDomain())
+  }
+
+  // MARK: Following the log
+
+  /// Brings the table in memory up to date, and returns the principals of the log.
+  @discardableResult func refresh() async throws -> [StoredPrincipal] {
+    try await load()?.principals ?? []
+  }
+
+  /// Returns the rules for checking a token. An unknown one may just have been added by another node, so the log is asked first.
+  func rules(for token: String) async -> LogAccess {
+    guard features.configuration?.logPlace != .ownLog, rules.rights(ofToken: token) == nil,
+      // Strangers can send tokens too, and must not keep the connection to the log busy.
+      !isLookingUp.withLock({ exchange(&$0, with: true) })
+    else { return rules }
+    defer { isLookingUp.withLock { $0 = false } }
+    do { try await refresh() } catch {
+      logger.info("looking up a token in the log failed", ["cause": .error(error)])
+    }
+    return rules
+  }
+
+  /// Applies the changes that other nodes make, from the time at which the topic is known to exist until the task is cancelled. While
+  /// that fails, the last table stays in use.
+  func follow() async {
+    for await _ in topicFound.stream { break }
+    var lastCause: String?
+    while !Task.isCancelled {
+      do {
+        while var changes = try await load()?.changes {
+          if lastCause.take() != nil { health.state = .ready }
+          _ = try await changes.next()
+        }
+      } catch {
+        if Task.isCancelled { return }
+        if lastCause != "\(error)" { logger.warning("reading principals failed", ["cause": .error(error)]) }
+        lastCause = "\(error)"
+        health.state = .degraded(reason: "the principals of the log cannot be read: \(error)")
+      }
+      do { try await features.context.time.sleep(for: Self.retryInterval) } catch { return }
+    }
+  }
+
+  func startFollowing() { topicFound.continuation.yield() }
+
+  /// Returns the principals of the log, and the events after them; nil while the topic does not exist.
+  private func load() async throws -> (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)? {
+    await mutex.lock()
+    defer { mutex.unlock() }
+    let loaded = try await read()
+    let stored = loaded?.principals ?? []
+    var key = knownKey.withLock { $0 }
+    do { if key == nil && !stored.isEmpty { key = try await readKey() } } catch {
+      // A revocation must hold even so.
+      logger.error("reading the access key failed", ["cause": .error(error)])
+    }
+    let principals = stored.map { key?.unlock($0) ?? $0.principal }
+    rules.principals.replace(.log, with: principals)
+    warn(ofLocked: Set(principals.filter { $0.token == nil }.map(\.name)))
+    return loaded
+  }
+
+  private func read() async throws -> (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)? {
+    let (domain, projections) = (try AccessDomain(), try await features.running(ProjectionsFeature.self))
+    let (events, partition) = (projections.engine.log.events, PartitionID(domain.topic, 0))
+    guard try await events.contains(domain.topic) else { return nil }
+    startFollowing()
+    // Tables that are still catching up may have a principal that was revoked long ago.
+    let end = ConsistencyToken(partition, next: try await events.extent(of: partition).end)
+    let reader: Reader = { tables throws(DatabaseError) in try await StoredPrincipal.all(in: tables) }
+    if isFollower {
+      let replica = try await projections.follow(domain)
+      return (try await replica.read(atLeast: end, reader), try replica.events(from: end))
+    }
+    let service = try await projections.open(domain)
+    return (try await service.read(atLeast: end, reader), try service.events(from: end))
+  }
+
+  private func warn(ofLocked names: Set<String>) {
+    let new = names.subtracting(locked.withLock { exchange(&$0, with: names) })
+    // Only a node with its own log serves the ports that need the key.
+    guard !new.isEmpty, features.configuration?.logPlace == .ownLog else { return }
+    logger.warning(
+      "principals cannot use SCRAM or files, because their access key is missing",
+      [
+        "principals": .string(new.sorted().joined(separator: " ")), "path": .describing(keyPath),
+        "hint": .string("restore that file and restart the node, or revoke them and add them again"),
+      ])
+  }
+
+  // MARK: The key
+
+  private var keyPath: FilePath { features.context.data / Self.keyFileName }
+
+  /// Nil if the file does not exist.
+  private func readKey() async throws -> AccessKey? {
+    let text = try await features.context.fileSystem.perform(.read, keyPath) {
+      [keyPath] files throws(FileError) in
+      try files.exists(keyPath) ? try files.contents(of: keyPath, bytesMaximum: 1024) : nil
+    }
+    guard let text else { return nil }
+    guard let digits = String(validating: text),
+      let bytes = try? Hex.decode(digits.filter { !$0.isWhitespace }),
+      bytes.count == AccessKey.byteCount
+    else {
+      throw CommandFailure(
+        .data, "\(keyPath) does not contain \(AccessKey.byteCount) bytes in hexadecimal",
+        hint:
+          "restore it from a backup; or move it away, and add again the principals that use SCRAM or files")
+    }
+    return adoptKey(bytes)
+  }
+
+  /// The key is durable before the first event that depends on it.
+  private func readOrCreateKey() async throws -> AccessKey {
+    await mutex.lock()
+    defer { mutex.unlock() }
+    if let key = try await readKey() { return key }
+    let bytes = SecureRandom.bytes(count: AccessKey.byteCount)
+    let text = ByteBuffer(Hex.encode(bytes.readable) + "\n")
+    try await features.context.fileSystem.replace(atomically: keyPath, with: text)
+    return adoptKey(bytes)
+  }
+
+  private func adoptKey(_ bytes: ByteBuffer) -> AccessKey {
+    let key = AccessKey(SecretBytes(copying: bytes.readable))
+    knownKey.withLock { $0 = key }
+    return key
+  }
+}

@@ -1,0 +1,150 @@
+public import Core
+import Crypto
+public import Database
+public import Log
+public import Projections
+
+/// The access domain: the principals that operators add and revoke while nodes run.
+public struct AccessDomain: Domain {
+  public typealias Event = AccessEvent
+  public typealias Command = AccessCommand
+  public typealias Reply = Varve_Access_Api_V1_AccessReply
+  public typealias DomainError = AccessError
+
+  public static let topicText = "varve.access"
+
+  public let name: ProjectionName = "access"
+  public let version = 1
+  public let topic: TopicName
+  public let schema = Schema("access", AccessMigrations.migrations)
+  private let principalsMaximum: Int
+
+  /// - Parameter principalsMaximum: a node with a Kafka port derives SCRAM's keys for each principal when it starts.
+  public init(principalsMaximum: Int = 1000) throws(LogError) {
+    topic = try TopicName(Self.topicText)
+    self.principalsMaximum = principalsMaximum
+  }
+
+  public func key(of command: AccessCommand) -> ByteBuffer {
+    switch command {
+    case .add(let principal, _, _): ByteBuffer(principal.name)
+    case .revoke(let name, _): ByteBuffer(name)
+    }
+  }
+
+  public func decide(
+    _ command: AccessCommand, in context: DecisionContext, reading tables: TableReader
+  ) async throws(DatabaseError) -> Decision<AccessDomain> {
+    let existing = try await StoredPrincipal.all(in: tables).map(\.principal)
+    switch command {
+    case .add(let principal, let salt, let grantor):
+      if let reason = principal.invalidity { return .refused(.invalid(reason)) }
+      precondition(principal.digest != nil, "`AccessKey.issue` makes this command")
+      if let excess = grantor.excess(of: principal) { return .refused(.exceedsGrantor(excess)) }
+      if existing.contains(where: { $0.name == principal.name }) { return .refused(.exists(principal.name)) }
+      if let other = existing.first(where: principal.sharesSignIn) {
+        return .refused(.signInTaken(by: other.name))
+      }
+      if existing.count >= principalsMaximum { return .refused(.full(maximum: principalsMaximum)) }
+      let event = Varve_Access_V1_PrincipalAdded(principal, salt: salt, actor: grantor.name)
+      return .accepted([NewEvent(.added(event), about: principal.name)], reply: Reply())
+    case .revoke(let name, let grantor):
+      guard let principal = existing.first(where: { $0.name == name }) else {
+        return .refused(.unknown(name))
+      }
+      if let excess = grantor.excess(of: principal) { return .refused(.exceedsGrantor(excess)) }
+      var event = Varve_Access_V1_PrincipalRevoked()
+      (event.name, event.actor) = (name, grantor.name)
+      return .accepted([NewEvent(.revoked(event), about: name)], reply: Reply())
+    }
+  }
+}
+
+public enum AccessCommand: Sendable {
+  /// The principal has the digest of its secret, and `salt` is what `AccessKey` has derived the secret from.
+  case add(Principal, salt: ByteBuffer, by: Grantor)
+  case revoke(name: String, by: Grantor)
+}
+
+public enum AccessError: Error, Equatable, Sendable, CustomStringConvertible {
+  case invalid(String)
+  case exists(String)
+  case unknown(String)
+  /// Another principal has the same certificate or subject.
+  case signInTaken(by: String)
+  /// The principal has something that the caller lacks.
+  case exceedsGrantor(String)
+  case full(maximum: Int)
+
+  public var description: String {
+    switch self {
+    case .invalid(let reason): reason
+    case .exists(let name): "the principal \(name) already exists"
+    case .unknown(let name): "there is no principal \(name)"
+    case .signInTaken(let other): "the principal \(other) has the same certificate or subject"
+    case .exceedsGrantor(let excess):
+      "you can add and revoke only principals that have no more rights than you, and you lack \(excess)"
+    case .full(let maximum): "there are already \(maximum) principals, which is the limit"
+    }
+  }
+}
+
+extension Principal {
+  /// The limit of each list. Together with those of its items it keeps an event well below the size of a record.
+  private static let listMaximum = 256
+  private static let itemBytes = 1...250
+
+  /// A name appears in Basic credentials, in SASL messages and in TLS handshakes, and none of them has to escape these characters.
+  private static func isValid(name: String) -> Bool {
+    (1...64).contains(name.utf8.count)
+      && name.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-" || $0 == "_") }
+  }
+
+  fileprivate func sharesSignIn(with other: Principal) -> Bool {
+    certificate != nil && certificate == other.certificate || subject != nil && subject == other.subject
+  }
+
+  /// The reason why it cannot be added; nil if it can.
+  public var invalidity: String? {
+    guard Self.isValid(name: name) else {
+      return "the name of a principal must have 1 to 64 letters, digits, dashes and underscores"
+    }
+    let lists = [("topics", topics), ("groups", groups), ("transactional IDs", transactionalIDs)]
+    for case (let kind, let list?) in lists {
+      guard (1...Self.listMaximum).contains(list.count) else {
+        return "a list of \(kind) must have 1 to \(Self.listMaximum) names"
+      }
+      guard list.allSatisfy({ $0.isPrintable(bytes: Self.itemBytes) }) else {
+        return "the names of \(kind) must have 1 to 250 bytes, and no control characters"
+      }
+    }
+    guard [certificate, subject].allSatisfy({ $0?.isPrintable(bytes: 1...1000) ?? true }) else {
+      return "a certificate or a subject must have 1 to 1000 bytes, and no control characters"
+    }
+    if permission == .none {
+      if files == nil { return "a principal needs a right on the log or on files" }
+      if lists.contains(where: { $0.1 != nil }) || certificate != nil || subject != nil {
+        return "topics, groups, transactional IDs, a certificate and a subject need a right on the log"
+      }
+    }
+    if let files {
+      guard (.read ... .manage).contains(files.permission) else {
+        return "the right on files must be read, append or manage"
+      }
+      // 2^32 - 1 means "unchanged" in chown(2).
+      if ([files.user, files.group] + files.groups).contains(.max) {
+        return "\(UInt32.max) is not a valid user or group number"
+      }
+      if files.groups.count > Self.listMaximum {
+        return "a user may have \(Self.listMaximum) supplementary groups"
+      }
+    }
+    return nil
+  }
+}
+
+extension String {
+  fileprivate func isPrintable(bytes: ClosedRange<Int>) -> Bool {
+    bytes.contains(utf8.count) && utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f }
+  }
+}

@@ -1,0 +1,132 @@
+import Core
+import Crypto
+public import Database
+import JSON
+public import Log
+public import Projections
+public import Protobuf
+
+/// The events of the topic `varve.access`.
+public enum AccessEvent: DomainEvent {
+  case added(Varve_Access_V1_PrincipalAdded)
+  case revoked(Varve_Access_V1_PrincipalRevoked)
+
+  public static let types = EventTypes(
+    .init(Varve_Access_V1_PrincipalAdded.self) { AccessEvent.added($0) },
+    .init(Varve_Access_V1_PrincipalRevoked.self) { AccessEvent.revoked($0) })
+
+  public var message: any Message {
+    switch self {
+    case .added(let message): message
+    case .revoked(let message): message
+    }
+  }
+}
+
+extension Varve_Access_V1_PrincipalAdded {
+  /// Leaves out the token and the key.
+  init(_ principal: Principal, salt: ByteBuffer, actor: String) {
+    self.init()
+    name = principal.name
+    right = Varve_Access_V1_Right(principal.permission)
+    topics = principal.topics ?? []
+    groups = principal.groups ?? []
+    transactionalIds = principal.transactionalIDs ?? []
+    if let user = principal.files {
+      files.right = Varve_Access_V1_Right(user.permission)
+      (files.uid, files.gid, files.gids) = (user.user, user.group, user.groups)
+    }
+    certificate = principal.certificate ?? ""
+    subject = principal.subject ?? ""
+    if let hash = principal.digest { digest.append(hash) }
+    self.salt = salt
+    self.actor = actor
+  }
+}
+
+extension Varve_Access_V1_Right {
+  /// The permissions by their numbers in events and tables.
+  fileprivate static let permissions: [LogAccess.Permission] = [.none, .read, .append, .manage, .node]
+
+  fileprivate init(_ permission: LogAccess.Permission) {
+    self.init(number: Int32(Self.permissions.firstIndex(of: permission) ?? 0))
+  }
+}
+
+extension AccessDomain {
+  /// The table's checks refuse a right that this version does not know, so that it is never mistaken for another.
+  public func apply(_ event: AccessEvent, at position: EventPosition, to tables: TableWriter)
+    throws(DatabaseError)
+  {
+    switch event {
+    case .added(let event):
+      let lists = [event.topics, event.groups, event.transactionalIds].map {
+        JSONValue.array($0.map { .string($0) }).text()
+      }
+      let files = event.files
+      try tables.write(
+        """
+        INSERT INTO principals (name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids,
+          certificate, subject, digest, salt, added_by, added_ms)
+        VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15)
+        """, event.name, event.right.number, lists[0], lists[1], lists[2], files.right.number, files.uid,
+        files.gid, JSONValue.array(files.gids.map { .integer($0) }).text(), event.certificate, event.subject,
+        event.digest, event.salt, event.actor, position.time)
+    case .revoked(let event): try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
+    }
+  }
+}
+
+/// A row of the table `principals`.
+public struct StoredPrincipal: Equatable, Sendable {
+  /// Without its token and its key, which `AccessKey` derives.
+  public let principal: Principal
+  let salt: ByteBuffer
+  public let addedBy: String
+  /// In milliseconds since 1970.
+  public let addedAt: Int64
+}
+
+extension StoredPrincipal {
+  /// Sorted by name. The table is small and rarely changes, so it is always read as a whole.
+  public static func all(in tables: TableReader) async throws(DatabaseError) -> [StoredPrincipal] {
+    let rows = try await tables.rows(
+      """
+      SELECT name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids, certificate, subject,
+        digest, salt, added_by, added_ms
+      FROM principals
+      """
+    ) { row throws(DatabaseError) in try read(&row) }
+    return rows.sorted { $0.principal.name < $1.principal.name }
+  }
+
+  private static func read(_ row: inout SQLRow) throws(DatabaseError) -> StoredPrincipal {
+    let (name, right): (String, Int) = (try row.take(), try row.take())
+    var principal = Principal(Varve_Access_V1_Right.permissions[right], name: name)
+    principal.source = .log
+    principal.topics = try list(row.take(), \.string)
+    principal.groups = try list(row.take(), \.string)
+    principal.transactionalIDs = try list(row.take(), \.string)
+    let files = Principal.Files(
+      Varve_Access_V1_Right.permissions[try row.take() as Int], user: try row.take(), group: try row.take(),
+      groups: try list(row.take()) { UInt32($0.text()) } ?? [])
+    if files.permission != .none { principal.files = files }
+    let (certificate, subject): (String, String) = (try row.take(), try row.take())
+    principal.certificate = certificate.isEmpty ? nil : certificate
+    principal.subject = subject.isEmpty ? nil : subject
+    let digest: ByteBuffer = try row.take()
+    principal.digest = Digest(digest.readable)
+    return StoredPrincipal(
+      principal: principal, salt: try row.take(), addedBy: try row.take(), addedAt: try row.take())
+  }
+
+  /// Nil for an empty list.
+  private static func list<Item>(_ text: String, _ item: (JSONValue) -> Item?) throws(DatabaseError)
+    -> [Item]?
+  {
+    guard let values = (try? JSONValue(parsing: text))?.array, case let items = values.compactMap(item),
+      items.count == values.count
+    else { throw .inconsistent(reason: "a list in the table principals is malformed") }
+    return items.isEmpty ? nil : items
+  }
+}

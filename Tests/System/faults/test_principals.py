@@ -1,0 +1,224 @@
+"""Principals that are added and revoked while nodes run, on every port."""
+
+import base64
+import errno
+import hashlib
+import http.client
+import json
+import os
+import shutil
+import urllib.error
+import urllib.request
+
+import grpc
+import pytest
+from confluent_kafka import KafkaError, Producer
+from google.protobuf import message_factory
+
+from ..files.client import Client
+from ..files.files_node import FilesNode
+from ..harness import PATIENCE, Node, free_port, wait
+from ..kafka.broker import Broker
+from .sweep_grpc import Log
+from .sweep_kafka import CALLS, Coder, Kafka
+
+pytestmark = pytest.mark.xdist_group("principals")
+
+TOKEN = "operator-0123456789abcdef"
+USAGE, BAD_DATA, BAD_CONFIGURATION = 64, 65, 78
+
+
+def access(node, *words, code=0):
+    """Returns the output of `varve access`, or its errors if it is expected to fail."""
+    __tracebackhide__ = True
+    result = node.run("access", *words, *([] if node.is_running else node.arguments()), code=code)
+    return result.stderr if code else result.stdout.strip()
+
+
+def api(node, token, method="GET", path="/access", body=None):
+    fields = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    url = f"http://127.0.0.1:{node.admin_port}/api/v1{path}"
+    request = urllib.request.Request(url, body and json.dumps(body).encode(), fields, method=method)
+    try:
+        with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+            return response.status, json.load(response)
+    except urllib.error.HTTPError as error:
+        return error.code, json.load(error)
+
+
+class AllPorts(FilesNode):
+    def __init__(self, folder):
+        self.ports = {name: free_port() for name in ("kafka", "grpc", "files.http")}
+        settings = {f"{name}.listen": f"127.0.0.1:{port}" for name, port in self.ports.items()}
+        disks = {f"d{number}": {"path": f"d{number}", "min_free": 0} for number in range(6)}
+        tokens = {"operator": {"token": TOKEN, "right": "manage"}}
+        super().__init__(folder, settings | {"files.disks": disks, "kafka.anonymous": "none", "access.tokens": tokens})
+        self.secrets = {"operator": TOKEN}
+
+    def add(self, name, *options):
+        self.secrets[name] = access(self, "add", name, *options)
+        return self.secrets[name]
+
+    def key(self, user):
+        return self.secrets[user]
+
+    def log_client(self, user):
+        client = Log(self.ports["grpc"])
+        client.metadata = [("authorization", f"Bearer {self.key(user)}")]
+        return client
+
+    def produces(self, user, mechanism):
+        """True if a record is acknowledged, and False if the user is refused."""
+        outcomes = []
+
+        def note(error, *_):
+            if error is None or error.code() == KafkaError._AUTHENTICATION:
+                outcomes.append(error is None)
+
+        settings = {"bootstrap.servers": f"127.0.0.1:{self.ports['kafka']}", "security.protocol": "SASL_PLAINTEXT"}
+        settings |= {"sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": self.key(user), "error_cb": note}
+        producer = Producer(settings | {"log_level": 0})
+        producer.produce("jobs", b"v", on_delivery=note)
+        wait("an acknowledgement or a refusal", lambda: producer.poll(0) is not None and outcomes)
+        producer.purge()
+        return outcomes[0]
+
+    def webdav(self, user, method, path, body=None, fields=None):
+        """Sends a request, and returns the connection."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.ports["files.http"], timeout=PATIENCE)
+        credentials = base64.b64encode(f"{user}:{self.key(user)}".encode()).decode()
+        connection.request(method, path, body, {"Authorization": f"Basic {credentials}"} | (fields or {}))
+        return connection
+
+    def status(self, user, method, path, body=None):
+        return self.webdav(user, method, path, body).getresponse().status
+
+
+@pytest.fixture(scope="module")
+def node(module_folder):
+    node = AllPorts(module_folder).start()
+    node.log_client("operator").call("CreateTopic", name="jobs")
+    node.files("chown", "1000:1000", "/")
+    return node
+
+
+def test_one_secret_opens_every_port_until_it_is_revoked(node):
+    secret = node.add("anna", "--right=manage", "--files=append", "--uid=1000")
+    for mechanism in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"):
+        assert node.produces("anna", mechanism), mechanism
+    assert api(node, secret)[0] == 200
+    assert node.status("anna", "PUT", "/letter", b"text") == 201
+
+    kafka = Kafka(node.ports["kafka"], all_versions=False)
+    kafka.call("SaslHandshake", 1, {"mechanism": "PLAIN"})
+    kafka.call("SaslAuthenticate", 1, {"auth_bytes": f"\0anna\0{secret}".encode()})
+    describe = Coder(CALLS["DescribeCluster"], 0).fill(CALLS["DescribeCluster"].request, {})
+    assert kafka.exchange("DescribeCluster", 0, describe, PATIENCE)[1] == []
+    log = node.log_client("anna")
+    response = message_factory.GetMessageClass(log.service.methods_by_name["Tail"].output_type)
+    method = log.channel.unary_stream("/varve.log.v1.Log/Tail", response_deserializer=response.FromString)
+    tail = method(log.check(["Tail"], {"topic": "jobs", "end": True}), timeout=PATIENCE, metadata=log.metadata)
+    next(tail)
+    upload = node.webdav("anna", "PUT", "/late", fields={"Content-Length": "4", "Expect": "100-continue"})
+    assert upload.sock.recv(4096).startswith(b"HTTP/1.1 100")
+    with Client(node, "anna") as files:
+        assert files.outcome("HealthCheck", {}) == ("OK", 0)
+        assert access(node, "revoke", "anna") == "revoked anna"
+        # The name comes back with another secret, which must not revive what is open.
+        assert access(node, "add", "anna", "--right=manage", "--files=append", "--uid=1000") != secret
+        assert files.outcome("HealthCheck", {})[0] == "UNAVAILABLE"
+
+    node.log_client("operator").call("Append", topic="jobs", records=[{"value": b"after the revocation"}])
+    with pytest.raises(grpc.RpcError, match="has been revoked"):
+        for response in tail:
+            assert not response.records
+    assert kafka.exchange("DescribeCluster", 0, describe, PATIENCE)[1] == ["a closed connection"]
+    upload.send(b"text")
+    assert upload.getresponse().status == 401 and "/late" not in node.paths()
+    assert node.status("anna", "GET", "/letter") == 401 and api(node, secret)[0] == 401
+    assert not node.produces("anna", "SCRAM-SHA-256") and not node.produces("anna", "PLAIN")
+
+
+def test_rights_on_the_log_and_on_files_are_separate(node):
+    node.add("program", "--right=manage")
+    assert node.status("program", "GET", "/") == 401
+    assert api(node, node.add("root", "--files=manage", "--uid=0"))[0] == 401
+    node.add("guest", "--files=read", "--uid=1000")
+    assert node.status("guest", "PUT", "/new", b"") == 403
+    with Client(node, "guest") as files:
+        assert files.outcome("RetireDisk", {})[1] == errno.EPERM
+    node.add("stranger", "--files=append", "--uid=1001")
+    assert node.status("stranger", "PUT", "/new", b"") == 403
+
+
+def test_tokens_and_key_files_are_entries_that_commands_do_not_change(node):
+    entries = {entry["name"]: entry for entry in map(json.loads, access(node, "list", "--json").splitlines())}
+    assert (entries["operator"]["source"], entries["operator"]["right"]) == ("configuration", "manage")
+    local = entries["local"]
+    assert (local["source"], local["right"], local["files"]["right"]) == ("key file", "none", "manage")
+    assert "remove that entry" in access(node, "revoke", "operator", code=BAD_DATA)
+    assert "local.psk" in access(node, "revoke", "local", code=BAD_DATA)
+    assert "access.tokens.operator" in access(node, "add", "operator", code=BAD_DATA)
+    assert "there is no principal nobody" in access(node, "revoke", "nobody", code=BAD_DATA)
+    assert "reserved" in access(node, "add", "owner", code=USAGE)
+
+
+def test_nobody_grants_more_than_they_have(node):
+    shop = node.add("shop", "--right=manage", "--topic=shop.*")
+    for excess in ({}, {"right": "node"}, {"topics": ["varve.access"]}, {"files": {"right": "read", "uid": 0}}):
+        assert api(node, shop, "POST", body={"name": "till"} | excess)[0] == 403, excess
+    status, till = api(node, shop, "POST", body={"name": "till", "right": "append", "topics": ["shop.eu.*"]})
+    assert status == 200 and api(node, till["secret"], "DELETE", "/access/till")[0] == 403
+    assert [entry["added_by"] for entry in api(node, TOKEN)[1]["items"] if entry["name"] == "till"] == ["shop"]
+    assert api(node, shop, "DELETE", "/access/till")[0] == 200
+    with pytest.raises(grpc.RpcError, match="reserved"):
+        node.log_client("operator").call("Append", topic="varve.access", records=[{"value": b"forged"}])
+
+
+def test_secrets_are_in_no_file_and_need_the_key(folder):
+    node = AllPorts(folder)
+    del node.settings["access.tokens"]
+    secret = node.add("anna", "--right=append", "--files=manage", "--uid=0")
+    assert "anna" in access(node, "list")
+    node.start()
+    assert node.produces("anna", "SCRAM-SHA-512") and node.status("anna", "PUT", "/letter", b"text") == 201
+    node.stop()
+    node.command("replay", "--verify", "--projection=access")
+    key = node.data / "access.key"
+    assert os.stat(key).st_mode & 0o777 == 0o600
+    stored = b"".join(path.read_bytes() for path in folder.rglob("*") if path.is_file() and path != key)
+    assert hashlib.sha256(secret.encode()).digest() in stored
+    for text in (secret, key.read_text().strip()):
+        assert text.encode() not in stored and bytes.fromhex(text) not in stored
+
+    key.unlink()
+    shutil.rmtree(node.data / "projections/access")
+    node.start().wait_for_lines("their access key is missing", principals="anna")
+    assert node.produces("anna", "PLAIN") and not node.produces("anna", "SCRAM-SHA-512")
+    assert node.status("anna", "GET", "/letter") == 401
+    node.stop()
+    access(node, "revoke", "anna")
+    assert not node.start().produces("anna", "PLAIN")
+
+
+def test_follower_has_the_principals_of_its_leader(folder):
+    address = f"127.0.0.1:{free_port()}"
+    leader = Node(folder / "leader", {"grpc.listen": address})
+    gateway = access(leader, "add", "gateway", "--right=node")
+    leader.start()
+    follower = Node(folder / "follower", {"follow.node": address, "follow.token": gateway}).start()
+    secret = access(leader, "add", "anna", "--right=manage")
+    wait("the token on the follower", lambda: api(follower, secret)[0] == 200)
+    assert "add it there" in access(follower, "add", "ben", code=BAD_CONFIGURATION)
+    access(leader, "revoke", "anna")
+    wait("the revocation on the follower", lambda: api(follower, secret, path="/overview")[0] == 401)
+
+
+def test_nodes_on_a_kafka_cluster_share_their_principals(folder):
+    cluster = Broker(folder / "cluster").start()
+    settings = {"event_log.engine": "kafka", "event_log.kafka.brokers": cluster.address, "event_log.kafka.topic_prefix": "node."}
+    first, second = (Node(folder / name, settings).start() for name in ("first", "second"))
+    secret = access(first, "add", "anna", "--right=manage")
+    wait("the token on the second node", lambda: api(second, secret)[0] == 200)
+    access(second, "revoke", "anna")
+    wait("the revocation on the first node", lambda: api(first, secret, path="/overview")[0] == 401)
