@@ -190,7 +190,7 @@ import Testing
     #expect(whole.lines.count == 4 && whole.errors.isEmpty)
   }
 
-  @Test func aRunningNodeIsReadBesideAndNotWrittenTo() throws {
+  @Test func aRunningNodeTakesTheCommands() throws {
     let bench = try lake()
     let node = try NodeProcess(["serve", "--data", bench.data, "--set", "admin.listen=127.0.0.1:0"])
     let line = try #require(node.waitForError(containing: "msg=listening"))
@@ -199,16 +199,14 @@ import Testing
     #expect(try object(bench, "status")["name"] as? String == "lake")
     #expect(try must(bench, "node", "list", "--json").lines.count == 2)
     #expect(try must(bench, "policy", "get", "/x").errors.isEmpty)
-    let refused = try bench.run(["cluster", "node", "drain", "alpha", "--data", bench.data])
-    #expect(refused.code == 75)
-    #expect(refused.errors.contains("locked by process \(node.pid) "))
+    try must(bench, "node", "drain", "alpha")
     let client = try RawClient(port: try #require(UInt16(match.1)))
     try client.send("GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
     let health = try #require(try client.receive())
     #expect(health.status == 200 && health.body.contains("projections"))
     node.signal(SIGTERM)
     #expect(node.wait().ending == .exited(0))
-    try must(bench, "node", "drain", "alpha")
+    #expect(try object(bench, "node", "show", "alpha")["state"] as? String == "draining")
   }
 
   @Test func aNodeMakesTheTopicAndTheTables() throws {

@@ -75,7 +75,7 @@ def test_nothing_is_written_without_parity_while_disks_are_full(folder):
 def test_disks_of_a_running_node_are_not_taken_over(folder):
     with FilesNode.with_disks(folder, 3, CODING) as node:
         node.store("/file", b"content")
-        shutil.copytree(folder / "data", folder / "copy")
+        shutil.copytree(folder / "data", folder / "copy", ignore=shutil.ignore_patterns("admin.sock"))
         node.start()
         markers = {path: path.read_text() for path in folder.glob("d?/.wormfs_disk.json")}
         for data, command in (("mistyped", "recover"), ("mistyped", "list"), ("copy", "verify")):

@@ -8,12 +8,14 @@ import itertools
 
 import pytest
 
+from ..admin.api import principals
 from ..files.files_node import FilesNode
-from ..harness import PATIENCE, ROOT, VARVE, Process, free_port, get, wait
+from ..harness import PATIENCE, ROOT, VARVE, Node, Process, free_port, get, wait
 from ..harness.clock import Clock
 from ..harness.seaweedfs import Master, VolumeServer
 from ..sync.accounts import IdentityProvider
 from .sweep import new_name, sweep
+from .sweep_admin import Admin
 from .sweep_bangumi import sweep_api
 from .sweep_grpc import Files, Log, Volumes
 from .sweep_http import Needles, WebDAV
@@ -114,6 +116,25 @@ def test_accepted_requests_do_not_end_the_node_later(node):
     node.stop()
     node.command("replay", "--verify")
     node.run("log", "verify", *node.arguments(), seconds=3 * PATIENCE)
+
+
+class AdministeredNode(Node):
+    """A node of its own, since operations delete and rebuild what the other gateways need."""
+
+    def has_ended(self):
+        return has_ended(self.process, self.admin_port)
+
+
+def test_admin_api(folder, long, seed):
+    def is_selected(operation):
+        # Every change waits for the audit's syncs, so the short sweep has only those of the cluster's disks.
+        return long or operation.method == "GET" or operation.name.startswith("cluster_disk")
+
+    with AdministeredNode(folder, {"access.tokens": principals(sweeper={"right": "node"})}).start() as node:
+        sweep(node, lambda: Admin(node.admin_port, "sweeper", is_selected), PAIRS * long // 10, seed)
+        node.kill()
+        node.start().stop()
+        node.run("replay", "--verify")
 
 
 class SweptVolumeServer:

@@ -302,7 +302,7 @@ def test_chunks_that_are_newer_than_a_backup_are_not_taken_for_leaks(folder):
         path, content = f"{folder}/mnt/file", randbytes(2 * STRIPE)
         with_fsync(path, b"")
         node.kill()
-        shutil.copytree(node.data, folder / "backup")
+        shutil.copytree(node.data, folder / "backup", ignore=shutil.ignore_patterns("admin.sock"))
         node.start()
         with_fsync(path, content)
         node.stop()

@@ -1,0 +1,184 @@
+"""Commands beside a running node, from afar and without one; rights, audit and status."""
+
+import json
+import shutil
+import stat
+
+import pytest
+
+from ..harness import VARVE, Node, get, run
+from ..harness.disks import LoopDisk
+from .api import PREFIX, operations, principals, send, token
+
+TOKENS = principals(ops={"right": "manage"}, reader={"right": "read"}, shop={"right": "manage", "topics": ["other.*"]})
+on_one_node = pytest.mark.xdist_group("admin")
+
+
+@pytest.fixture(scope="module")
+def node(module_folder):
+    # No token may gain what other ports grant to everybody.
+    node = Node(module_folder, {"access.tokens": TOKENS, "access.anonymous": "manage"}).start()
+    node.run("cluster", "init", "lake")
+    node.run("cluster", "node", "join", "alpha", "--address", "/ip4/10.0.0.1/tcp/4001")
+    return node
+
+
+def afar(node, *arguments, name="ops", **options):
+    (node.folder / name).write_text(token(name) + "\n")
+    return node.run(*arguments, "--node", f"http://127.0.0.1:{node.admin_port}", "--token-file", name, **options)
+
+
+def objects(result):
+    return [json.loads(line) for line in result.stdout.splitlines()]
+
+
+def test_every_way_gives_the_same_output_and_exit_code(folder):
+    lines = [
+        ["cluster", "node", "list", "--json"],
+        ["cluster", "policy", "get", "/a b/ü"],
+        ["cluster", "node", "reactivate", "alpha"],
+        ["cluster", "node", "show", "a/b"],
+        ["cluster", "node", "remove", "alpha"],
+        ["cluster", "policy", "set", "photos"],
+    ]
+
+    def outcomes(call):
+        return [(result.returncode, result.stdout, result.stderr) for result in (call(*line, code=None) for line in lines)]
+
+    with Node(folder, {"access.tokens": TOKENS}) as node:
+        node.run("cluster", "init", "lake")
+        node.run("cluster", "node", "join", "alpha", "--address", "/ip4/10.0.0.1/tcp/4001")
+        alone = outcomes(node.run)
+        assert [code for code, _, _ in alone] == [0, 0, 0, 65, 65, 64]
+        node.start()
+        assert outcomes(node.run) == alone
+        assert outcomes(lambda *line, code: afar(node, *line, code=code)) == alone
+        entries = [entry for entry in objects(node.run("audit", "--json")) if entry["operation"] == "cluster node reactivate"]
+        ways = [("owner", "command"), ("owner", "socket"), ("ops", "127.0.0.1")]
+        expected = [(*way, "alpha", outcome) for way in ways for outcome in ("begun", "succeeded")]
+        assert [(entry["actor"], entry["address"], entry["subject"], entry["outcome"]) for entry in entries] == expected
+        node.stop()
+        assert "cannot be reached" in afar(node, "cluster", "status", code=69).stderr
+        assert "no node is running" in node.run("status", code=69).stderr
+        assert "begun" not in node.run("audit").stdout
+
+
+def test_the_socket_has_any_path_and_survives_a_kill(folder):
+    with Node(folder / ("long-" * 30)) as node:
+        node.settings["data"] = node.data
+        socket, data = node.data / "admin.sock", ["--data", node.data]
+        node.start()
+        assert stat.S_IMODE(socket.stat().st_mode) == 0o600
+        run([VARVE, "cluster", "init", "lake", *data])
+        node.process.kill()
+        assert socket.is_socket()
+        run([VARVE, "cluster", "policy", "set", "/a", *data])
+        # The command meets the node while it starts.
+        node.launch().wait_for_lines("listening")
+        run([VARVE, "cluster", "policy", "set", "/b", *data])
+        ends = [entry["address"] for entry in objects(run([VARVE, "audit", "--json", *data])) if entry["outcome"] == "succeeded"]
+        assert ends == ["socket", "command", "socket"]
+        node.stop()
+        assert not socket.exists()
+
+
+def test_a_node_without_its_socket_still_serves(folder):
+    with Node(folder) as node:
+        (node.data / "admin.sock").mkdir(parents=True)
+        node.start().wait_for_lines("opening command socket failed")
+        assert "locked by process" in node.run("cluster", "init", "lake", code=75).stderr
+
+
+@on_one_node
+def test_every_operation_refuses_those_without_its_right(node):
+    declared = operations(node.admin_port)
+    assert len(declared) > 20
+    wrong = []
+    for operation in declared:
+
+        def respond(name, operation=operation):
+            return send(
+                node.admin_port, operation.method, operation.target(operation.example), name, operation.example.get("body")
+            )
+
+        if respond(None).status != 401:
+            wrong.append(f"{operation.name} is open to anonymous clients")
+        # A job is stopped with the right of its own operation.
+        if operation.right in ("describe", "read") and operation.method != "GET" and operation.name != "jobs_stop":
+            wrong.append(f"{operation.name} is a change that needs no right to change")
+        if operation.right not in ("describe", "read") and respond("reader").status != 403:
+            wrong.append(f"{operation.name} is open to a token that may only read")
+        if operation.right in ("node", "owner") and respond("ops").status != 403:
+            wrong.append(f"{operation.name} is open to a token that may only manage")
+        # An operation that filters by the caller's topics shows nothing of this node.
+        response = respond("shop")
+        if response.status not in (403, 404) and (response.json or {}).get("items") != []:
+            wrong.append(f"{operation.name} is open to a token for other topics: {response.status}")
+    assert not wrong, "\n".join(wrong)
+    refused = objects(node.run("audit", "--json", "--limit", 1000))
+    assert {"reader", "shop"} == {entry["actor"] for entry in refused if entry["outcome"] == "refused"} - {"ops"}
+
+
+@on_one_node
+def test_pages_need_no_token_and_other_sites_are_refused(node):
+    port, target = node.admin_port, f"{PREFIX}/overview"
+    assert "<td>sync</td><td>off</td>" in get(port, "/").decode()
+    assert send(port, "GET", target, "ops", headers={"Host": "rebound.example"}).status == 403
+    assert send(port, "GET", target, "ops", headers={"Origin": "http://other.example"}).status == 403
+    statuses = [send(port, "GET", target, name, source="127.0.0.9").status for name in ["unknown"] * 10 + ["ops"]]
+    assert statuses == [401] * 10 + [429]
+    assert send(port, "GET", target, "ops").status == 200
+
+
+@on_one_node
+def test_status_and_configuration_are_those_of_the_running_node(node):
+    services = {service["name"]: service for service in objects(node.run("status", "--json"))[0]["services"]}
+    assert services["admin"]["addresses"] == [f"http://127.0.0.1:{node.admin_port}/"]
+    assert (services["log"]["state"], services["kafka"]["state"]) == ("ready", "off")
+    assert "(set kafka.listen)" in afar(node, "status", name="reader").stdout
+    for shown in (node.run("config", "show"), afar(node, "config", "show", "--format", "yaml")):
+        assert f"127.0.0.1:{node.admin_port}" in shown.stdout and token("ops") not in shown.stdout
+    assert token("ops") not in json.dumps(send(node.admin_port, "GET", f"{PREFIX}/configuration", "ops").json)
+    assert "127.0.0.1:7070" in node.run("config", "show", "--set", "log.level=debug").stdout
+    assert objects(node.run("jobs", "periodic", "--json"))
+
+
+@on_one_node
+def test_lists_are_paged_and_reads_wait_for_a_position(node):
+    port = node.admin_port
+    for number in range(3):
+        position = send(port, "PUT", f"{PREFIX}/policy", "ops", {"path": f"/{number}"}).getheader("X-Varve-Position")
+    first = send(port, "GET", f"{PREFIX}/policies?limit=3", "ops", headers={"X-Varve-Position": position}).json
+    second = send(port, "GET", f"{PREFIX}/policies?limit=3&cursor={first['next']}", "ops").json
+    assert [policy["path"] for policy in first["items"] + second["items"]] == ["/", "/0", "/1", "/2"] and not second["next"]
+    assert send(port, "GET", f"{PREFIX}/policies", "ops", headers={"X-Varve-Position": "cluster-0@9999"}).status == 503
+
+
+def test_an_idempotency_key_holds_across_a_restart(folder):
+    def join(node):
+        body = {"name": "alpha", "addresses": ["/ip4/10.0.0.1/tcp/4001"]}
+        return send(node.admin_port, "POST", f"{PREFIX}/nodes", "ops", body, {"Idempotency-Key": "one"}).json
+
+    with Node(folder, {"access.tokens": TOKENS}).start() as node:
+        node.run("cluster", "init", "lake")
+        first = join(node)
+        node.kill()
+        assert first["changed"] and join(node.start()) == first
+
+
+@pytest.mark.needs("loop")
+def test_a_full_disk_does_not_lock_the_operator_out(folder):
+    LoopDisk(folder / "data", 32 << 20)
+    with Node(folder, {"access.tokens": TOKENS, "topics": {"junk": {}}}) as node:
+        node.start().stop()
+        node.run("log", "append", "junk", input=("x" * 100_000 + "\n") * 40)
+        node.start()
+        with open(node.data / "filler", "wb", buffering=0) as filler, pytest.raises(OSError):
+            while True:
+                filler.write(bytes(4096))
+        assert "error: data directory" in node.run("status").stdout
+        assert "the audit cannot be written" in afar(node, "cluster", "init", "lake", code=75).stderr
+        assert "the audit cannot be written" in node.run("log", "topic", "delete", "junk", "--yes").stderr
+        node.wait_for_lines("writing audit entry failed", subject="junk")
+        node.wait_until("the space to be free", lambda: shutil.disk_usage(node.data).free > 2 << 20)
+        node.wait_until("a change to succeed", lambda: afar(node, "cluster", "init", "lake", code=None).returncode == 0)
