@@ -496,7 +496,7 @@ let suites: [Target] = [
     "VarveTests", in: "Program",
     [
       "CommandLine", "Commands", "Configuration", "Core", "Disk", "DomainTestKit", "Identity", "Log", "Node",
-      "Projections", "Runtime", "Sync", "SyncGateway", "TestKit",
+      "Observability", "Projections", "Runtime", "Sync", "SyncGateway", "TestKit",
     ]),
   tests(
     "VolumeGatewayTests", in: "Gateways",

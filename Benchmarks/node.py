@@ -15,13 +15,13 @@ import time
 RUNS = 9
 
 
-def ask(port):
+def is_ready(port):
     with socket.create_connection(("127.0.0.1", port)) as client:
         client.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         answer = b""
         while part := client.recv(65536):
             answer += part
-    assert answer.startswith(b"HTTP/1.1 200 "), answer
+    return answer.startswith(b"HTTP/1.1 200 ")
 
 
 def resident_kib(pid):
@@ -41,8 +41,11 @@ def run(varve):
         try:
             for line in node.stderr:
                 if match := re.search(r"msg=listening address=127\.0\.0\.1:(\d+)", line):
-                    ask(int(match.group(1)))
+                    port = int(match.group(1))
+                # The admin port opens before the rest of the node.
+                if "node ready" in line:
                     break
+            assert is_ready(port)
             ready = time.monotonic() - began
             memory = resident_kib(node.pid)
             ending = time.monotonic()

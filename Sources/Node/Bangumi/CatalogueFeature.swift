@@ -17,7 +17,6 @@ import S3
 /// The tables of Bangumi's API, which are computed from the topic `canal`.
 struct CatalogueTablesFeature: NodeFeature {
   static let name = "catalogue-tables"
-  static let loggingModule = "catalogue"
   static var projections: [any Projection] { get throws { [try BangumiDomain()] } }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
@@ -152,6 +151,7 @@ struct CatalogueFeature: NodeFeature {
       try scope.listen(http, as: Self.listener, share: 0.9, handler: api)
       return true
     } catch NetworkError.addressInUse(let address) where !configuration.isRequired {
+      // Without the API, its cache and its search index are of no use.
       await scope.stop(deadline: time.monotonic)
       scope.health.state = .degraded(reason: "running without the API: \(address) is in use")
       logger.warning(

@@ -16,7 +16,6 @@ import S3
 /// The worker that keeps the search engine, sessions, notifications and images in step with the topic `canal`.
 struct CanalWorkerFeature: NodeFeature {
   static let name = "bangumi-canal"
-  static let loggingModule = "bangumi"
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.bangumi.hasCanalWorker ? nil : "bangumi.canal"
@@ -68,7 +67,6 @@ struct CanalWorkerFeature: NodeFeature {
 /// The worker that makes entries of the timeline from the actions in the topic `timeline`.
 struct TimelineWorkerFeature: NodeFeature {
   static let name = "bangumi-timeline"
-  static let loggingModule = "bangumi"
   static var projections: [any Projection] { get throws { [try TimelineDomain()] } }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {

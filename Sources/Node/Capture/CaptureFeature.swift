@@ -79,9 +79,13 @@ struct CaptureFeature: NodeFeature {
   private func refuseChangeOfTopic(_ scope: FeatureScope) async throws {
     let models = try await scope.need(ProjectionsFeature.self).engine.readModels
     var used: [CaptureTopic] = []
-    for topic in CaptureTopic.allCases
-    where try await models.current(of: CaptureProjection(topic).name) != nil {
-      used.append(topic)
+    do {
+      for topic in CaptureTopic.allCases
+      where try await !models.generations(of: CaptureProjection(topic).name).isEmpty {
+        used.append(topic)
+      }
+    } catch {
+      throw Postponement(reason: "listing the tables of earlier captures failed: \(error)", cause: error)
     }
     guard let earlier = used.first, !used.contains(topic) else { return }
     throw CommandFailure(

@@ -7,7 +7,7 @@ import Projections
 ///
 /// docs/operating/log-places.md has the same table: one test compares the two, and another runs every cell.
 package struct Combination: Sendable {
-  /// The setting that asks for the feature.
+  /// The setting that asks for the feature, or the name of one that is always on.
   package let key: String
   /// The reasons why it does not work, by the place of the log.
   package let refusals: [LogPlace: String]
@@ -15,9 +15,11 @@ package struct Combination: Sendable {
   private let isSet: @Sendable (NodeConfiguration) -> Bool
 
   package static let table: [Combination] = [
-    Combination("sync.http.listen", SyncFeature.self),
+    Combination("cluster", ClusterFeature.self, [:]),
+    Combination("access", AccessFeature.self, [:]),
+    Combination("sync.http.listen", SyncFeature.self, [:]),
     Combination(
-      "sync.files.store: disk", isSet: { $0.sync.isEnabled && $0.sync.files.store == .disk },
+      "sync.files.store: disk", if: { $0.sync.isEnabled && $0.sync.files.store == .disk },
       [
         .followedNode:
           "other nodes would not find the files; set it to s3, with one bucket for all, or to none"
@@ -27,8 +29,13 @@ package struct Combination: Sendable {
       [.kafka: "the catalogue gets its tables from an import or a capture, which write to the node's own log"]
     ),
     Combination(
-      "bangumi.timeline", TimelineWorkerFeature.self,
-      outside("its messages are in a topic of the node's own log, to which Bangumi's programs append")),
+      "bangumi.mysql.address", CatalogueFeature.self,
+      if: { $0.bangumi.mysql.address != nil && !$0.bangumi.kafka.isEnabled },
+      outside(
+        "without bangumi.kafka, the API would append messages for the timeline to this node's unused log")),
+    Combination(
+      "bangumi.timeline", TimelineWorkerFeature.self, if: { !$0.bangumi.kafka.isEnabled },
+      outside("without bangumi.kafka, the worker would wait for messages in this node's unused log")),
     Combination("canal", CaptureFeature.self, outside("captured changes are written to the node's own log")),
     Combination(
       "files.disks", FilesFeature.self,
@@ -36,7 +43,7 @@ package struct Combination: Sendable {
     Combination("kafka.listen", KafkaFeature.self, onUnusedLog),
     Combination("grpc.listen", GRPCFeature.self, onUnusedLog),
     Combination("bridges", BridgesFeature.self, onUnusedLog),
-    Combination("topics", isSet: { !$0.topics.isEmpty }, onUnusedLog),
+    Combination("topics", if: { !$0.topics.isEmpty }, onUnusedLog),
   ]
 
   private static let onUnusedLog = outside("it would work on this node's own log, which no other node sees")
@@ -45,16 +52,14 @@ package struct Combination: Sendable {
     [.followedNode: reason, .kafka: reason]
   }
 
-  private init(_ key: String, _ feature: any NodeFeature.Type, _ refusals: [LogPlace: String] = [:]) {
-    (self.key, self.feature, self.refusals) = (key, feature, refusals)
-    isSet = { feature.isEnabled(in: $0) }
-  }
-
+  /// The row applies if its feature is on and its condition holds.
   private init(
-    _ key: String, isSet: @escaping @Sendable (NodeConfiguration) -> Bool, _ refusals: [LogPlace: String]
+    _ key: String, _ feature: (any NodeFeature.Type)? = nil,
+    if condition: @escaping @Sendable (NodeConfiguration) -> Bool = { _ in true },
+    _ refusals: [LogPlace: String]
   ) {
-    (self.key, self.isSet, self.refusals) = (key, isSet, refusals)
-    feature = nil
+    (self.key, self.feature, self.refusals) = (key, feature, refusals)
+    isSet = { feature?.isEnabled(in: $0) != false && condition($0) }
   }
 
   fileprivate func conflict(in configuration: NodeConfiguration) -> String? {

@@ -95,56 +95,6 @@ extension NodeConfiguration {
   }
 }
 
-/// Settings of the event log, without its topics.
-package struct EventLogConfiguration: ConfigurationSection {
-  package enum Engine: String, CaseIterable, Sendable {
-    case segments, kafka
-  }
-
-  package var engine = Engine.segments
-  package var kafka = KafkaLogConfiguration()
-  package var writerThreads = 1
-  package var maintenanceInterval = Duration.seconds(30)
-  package var scrub = LogScrubConfiguration()
-
-  package init() {}
-
-  package static func declare(_ section: inout SectionDeclaration<Self>) {
-    section.key(
-      "engine", \.engine, .choice,
-      "Storage of the events of the cluster and of the sync server: segment files in the data directory, or topics of a Kafka cluster, which several nodes may share."
-    )
-    section.section("kafka", \.kafka, "The Kafka cluster for the engine kafka.")
-    section.constraint("the engine kafka needs brokers", \.engine, \.kafka.cluster.brokers) {
-      $0.engine == .segments || !$0.kafka.cluster.brokers.isEmpty
-    }
-    section.key(
-      "writer_threads", \.writerThreads, .integer(1...64),
-      "Threads that write partitions. More than one only helps with several disks.")
-    section.key(
-      "maintenance_interval", \.maintenanceInterval, .duration(.seconds(1) ... .seconds(86_400)),
-      "Interval of segment rolling, retention and compaction.")
-    section.formerName("upkeep_interval", of: \.maintenanceInterval)
-    section.section(
-      "scrub", \.scrub, "Reading all segments in the background, in order to find damage early.")
-  }
-}
-
-package struct LogScrubConfiguration: ConfigurationSection {
-  /// In bytes per second.
-  package var rate = 8 << 20
-  package var interval = Duration.seconds(7 * 86_400)
-
-  package init() {}
-
-  package static func declare(_ section: inout SectionDeclaration<Self>) {
-    section.key("rate", \.rate, .bytes(0...1 << 40), "Bytes that are read per second; 0 turns scrubbing off.")
-    section.key(
-      "interval", \.interval, .duration(.seconds(1) ... .seconds(365 * 86_400)),
-      "Time from the beginning of one pass to that of the next.")
-  }
-}
-
 /// Threads and queues.
 package struct RuntimeConfiguration: ConfigurationSection {
   /// 0: one per core.

@@ -10,7 +10,7 @@ package protocol Feature: Sendable {
 
   /// The name in health reports and in the messages of the life cycle.
   static var name: String { get }
-  /// The module of its own log messages.
+  /// The module of its own log messages; by default the first word of its name.
   static var loggingModule: String { get }
 
   /// Starts the feature, and leaves in the scope what has to run or to be stopped.
@@ -36,7 +36,7 @@ package protocol NodeFeature: Feature {
 }
 
 extension Feature {
-  package static var loggingModule: String { name }
+  package static var loggingModule: String { String(name.prefix { $0 != "-" }) }
 }
 
 extension NodeFeature {
@@ -99,6 +99,7 @@ package final class FeatureScope: Sendable {
 
   /// Returns the running value of a feature that comes earlier in the list. While that has not started, this one waits too.
   package func need<Needed: Feature>(_ feature: Needed.Type) async throws -> Needed.Running {
+    require { [features] in features.obstacle(of: feature) }
     do {
       return try await features.running(feature)
     } catch {

@@ -61,6 +61,9 @@ package final class Features: Sendable {
   /// True for a feature that is on, but does not run.
   func isWaiting(_ feature: (some Feature).Type) -> Bool { service(of: feature)?.hasStarted == false }
 
+  /// The reason why something that a running feature requires has stopped working; nil if all of it works.
+  func obstacle(of feature: (some Feature).Type) -> String? { service(of: feature)?.scope?.obstacle }
+
   /// Lets the features that wait try again at once.
   func wakeWaiting() {
     for entry in entries.withLock({ $0 }) { entry.wake() }
@@ -138,7 +141,7 @@ private final class FeatureService<Started: Feature>: FeatureEntry {
 
   private var context: NodeContext { features.context }
 
-  private var scope: FeatureScope? {
+  var scope: FeatureScope? {
     if case .running(_, let scope) = phase.withLock({ $0 }) { scope } else { nil }
   }
 

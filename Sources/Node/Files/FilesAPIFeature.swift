@@ -13,7 +13,6 @@ package import Runtime
 /// The gRPC API of the file system, for mounts on other machines and for commands.
 package struct FilesAPIFeature: NodeFeature {
   package static let name = "files-api"
-  package static let loggingModule = "files"
   package static let listener: ListenerStatus? = ListenerStatus("files-api", path: nil)
 
   package static func keyToEnable(in configuration: NodeConfiguration) -> String? {

@@ -12,7 +12,6 @@ import Runtime
 /// The file system over HTTP and WebDAV.
 struct FilesHTTPFeature: NodeFeature {
   static let name = "files-http"
-  static let loggingModule = "files"
   static let listener: ListenerStatus? = ListenerStatus("webdav")
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {

@@ -1,0 +1,79 @@
+package import Configuration
+package import KafkaLog
+package import Observability
+
+/// Settings of the event log, without its topics.
+package struct EventLogConfiguration: ConfigurationSection {
+  package enum Engine: String, CaseIterable, Sendable {
+    case segments, kafka
+  }
+
+  package var engine = Engine.segments
+  package var kafka = KafkaLogConfiguration()
+  package var writerThreads = 1
+  package var maintenanceInterval = Duration.seconds(30)
+  package var scrub = LogScrubConfiguration()
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key(
+      "engine", \.engine, .choice,
+      "Storage of the events of the cluster and of the sync server: segment files in the data directory, or topics of a Kafka cluster, which several nodes may share."
+    )
+    section.section("kafka", \.kafka, "The Kafka cluster for the engine kafka.")
+    section.constraint("the engine kafka needs brokers", \.engine, \.kafka.cluster.brokers) {
+      $0.engine == .segments || !$0.kafka.cluster.brokers.isEmpty
+    }
+    section.key(
+      "writer_threads", \.writerThreads, .integer(1...64),
+      "Threads that write partitions. More than one only helps with several disks.")
+    section.key(
+      "maintenance_interval", \.maintenanceInterval, .duration(.seconds(1) ... .seconds(86_400)),
+      "Interval of segment rolling, retention and compaction.")
+    section.formerName("upkeep_interval", of: \.maintenanceInterval)
+    section.section(
+      "scrub", \.scrub, "Reading all segments in the background, in order to find damage early.")
+  }
+}
+
+package struct LogScrubConfiguration: ConfigurationSection {
+  /// In bytes per second.
+  package var rate = 8 << 20
+  package var interval = Duration.seconds(7 * 86_400)
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key("rate", \.rate, .bytes(0...1 << 40), "Bytes that are read per second; 0 turns scrubbing off.")
+    section.key(
+      "interval", \.interval, .duration(.seconds(1) ... .seconds(365 * 86_400)),
+      "Time from the beginning of one pass to that of the next.")
+  }
+}
+
+/// The Kafka cluster with the event log.
+package struct KafkaLogConfiguration: ConfigurationSection {
+  package var cluster = KafkaClusterConfiguration()
+  package var topicPrefix = ""
+  /// 0: the cluster's default.
+  package var replicas = 0
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.keys(of: \.cluster)
+    section.key(
+      "topic_prefix", \.topicPrefix, .string(bytes: 0...100),
+      "Precedes the names of the topics, so that several installations can use one cluster.")
+    section.key(
+      "replicas", \.replicas, .integer(0...100), "Replicas of new topics; 0: the cluster's default.")
+  }
+
+  package func log(logger: Logger) -> KafkaLog.Configuration {
+    var log = KafkaLog.Configuration(client: cluster.client(name: "log", logger: logger))
+    log.topicPrefix = topicPrefix
+    log.replicas = replicas > 0 ? replicas : nil
+    return log
+  }
+}

@@ -1,0 +1,100 @@
+import CommandLine
+import Foundation
+import Node
+import Observability
+import Runtime
+import TestKit
+import Testing
+
+@Suite("Features") struct FeatureTests {
+  private struct Failure: Error {}
+
+  /// Provides a number, and notes the steps of its stop.
+  private struct Counting: Feature {
+    static let name = "counting"
+    let fails: Bool
+    let steps = LockedValue<[Int]>([])
+
+    func start(_ scope: FeatureScope) async throws -> Int {
+      for step in 1...3 { scope.onStop { _ in steps.withLock { $0.append(step) } } }
+      scope.provide(UInt8(7))
+      if fails { throw Failure() }
+      return 42
+    }
+  }
+
+  private struct Doubling: Feature {
+    static let name = "doubling"
+
+    func start(_ scope: FeatureScope) async throws -> Int { try await scope.need(Counting.self) * 2 }
+  }
+
+  private func withFeatures(_ list: [any Feature], _ body: (Features) async throws -> Void) async throws {
+    var logging = LoggingConfiguration()
+    logging.level = LogLevels(.critical)
+    let context = try NodeContext(logging: logging, loops: EventLoopGroup.Configuration(loops: 1))
+    try await withCleanup {
+      try await body(Features(list, in: context))
+    } cleanup: {
+      await context.loops.shutdown()
+      _ = context.logs.close(within: .zero)
+    }
+  }
+
+  @Test func theRunningValueIsOfferedFromTheStartToTheStop() async throws {
+    let counting = Counting(fails: false)
+    try await withFeatures([counting]) { features in
+      await #expect(throws: CommandFailure.self) { try await features.running(Counting.self) }
+      try await features.services[0].start()
+      #expect(try await features.running(Counting.self) == 42)
+      #expect(features.context.provided(UInt8.self) == [7])
+      await features.services[0].stop(deadline: .never)
+      #expect(counting.steps.withLock { $0 } == [3, 2, 1])
+      await #expect(throws: CommandFailure.self) { try await features.running(Counting.self) }
+    }
+  }
+
+  @Test func aFailedStartIsUndoneAndProvidesNothing() async throws {
+    let counting = Counting(fails: true)
+    try await withFeatures([counting]) { features in
+      await #expect(throws: Failure.self) { try await features.services[0].start() }
+      #expect(counting.steps.withLock { $0 } == [3, 2, 1])
+      #expect(features.context.provided(UInt8.self).isEmpty)
+    }
+  }
+
+  @Test func aFeatureWaitsForTheOneThatItNeeds() async throws {
+    try await withFeatures([Counting(fails: false), Doubling()]) { features in
+      let (counting, doubling) = (features.services[0], features.services[1])
+      let health = features.context.health.component(Doubling.name)
+      try await doubling.start()
+      #expect(health.state == .notReady(reason: "waiting for counting"))
+      try await counting.start()
+      try await doubling.start()
+      #expect(try await features.running(Doubling.self) == 84)
+      #expect(health.state == .ready)
+    }
+  }
+
+  @Test func aFeatureThatIsOffIsNotWaitedFor() async throws {
+    try await withFeatures([Doubling()]) { features in
+      let failure = await #expect(throws: CommandFailure.self) { try await features.services[0].start() }
+      #expect(failure?.messages == ["the feature counting is off"])
+    }
+  }
+}
+
+@Suite("Combinations of features and places of the log") struct CombinationTests {
+  @Test func theDocumentedTableIsThatOfTheProgram() throws {
+    let page = try String(
+      contentsOf: Repository.root.appendingPathComponent("docs/operating/log-places.md"), encoding: .utf8)
+    let documented = page.split(separator: "\n").drop { $0 != "## What works where" }.filter {
+      $0.hasPrefix("| `")
+    }
+    let rows = Combination.table.map { row in
+      let cells = LogPlace.allCases.map { place in row.refusals[place].map { "no: \($0)" } ?? "yes" }
+      return "| `\(row.key)` | \(cells.joined(separator: " | ")) |"
+    }
+    #expect(documented.map(String.init) == rows)
+  }
+}
