@@ -24,7 +24,7 @@ struct KafkaNode: Sendable {
   let log: EventLog
   let port: UInt16
   private let group: EventLoopGroup
-  private let broker: KafkaBroker
+  let broker: KafkaBroker
   private let server: KafkaServer
   private let sink = MemorySink()
   private let logging: LoggingPipeline
