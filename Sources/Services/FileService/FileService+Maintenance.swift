@@ -16,18 +16,18 @@ extension FileService {
     await withDiscardingTaskGroup { group in
       group.addTask {
         await self.gracePeriod.expire(in: self)
-        await self.periodically { await self.removeUnused() }
+        await self.periodically("files-cleanup") { await self.removeUnused() }
       }
-      group.addTask { await self.periodically { await self.checkpoint(mayPostpone: true) } }
-      group.addTask { await self.periodically { await Repairer(self).repairQueued() } }
-      group.addTask { await self.periodically { await Repairer(self).repairUnsynced() } }
-      group.addTask { await self.periodically { await Repairer(self).repairUnchecked() } }
+      group.addTask { await self.periodically("files-checkpoint") { await self.checkpoint(mayPostpone: true) } }
+      group.addTask { await self.periodically("files-repair-queued") { await Repairer(self).repairQueued() } }
+      group.addTask { await self.periodically("files-repair-unsynced") { await Repairer(self).repairUnsynced() } }
+      group.addTask { await self.periodically("files-repair-unchecked") { await Repairer(self).repairUnchecked() } }
       group.addTask { await self.logCopies?.maintain() }
     }
   }
 
-  private func periodically(_ work: () async -> Void) async {
-    while await pause(configuration.checkpointInterval) { await work() }
+  private func periodically(_ name: String, _ work: () async -> Void) async {
+    await PeriodicJob(name, every: configuration.checkpointInterval, time: time).run(work)
   }
 
   /// Sleeps; false if the task is cancelled.

@@ -57,19 +57,21 @@ public struct Rebuilder: Sendable {
   public func run() async {
     let (time, quickInterval) = (service.time, service.configuration.scrub.quickInterval)
     let (start, arrivals) = (time.monotonic, chunks.diskArrivals)
-    var (conditions, due, backoff) = (monitor.conditions, start, Duration.zero)
-    while await service.pause(.seconds(1 + monitor.groups.count / Self.groupsPerSecond)) {
-      if monitor.conditions != conditions { (conditions, due, backoff) = (monitor.conditions, start, .zero) }
-      guard time.monotonic >= due else { continue }
+    var (conditions, due, backoff) = (monitor.conditions, start, Backoff(.seconds(1), upTo: quickInterval))
+    await PeriodicJob("files-rebuild", every: .seconds(1), time: time).run(logger: service.logger) {
+      let delay = monitor.groups.count / Self.groupsPerSecond
+      if delay > 0 { try await time.sleep(for: .seconds(delay)) }
+      if monitor.conditions != conditions {
+        (conditions, due) = (monitor.conditions, start)
+        backoff.reset()
+      }
+      guard time.monotonic >= due else { return }
       let balances =
         chunks.diskArrivals != arrivals
         || time.monotonic.since(start) >= min(quickInterval, Self.balancingDelayMaximum)
       var isStuck = true
-      do throws(FileOperationError) { isStuck = try await !improve(balances: balances) } catch {
-        if !Task.isCancelled { service.logger.error("rebuilding failed", ["cause": .error(error)]) }
-      }
-      backoff = isStuck ? min(max(backoff * 2, .seconds(1)), quickInterval) : .zero
-      due = time.monotonic.advanced(by: backoff)
+      defer { if isStuck { due = time.monotonic.advanced(by: backoff.next()) } else { backoff.reset() } }
+      isStuck = try await !improve(balances: balances)
     }
   }
 

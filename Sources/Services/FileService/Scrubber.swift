@@ -58,7 +58,8 @@ public struct Scrubber: Sendable {
       group.addTask { await runQuickPasses() }
       group.addTask { await logFailure(LeakCollector(service).run) }
       group.addTask {
-        while await service.pause(min(policy.interval, Self.delayMaximum)) { await logFailure(deepPassIfDue) }
+        let job = PeriodicJob("files-scrub-deep", every: min(policy.interval, Self.delayMaximum), time: time)
+        await job.run(logger: service.logger) { try await deepPassIfDue() }
       }
     }
   }
@@ -66,16 +67,14 @@ public struct Scrubber: Sendable {
   private func runQuickPasses() async {
     var due = time.monotonic.advanced(by: min(policy.quickInterval, Self.delayMaximum))
     var (arrivals, pass) = (service.chunks.diskArrivals, Pass())
-    while await service.pause(Self.pollInterval) {
+    await PeriodicJob("files-scrub-quick", every: Self.pollInterval, time: time).run(logger: service.logger) {
       let hasArrival = service.chunks.diskArrivals != arrivals
-      guard hasArrival || time.monotonic >= due else { continue }
+      guard hasArrival || time.monotonic >= due else { return }
       arrivals = service.chunks.diskArrivals
       if hasArrival { pass = Pass() }
       let limit = hasArrival ? Int.max : Self.quickPartSeconds * policy.stripesPerSecond
-      await logFailure { () throws(FileOperationError) in
-        try await advance(&pass, .quick, stripesMaximum: limit) { _ in }
-      }
-      due = time.monotonic.advanced(by: policy.quickInterval)
+      defer { due = time.monotonic.advanced(by: policy.quickInterval) }
+      try await advance(&pass, .quick, stripesMaximum: limit) { _ in }
     }
   }
 

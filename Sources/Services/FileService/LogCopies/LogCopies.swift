@@ -193,10 +193,7 @@ public final class LogCopies: Sendable {
 
   /// Replaces failed copies and follows changes of disks and policies, until the task is cancelled.
   func maintain() async {
-    while true {
-      await catchUp()
-      do throws(CancellationError) { try await time.sleep(for: Self.updateInterval) } catch { return }
-    }
+    await PeriodicJob("files-log-copies", every: Self.updateInterval, after: .zero, time: time).run { await catchUp() }
   }
 
   /// Returns when there are as many current copies as the disks allow.
