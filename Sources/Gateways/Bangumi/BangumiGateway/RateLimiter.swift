@@ -79,17 +79,13 @@ struct RequestCounts {
     var isRefused = false
   }
 
-  private var clients: [String: Client] = [:]
+  /// A flood of addresses must not take more memory. A client that goes on sending stays, and so does its refusal.
+  private var clients = BoundedCache<String, Client>(capacity: clientsMaximum)
 
   /// Counts a request.
   ///
   /// - Parameter now: in seconds.
   mutating func isRefused(_ name: String, _ limits: RateLimiter.Limits, at now: Int64) -> Bool {
-    if clients[name] == nil && clients.count >= Self.clientsMaximum {
-      clients = clients.filter { $0.value.end > now }
-      // A flood of addresses must not take more memory.
-      if clients.count >= Self.clientsMaximum { clients.removeAll() }
-    }
     var client = clients[name] ?? Client(end: 0)
     if client.end <= now { client = Client(end: now + Int64(limits.windowSeconds)) }
     if !client.isRefused {

@@ -48,7 +48,7 @@ struct AccessTokenMiddleware: Middleware {
 
   private let store: CatalogueStore
   private let time: any TimeSource
-  private let cache = LockedValue<[String: Cached]>([:])
+  private let cache = LockedValue(BoundedCache<String, Cached>(capacity: cachedMaximum))
 
   init(_ store: CatalogueStore, time: any TimeSource) {
     self.store = store
@@ -82,10 +82,7 @@ struct AccessTokenMiddleware: Middleware {
     guard let viewer = found, viewer.id > 0 else {
       throw refused("the access token is unknown or has expired")
     }
-    cache.withLock { cache in
-      if cache.count >= Self.cachedMaximum { cache.removeAll() }
-      cache[token] = Cached(viewer: viewer, until: now + Self.cacheSeconds)
-    }
+    cache.withLock { $0[token] = Cached(viewer: viewer, until: now + Self.cacheSeconds) }
     return viewer
   }
 

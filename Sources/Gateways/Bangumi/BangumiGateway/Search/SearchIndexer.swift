@@ -55,20 +55,16 @@ final class SearchIndexer {
 
   /// Runs until the task is cancelled.
   func run() async {
-    var isFailing = false
-    while !Task.isCancelled {
+    var nextAttempt = time.monotonic
+    let job = PeriodicJob("bangumi-search", every: Self.turnInterval, after: .zero, time: time)
+    await job.run(logger: logger) {
+      if nextAttempt > time.monotonic { try await time.sleep(until: nextAttempt) }
       do {
-        let isBusy = try await takeTurn()
-        isFailing = false
-        if isBusy { continue }
+        while try await takeTurn() { try Task.checkCancellation() }
       } catch {
-        if Task.isCancelled { return }
-        if !isFailing {
-          logger.warning("updating the search index failed, retrying", ["cause": .error(error)])
-        }
-        isFailing = true
+        nextAttempt = time.monotonic.advanced(by: Self.retryDelay)
+        throw error
       }
-      do { try await time.sleep(for: isFailing ? Self.retryDelay : Self.turnInterval) } catch { return }
     }
   }
 
