@@ -30,10 +30,9 @@ package struct EventLoopService: Service {
   /// Warns while clients wait for descriptors.
   package func run() async throws {
     var reported: UInt64 = 0
-    while true {
-      try await SystemTime().sleep(for: Self.warningInterval)
+    await PeriodicJob("connection-limit", every: Self.warningInterval, time: SystemTime()).run {
       let waits = group.clientConnections.statistics.waits
-      if waits == reported { continue }
+      if waits == reported { return }
       reported = waits
       logger.warning(
         "connection limit reached, closing idle connections",

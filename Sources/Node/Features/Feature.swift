@@ -163,11 +163,9 @@ package final class FeatureScope: Sendable {
   /// Keeps the feature's health up to date while the node serves.
   package func reportHealth(_ current: @escaping @Sendable () async -> HealthState) {
     run { [self] in
-      while true {
+      await PeriodicJob("health", every: Self.healthInterval, after: .zero, time: time).run {
         let found = await current()
-        if isStopping { return }
-        health.state = found
-        try await time.sleep(for: Self.healthInterval)
+        if !isStopping { health.state = found }
       }
     }
   }

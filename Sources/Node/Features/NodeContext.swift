@@ -25,6 +25,7 @@ package struct NodeContext: Sendable {
     _ = ProcessMetrics(registry: metrics)
     logs.register(in: metrics)
     health.register(in: metrics)
+    PeriodicJobRegistry.process.register(in: metrics)
   }
 
   package init(_ configuration: NodeConfiguration) throws {

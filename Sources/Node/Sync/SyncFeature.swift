@@ -67,7 +67,7 @@ struct SyncFeature: NodeFeature {
 
     let files = try await openFiles(scope)
     let garbageCollector = files.map { BlobGarbageCollector(of: spaces, in: $0, logger: logger) }
-    scope.run { try await runMaintenance(spaces, garbageCollector, scope) }
+    scope.run { await runMaintenance(spaces, garbageCollector, scope) }
     try scope.listen(
       http, as: Self.listener, handler: SyncHTTPHandler(service, files: files, accounts: accounts))
     return spaces
@@ -176,22 +176,21 @@ struct SyncFeature: NodeFeature {
 
   private func runMaintenance(
     _ spaces: DomainService<SyncDomain>, _ garbageCollector: BlobGarbageCollector?, _ scope: FeatureScope
-  ) async throws {
+  ) async {
     // Blobs are orphaned only after some time, so the first search can wait.
     var nextSearch = scope.time.monotonic.advanced(by: Self.orphanSearchInterval / 24)
-    while !Task.isCancelled {
+    let job = PeriodicJob("sync-cleanup", every: Self.maintenanceInterval, after: .zero, time: scope.time)
+    await job.run(logger: scope.logger) {
       if scope.time.monotonic >= nextSearch {
         await garbageCollector?.findOrphans(at: scope.time.wall)
         nextSearch = scope.time.monotonic.advanced(by: Self.orphanSearchInterval)
       }
-      do {
+      let expiry = await Result<Void, any Error> {
         try await spaces.submit(.purgeInvitations)
         try await spaces.submit(.sweepActions())
-      } catch {
-        scope.logger.warning("expiry cleanup failed", ["cause": .string("\(error)")])
       }
       await garbageCollector?.run()
-      try await scope.time.sleep(for: Self.maintenanceInterval)
+      try expiry.get()
     }
   }
 }

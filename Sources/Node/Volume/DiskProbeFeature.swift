@@ -18,8 +18,9 @@ struct DiskProbeFeature: Feature {
     let pool = try BlockingPool(
       name: Self.name, threads: store.locations.count, queueLimit: store.locations.count)
     scope.run {
-      while true {
-        try await scope.time.sleep(for: settings.interval)
+      await PeriodicJob("volume-disk-probe", every: settings.interval, time: scope.time).run(
+        logger: scope.logger
+      ) {
         try store.probeDisks(settings, on: pool) { [logger = scope.logger] location in
           let directory = location.settings.path.string
           if location.isUnavailable {

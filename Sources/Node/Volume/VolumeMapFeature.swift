@@ -89,8 +89,7 @@ private final class VolumeMapRecorder: Sendable {
 
   /// Triggers a full report at every interval, and detects reports that hang.
   private func tick() async {
-    while true {
-      do throws(CancellationError) { try await time.sleep(for: Self.interval) } catch { return }
+    await PeriodicJob("volume-map", every: Self.interval, time: time).run {
       reporter.call()
       if let waiting = reporter.waiting, waiting > Self.reportTimeout, health.state == .ready {
         reportFailure("no report completed for \(Self.reportTimeout.components.seconds) s")

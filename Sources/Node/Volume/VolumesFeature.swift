@@ -45,10 +45,10 @@ struct VolumesFeature: Feature {
     }
     reportDamage(of: server, to: scope.health)
     scope.run {
-      while true {
-        if tiers != nil { await server.maintainRemoteStorages() }
-        try await scope.time.sleep(for: VolumeServer.remoteMaintenanceInterval)
+      let interval = VolumeServer.remoteMaintenanceInterval
+      await PeriodicJob("volume-maintenance", every: interval, after: .zero, time: scope.time).run {
         reportDamage(of: server, to: scope.health)
+        if tiers != nil { await server.maintainRemoteStorages() }
       }
     }
     logger.info(

@@ -18,10 +18,16 @@ extension FileService {
         await self.gracePeriod.expire(in: self)
         await self.periodically("files-cleanup") { await self.removeUnused() }
       }
-      group.addTask { await self.periodically("files-checkpoint") { await self.checkpoint(mayPostpone: true) } }
+      group.addTask {
+        await self.periodically("files-checkpoint") { await self.checkpoint(mayPostpone: true) }
+      }
       group.addTask { await self.periodically("files-repair-queued") { await Repairer(self).repairQueued() } }
-      group.addTask { await self.periodically("files-repair-unsynced") { await Repairer(self).repairUnsynced() } }
-      group.addTask { await self.periodically("files-repair-unchecked") { await Repairer(self).repairUnchecked() } }
+      group.addTask {
+        await self.periodically("files-repair-unsynced") { await Repairer(self).repairUnsynced() }
+      }
+      group.addTask {
+        await self.periodically("files-repair-unchecked") { await Repairer(self).repairUnchecked() }
+      }
       group.addTask { await self.logCopies?.maintain() }
     }
   }

@@ -193,7 +193,9 @@ public final class LogCopies: Sendable {
 
   /// Replaces failed copies and follows changes of disks and policies, until the task is cancelled.
   func maintain() async {
-    await PeriodicJob("files-log-copies", every: Self.updateInterval, after: .zero, time: time).run { await catchUp() }
+    await PeriodicJob("files-log-copies", every: Self.updateInterval, after: .zero, time: time).run {
+      await catchUp()
+    }
   }
 
   /// Returns when there are as many current copies as the disks allow.
