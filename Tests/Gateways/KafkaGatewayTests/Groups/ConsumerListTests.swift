@@ -62,7 +62,10 @@ import Testing
   @Test func aRunningBrokerKnowsStateAndMembers() async throws {
     try await KafkaNode.with { node in
       try await node.connect { client in
-        #expect(try await client.call(JoinGroupRequest(group: "g"), 3).errorCode == KafkaError.none)
+        let join = JoinGroupRequest(group: "g") {
+          ($0.sessionTimeoutMs, $0.rebalanceTimeoutMs) = (600_000, 600_000)
+        }
+        #expect(try await client.call(join, 3).errorCode == KafkaError.none)
         let list = try await ConsumerList.read(node.log, broker: node.broker)
         #expect(list.map(\.name) == ["g"] && list.first?.partition == nil)
         #expect(list.first?.state == "CompletingRebalance" && list.first?.members == 1)

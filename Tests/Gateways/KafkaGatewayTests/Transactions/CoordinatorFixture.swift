@@ -55,7 +55,7 @@ final class CoordinatorFixture {
   ) async throws -> (EventLog, KafkaBroker) {
     let log = try await EventLog.open(EventLog.Configuration(path: "/log"), files: files, pool: loops.pool)
     let broker = try await KafkaBroker(
-      configuration, log: log, authenticator: KafkaAuthenticator(LogAccess(), tokens: [:]), on: loops,
+      configuration, log: log, authenticator: KafkaAuthenticator(LogAccess()), on: loops,
       time: time,
       logger: .disabled)
     broker.start()
