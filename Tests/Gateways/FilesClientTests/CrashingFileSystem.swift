@@ -21,7 +21,10 @@ final class CrashingFileSystem: FileOperations {
     var inodes: [FileHandle: InodeNumber] = [:]
     var isCrashing = false
     var losesTruncations = false
+    var loss: Loss?
   }
+
+  enum Loss: CaseIterable { case request, response }
 
   let model: ModelFileSystem
   private let state: LockedValue<State>
@@ -54,6 +57,21 @@ final class CrashingFileSystem: FileOperations {
   }
 
   var hasUnflushedWrites: Bool { state.withLock { !$0.undo.isEmpty } }
+
+  /// The message that the next change loses; nil once it has. The client is told that the call was interrupted.
+  var loss: Loss? {
+    get { state.withLock { $0.loss } }
+    set { state.withLock { $0.loss = newValue } }
+  }
+
+  private func change<Output>(_ body: () async throws(FileOperationError) -> Output)
+    async throws(FileOperationError) -> Output
+  {
+    guard let loss else { return try await body() }
+    if loss == .response { _ = try await body() }
+    self.loss = nil
+    throw FileOperationError(.interrupted)
+  }
 
   /// Loses the writes that were not flushed.
   ///
@@ -156,7 +174,9 @@ final class CrashingFileSystem: FileOperations {
 
   func allocate(_ range: Range<UInt64>, mode: Int32, of handle: FileHandle) async throws(FileOperationError) {
     store(state.withLock { $0.inodes[handle] })
-    try await model.allocate(range, mode: mode, of: handle)
+    try await change { () throws(FileOperationError) in
+      try await model.allocate(range, mode: mode, of: handle)
+    }
   }
 
   func setAttributes(
@@ -168,7 +188,9 @@ final class CrashingFileSystem: FileOperations {
       }
     }
     if change.size != nil { store(inode) }
-    let attributes = try await model.setAttributes(change, of: inode, through: handle, as: caller)
+    let attributes = try await self.change { () throws(FileOperationError) in
+      try await model.setAttributes(change, of: inode, through: handle, as: caller)
+    }
     if change != AttributeChange() { raiseGeneration(of: inode) }
     return reported(attributes)
   }
@@ -176,7 +198,9 @@ final class CrashingFileSystem: FileOperations {
   func createAndOpen(
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile {
-    let file = try await model.createAndOpen(node, as: name, in: directory, mode, as: caller)
+    let file = try await change { () throws(FileOperationError) in
+      try await model.createAndOpen(node, as: name, in: directory, mode, as: caller)
+    }
     if mode.contains(.truncate) { store(file.attributes.inode) }
     return opened(file)
   }
@@ -206,27 +230,43 @@ final class CrashingFileSystem: FileOperations {
 
   func create(_ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
-  { try await model.create(node, as: name, in: directory, as: caller) }
+  {
+    try await change { () throws(FileOperationError) in
+      try await model.create(node, as: name, in: directory, as: caller)
+    }
+  }
 
   func link(_ inode: InodeNumber, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
-  { try await model.link(inode, as: name, in: directory, as: caller) }
+  {
+    try await change { () throws(FileOperationError) in
+      try await model.link(inode, as: name, in: directory, as: caller)
+    }
+  }
 
   func unlink(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
-    try await model.unlink(name, in: directory, as: caller)
+    try await change { () throws(FileOperationError) in
+      try await model.unlink(name, in: directory, as: caller)
+    }
   }
 
   func removeDirectory(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
-  { try await model.removeDirectory(name, in: directory, as: caller) }
+  {
+    try await change { () throws(FileOperationError) in
+      try await model.removeDirectory(name, in: directory, as: caller)
+    }
+  }
 
   func rename(
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
-    try await model.rename(name, in: directory, to: newName, in: newDirectory, mode, as: caller)
+    try await change { () throws(FileOperationError) in
+      try await model.rename(name, in: directory, to: newName, in: newDirectory, mode, as: caller)
+    }
   }
 
   func entries(
@@ -262,12 +302,18 @@ final class CrashingFileSystem: FileOperations {
     _ name: ByteBuffer, to value: ByteBuffer, _ mode: ExtendedAttributeMode, of inode: InodeNumber,
     as caller: Caller
   ) async throws(FileOperationError) {
-    try await model.setExtendedAttribute(name, to: value, mode, of: inode, as: caller)
+    try await change { () throws(FileOperationError) in
+      try await model.setExtendedAttribute(name, to: value, mode, of: inode, as: caller)
+    }
   }
 
   func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
-  { try await model.removeExtendedAttribute(name, of: inode, as: caller) }
+  {
+    try await change { () throws(FileOperationError) in
+      try await model.removeExtendedAttribute(name, of: inode, as: caller)
+    }
+  }
 
   func conflict(with lock: RangeLock, of handle: FileHandle) async throws(FileOperationError) -> RangeLock? {
     try await model.conflict(with: lock, of: handle)

@@ -28,6 +28,8 @@ import Testing
           try await comparison.run(50)
           try await node.crash()
           try await node.start()
+          // A change that is sent before the client has noticed the crash may fail: see `LostResponseTests`.
+          _ = try await client.attributes(of: .root)
         }
         try await comparison.closeAll()
         try await comparison.compareAll()

@@ -212,7 +212,6 @@ final class NodeConnector: Sendable {
     do throws(CallError) {
       var request = Wormfs_OpenSessionRequest()
       (request.previous, request.client) = (last?.name ?? "", client)
-      let asked = loop.now
       let call = try await channels.start(
         Wormfs_WormFSService.Methods.openSession, GRPCCallOptions(timeout: Limit.callTimeout), node: node,
         waits: false)
@@ -221,7 +220,7 @@ final class NodeConnector: Sendable {
         try await call.requests.finish()
         return try await call.only()
       }
-      let session = try NodeSession(response, node: node, channels, asked: asked)
+      let session = try NodeSession(response, node: node, channels)
       last = session
       try await recover(session)
       logger.info("connected", ["node": .string(nodes[node]), "reconnects": .bool(reconnects)])

@@ -40,14 +40,12 @@ final class NodeSession: Sendable {
   private let options: GRPCCallOptions
   private let requests = Atomic<UInt64>(0)
   private let abandoned = Atomic(false)
-  /// The node's clock, and ours at the same time or a little before.
-  private let clocks: (node: Timestamp, client: MonotonicInstant)
+  private let latestChange = Atomic<Int64>(0)
 
-  /// - Parameter asked: when the session was requested.
   init(
-    _ response: Wormfs_OpenSessionResponse, node: Int, _ channels: NodeChannels, asked: MonotonicInstant
+    _ response: Wormfs_OpenSessionResponse, node: Int, _ channels: NodeChannels
   ) throws(CallError) {
-    guard let namespace = UUID(bytes: response.namespace.readable), let now = Timestamp(response.now) else {
+    guard let namespace = UUID(bytes: response.namespace.readable) else {
       throw .failed(FileOperationError(.inputOutput, "the node sent an invalid session"))
     }
     self.node = node
@@ -57,7 +55,6 @@ final class NodeSession: Sendable {
     bootID = response.bootID
     lifetime = .milliseconds(response.ttlMs)
     isAdmin = response.role == FileUser.Role.admin.rawValue
-    clocks = (now, asked)
     var options = GRPCCallOptions()
     do throws(GRPCStatus) {
       try options.metadata.append(FileSessionMetadata.name, response.session)
@@ -79,9 +76,17 @@ final class NodeSession: Sendable {
   /// The id of the file that a numbered request creates.
   func fileID(of request: UInt64) -> UUID { UUID(version5: namespace, name: String(request)) }
 
-  /// The node's clock at a time of ours.
-  func clock(at instant: MonotonicInstant) -> Timestamp {
-    Timestamp(nanoseconds: clocks.node.nanoseconds + Int64(instant.since(clocks.client).wholeNanoseconds))
+  /// The latest time of a change that a response has had. Whatever a later call changes gets a later time, since the node's
+  /// clock for files never stands still or goes back.
+  var lastSeenChange: Timestamp { Timestamp(nanoseconds: latestChange.load(ordering: .relaxed)) }
+
+  /// Converts the attributes in a response.
+  func received(_ message: Wormfs_Attr) throws(CallError) -> FileAttributes {
+    guard let attributes = FileAttributes(message) else {
+      throw .failed(FileOperationError(.inputOutput, "the node sent invalid attributes"))
+    }
+    latestChange.max(attributes.changed.nanoseconds, ordering: .relaxed)
+    return attributes
   }
 
   // MARK: Calls

@@ -189,7 +189,7 @@ extension NodeSession {
   func attributes(of inode: InodeNumber) async throws(CallError) -> FileAttributes {
     var request = Wormfs_GetAttrRequest()
     request.ref.ino = inode.rawValue
-    return try FileAttributes(received: try await call(Wormfs_WormFSService.Methods.getAttr, request).attr)
+    return try received(try await call(Wormfs_WormFSService.Methods.getAttr, request).attr)
   }
 
   func read(_ handle: ByteBuffer, at offset: UInt64, count: Int) async throws(CallError) -> ByteBuffer {

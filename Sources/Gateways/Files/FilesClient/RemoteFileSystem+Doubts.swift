@@ -19,6 +19,33 @@ struct ContentVersion: Sendable {
   }
 }
 
+extension [RemoteFileSystem.Doubt] {
+  /// Throws unless an inode proves that none of these tries was executed, so that the call may be sent again.
+  ///
+  /// The state of the files proves nothing, since another client may have undone the call. The time of the last change does.
+  ///
+  /// - Parameter witness: an inode whose time of change the call sets.
+  func checkNotExecuted(witness: FileAttributes) throws(CallError) {
+    if let first, witness.changed > first.lastSeenChange { throw RemoteFileSystem.doubtfulChange }
+  }
+
+  func checkNotExecuted(witness: InodeNumber, in session: NodeSession) async throws(CallError) {
+    if !isEmpty { try checkNotExecuted(witness: try await session.attributes(of: witness)) }
+  }
+}
+
+extension AttributeChange {
+  /// True if the size is all that changes, apart from the times that a truncation sets.
+  var onlyTruncates: Bool { size != nil && mode == nil && user == nil && group == nil }
+
+  /// True if an inode has all these attributes. A size does not show whether the content was cut.
+  func isApplied(in found: FileAttributes) -> Bool {
+    size == nil && (mode ?? found.mode) & 0o7777 == found.mode && user ?? found.user == found.user
+      && group ?? found.group == found.group && accessed ?? .at(found.accessed) == .at(found.accessed)
+      && modified ?? .at(found.modified) == .at(found.modified)
+  }
+}
+
 /// Changes of content whose response was lost with their session. They may have been done, and another client may have
 /// written since, so they are sent again only if that replaces nothing of it. A lock on the file rules that out.
 extension RemoteFileSystem {

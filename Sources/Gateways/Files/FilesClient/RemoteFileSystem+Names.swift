@@ -34,15 +34,6 @@ extension Wormfs_SymlinkRequest: CallerRequest {}
 extension Wormfs_UnlinkRequest: CallerRequest {}
 extension Wormfs_XattrRequest: CallerRequest {}
 
-extension FileAttributes {
-  init(received message: Wormfs_Attr) throws(CallError) {
-    guard let attributes = FileAttributes(message) else {
-      throw .failed(FileOperationError(.inputOutput, "the node sent invalid attributes"))
-    }
-    self = attributes
-  }
-}
-
 // MARK: Names and attributes
 
 extension RemoteFileSystem {
@@ -63,7 +54,7 @@ extension RemoteFileSystem {
     request.parent = directory.rawValue
     request.name = name
     request.set(caller, attempt)
-    return try FileAttributes(received: try await attempt.session.call(Methods.lookup, request).attr)
+    return try attempt.session.received(try await attempt.session.call(Methods.lookup, request).attr)
   }
 
   /// The attributes of a name; nil if there is none.
@@ -88,18 +79,23 @@ extension RemoteFileSystem {
     if let size = change.size { try await storeWrites(of: inode, beforeResizingTo: size) }
     let before = LockedValue<ContentVersion?>(nil)
     let attributes = try await performChange { [file] attempt throws(CallError) in
+      if !attempt.doubtful.isEmpty && !change.onlyTruncates {
+        let found = try await attempt.session.attributes(of: inode)
+        if change.isApplied(in: found) { return found }
+        try attempt.doubtful.checkNotExecuted(witness: found)
+      }
       var request = Wormfs_SetAttrRequest(change)
+      request.request = attempt.request
       request.ref.ino = inode.rawValue
       request.set(caller, attempt)
       if let file { request.lockID = try await self.files.handle(of: file, in: attempt.session) }
       var formerSize: UInt64 = 0
       if let size = change.size {
-        request.request = attempt.request
         try file?.checkWritable()
         formerSize = try await self.prepareTruncation(of: inode, to: size, before: before, attempt)
       }
-      let attributes = try FileAttributes(
-        received: try await attempt.session.call(Methods.setAttr, request).attr)
+      let attributes = try attempt.session.received(
+        try await attempt.session.call(Methods.setAttr, request).attr)
       if let file, change.size == 0 {
         self.files.noteTruncation(through: file, formerSize: formerSize, generation: attributes.generation)
         // The files may have been restored without it.
@@ -131,6 +127,7 @@ extension RemoteFileSystem {
   {
     try await performChange { attempt throws(CallError) in
       if let created = try await self.created(name, in: directory, as: caller, attempt) { return created }
+      try await attempt.doubtful.checkNotExecuted(witness: directory, in: attempt.session)
       let response: Wormfs_AttrResponse
       switch node.kind {
       case .directory:
@@ -160,7 +157,7 @@ extension RemoteFileSystem {
         request.set(caller, attempt)
         response = try await attempt.session.call(Methods.mknod, request)
       }
-      return try FileAttributes(received: response.attr)
+      return try attempt.session.received(response.attr)
     }
   }
 
@@ -182,13 +179,14 @@ extension RemoteFileSystem {
       {
         return found
       }
+      try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
       var request = Wormfs_LinkRequest()
       request.parent = directory.rawValue
       request.name = name
       request.ref.ino = inode.rawValue
       request.request = attempt.request
       request.set(caller, attempt)
-      return try FileAttributes(received: try await attempt.session.call(Methods.link, request).attr)
+      return try attempt.session.received(try await attempt.session.call(Methods.link, request).attr)
     }
   }
 
@@ -211,7 +209,10 @@ extension RemoteFileSystem {
     _ method: GRPCMethod<Wormfs_UnlinkRequest, Wormfs_Empty>
   ) async throws(FileOperationError) {
     try await performChange { attempt throws(CallError) in
-      if try await self.isGone(name, in: directory, as: caller, attempt) { return }
+      if !attempt.doubtful.isEmpty {
+        guard let found = try await self.find(name, in: directory, as: caller, attempt) else { return }
+        try attempt.doubtful.checkNotExecuted(witness: found)
+      }
       var request = Wormfs_UnlinkRequest()
       request.parent = directory.rawValue
       request.name = name
@@ -221,31 +222,18 @@ extension RemoteFileSystem {
     }
   }
 
-  /// True if an earlier try of the call, in a session that has ended, has removed the name. Another client may have created it
-  /// again since.
-  private func isGone(
-    _ name: ByteBuffer, in directory: InodeNumber, as caller: Caller, _ attempt: Attempt
-  ) async throws(CallError) -> Bool {
-    guard let first = attempt.doubtful.first else { return false }
-    guard let found = try await find(name, in: directory, as: caller, attempt) else { return true }
-    return found.created > first.time
-  }
-
   public func rename(
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
     try await performChange { attempt throws(CallError) in
-      if !attempt.doubtful.isEmpty {
-        if mode == .exchange {
-          throw .failed(
-            FileOperationError(.inputOutput, "the node was lost, and may have exchanged the names"))
+      if let doubt = attempt.doubtful.first {
+        guard let source = try await self.find(name, in: directory, as: caller, attempt) else {
+          let target = try await self.find(newName, in: newDirectory, as: caller, attempt)
+          if mode != .exchange, let target, target.changed > doubt.lastSeenChange { return }
+          throw Self.doubtfulChange
         }
-        if try await self.isGone(name, in: directory, as: caller, attempt),
-          try await self.find(newName, in: newDirectory, as: caller, attempt) != nil
-        {
-          return
-        }
+        try attempt.doubtful.checkNotExecuted(witness: source)
       }
       var request = Wormfs_RenameRequest()
       request.oldParent = directory.rawValue
@@ -284,7 +272,7 @@ extension RemoteFileSystem {
             name: entry.name, cookie: cookie, inode: InodeNumber(entry.ino), kind: kind)
         }
         return FileInterface.DirectoryEntry(
-          name: entry.name, cookie: cookie, attributes: try FileAttributes(received: entry.attr))
+          name: entry.name, cookie: cookie, attributes: try attempt.session.received(entry.attr))
       }
     }
   }
@@ -328,11 +316,10 @@ extension RemoteFileSystem {
     // Earlier writes would remove the capabilities if they were repeated after a restart of the node.
     if name == ExtendedAttributeName.capabilities { try await storeWrites(of: inode) }
     try await performChange { attempt throws(CallError) in
+      try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
       var request = Self.request(name, of: inode)
       request.value = value
-      // An earlier try may have created it.
-      let mayExist = mode == .create && !attempt.doubtful.isEmpty
-      request.flags = UInt32((mayExist ? .createOrReplace : mode).rawValue)
+      request.flags = UInt32(mode.rawValue)
       request.request = attempt.request
       request.set(caller, attempt)
       _ = try await attempt.session.call(Methods.setXattr, request)
@@ -343,14 +330,11 @@ extension RemoteFileSystem {
     async throws(FileOperationError)
   {
     try await performChange { attempt throws(CallError) in
+      try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
       var request = Self.request(name, of: inode)
       request.request = attempt.request
       request.set(caller, attempt)
-      do throws(CallError) { _ = try await attempt.session.call(Methods.removeXattr, request) } catch {
-        guard !attempt.doubtful.isEmpty, case .failed(let cause) = error, cause.number == .noData else {
-          throw error
-        }
-      }
+      _ = try await attempt.session.call(Methods.removeXattr, request)
     }
   }
 

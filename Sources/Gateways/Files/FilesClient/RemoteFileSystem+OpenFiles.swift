@@ -20,12 +20,19 @@ extension RemoteFileSystem {
       if mode.contains(.exclusive),
         let file = try await self.created(name, in: directory, as: caller, attempt)
       {
-        return try await self.open(file.inode, mode, as: caller, attempt, reopens: true)
+        return try await self.open(
+          file.inode, mode.subtracting(.truncate), as: caller, attempt, reopens: true)
       }
-      if mode.contains(.truncate), !mode.contains(.exclusive), !attempt.doubtful.isEmpty,
-        let file = try await self.find(name, in: directory, as: caller, attempt), file.size > 0
-      {
-        throw Self.doubtfulChange
+      if !attempt.doubtful.isEmpty {
+        if !mode.contains(.exclusive),
+          let file = try await self.find(name, in: directory, as: caller, attempt)
+        {
+          if mode.contains(.truncate) && file.size > 0 {
+            try attempt.doubtful.checkNotExecuted(witness: file)
+          }
+        } else {
+          try await attempt.doubtful.checkNotExecuted(witness: directory, in: attempt.session)
+        }
       }
       var request = Wormfs_CreateRequest()
       request.parent = directory.rawValue
@@ -36,7 +43,7 @@ extension RemoteFileSystem {
       request.request = attempt.request
       if let caller = attempt.caller(caller) { request.caller = caller }
       let response = try await attempt.session.call(Methods.create, request)
-      let attributes = try FileAttributes(received: response.attr)
+      let attributes = try attempt.session.received(response.attr)
       let isNew = attributes.fileID == attempt.session.fileID(of: attempt.request)
       // A new file has nothing to truncate.
       return self.opened(
@@ -70,7 +77,7 @@ extension RemoteFileSystem {
       mode.contains(.truncate) ? try await prepareTruncation(of: inode, to: 0, before: before, attempt) : 0
     let response = try await attempt.session.call(Methods.open, request)
     return opened(
-      try FileAttributes(received: response.attr), mode, formerSize: formerSize, caller, response.handle,
+      try attempt.session.received(response.attr), mode, formerSize: formerSize, caller, response.handle,
       attempt.session)
   }
 
@@ -145,7 +152,7 @@ extension RemoteFileSystem {
           if !continues { attributes = response.attr }
         }
         file.finish(write, attributes)
-        if let attributes { self.files.noteVersion(try FileAttributes(received: attributes)) }
+        if let attributes { self.files.noteVersion(try attempt.session.received(attributes)) }
         // The files may have been restored without it.
         if attempt.session.isAbandoned {
           file.resume(write)
@@ -173,7 +180,7 @@ extension RemoteFileSystem {
       if earlier == nil {
         let response = try await attempt.session.call(Methods.write, request)
         (offset, generation) = (response.offset, response.attr.generation)
-        self.files.noteVersion(try FileAttributes(received: response.attr))
+        self.files.noteVersion(try attempt.session.received(response.attr))
       }
       let write = file.keep(bytes, at: offset, formerSize: offset, doneIn: generation)
       if attempt.session.isAbandoned {
@@ -223,11 +230,13 @@ extension RemoteFileSystem {
       var request = Wormfs_FallocateRequest()
       request.ref.handle = try await self.files.handle(of: file, in: attempt.session)
       try file.checkWritable()
+      // The call has no number, so the session would execute it again too.
+      try await attempt.doubts.checkNotExecuted(witness: file.inode, in: attempt.session)
       request.offset = range.lowerBound
       request.size = range.upperBound - range.lowerBound
       request.mode = UInt32(bitPattern: mode)
       let response = try await attempt.session.call(Methods.fallocate, request)
-      self.files.noteVersion(try FileAttributes(received: response.attr))
+      self.files.noteVersion(try attempt.session.received(response.attr))
     }
   }
 
@@ -259,7 +268,7 @@ extension RemoteFileSystem {
       request.handle = try await self.files.handle(of: file, in: attempt.session)
       request.brief = writes.isEmpty
       let response = try await attempt.session.call(syncs ? Methods.fsync : Methods.flush, request)
-      if !request.brief { self.files.noteVersion(try FileAttributes(received: response.attr)) }
+      if !request.brief { self.files.noteVersion(try attempt.session.received(response.attr)) }
       return attempt.session.bootID
     }
     if !syncs && !writes.isEmpty { file.noteFlush(inBoot: boot) }

@@ -45,17 +45,18 @@ public final class RemoteFileSystem: FileOperations {
     let session: NodeSession
     /// Numbers the call in its session, for calls that are not idempotent.
     let request: UInt64
-    /// Earlier tries in sessions that have ended, of which it is not known whether they were done.
-    let doubtful: [Doubt]
+    /// Earlier tries of which it is not known whether they were done.
+    let doubts: [Doubt]
+
+    /// Those in sessions that have ended. The current one executes a numbered call once by itself.
+    var doubtful: [Doubt] { doubts.filter { $0.session !== session } }
   }
 
   struct Doubt: Sendable {
     let session: NodeSession
     let request: UInt64
-    let began: MonotonicInstant
-
-    /// The node's time at the beginning of the call.
-    var time: Timestamp { session.clock(at: began) }
+    /// The session's `lastSeenChange` before the try.
+    let lastSeenChange: Timestamp
   }
 
   /// Content in a message.
@@ -157,9 +158,8 @@ public final class RemoteFileSystem: FileOperations {
         return end
       }
       let request = last.flatMap { $0.session === session ? $0.request : nil } ?? session.nextRequest()
-      let attempt = Attempt(
-        session: session, request: request, doubtful: doubtful.filter { $0.session !== session })
-      let began = loop.now
+      let attempt = Attempt(session: session, request: request, doubts: doubtful)
+      let (began, lastSeenChange) = (loop.now, session.lastSeenChange)
       do throws(CallError) { return try await body(attempt) } catch {
         switch error {
         case .failed(FileOperationError.requestTooOld) where doubtful.last?.session !== session:
@@ -171,7 +171,7 @@ public final class RemoteFileSystem: FileOperations {
         case .disconnected(_, let mayBeDone):
           if Task.isCancelled { throw FileOperationError(.interrupted) }
           if mayBeDone && doubtful.last?.session !== session {
-            doubtful.append(Doubt(session: session, request: request, began: began))
+            doubtful.append(Doubt(session: session, request: request, lastSeenChange: lastSeenChange))
           }
         }
         connector.report(session, error)
