@@ -58,8 +58,8 @@ struct FileRecoverCommand: DataCommand {
     "recover", "Rebuild the names and attributes of files from their disks.",
     purpose: """
       For disks whose data directory is lost or damaged, or was restored from an older backup. The log is completed from its \
-      copies on the disks in files.disks. Files that are newer get the path, owner and mode that their chunks name, or \
-      are put in /lost+found. Needs the data directory's lock; can be repeated.
+      copies on the disks in files.disks. Files that it lacks get the path that their chunks name if that is free; anything \
+      else that is newer is put in /lost+found. Needs the data directory's lock; can be repeated.
       """,
     examples: [CommandExample("varve files recover -c varve.yaml", "Recover the files of a node's disks.")],
     exitCodes: [.lost] + ExitCodes.projections)
@@ -90,7 +90,11 @@ struct FileRecoverCommand: DataCommand {
       defer { progress.stop() }
       return try await recovery.recoverFromChunks { progress.advance(to: $0) }
     }
-    try console.print("\(report.files) files recovered, \(report.unnamedFiles) of them in /lost+found")
+    try console.print(
+      "\(report.files) files recovered, \(report.unnamedFiles) of them in \(report.directory)")
+    for path in report.skipped {
+      try console.note("\(path) is as the log has it; a later change is incomplete, or could not be copied")
+    }
     if report.lostStripes > 0 {
       throw CommandFailure(
         .lost, "\(report.lostStripes) stripes have too few chunks", hint: "varve files verify names the files"

@@ -14,14 +14,12 @@ public struct RecoveredFile: Sendable {
   public let stripes: [StoredStripe]
   /// Stripes of which too few chunks are left.
   public let lostStripes: [UInt64]
-  /// The file's time when each stripe was last written. Chunks in version 1 have none.
+  /// Those of `stripes` that also have a later write with too few chunks.
+  public let tornStripes: [UInt64]
+  /// The file's time when each of these stripes was written. Chunks in version 1 have none.
   public let stripeTimes: [UInt64: Timestamp]
-
-  /// The length of the file, as the newest chunk and the stripes say.
-  public var fileBytes: UInt64 {
-    let end = stripes.last.map { $0.offset + UInt64($0.contentBytes) } ?? 0
-    return max(end, description.fileBytes ?? 0)
-  }
+  /// The length of the file, as the newest chunk says. Stripes behind it were cut off, and not yet removed.
+  public let fileBytes: UInt64
 
   /// Finds the files to which chunks belong.
   ///
@@ -37,22 +35,43 @@ public struct RecoveredFile: Sendable {
       guard case .success(let header) = chunk.header, header.chunkIndex == chunk.name.chunk else { continue }
       files[FileKey(folder: chunk.folder, fileID: header.fileID), default: []].append((chunk, header))
     }
-    return files.map { key, chunks in
-      let stripes = Dictionary(grouping: chunks) { $0.chunk.name.stripe }
-      let recovered = stripes.map { ($0.key, StoredStripe(newestOf: $0.value)) }
-      // The times of chunk files are coarse, and a repair renews them.
-      func age(_ chunk: FoundChunk, _ header: ChunkHeader) -> (Timestamp, UInt64) {
-        (header.description.modified ?? chunk.modified, header.description.fileBytes ?? 0)
-      }
-      let newest = chunks.max { age($0.chunk, $0.header) < age($1.chunk, $1.header) }
-      return RecoveredFile(
-        fileID: key.fileID, folder: key.folder, description: newest?.header.description ?? FileDescription(),
-        modified: newest?.chunk.modified ?? Timestamp(nanoseconds: 0),
-        stripes: recovered.compactMap(\.1).sorted { $0.index < $1.index },
-        lostStripes: recovered.filter { $0.1 == nil }.map(\.0).sorted(),
-        stripeTimes: stripes.compactMapValues { $0.compactMap(\.header.description.modified).max() })
+    return files.map { RecoveredFile($0.key.fileID, in: $0.key.folder, $0.value) }
+      .sorted { ($0.folder, $0.fileID) < ($1.folder, $1.fileID) }
+  }
+}
+
+extension RecoveredFile {
+  private init(_ fileID: UUID, in folder: String, _ found: [(chunk: FoundChunk, header: ChunkHeader)]) {
+    let byIndex = Dictionary(grouping: found) { $0.chunk.name.stripe }
+    let readable = byIndex.compactMapValues { StoredStripe(newestOf: $0) }
+    func isTorn(_ chunk: FoundChunk) -> Bool {
+      chunk.name.version > readable[chunk.name.stripe]?.version ?? .max
     }
-    .sorted { ($0.folder, $0.fileID) < ($1.folder, $1.fileID) }
+    // The times of chunk files are coarse, and a repair renews them.
+    func age(_ chunk: FoundChunk, _ header: ChunkHeader) -> (Timestamp, UInt64) {
+      (header.description.modified ?? chunk.modified, header.description.fileBytes ?? 0)
+    }
+    let newest = found.filter { !isTorn($0.chunk) }.max {
+      age($0.chunk, $0.header) < age($1.chunk, $1.header)
+    }
+    let description = newest?.header.description ?? FileDescription()
+    let times = byIndex.compactMapValues { chunks in
+      chunks.filter { !isTorn($0.chunk) }.compactMap(\.header.description.modified).max()
+    }
+    // Stripes are stored side by side, so the newest chunk may not know of the last ones.
+    let ends = readable.values.filter { stripe in
+      guard let time = times[stripe.index], let last = description.modified, let newest else { return true }
+      return time >= last || stripe.version >= newest.chunk.name.version
+    }
+    .map { $0.offset + UInt64($0.contentBytes) }
+    self.init(
+      fileID: fileID, folder: folder, description: description,
+      modified: newest?.chunk.modified ?? Timestamp(nanoseconds: 0),
+      stripes: readable.values.sorted { $0.index < $1.index },
+      lostStripes: byIndex.keys.filter { readable[$0] == nil }.sorted(),
+      tornStripes: byIndex.filter { $0.value.contains { isTorn($0.chunk) } }.keys.sorted(),
+      stripeTimes: times,
+      fileBytes: max(ends.max() ?? 0, description.fileBytes ?? 0))
   }
 }
 
@@ -140,6 +159,7 @@ extension ChunkStore {
     }
     return RecoveredFile(
       fileID: file.fileID, folder: file.folder, description: file.description, modified: file.modified,
-      stripes: stripes, lostStripes: lost.sorted(), stripeTimes: file.stripeTimes)
+      stripes: stripes, lostStripes: lost.sorted(), tornStripes: file.tornStripes,
+      stripeTimes: file.stripeTimes, fileBytes: file.fileBytes)
   }
 }

@@ -85,14 +85,14 @@ extension FileService {
     let (index, length) =
       size < file.attributes.size ? (size / stripeBytes, Int(size % stripeBytes)) : (.max, 0)
     try await storeDirty(of: file, below: index)
+    let now = clock.now()
     var last: FileStripe?
     if length > 0 {
       try checkParity(of: file.coding)
       file.withBuffer { $0.forgetFreshNames() }
       let kept = try await content(0..<length, of: index, in: file)
-      if !kept.isEmpty { last = try await writeStripe(StripeBuffer(kept), index, of: file, fileBytes: size) }
+      if !kept.isEmpty { last = try await writeStripe(StripeBuffer(kept), index, of: file, cut: (size, now)) }
     }
-    let now = clock.now()
     apply(to: file) { $0.truncate(to: size, last: last, time: now) }
     try await commitLocked(file)
   }
@@ -213,7 +213,7 @@ extension FileService {
 
   private func store(_ content: StripeBuffer, _ index: UInt64, of file: OpenFile) async {
     do throws(FileOperationError) {
-      let stripe = try await writeStripe(content, index, of: file, fileBytes: file.attributes.size)
+      let stripe = try await writeStripe(content, index, of: file)
       apply(to: file) { $0.didStore(stripe) }
     } catch {
       apply(to: file) { $0.storingFailed(index, error) }
@@ -223,23 +223,26 @@ extension FileService {
 
   /// Writes the chunks of a new version of a stripe.
   ///
-  /// - Parameter fileBytes: the size of the file, which chunks record for `recover`.
+  /// - Parameter cut: the size and time after the truncation that this is a part of. Chunks record them for `recover`.
   private func writeStripe(
-    _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, fileBytes: UInt64
+    _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, cut: (size: UInt64, time: Timestamp)? = nil
   ) async throws(FileOperationError) -> FileStripe {
     let proposed = newVersion(after: try await committedStripe(index, of: file)?.version ?? 0)
     let (path, syncFailures) = (await path(of: file), chunks.syncFailures)
     let (version, attributes, coding) = file.withBuffer {
       ($0.beginChunks(of: index, proposed: proposed, syncFailures: syncFailures), $0.attributes, $0.coding)
     }
+    // Without its ACL, the mode of a file may permit the group and the others more than they had.
+    let mode = attributes.accessACL == nil ? attributes.mode : attributes.mode & 0o7700
     let stripe = NewStripe(
       fileID: file.fileID, folder: file.folder, index: index, version: version,
       offset: index * UInt64(coding.stripeBytes),
       coding: FolderHash.isPrefix(file.folder) ? coding.reduced(for: buffer.count) : coding,
       description: FileDescription(
-        path: path, fileBytes: fileBytes,
-        owner: .init(mode: attributes.mode, user: attributes.user, group: attributes.group),
-        modified: attributes.modified, stripeBytes: UInt64(coding.stripeBytes), stripeVersion: version))
+        path: path, fileBytes: cut?.size ?? attributes.size,
+        owner: .init(mode: mode, user: attributes.user, group: attributes.group),
+        modified: cut?.time ?? attributes.modified, stripeBytes: UInt64(coding.stripeBytes),
+        stripeVersion: version))
     let stored: FileStripe
     do throws(ChunkError) { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
       logger.warning(

@@ -5,45 +5,57 @@ import Disk
 import FileInterface
 import Log
 public import Namespace
+import Observability
 import Projections
 import Runtime
 import Synchronization
 
-/// Rebuilds names, attributes and stripes from the headers of chunks, for files that the log does not have, or has in an older state.
+/// Adds from the headers of chunks what the log does not have.
 ///
-/// A file is put together in `/lost+found` and then gets the path of its newest chunk, so that an interrupted recovery can be
-/// repeated. Of several files with one path, the newest gets it.
+/// Chunks do not tell whether a write was finished, nor what their path led through. So they never change content that the log
+/// can still read, and never take a name away. Files that the log lacks are put together in `LostAndFound`, and leave it if they
+/// are whole and their path is free. Later content of a file that the log has is copied there.
 public struct MetadataRecovery {
   public struct Report: Hashable, Sendable {
     public var files = 0
-    /// Files that remain in `/lost+found`.
+    /// Those of them that remain in `directory`.
     public var unnamedFiles = 0
+    public var directory = ""
     public var lostStripes = 0
+    /// The paths of files whose later content is incomplete, or could not be copied.
+    public var skipped: [String] = []
+  }
+
+  /// A whole file that waits for its name.
+  private struct Claim {
+    let fileID: UUID
+    let path: String
+    let modified: Timestamp
   }
 
   public static let directories = FolderHash.topDirectories
 
   private let service: FileService
-  private let resolver: PathResolver
-  private var files: any FileOperations { resolver.files }
 
-  public init(_ service: FileService) {
-    self.service = service
-    resolver = PathResolver(
-      files: service.connect(as: UUID(high: 0, low: 0)), caller: service.configuration.owner)
-  }
+  public init(_ service: FileService) { self.service = service }
 
   /// - Parameter progress: called with the number of `directories` that are done.
   public func run(progress: (Int) -> Void) async throws(FileOperationError) -> Report {
-    var report = Report()
-    let removed = try await removedFiles()
+    let (removed, lostAndFound) = (try await removedFiles(), try await LostAndFound(service))
+    var (report, claims) = (Report(directory: lostAndFound.path), [Claim]())
     for number in 1...Self.directories {
       let found: [RecoveredFile]
       do throws(ChunkError) { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
         throw FileOperationError(error)
       }
-      for file in found where !removed.contains(file.fileID) { try await recover(file, &report) }
+      for file in found where !removed.contains(file.fileID) {
+        if let claim = try await recover(file, lostAndFound, &report) { claims.append(claim) }
+      }
       progress(number)
+    }
+    // Of several files with one path, the newest gets it.
+    for claim in claims.sorted(by: { $0.modified > $1.modified }) {
+      if try await lostAndFound.move("\(claim.fileID)", to: claim.path) { report.unnamedFiles -= 1 }
     }
     await service.checkpoint()
     try await service.checkpointer.sync()
@@ -67,59 +79,120 @@ public struct MetadataRecovery {
     return removed
   }
 
-  private func recover(_ file: RecoveredFile, _ report: inout Report) async throws(FileOperationError) {
+  private func recover(_ file: RecoveredFile, _ lostAndFound: LostAndFound, _ report: inout Report)
+    async throws(FileOperationError) -> Claim?
+  {
     let known = try await service.read { queries throws(DatabaseError) -> (StoredInode, String?)? in
       guard let inode = try await queries.inode(withID: file.fileID) else { return nil }
       let path = try await queries.path(of: inode.attributes.inode)
       return (inode, path)
     }
-    if let known, known.1 != Self.unnamedPath(file.fileID) {
-      return try await update(known.0, from: file, &report)
+    if let (inode, path) = known, path != "\(lostAndFound.path)/\(file.fileID)" {
+      try await update(inode, at: path, from: file, lostAndFound, &report)
+      return nil
     }
     let inode: InodeNumber
-    if let known { inode = known.0.attributes.inode } else { inode = try await create(file) }
+    if let known {
+      inode = known.0.attributes.inode
+    } else {
+      let owner = file.description.owner ?? FileDescription.Owner(mode: 0o600, user: 0, group: 0)
+      let node = NewInode(
+        .file, mode: owner.mode & 0o777,
+        folder: file.folder == FolderHash.prefix(for: file.fileID) ? "" : file.folder,
+        fileID: file.fileID)
+      inode = try await lostAndFound.create(node, as: "\(file.fileID)", user: owner.user, group: owner.group)
+    }
+    let lost = try await addStripes(of: file, to: inode)
     report.files += 1
-    report.lostStripes += try await addStripes(of: file, to: inode)
-    report.unnamedFiles += try await name(file)
+    report.unnamedFiles += 1
+    report.lostStripes += lost
+    guard let path = file.description.path else { return nil }
+    try await lostAndFound.note(path, of: inode)
+    // The former version of a torn stripe may not belong to the others.
+    guard lost == 0, file.tornStripes.isEmpty || file.stripes.count == 1 else { return nil }
+    return Claim(fileID: file.fileID, path: path, modified: file.description.modified ?? file.modified)
   }
 
-  /// Adds the stripes that were written after the log's backup, or that an earlier recovery has found lost. A stripe
-  /// that can be read is never replaced.
-  private func update(_ known: StoredInode, from file: RecoveredFile, _ report: inout Report)
-    async throws(FileOperationError)
-  {
+  // MARK: Files that the log has
+
+  /// Deals with the stripes that were written after the end of the log, or that an earlier recovery has found lost.
+  private func update(
+    _ known: StoredInode, at path: String?, from file: RecoveredFile, _ lostAndFound: LostAndFound,
+    _ report: inout Report
+  ) async throws(FileOperationError) {
     let attributes = known.attributes
-    let stripeBytes = attributes.storedBytes > 0 ? UInt64(known.stripeBytes) : stripeBytes(of: file)
     let logged = Dictionary(
       try await service.stripes(of: attributes.inode, from: 0).map { ($0.index, $0) }
     ) { first, _ in first }
-    // Chunks from before the log's last change are leftovers of content that was removed.
-    let newer = file.description.modified.flatMap { $0 > attributes.changed ? $0 : nil }
-    let size = min(
-      newer == nil ? attributes.size : file.description.fileBytes ?? attributes.size, UInt64(Int64.max))
-    let end = (size + stripeBytes - 1) / stripeBytes
-    func isNew(_ index: UInt64) -> Bool {
-      logged[index] == nil && index < end && file.stripeTimes[index].map { $0 > attributes.changed } == true
-    }
-    var (added, isRelinked) = ([FileStripe](), false)
-    for stripe in file.stripes where stripe.fits(stripeBytes) && stripe.index < end {
-      if isNew(stripe.index) { added.append(FileStripe(stripe)) }
+    let later = LaterContent(file, after: attributes, logged)
+    var (isChanged, isOutdated) = (false, false)
+    for stripe in file.stripes {
       guard let old = logged[stripe.index] else { continue }
-      if try await relink(old, of: known, to: stripe) { isRelinked = true }
-      guard old.version < stripe.version else { continue }
-      let damage =
-        old.isPlaceholder ? nil : try await service.damage(of: service.location(of: old, in: known), .shallow)
-      if damage.map({ $0.count > old.parityChunks }) ?? true { added.append(FileStripe(stripe)) }
+      if try await relink(old, of: known, to: stripe) { isChanged = true }
+      guard old.version < stripe.version, try await !isReadable(old, of: known) else { continue }
+      if !old.isPlaceholder && (old.checksum, old.contentBytes) == (stripe.checksum, stripe.contentBytes) {
+        _ = try await service.submit(
+          .recodeStripe(FileStripe(stripe), replacing: old.version, attributes.inode))
+        isChanged = true
+      } else if later.replaces(old) {
+        // A node removes replaced chunks only after their successors are committed and synced.
+        isOutdated = true
+      }
     }
-    if isRelinked || !added.isEmpty { report.files += 1 }
-    if added.isEmpty { return }
-    let lost = file.lostStripes.filter(isNew)
-    added += lost.map { FileStripe(placeholder: $0, size: size, stripeBytes: stripeBytes) }
+    let stripeBytes = logged.isEmpty ? stripeBytes(of: file) : UInt64(known.stripeBytes)
+    let isFirstContent = attributes.size == 0 && later.isAfterLastChange && later.isWhole
+    if (isOutdated || isFirstContent) && later.stripes.allSatisfy({ $0.fits(stripeBytes) }) {
+      try await replaceContent(of: attributes, by: later, stripeBytes: stripeBytes)
+      report.lostStripes += later.lostStripes.count + later.tornStripes.count
+      isChanged = true
+    } else if later.isAfterLastChange {
+      let kept = later.keptStripes.map { service.location(of: $0, in: known) }
+      try await copy(
+        later, with: kept, of: attributes, at: path ?? "\(file.fileID)", to: lostAndFound, &report)
+    }
+    if isChanged { report.files += 1 }
+  }
+
+  private func isReadable(_ stripe: FileStripe, of file: StoredInode) async throws(FileOperationError) -> Bool
+  {
+    if stripe.isPlaceholder { return false }
+    return try await service.damage(of: service.location(of: stripe, in: file), .shallow).count
+      <= stripe.parityChunks
+  }
+
+  /// Chunks do not tell who has written them, so a program loses its privileges.
+  private func replaceContent(of file: FileAttributes, by later: LaterContent, stripeBytes: UInt64)
+    async throws(FileOperationError)
+  {
+    if file.hasCapabilities {
+      _ = try await service.submit(
+        .removeExtendedAttribute(name: ExtendedAttributeName.capabilities, file.inode, .root))
+    }
+    let end = (later.size + stripeBytes - 1) / stripeBytes
+    let lost = later.lostStripes.filter { $0 < end }
+      .map { FileStripe(placeholder: $0, size: later.size, stripeBytes: stripeBytes) }
     try await commit(
-      added, to: attributes.inode, size: size, stripeBytes: stripeBytes,
-      removedFrom: size < attributes.size ? end : nil,
-      modified: newer ?? attributes.modified)
-    report.lostStripes += lost.count
+      later.stripes.map(FileStripe.init) + lost, to: file.inode, size: later.size, stripeBytes: stripeBytes,
+      removedFrom: later.size < file.size ? end : nil, modified: later.modified)
+  }
+
+  /// - Parameter kept: the stripes of the log that are a part of the later content.
+  private func copy(
+    _ later: LaterContent, with kept: [StoredStripe], of file: FileAttributes, at path: String,
+    to lostAndFound: LostAndFound, _ report: inout Report
+  ) async throws(FileOperationError) {
+    guard later.isWhole else { return report.skipped.append(path) }
+    do throws(FileOperationError) {
+      try await lostAndFound.copy(
+        kept + later.stripes, size: later.size, modified: later.modified, of: file, at: path)
+      report.files += 1
+      report.unnamedFiles += 1
+    } catch {
+      // The node must be able to start, also if the disks have no space for a copy.
+      if error.number == .interrupted { throw error }
+      service.logger.error("copying later content failed", ["path": .string(path), "cause": .error(error)])
+      report.skipped.append(path)
+    }
   }
 
   /// Records the disks on which the missing chunks of a stripe were found, and returns whether there were any. The log names
@@ -148,7 +221,7 @@ public struct MetadataRecovery {
       let change = ContentChange(
         inode, size: size, stripeBytes: Int(stripeBytes),
         stripes: Array(stripes[first...].prefix(FileService.stripesPerEvent)), removedFrom: removedFrom,
-        modified: modified.nanoseconds)
+        modified: modified.nanoseconds, dropsPrivileges: true)
       _ = try await service.submit(.write(change))
     }
   }
@@ -157,18 +230,6 @@ public struct MetadataRecovery {
     let first =
       file.stripes.first.map { $0.shardBytes * $0.dataChunks } ?? service.policies.standard.stripeBytes
     return min(max(1, file.description.stripeBytes ?? UInt64(first)), 1 << 30)
-  }
-
-  private static func unnamedPath(_ file: UUID) -> String { "/lost+found/\(file)" }
-
-  private func create(_ file: RecoveredFile) async throws(FileOperationError) -> InodeNumber {
-    let entry = try await resolver.entry(at: Self.unnamedPath(file.fileID), createsDirectories: true)
-    let owner = file.description.owner ?? FileDescription.Owner(mode: 0o600, user: 0, group: 0)
-    let node = NewInode(
-      .file, mode: owner.mode, folder: file.folder == FolderHash.prefix(for: file.fileID) ? "" : file.folder,
-      fileID: file.fileID)
-    let caller = Caller(user: owner.user, group: owner.group, needsCheck: false)
-    return try await service.change(.create(node, name: entry.name, in: entry.directory, caller)).inode
   }
 
   /// Returns the number of stripes that are lost. They are stored without chunks, so that reads fail instead of returning zeros.
@@ -185,39 +246,57 @@ public struct MetadataRecovery {
         !$0.isPlaceholder || lostIndexes.contains($0.index)
       }
       .map(\.index))
-    let found = file.stripes.filter { $0.fits(stripeBytes) }.map(FileStripe.init) + lost
+    let found = file.stripes.filter { $0.fits(stripeBytes) && $0.offset < size }.map(FileStripe.init) + lost
     try await commit(
       found.filter { !present.contains($0.index) }, to: inode, size: size, stripeBytes: stripeBytes,
       modified: file.description.modified ?? file.modified)
     return lost.count
   }
+}
 
-  /// Gives a file its path. Returns 1 if it, or the older file that had the path, is in `/lost+found` then.
-  private func name(_ file: RecoveredFile) async throws(FileOperationError) -> Int {
-    guard let path = file.description.path else { return 1 }
-    let source = try await resolver.entry(at: Self.unnamedPath(file.fileID))
-    do throws(FileOperationError) {
-      let target = try await resolver.entry(at: path, createsDirectories: true)
-      let other = try await service.read { queries throws(DatabaseError) in
-        try await queries.lookUp(target.name, in: target.directory)?.attributes
-      }
-      if let other {
-        guard other.kind == .file, other.modified < file.description.modified ?? file.modified else {
-          return 1
-        }
-        try await files.rename(
-          target.name, in: target.directory, to: ByteBuffer("\(other.fileID)"), in: source.directory, .keep,
-          as: .root)
-      }
-      try await files.rename(
-        source.name, in: source.directory, to: target.name, in: target.directory, .keep, as: .root)
-      return other == nil ? 0 : 1
-    } catch {
-      if error.number == .inputOutput { throw error }
-      // The path is invalid, or leads through a file.
-      return 1
+/// The content of a file as the log and the chunks that were written after it describe it together.
+private struct LaterContent {
+  let size: UInt64
+  let modified: Timestamp
+  /// False if the chunks may be leftovers of writes that were undone, or never committed.
+  let isAfterLastChange: Bool
+  /// The stripes that the log does not have, and those of the log that they leave in place.
+  let stripes: [StoredStripe]
+  let keptStripes: [FileStripe]
+  let lostStripes: [UInt64]
+  let tornStripes: [UInt64]
+  /// A stripe that has left no chunk at all looks like a hole, so a whole file has no more holes than in the log.
+  let isWhole: Bool
+  private let indexes: Set<UInt64>
+
+  init(_ file: RecoveredFile, after known: FileAttributes, _ logged: [UInt64: FileStripe]) {
+    // Older chunks are leftovers of content that was removed.
+    let committed = min(known.modified, known.changed)
+    func isLater(_ index: UInt64) -> Bool { file.stripeTimes[index].map { $0 > committed } ?? false }
+    let written = file.description.modified.flatMap { $0 > committed ? $0 : nil }
+    let size = min(written == nil ? known.size : file.fileBytes, UInt64(Int64.max))
+    let stripes = file.stripes.filter { stripe in
+      let old = logged[stripe.index]
+      return stripe.offset < size && stripe.version > old?.version ?? 0
+        && (isLater(stripe.index) || old?.isPlaceholder == true)
     }
+    let (indexes, stripeBytes) = (Set(stripes.map(\.index)), max(1, file.description.stripeBytes ?? 1))
+    let end = size / stripeBytes + (size.isMultiple(of: stripeBytes) ? 0 : 1)
+    (self.size, self.stripes, self.indexes) = (size, stripes, indexes)
+    modified = written ?? known.modified
+    isAfterLastChange = !stripes.isEmpty && written.map { $0 > known.changed } == true
+    keptStripes = logged.values.filter { $0.index < end && !indexes.contains($0.index) }
+    lostStripes = file.lostStripes.filter { logged[$0] == nil && $0 < end && isLater($0) }
+    tornStripes = file.tornStripes.filter { $0 < end }
+    let stored = (stripes.map(\.contentBytes) + keptStripes.map(\.contentBytes)).reduce(0) { $0 + UInt64($1) }
+    // The stripe in which a file is cut is always written again.
+    let lacksCut = keptStripes.contains { UInt64($0.contentBytes) > size - $0.index * stripeBytes }
+    isWhole =
+      lostStripes.isEmpty && tornStripes.isEmpty && !lacksCut
+      && stored + known.size >= size + known.storedBytes
   }
+
+  func replaces(_ stripe: FileStripe) -> Bool { indexes.contains(stripe.index) }
 }
 
 extension StoredStripe {

@@ -1,0 +1,183 @@
+"""What `recover` makes of chunks that are newer than the log: it mixes no contents, takes no name away and opens nothing."""
+
+import os
+import shutil
+import stat
+import struct
+from random import randbytes
+
+import pytest
+
+from ..harness import run
+from .files_node import DATA_LOST, FilesNode, read, write
+
+pytestmark = pytest.mark.needs("root", "fuse")
+
+STRIPE = 16 << 10
+SETTINGS = {
+    "files.data_chunks": 2,
+    "files.parity_chunks": 1,
+    "files.stripe": STRIPE,
+    "files.mounts": ["mnt"],
+    "files.checkpoint_interval": "1h",
+}
+USER = 1000
+
+
+@pytest.fixture
+def mount(folder):
+    (folder / "mnt").mkdir()
+    return folder / "mnt"
+
+
+@pytest.fixture
+def node(folder, mount):
+    with FilesNode.with_disks(folder, 3, SETTINGS).start() as node:
+        yield node
+
+
+def sync(mount):
+    descriptor = os.open(mount, os.O_RDONLY)
+    os.fsync(descriptor)
+    os.close(descriptor)
+
+
+def append(path, content):
+    with open(path, "ab") as file:
+        file.write(content)
+
+
+def lose_data_directory(node):
+    node.kill()
+    run(["umount", "--lazy", node.folder / "mnt"])
+    shutil.rmtree(node.data)
+
+
+def mode(path):
+    return stat.S_IMODE(path.lstat().st_mode)
+
+
+def found(directory):
+    """The files in lost+found, by the paths that they had."""
+    return {os.getxattr(path, "user.original_path").decode(): path for path in directory.iterdir()}
+
+
+def acl(user):
+    """The owner and `user` may read and write, nobody else."""
+    entries = [(1, 6, -1), (2, 6, user), (4, 0, -1), (16, 6, -1), (32, 0, -1)]
+    return struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+
+
+def test_later_content_is_put_beside_a_file_that_the_log_has(node, mount):
+    old = {name: read(write(mount / name, randbytes(2 * STRIPE + 5))) for name in ("appended", "longer", "shorter", "cut")}
+    os.chown(mount / "appended", USER, USER)
+    os.chmod(mount / "appended", 0o4777)
+    sync(mount)
+    append(mount / "appended", randbytes(3 * STRIPE))
+    write(mount / "longer", randbytes(4 * STRIPE))
+    write(mount / "shorter", b"short")
+    os.truncate(mount / "cut", STRIPE + 1)
+    new = {f"/{name}": read(mount / name) for name in old}
+    lose_data_directory(node)
+    for _ in range(2):
+        assert node.files("recover").endswith("4 files recovered, 4 of them in /lost+found\n")
+    node.start()
+    assert {name: read(mount / name) for name in old} == old
+    copies = found(mount / "lost+found")
+    assert {name: read(path) for name, path in copies.items()} == new
+    assert (mode(mount / "lost+found"), mode(copies["/appended"]), copies["/appended"].stat().st_uid) == (0o700, 0o600, USER)
+    node.verify_and_stop()
+
+
+def test_torn_writes_change_nothing_that_was_synced(node, mount):
+    old = {name: read(write(mount / name, randbytes(100))) for name in ("saved", "torn", "gap")}
+    old["cut"] = read(write(mount / "cut", randbytes(2 * STRIPE)))
+    sync(mount)
+
+    def lose_chunks(change, pattern, disks):
+        before = set(node.chunks())
+        change()
+        for path in set(node.chunks(disks)) - before:
+            if pattern in path:
+                os.unlink(path)
+
+    os.rename(mount / "saved", mount / "saved~")
+    lose_chunks(lambda: write(mount / "saved", randbytes(STRIPE)), "chunk_0_", "d[01]")
+    lose_chunks(lambda: append(mount / "torn", randbytes(3 * STRIPE)), "chunk_0_", "d[01]")
+    lose_chunks(lambda: append(mount / "gap", randbytes(3 * STRIPE)), "chunk_0_", "d*")
+    lose_chunks(lambda: os.truncate(mount / "cut", STRIPE + 10), "chunk_1_", "d*")
+    with open(mount / "cut", "r+b") as file:
+        file.write(b"later")
+    lose_data_directory(node)
+    result = node.command("files", "recover", code=DATA_LOST)
+    assert result.stdout.endswith("1 files recovered, 1 of them in /lost+found\n")
+    assert all(f"/{name} is as the log has it" in result.stderr for name in ("torn", "gap", "cut"))
+    node.start()
+    assert {name: read(mount / name) for name in old} == old
+    assert list(found(mount / "lost+found")) == ["/saved"]
+
+
+def test_paths_in_chunks_follow_no_links_and_open_no_files(node, mount):
+    write(mount / "secrets/keys", b"keys")
+    write(mount / "replaced", b"old")
+    (mount / "home/open").mkdir(parents=True)
+    os.symlink("../secrets", mount / "home/link")
+    os.symlink("home/open", mount / "lost+found")
+    os.setxattr(mount, "system.posix_acl_default", acl(USER))
+    sync(mount)
+    os.removexattr(mount, "system.posix_acl_default")
+    os.unlink(mount / "home/link")
+    os.unlink(mount / "replaced")
+    os.rmdir(mount / "home/open")
+    for name in ("link", "open", "private"):
+        (mount / "home" / name).mkdir(0o700)
+    for name in ("home/link/keys", "home/link/new", "home/open/secret", "home/private/secret", "replaced"):
+        write(mount / name, b"new")
+    with open(mount / "acl", "wb") as file:
+        os.setxattr(file.fileno(), "system.posix_acl_access", acl(USER))
+        file.write(b"new")
+    with open(mount / "program", "wb") as file:
+        os.fchmod(file.fileno(), 0o4755)
+        file.write(b"new")
+    lose_data_directory(node)
+    assert node.files("recover").endswith("7 files recovered, 3 of them in /lost+found.1\n")
+    node.start()
+    assert (os.listdir(mount / "secrets"), read(mount / "secrets/keys"), read(mount / "replaced")) == (["keys"], b"keys", b"old")
+    assert sorted(found(mount / "lost+found.1")) == ["/home/link/keys", "/home/link/new", "/replaced"]
+    modes = {"lost+found.1": 0o700, "home/private": 0o700, "home/open/secret": 0o600, "acl": 0o600, "program": 0o755}
+    assert {name: mode(mount / name) for name in modes} == modes
+    assert os.listxattr(mount / "program") == []
+    node.verify_and_stop()
+
+
+def test_a_file_that_an_old_backup_cannot_read_gets_all_its_later_content_and_no_privileges(node, mount, folder):
+    write(mount / "program", randbytes(STRIPE + 5))
+    os.chmod(mount / "program", 0o4777)
+    node.stop()
+    shutil.copytree(node.data, folder / "backup")
+    node.start()
+    append(mount / "program", b"synced")
+    node.stop()
+    node.start()
+    # The chunks that this replaces are still there.
+    content = read(write(mount / "program", randbytes(3 * STRIPE)))
+    lose_data_directory(node)
+    os.rename(folder / "backup", node.data)
+    node.remove_log_copies()
+    node.files("recover")
+    node.start()
+    assert (read(mount / "program"), mode(mount / "program")) == (content, 0o777)
+
+
+def test_without_a_log_stripes_that_were_cut_off_do_not_return(node, mount):
+    for name in ("shorter", "cut"):
+        write(mount / name, randbytes(3 * STRIPE))
+    sync(mount)
+    write(mount / "shorter", b"short")
+    os.truncate(mount / "cut", 100)
+    files = {path: read(path) for path in mount.iterdir()}
+    lose_data_directory(node)
+    node.remove_log_copies()
+    node.files("recover")
+    node.start()
+    assert {path: read(path) for path in files} == files
