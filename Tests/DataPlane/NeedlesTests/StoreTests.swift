@@ -346,6 +346,45 @@ import Testing
     // An empty volume does not expire.
     #expect(store.volume(2) != nil)
   }
+
+  /// Opens a store with a volume that was written with one TTL, and whose superblock now says one minute.
+  private func openDamaged(_ fixture: Fixture, ttl: String, keepsInfo: Bool) async throws -> VolumeStore {
+    let store = try await fixture.open()
+    try await store.allocate(1, ttl: TimeToLive(parsing: ttl))
+    _ = try await store.existingVolume(1).write(needle(1, "x"))
+    try await store.unmount(1)
+    try fixture.files.open("/a/1.dat", [.read, .write]).write(ByteBuffer("\u{1}\u{1}"), at: 2)
+    if !keepsInfo { try fixture.files.remove("/a/1.vif") }
+    let damaged = try await fixture.open()
+    damaged.volumeBytesLimit = 1 << 30
+    return damaged
+  }
+
+  @Test(arguments: ["1M", ""], [true, false])
+  func damagedTTLDeletesNothing(ttl: String, keepsInfo: Bool) async throws {
+    let fixture = Fixture()
+    let store = try await openDamaged(fixture, ttl: ttl, keepsInfo: keepsInfo)
+    var steps: [VolumeStore.ExpiryStep] = []
+    for days in [1, 28] {
+      fixture.time.advance(by: .seconds(days * 86_400))
+      try await store.runMaintenance { steps.append($1) }
+      #expect(store.isAnnounced(try store.existingVolume(1)))
+      #expect(try await store.existingVolume(1).read(1).text == "x")
+    }
+    #expect(steps == [.disputed(ttl.isEmpty ? "needle 1 has no TTL" : "needle 1 has a TTL of 1M")])
+    fixture.time.advance(by: .seconds(2 * 86_400))
+    try await store.runMaintenance { steps.append($1) }
+    #expect((store.volume(1) == nil) == !ttl.isEmpty)
+    #expect(steps.dropFirst() == (ttl.isEmpty ? [] : [.deleted(TimeToLive(parsing: "1m"))]))
+  }
+
+  @Test(arguments: [("1M", 30 * 86_400), ("", nil)] as [(String, UInt64?)])
+  func shardsDoNotInheritDamagedTTL(ttl: String, seconds: UInt64?) async throws {
+    let fixture = Fixture()
+    let volume = try await openDamaged(fixture, ttl: ttl, keepsInfo: true).existingVolume(1)
+    let info = try await volume.storeShardConfiguration(.init(), dataBytes: 0)
+    #expect(info.expiresAt == seconds.map { UInt64(fixture.time.wall.seconds) + $0 } ?? 0)
+  }
 }
 
 @Suite("Store inventory") struct InventoryTests {

@@ -14,6 +14,7 @@ import grpc
 import pytest
 
 from ..harness import PATIENCE, VARVE, Process, free_port, get, wait
+from ..harness.clock import Clock
 from ..harness.seaweedfs import Master
 
 KEY = "secret"
@@ -166,6 +167,27 @@ def test_received_files_cannot_destroy_an_open_volume(folder):
     server.process.stop()
     server.start()
     assert server.ask("GET", THEIRS) == (200, b"safe")
+
+
+def test_a_bit_in_the_ttl_of_a_volume_does_not_delete_it(folder):
+    server = Server(folder)
+    for volume, ttl in [(2, "1M"), (3, "1m")]:
+        server.call("AllocateVolume", message((1, volume), (4, "000"), (5, ttl), (8, 3)))
+        server.put(f"{volume},0111111111", b"safe")
+    server.process.stop()
+    with open(folder / "2.dat", "r+b") as file:
+        file.seek(3)
+        # The unit was 5, for months.
+        file.write(b"\1")
+    clock = Clock(folder)
+    clock.control()
+    clock.advance(600)
+    server.environment |= clock.environment
+    server.start()
+    for line in ("needle 1 has a TTL of 1M", "deleted expired volume"):
+        server.process.wait_until(line, lambda line=line: line in server.process.output())
+    assert server.ask("GET", "2,0111111111") == (200, b"safe")
+    assert not (folder / "3.dat").exists()
 
 
 def test_volumes_of_both_offset_widths_end_the_start(folder):

@@ -286,8 +286,17 @@ extension VolumeStore {
     set { limits.withLock { $0.volumeBytes = newValue } }
   }
 
+  /// What has become of a volume after the TTL in its superblock.
+  public enum ExpiryStep: Hashable, Sendable {
+    case deleted(TimeToLive)
+    /// It is kept, for this reason.
+    case disputed(String)
+  }
+
   /// Runs the maintenance that is due. Called at every heartbeat.
-  public func runMaintenance() async throws(NeedleError) {
+  public func runMaintenance(onExpiry: (NeedleVolume, ExpiryStep) -> Void = { _, _ in })
+    async throws(NeedleError)
+  {
     let now = parts.time.monotonic
     let isDue = limits.withLock { limits in
       if let last = limits.checkedAt, now.since(last) < Self.checkInterval { return false }
@@ -302,17 +311,24 @@ extension VolumeStore {
         }
       }
     }
-    try await sweepExpired()
+    try await sweepExpired(onExpiry)
   }
 
   /// Deletes volumes some time after their TTL is over.
-  private func sweepExpired() async throws(NeedleError) {
+  private func sweepExpired(_ report: (NeedleVolume, ExpiryStep) -> Void) async throws(NeedleError) {
     guard let limit = volumeBytesLimit, limit > 0 else { return }
     let now = nowSeconds
     for location in locations {
-      for volume in location.volumes where volume.expiry.map({ now > $0.removal }) == true {
-        if volume.isCompacting { continue }
+      for volume in location.volumes where volume.seemsExpired(at: now) && !volume.isCompacting {
+        if volume.expiry == nil {
+          let expiry = try await volume.onPool { () throws(NeedleError) in try VolumeExpiry(of: volume) }
+          let former = volume.state.withLock { exchange(&$0.expiry, with: expiry) }
+          if let conflict = expiry.conflict, former?.conflict == nil { report(volume, .disputed(conflict)) }
+        }
+        let ttl = volume.ttl
+        guard volume.expiry?.allowsDeletion(at: now, ttl: ttl) == true else { continue }
         try await withLock { [self] () async throws(NeedleError) in try await destroy(volume, in: location) }
+        report(volume, .deleted(ttl))
       }
     }
   }
@@ -321,8 +337,8 @@ extension VolumeStore {
   /// was unlinked.
   public func isAnnounced(_ volume: NeedleVolume) -> Bool {
     if volume.state.withLock({ $0.isUnlinked || $0.readOnly.contains(.quarantined) }) { return false }
-    guard volumeBytesLimit ?? 0 > 0, let expiry = volume.expiry else { return true }
-    return nowSeconds <= expiry.end
+    guard volumeBytesLimit ?? 0 > 0, let end = volume.expiry?.end else { return true }
+    return nowSeconds <= end
   }
 
   private var nowSeconds: UInt64 { UInt64(max(0, parts.time.wall.seconds)) }
@@ -340,13 +356,5 @@ extension NeedleVolume {
       exists = true
     }
     state.withLock { $0.isUnlinked = !exists }
-  }
-
-  /// Time of expiry and of deletion, in seconds since 1970; nil without a TTL, and for an empty volume.
-  var expiry: (end: UInt64, removal: UInt64)? {
-    let (ttl, statistics) = (ttl, statistics)
-    guard !ttl.isNone, statistics.dataBytes > Superblock.bytes else { return nil }
-    let end = statistics.lastModified + ttl.seconds
-    return (end, end + min(ttl.seconds / 10, 600))
   }
 }

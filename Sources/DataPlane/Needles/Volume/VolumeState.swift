@@ -22,6 +22,7 @@ struct VolumeState: ~Copyable {
   var compaction = CompactionStage.none
   /// Number of issues that the last scrub found.
   var faults: Int?
+  var expiry: VolumeExpiry?
 
   /// The placement in the description overrides that in the superblock.
   var placement: ReplicaPlacement {

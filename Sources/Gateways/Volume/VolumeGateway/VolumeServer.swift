@@ -112,6 +112,7 @@ extension VolumeServer {
       return ids
     }
     ids.formUnion(store.volumes.filter { $0.statistics.readOnly.contains(.damaged) }.map(\.id))
+    ids.formUnion(store.volumes.filter { $0.expiry?.conflict != nil }.map(\.id))
     ids.formUnion(shards.open.map(\.volume).filter(\.hasInvalidExpiry).map(\.id))
     return ids.sorted()
   }
@@ -136,6 +137,22 @@ extension VolumeServer {
     for id in withoutData.sorted() {
       logger.error(
         "volume has an index but no data: restore its .dat, or copy a replica", ["volume": .describing(id)])
+    }
+  }
+
+  private func logExpiry(of volume: NeedleVolume, _ step: VolumeStore.ExpiryStep) {
+    switch step {
+    case .deleted(let ttl):
+      logger.info("deleted expired volume", ["volume": .describing(volume.id), "ttl": .describing(ttl)])
+    case .disputed(let conflict):
+      logger.error(
+        "keeping a volume beyond the TTL in its superblock",
+        [
+          "volume": .describing(volume.id), "ttl": .describing(volume.ttl), "cause": .string(conflict),
+          "hint": .string(
+            "if that TTL is wrong, unmount the volume and correct bytes 2 and 3 of its .dat, or replace it by a replica"
+          ),
+        ])
     }
   }
 
@@ -168,7 +185,7 @@ extension VolumeServer: HeartbeatSource {
   /// The current state. Maintenance of the disks is part of this call, because it has to happen regularly.
   public func report() async -> HeartbeatContent {
     do throws(NeedleError) {
-      try await store.runMaintenance()
+      try await store.runMaintenance(onExpiry: logExpiry)
     } catch {
       logger.error("disk maintenance failed", ["cause": .error(error)])
     }

@@ -222,6 +222,10 @@ extension NeedleVolume {
       info.dataFileBytes = Int64(dataBytes)
       info.version = UInt32(version.rawValue)
       info.setExpiry(ttl, parts)
+      if !ttl.isNone {
+        // Shards expire by their description alone, so it must not rest on the superblock alone.
+        info.expiresAt = try VolumeExpiry(of: self).end.map { max($0, info.expiresAt) } ?? 0
+      }
       try info.store(parts.files, at: paths.path(.info))
       state.withLock { $0.info = info }
       return info
