@@ -18,6 +18,7 @@ package struct AccessFeature: NodeFeature {
   package static var projections: [any Projection] { get throws { [try AccessDomain()] } }
 
   private static let keyFilesInterval = Duration.seconds(1)
+  private static let ownersInterval = Duration.seconds(1)
 
   private let configuration: NodeConfiguration
   private var rules: LogAccess
@@ -32,8 +33,11 @@ package struct AccessFeature: NodeFeature {
   package func start(_ scope: FeatureScope) async throws -> Principals {
     let log = try await scope.need(LogFeature.self)
     do { try await rules.owners.open(in: log) } catch {
-      // Clients claim their names again as they use them, so the loss of this topic need not stop the node.
+      // Only the requests that depend on an owner are refused meanwhile.
       scope.logger.error("reading owners of groups and positions failed", ["cause": .error(error)])
+      scope.every(Self.ownersInterval, "owners") { [owners = rules.owners] in
+        if owners.lacks(.owners) { try await owners.open(in: log) }
+      }
     }
     if FilesAPIFeature.isEnabled(in: configuration) || FilesHTTPFeature.isEnabled(in: configuration) {
       try readKeyFiles(scope)
@@ -41,6 +45,7 @@ package struct AccessFeature: NodeFeature {
     let principals = Principals(rules, isFollower: configuration.logPlace == .followedNode, scope)
     // With a log outside this process only the admin API uses principals, and it asks for them with the first unknown token.
     if configuration.logPlace == .ownLog, log.hasTopic(try AccessDomain().topic) {
+      rules.owners.setRead(.principals, false)
       principals.startFollowing()
       do { try await principals.refresh() } catch {
         // The ports serve the other principals meanwhile.
@@ -49,11 +54,29 @@ package struct AccessFeature: NodeFeature {
     }
     guard scope.isServing else { return principals }
     scope.spawn { await principals.follow() }
+    scope.health.state = health
+    scope.reportHealth { health }
     for exposure in configuration.exposures(hasTokens: !rules.principals.clients.isEmpty) {
       scope.logger.warning(
         exposure.message, ["address": .describing(exposure.address), "setting": .string(exposure.setting)])
     }
     return principals
+  }
+
+  private var health: HealthState {
+    let unread = ResourceOwners.Source.allCases.filter(rules.owners.lacks).map { source in
+      switch source {
+      case .owners: ResourceOwners.topicName
+      case .principals: AccessDomain.topicText
+      case .transactions: "__transaction_state"
+      }
+    }
+    // Without principals all clients are one user, and nothing depends on owners.
+    guard !unread.isEmpty, rules.anonymousRights.account != nil else { return .ready }
+    return .degraded(
+      reason:
+        "\(unread.joined(separator: " and ")) cannot be read, so requests that depend on an owner are refused"
+    )
   }
 
   private func readKeyFiles(_ scope: FeatureScope) throws {

@@ -121,6 +121,7 @@ package final class Principals: Sendable {
     }
     let principals = stored.map { key?.unlock($0) ?? $0.principal }
     rules.principals.replace(.log, with: principals)
+    rules.owners.setRead(.principals, true)
     warn(ofLocked: Set(principals.filter { $0.token == nil }.map(\.name)))
     return loaded
   }

@@ -51,7 +51,12 @@ package struct LogFeature: NodeFeature {
       scope.run { await LogScrubber.run(log, bytesPerSecond: scrub.rate, interval: scrub.interval) }
     }
     scope.health.state = Self.health(of: log)
-    scope.reportHealth { Self.health(of: log) }
+    let watchdog = WriteWatchdog(log)
+    scope.reportHealth {
+      guard let stall = watchdog.check() else { return Self.health(of: log) }
+      return .notReady(
+        reason: "a write to \(log.path) has not returned for \(stall.components.seconds) s; check the disk")
+    }
     logger.info(
       "event log opened", ["path": .string(configuration.path.string), "topics": .int(log.topics.count)])
     return log

@@ -40,7 +40,16 @@ extension LogAccess.Rights {
     if name == nil, case .lacks = denial.reason {
       throw GRPCStatus(.unauthenticated, "the call needs a token: authorization: Bearer …")
     }
-    throw GRPCStatus(.permissionDenied, denial.description)
+    throw GRPCStatus(denial.reason == .ownersUnknown ? .unavailable : .permissionDenied, denial.description)
+  }
+
+  /// The positions that the caller may see. Throws if that cannot be told now, because a consumer whose position is missing starts again.
+  func visible(_ positions: [ConsumerPosition]) throws(GRPCStatus) -> [ConsumerPosition] {
+    let denials = positions.map { denial(of: .describe, on: $0.resource) }
+    for case let denial? in denials where denial.reason == .ownersUnknown {
+      throw GRPCStatus(.unavailable, denial.description)
+    }
+    return zip(positions, denials).filter { $1 == nil }.map(\.0)
   }
 
   /// For streams, which outlast the check at their beginning.

@@ -60,7 +60,7 @@ extension LogRPCService {
     if let producer = options.producer,
       let denial = await rights.claim(producerID: producer.id, in: topic.name)
     {
-      throw GRPCStatus(.permissionDenied, denial.description)
+      throw GRPCStatus(denial == .ownersUnknown ? .unavailable : .permissionDenied, denial.description)
     }
     let records = request.records.map { Record($0) }
     let index = try partition(for: request, records, of: topic)

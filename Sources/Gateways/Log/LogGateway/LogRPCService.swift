@@ -159,8 +159,8 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     let (log, rights) = try authorize(call, .describe, on: .cluster)
     try checkLengths(of: request.consumer)
     var response = Varve_Log_V1_PositionsResponse()
-    let positions = log.consumers.filter { rights.allows(.describe, on: $0.resource) }
-    for position in positions where request.consumer.isEmpty || position.name.text == request.consumer {
+    let positions = log.consumers.filter { request.consumer.isEmpty || $0.name.text == request.consumer }
+    for position in try rights.visible(positions) {
       var message = Varve_Log_V1_Position()
       message.consumer = position.name.text
       message.kind = position.kind == .consumer ? .consumer : .snapshot
@@ -205,11 +205,11 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
       throw GRPCStatus(.invalidArgument, "a partition requires a topic")
     }
     let consumer = try await mapError { () throws(LogError) in try ConsumerName(request.consumer) }
-    let found = log.consumers.filter {
+    let named = log.consumers.filter {
       $0.name == consumer && (request.topic.isEmpty || $0.partition.topic.text == request.topic)
         && (!request.hasPartition || $0.partition.index == Int(request.partition))
-        && rights.allows(.describe, on: $0.resource)
     }
+    let found = try rights.visible(named)
     if found.isEmpty { throw GRPCStatus(LogError.unknownConsumer(consumer.text)) }
     for position in found { try rights.check(.append, on: position.resource) }
     try await mapError { () throws(LogError) in
@@ -230,7 +230,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
 }
 
 extension ConsumerPosition {
-  fileprivate var resource: LogResource { .position(consumer: name.text, topic: partition.topic.text) }
+  var resource: LogResource { .position(consumer: name.text, topic: partition.topic.text) }
 }
 
 extension GRPCStatus {

@@ -1,6 +1,7 @@
 import Core
 public import Observability
 public import Runtime
+import Synchronization
 
 /// The users to which groups, transactional IDs, positions and producer IDs belong.
 ///
@@ -14,6 +15,15 @@ public final class ResourceOwners: Sendable {
   /// only once a day.
   private static let leaseMs = 8 * dayMs
   private static let producerPrefix = "producer ID "
+
+  /// The topics without which the owner of a name cannot be told.
+  public enum Source: UInt8, CaseIterable, Sendable {
+    case owners = 1
+    /// The principals of the log. The names of a user that does not exist are free.
+    case principals = 2
+    /// The coordinator's transactional IDs, with their producer IDs.
+    case transactions = 4
+  }
 
   private struct Lease {
     let user: String
@@ -65,6 +75,8 @@ public final class ResourceOwners: Sendable {
   }
 
   private let state = LockedValue(State())
+  /// The bits of the sources that could not be read.
+  private let unread = Atomic<UInt8>(0)
   private let time: any TimeSource
   private let logger: Logger
   private let accountBytesMaximum: Int
@@ -78,12 +90,34 @@ public final class ResourceOwners: Sendable {
     self.logger = logger
   }
 
-  /// Reads the owners that a log has, and stores later ones in it.
+  /// True while a source could not be read. Requests that depend on it are refused, because a name without a known owner would go
+  /// to whoever asks first.
+  public func lacks(_ source: Source) -> Bool { unread.load(ordering: .acquiring) & source.rawValue != 0 }
+
+  public func setRead(_ source: Source, _ isRead: Bool) {
+    if isRead {
+      unread.bitwiseAnd(~source.rawValue, ordering: .releasing)
+    } else {
+      unread.bitwiseOr(source.rawValue, ordering: .releasing)
+    }
+  }
+
+  /// False while a name that seems to be free may have an owner.
+  var areKnown: Bool { !lacks(.owners) && !lacks(.principals) }
+
+  /// Reads the owners that a log has, and stores later ones in it. After an error they are unknown until a further call succeeds.
   public func open(in log: EventLog) async throws(LogError) {
+    setRead(.owners, false)
     state.withLock { $0.log = log }
+    try await read(log)
+    setRead(.owners, true)
+  }
+
+  private func read(_ log: EventLog) async throws(LogError) {
     guard let partition = log.topics.first(where: { $0.name.text == Self.topicName })?.partitions.first else {
       return
     }
+    if let damage = partition.damage { throw damage }
     var subscription = try await partition.subscribe(from: .beginning)
     while let batch = try await subscription.nextIfAny() {
       do throws(RecordError) {
@@ -119,8 +153,11 @@ public final class ResourceOwners: Sendable {
         for (key, lease) in state.leases where lease.renewedAt <= now - Self.leaseMs { state.remove(key) }
         state.prunedAt = now
       }
-      state.set(Lease(user: user, renewedAt: now), of: key, bytesMaximum: accountBytesMaximum)
-      return state.log
+      // A lease that cannot be stored now is due for renewal, so that its first use after the topic has opened stores it.
+      let canStore = !lacks(.owners)
+      let lease = Lease(user: user, renewedAt: canStore ? now : now - Self.dayMs)
+      state.set(lease, of: key, bytesMaximum: accountBytesMaximum)
+      return canStore ? state.log : nil
     }
     guard let log else { return }
     var settings = TopicSettings()

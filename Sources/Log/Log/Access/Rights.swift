@@ -56,6 +56,8 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
     case otherTopics
     /// The principal was revoked after the client had signed in.
     case revoked
+    /// The resource may have another owner, which cannot be read now. The client should try again.
+    case ownersUnknown
   }
 
   /// The name of the principal; nil for clients without one.
@@ -85,6 +87,7 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
       "\(resource) belongs to another user; to share it, list it under \(list) \(isInLog ? "for each principal that uses it" : "in each user's entry of access.tokens")"
     case .revoked: "the access of \(user ?? "the client") has been revoked"
     case .otherTopics: "\(resource) involves topics that the user may not read"
+    case .ownersUnknown: "the owner of \(resource) cannot be read now: see the health of the node"
     }
   }
 }
@@ -93,12 +96,15 @@ public struct AccessDenial: Error, Hashable, Sendable, CustomStringConvertible {
 public enum ProducerDenial: Hashable, Sendable, CustomStringConvertible {
   case transactional
   case otherOwner
+  /// The client should try again.
+  case ownersUnknown
 
   public var description: String {
     switch self {
     case .transactional:
       "the producer ID belongs to a transactional ID, and is only valid in its transactions"
     case .otherOwner: "the producer ID belongs to another user; start a producer with a new ID"
+    case .ownersUnknown: "the owner of the producer ID cannot be read now: see the health of the node"
     }
   }
 }
@@ -129,7 +135,9 @@ extension LogAccess {
 
     /// The name under which the client owns resources and memory: empty for anonymous clients, and nil without principals, when all clients
     /// are the same user.
-    public var account: String? { name ?? (access.principals.hasClients ? anonymous.name : nil) }
+    public var account: String? {
+      name ?? (access.principals.hasClients || access.owners.lacks(.principals) ? anonymous.name : nil)
+    }
 
     /// The reason why a request is not allowed; nil if it is.
     ///
@@ -140,9 +148,9 @@ extension LogAccess {
       if isRevoked { return denial(.revoked, on: resource) }
       // The two principals are judged apart: the topics of one must never combine with the permission of the other.
       guard let reason = refusal(operation, resource, entry?.principal ?? anonymous, topics),
-        entry == nil || refusal(operation, resource, anonymous, topics) != nil
+        let other = entry == nil ? reason : refusal(operation, resource, anonymous, topics)
       else { return nil }
-      return denial(reason, on: resource)
+      return denial(other == .ownersUnknown ? other : reason, on: resource)
     }
 
     private func denial(_ reason: AccessDenial.Reason, on resource: LogResource) -> AccessDenial {
@@ -155,7 +163,7 @@ extension LogAccess {
 
     /// Makes the client the owner of a group, a transactional ID or a position that it begins to use, unless that has one.
     public func claim(_ resource: LogResource) async {
-      guard let account, owner(of: resource) ?? account == account else { return }
+      guard let account, access.owners.areKnown, owner(of: resource) ?? account == account else { return }
       await access.owners.record(account, asOwnerOfKey: resource.description)
     }
 
@@ -176,9 +184,12 @@ extension LogAccess {
       let assigned = ResourceOwners.key(ofProducer: producerID)
       let key =
         owner(ofKey: assigned) == nil ? ResourceOwners.key(ofProducer: producerID, in: topic) : assigned
-      if let owner = owner(ofKey: key), owner != account {
+      let user = owner(ofKey: key)
+      // The IDs that the node has assigned since its start are known in any case, so new producers work.
+      if user == nil && (lacksOwners || access.owners.lacks(.transactions)) { return .ownersUnknown }
+      if let user, user != account {
         // Every user may do what anonymous clients may do.
-        return owner == anonymous.name ? nil : .otherOwner
+        return user == anonymous.name ? nil : .otherOwner
       }
       await access.owners.record(account, asOwnerOfKey: key)
       return nil
@@ -207,7 +218,9 @@ extension LogAccess {
         if access.reserved.internalTopics.contains(topic) { needed = .manage }
       case .group(let id) where isChange:
         // A consumer may delete its own group.
-        if principal.groups?.covers(id) ?? (owner(of: resource) == principal.name) { needed = .read }
+        if principal.groups?.covers(id) ?? (lacksOwners || owner(of: resource) == principal.name) {
+          needed = .read
+        }
       default: break
       }
       if principal.permission < needed { return .lacks(needed) }
@@ -247,6 +260,7 @@ extension LogAccess {
       if let listed = principal[keyPath: list] { return listed.covers(name) ? nil : .notListed }
       // Programs that monitor the lag of consumers describe all groups.
       if principal.isOperator || principal.hasAllTopics && operation == .describe { return nil }
+      if lacksOwners { return .ownersUnknown }
       if owner(of: resource) ?? principal.name != principal.name { return .otherOwner }
       if access.principals.clients.contains(where: { $0.principal[keyPath: list]?.names(name) ?? false }) {
         return .otherOwner
@@ -259,6 +273,9 @@ extension LogAccess {
       }
       return nil
     }
+
+    /// True while the owners of names matter and cannot be read.
+    private var lacksOwners: Bool { !access.owners.areKnown && account != nil }
 
     /// The owner of a resource. Principals that no longer exist own nothing.
     private func owner(of resource: LogResource) -> String? { owner(ofKey: resource.description) }

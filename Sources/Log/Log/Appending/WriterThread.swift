@@ -1,5 +1,6 @@
 import Observability
 import Runtime
+import Synchronization
 
 /// The thread that writes the partitions assigned to it. It sleeps until it is notified of a partition with
 /// pending appends, or until the next sync is due.
@@ -16,6 +17,8 @@ final class WriterThread: Sendable {
   private let time: any TimeSource
   private let openPartitionsMaximum: Int
   private let openFiles: Gauge
+  /// Raised before and after the thread serves a partition, so it is odd meanwhile.
+  private let steps = Atomic<UInt64>(0)
 
   /// - Parameters:
   ///   - openFilesMaximum: the limit of descriptors that the thread's partitions keep between writes.
@@ -28,6 +31,12 @@ final class WriterThread: Sendable {
     thread.withLock { $0 = started }
     // A manual clock notifies the thread when it advances.
     if time.isManual { time.onMove { [weak self] in self?.wake() } }
+  }
+
+  /// A number that stays the same until the thread is done with the partition that it serves; nil if it serves none.
+  var currentStep: UInt64? {
+    let step = steps.load(ordering: .relaxed)
+    return step.isMultiple(of: 2) ? nil : step
   }
 
   /// Schedules a partition.
@@ -76,10 +85,12 @@ final class WriterThread: Sendable {
         for (_, entry) in timed where entry.due <= now { pending.append(entry.partition) }
       }
       for partition in pending {
+        steps.wrappingAdd(1, ordering: .relaxed)
         let wasOpen = partition.hasOpenFiles
         let due = partition.serve { pending.count > 1 || hasWork(besides: partition) }
         timed[ObjectIdentifier(partition)] = due.map { (partition, $0) }
         if partition.hasOpenFiles != wasOpen { update(&open, with: partition) }
+        steps.wrappingAdd(1, ordering: .relaxed)
       }
       if pending.isEmpty { sleep(until: timed.values.map(\.due).min()) }
       pending.removeAll(keepingCapacity: true)

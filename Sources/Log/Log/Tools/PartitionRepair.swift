@@ -87,8 +87,25 @@ public struct PartitionRepair: Sendable {
       PartitionAnalysis.Options(contiguous: options.contiguous, ownsLock: ownsLock),
       progress: progress)
     let sideFileIssues = try SideFileCheck(analysis).run()
-    return try RepairPlanBuilder(analysis, sideFileIssues, salvages: options.salvage).plan()
+    var plan = try RepairPlanBuilder(analysis, sideFileIssues, salvages: options.salvage).plan()
+    if !plan.lost.isEmpty, let consequence = Self.consequences[plan.partition.topic.text] {
+      plan.doubts.append(consequence)
+    }
+    return plan
   }
+
+  /// The meaning of lost records in the topics that protect clients, which their offsets do not tell an operator.
+  private static let consequences = [
+    ResourceOwners.topicName:
+      "the lost records name owners: each group, transactional ID, position or producer ID among them goes to the next user "
+      + "that uses it, unless a principal lists it",
+    "varve.access":
+      "the lost records are changes of principals: a principal whose revocation is lost has access again, so check "
+      + "`varve access list` before the node serves clients",
+    "__transaction_state":
+      "the lost records are states of transactions: the next start aborts each open transaction with records that it no longer "
+      + "knows, and fences its producer",
+  ]
 }
 
 extension RepairPlan {

@@ -11,8 +11,9 @@ public struct RepairPlan: Sendable {
   /// Offsets that are missing after the repair. When the partition is truncated these include valid records
   /// after the corruption, and new records get these offsets.
   public let lost: [OffsetRange]
-  /// A sentence for each transaction that may have lost its end marker, and whose outcome is therefore uncertain.
-  public let doubts: [String]
+  /// A sentence for each consequence of the loss, such as a transaction that may have lost its end marker, and whose outcome is
+  /// therefore uncertain.
+  public internal(set) var doubts: [String]
   /// The range of offsets after the repair.
   public let extent: OffsetRange
 

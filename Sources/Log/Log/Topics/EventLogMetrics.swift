@@ -14,6 +14,7 @@ struct EventLogMetrics: Sendable {
   private let deletedBytes: MetricFamily<Counter>
   private let compactedBytes: MetricFamily<Counter>
   let openFiles: Gauge
+  let stalledSeconds: Gauge
   let scrubbedBytes: Counter
   let scrubPasses: Counter
 
@@ -23,6 +24,8 @@ struct EventLogMetrics: Sendable {
     scrubPasses = registry.counter("varve_log_scrub_passes_total", help: "Complete passes of the scrubber.")
     openFiles = registry.gauge(
       "varve_log_open_files", help: "Files that the log keeps open for writers and readers.")
+    stalledSeconds = registry.gauge(
+      "varve_log_write_stalled_seconds", help: "Time for which a write or sync has hung; 0 if none does.")
     appendSeconds = registry.histogram(
       "varve_log_append_seconds", help: "Time from an append until its records are durable.",
       labels: ["topic"], buckets: .seconds)

@@ -56,7 +56,7 @@ public struct Caller: Sendable {
   /// Throws the reason if the caller may not do this.
   public func require(_ operation: LogOperation, on resource: LogResource) throws {
     if let denial = rights?.denial(of: operation, on: resource) {
-      throw CommandFailure(.permission, "\(denial)")
+      throw CommandFailure(denial.reason == .ownersUnknown ? .temporary : .permission, "\(denial)")
     }
   }
 

@@ -1,0 +1,59 @@
+import Disk
+import Observability
+import Runtime
+
+/// Notices a write or a sync that does not return, as on a frozen file system or a disk that has gone away.
+///
+/// No error comes in that case, and the writer thread cannot report it. The threads only count their steps, and the watchdog looks
+/// at the counts, so appends pay for neither a clock nor a timer.
+public final class WriteWatchdog: Sendable {
+  /// The number of checks that must find a thread in the same step. They are counted rather than timed, because a process that was
+  /// suspended has no slow disk.
+  private static let checksMaximum = 10
+
+  private struct Observation {
+    let step: UInt64
+    let since: MonotonicInstant
+    var checks = 0
+  }
+
+  private struct State {
+    /// For each writer thread; nil for one that was idle.
+    var observations: [Observation?]
+    var isStalled = false
+  }
+
+  private let log: EventLog
+  private let state: LockedValue<State>
+
+  public init(_ log: EventLog) {
+    self.log = log
+    state = LockedValue(State(observations: log.shared.writers.map { _ in nil }))
+  }
+
+  /// Call this once a second. It logs the beginning and the end of a stall, and keeps the metric up to date.
+  ///
+  /// - Returns: the time for which a write has hung; nil if none does.
+  public func check() -> Duration? {
+    let (shared, now) = (log.shared, log.shared.time.monotonic)
+    let (stall, wasStalled) = state.withLock { state in
+      state.observations = zip(shared.writers, state.observations).map { writer, last in
+        guard let step = writer.currentStep else { return nil }
+        guard var last, last.step == step else { return Observation(step: step, since: now) }
+        last.checks += 1
+        return last
+      }
+      let stalled = state.observations.compactMap(\.self).filter { $0.checks >= Self.checksMaximum }
+      return (stalled.map { now.since($0.since) }.max(), exchange(&state.isStalled, with: !stalled.isEmpty))
+    }
+    shared.metrics.stalledSeconds.set(stall?.components.seconds ?? 0)
+    if stall != nil && !wasStalled {
+      shared.logger.error(
+        "write to the log does not return",
+        ["path": .string(log.path.string), "hint": .string("check the disk; appends wait until it responds")])
+    } else if stall == nil && wasStalled {
+      shared.logger.info("write to the log has returned", ["path": .string(log.path.string)])
+    }
+    return stall
+  }
+}
