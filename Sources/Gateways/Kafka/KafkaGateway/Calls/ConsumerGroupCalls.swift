@@ -8,7 +8,9 @@ extension KafkaBroker {
     _ request: ConsumerGroupHeartbeatRequest, _ context: CallContext
   ) async -> ConsumerGroupHeartbeatResponse {
     do throws(CallFailure) {
-      if let error = refusal(request.groupID, context) { throw CallFailure(error) }
+      if let error = refusal(request.groupID, members: [request.memberID, request.instanceID], context) {
+        throw CallFailure(error)
+      }
       for name in request.subscribedTopicNames ?? [] {
         if let failure = denial(.topic(name), context) { throw failure }
       }

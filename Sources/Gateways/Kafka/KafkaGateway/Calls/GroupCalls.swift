@@ -44,7 +44,7 @@ extension KafkaBroker {
 
   func joinGroup(_ request: JoinGroupRequest, _ context: CallContext) async -> JoinGroupResponse {
     let refused = JoinGroupResponse {
-      $0.errorCode = refusal(request.groupID, context) ?? .notCoordinator
+      $0.errorCode = refusal(request.groupID, members: [request.groupInstanceID], context) ?? .notCoordinator
       $0.generationID = -1
       $0.memberID = request.memberID
     }
@@ -84,7 +84,9 @@ extension KafkaBroker {
   }
 
   func leaveGroup(_ request: LeaveGroupRequest, _ context: CallContext) -> LeaveGroupResponse {
-    if let error = refusal(request.groupID, context) { return LeaveGroupResponse { $0.errorCode = error } }
+    if let error = refusal(request.groupID, members: request.members.map(\.groupInstanceID), context) {
+      return LeaveGroupResponse { $0.errorCode = error }
+    }
     if context.version < 3 {
       let errors = groups.leave(request.groupID, [.init { $0.memberID = request.memberID }])
       return LeaveGroupResponse { $0.errorCode = errors[0] }
@@ -252,7 +254,9 @@ extension KafkaBroker {
   // MARK: Administration
 
   func listGroups(_ request: ListGroupsRequest, _ context: CallContext) -> ListGroupsResponse {
-    if groups.failure != nil { return ListGroupsResponse { $0.errorCode = .coordinatorNotAvailable } }
+    if groups.failure != nil || lacksOwners(of: LogResource.group, context) {
+      return ListGroupsResponse { $0.errorCode = .coordinatorNotAvailable }
+    }
     let states = Set(request.statesFilter.map { $0.lowercased() })
     let types = Set(request.typesFilter.map { $0.lowercased() })
     let classic = groups.descriptions().map { group in

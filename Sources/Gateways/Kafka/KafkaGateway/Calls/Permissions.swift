@@ -79,20 +79,34 @@ extension KafkaBroker {
       case .cluster, .topic, .position: []
       }
     }
-    return denial.map { CallFailure(error, $0.description) }
+    return denial.map {
+      CallFailure($0.reason == .ownersUnknown ? .coordinatorNotAvailable : error, $0.description)
+    }
   }
 
   func allows(_ resource: LogResource, _ context: CallContext) -> Bool { denial(resource, context) == nil }
 
+  /// True while it cannot be told which resources of a kind the client may see, so that a list of them would be incomplete.
+  func lacksOwners(of kind: (String) -> LogResource, _ context: CallContext) -> Bool {
+    denial(kind(""), context)?.error == .coordinatorNotAvailable
+  }
+
   /// The error for a group that the client may not use, or that is unavailable.
   func refusal(_ group: String, _ context: CallContext) -> KafkaError? {
-    if group.isEmpty { return .invalidGroupID }
+    if group.isEmpty || !group.isNormalized && !groups.has(spelling: group) { return .invalidGroupID }
     return loggedDenial(.group(group), context) ?? groups.failure.map { _ in .coordinatorNotAvailable }
+  }
+
+  /// The same for a request with names that clients have chosen for members.
+  func refusal(_ group: String, members: [String?], _ context: CallContext) -> KafkaError? {
+    members.allSatisfy { $0?.isNormalized ?? true } ? refusal(group, context) : .invalidRequest
   }
 
   /// The error for a transactional ID that the client may not use, or that is unavailable.
   func refusal(transactionalID id: String, _ context: CallContext) -> KafkaError? {
-    loggedDenial(.transactionalID(id), context) ?? transactions.failure.map { _ in .coordinatorNotAvailable }
+    if !id.isNormalized && !transactions.has(spelling: id) { return .invalidRequest }
+    return loggedDenial(.transactionalID(id), context)
+      ?? transactions.failure.map { _ in .coordinatorNotAvailable }
   }
 
   /// Most responses about groups and transactions have no field for a message, so the reason is logged, once for each connection.
@@ -135,6 +149,22 @@ extension KafkaBroker {
       let partition = topic.partitions[Int(index)]
       return partition.openingFailure.map { .failure(CallFailure($0)) } ?? .success(partition)
     }
+  }
+}
+
+extension String {
+  /// True for Unicode's normalization form C. Swift takes all spellings of a text for the same key, while clients and the compaction of
+  /// the log compare bytes. So names that are keys are accepted in this one spelling, or in the one that an earlier version has stored.
+  var isNormalized: Bool {
+    var span = utf8Span
+    return span.checkForNFC(quickCheck: false)
+  }
+}
+
+extension Dictionary where Key == String {
+  /// True if a key has exactly these bytes.
+  func has(spelling key: String) -> Bool {
+    index(forKey: key).map { self[$0].key.utf8.elementsEqual(key.utf8) } ?? false
   }
 }
 

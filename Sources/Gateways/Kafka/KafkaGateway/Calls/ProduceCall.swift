@@ -6,7 +6,12 @@ import Runtime
 extension KafkaBroker {
   /// Queues the records of a request for the disk. `produce` completes when all are durable or refused.
   func produce(_ request: ProduceRequest, into produce: PendingProduce, _ context: CallContext) async {
-    let denied = request.transactionalID.flatMap { denial(.transactionalID($0), context) }
+    var denied = request.transactionalID.flatMap { id in
+      denial(.transactionalID(id), context)
+        ?? transactions.failure.map { CallFailure(.storageError, $0.description) }
+    }
+    // Not all clients repeat a batch after an error of a coordinator.
+    if denied?.error == .coordinatorNotAvailable { denied = CallFailure(.storageError, denied?.message) }
     let isAcknowledged = [-1, 0, 1].contains(request.acks)
     for (topicIndex, topic) in request.topics.enumerated() {
       let found = self.topic(topic.name, id: topic.topicID, context)
@@ -51,7 +56,8 @@ extension KafkaBroker {
     if header.producerID >= 0 && !header.attributes.isTransactional,
       let denial = await session.rights.claim(producerID: header.producerID, in: partition.id.topic)
     {
-      return produce.refuse(position, CallFailure(.clusterAuthorizationFailed, denial.description))
+      let error: KafkaError = denial == .ownersUnknown ? .storageError : .clusterAuthorizationFailed
+      return produce.refuse(position, CallFailure(error, denial.description))
     }
     let loop = session.loop
     while true {

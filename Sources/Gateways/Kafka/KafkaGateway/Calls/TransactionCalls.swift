@@ -151,7 +151,7 @@ extension KafkaBroker {
   func listTransactions(_ request: ListTransactionsRequest, _ context: CallContext)
     -> ListTransactionsResponse
   {
-    if transactions.failure != nil {
+    if transactions.failure != nil || lacksOwners(of: LogResource.transactionalID, context) {
       return ListTransactionsResponse { $0.errorCode = .coordinatorNotAvailable }
     }
     let now = time.wall.milliseconds

@@ -21,12 +21,11 @@ final class GroupCoordinator: Sendable {
     fileprivate var nextTicket: ClassicGroup.Ticket = 0
   }
 
-  let state: LockedValue<State>
+  let state = LockedValue(State())
   let storage: GroupStorage
   let memory: CoordinatorMemory
-  /// The reason why the stored groups could not be read. All groups are then unavailable, because consumers would take
-  /// a missing offset for a reason to start again.
-  let failure: LogError?
+  private let owners: ResourceOwners
+  private let loadFailure = LockedValue<LogError?>(nil)
   private let limits: ClassicGroup.Limits
   let consumerLimits = ConsumerGroup.Limits()
   let log: EventLog
@@ -46,26 +45,41 @@ final class GroupCoordinator: Sendable {
     storage = try await GroupStorage(log, logger: logger)
     self.limits = limits
     self.memory = memory
+    self.owners = owners
     self.log = log
     self.time = time
     self.logger = logger
     loop = group.next()
     timer = AsyncCondition(loop)
-    var (restored, failure) = (State(), LogError?.none)
-    do throws(LogError) {
-      restored = try await storage.restore(
-        limits, consumerLimits, now: time.monotonic, wall: time.wall.milliseconds)
-    } catch {
-      guard storage.topic.partitions.contains(where: { $0.damage != nil }) else { throw error }
+    do throws(LogError) { try await load() } catch {
+      guard storage.isDamaged else { throw error }
       logger.error("consumer groups are unavailable", ["cause": .error(error)])
-      failure = error
+      loadFailure.withLock { $0 = error }
     }
-    state = LockedValue(restored)
-    self.failure = failure
+  }
+
+  /// The reason why the stored groups could not be read. All groups are then unavailable, because consumers would take
+  /// a missing offset for a reason to start again.
+  var failure: LogError? { loadFailure.withLock { $0 } }
+
+  private func load() async throws(LogError) {
+    let restored = try await storage.restore(
+      limits, consumerLimits, now: time.monotonic, wall: time.wall.milliseconds)
     state.withLock { state in
+      state = restored
       for id in Set(state.groups.keys).union(state.consumerGroups.keys) {
         recount(id, for: owners.owner(of: .group(id)), &state)
       }
+    }
+    loadFailure.withLock { $0 = nil }
+  }
+
+  /// Reads the groups once a topic that could not be opened at the start has opened.
+  private func awaitGroups() async {
+    while failure != nil {
+      if await timer.wait(until: loop.deadline(in: Self.sessionCheckInterval)) == .cancelled { return }
+      if storage.isDamaged { continue }
+      do throws(LogError) { try await load() } catch { loadFailure.withLock { $0 = error } }
     }
   }
 
@@ -74,6 +88,7 @@ final class GroupCoordinator: Sendable {
   /// Starts the timer of sessions and rebalances, and the deletion of expired offsets.
   func start() {
     let task = loop.spawn { [self] in
+      await awaitGroups()
       while await timer.wait(until: loop.deadline(in: expire())) != .cancelled {}
     }
     let deletion = loop.spawn { [self] in
@@ -430,6 +445,10 @@ final class GroupCoordinator: Sendable {
   }
 
   // MARK: Descriptions
+
+  func has(spelling id: String) -> Bool {
+    state.withLock { $0.groups.has(spelling: id) || $0.consumerGroups.has(spelling: id) }
+  }
 
   func offsets(of id: String) -> [TopicPartition: CommittedOffsets.Entry] {
     state.withLock { $0.offsets.groups[id] ?? [:] }

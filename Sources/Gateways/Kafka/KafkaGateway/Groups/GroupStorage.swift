@@ -23,6 +23,8 @@ struct GroupStorage: Sendable {
     topic = try await log.openCoordinatorTopic(Self.topicName)
   }
 
+  var isDamaged: Bool { topic.partitions.contains { $0.damage != nil } }
+
   /// The partition that stores a group.
   func partition(of group: String) -> Partition {
     topic.partitions[Int(group.javaHashCode & 0x7fff_ffff) % topic.partitions.count]

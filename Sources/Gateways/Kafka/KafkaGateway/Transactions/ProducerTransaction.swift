@@ -121,6 +121,17 @@ struct ProducerTransaction: Sendable {
     updatedAt = now
   }
 
+  /// Fences the producer and aborts its transaction, after records of it were found in partitions that this state does not know. Some
+  /// changes of the state are lost then, so a commit would apply only a part. An outcome that was decided holds.
+  ///
+  /// - Parameter foundEpoch: the highest epoch of those records; the state may have lost that too.
+  mutating func abandon(foundIn found: Set<TopicPartition>, foundEpoch: Int16, now: Int64) {
+    epoch = min(max(epoch, foundEpoch), Self.epochMaximum) + 1
+    if status == .prepareCommit { return }
+    partitions.formUnion(found)
+    decide(committing: false, now: now)
+  }
+
   /// Records that all partitions have their markers.
   mutating func complete(now: Int64) {
     status = status == .prepareCommit ? .completeCommit : .completeAbort

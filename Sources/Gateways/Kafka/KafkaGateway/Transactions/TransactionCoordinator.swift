@@ -1,4 +1,5 @@
 import Core
+import Disk
 import KafkaProtocol
 import Log
 import Observability
@@ -28,15 +29,15 @@ final class TransactionCoordinator: Sendable {
     }
   }
 
-  /// The reason why the stored transactions could not be read. They then stay as they are until a repair.
-  let failure: LogError?
+  private let loadFailure = LockedValue<LogError?>(nil)
   private let log: EventLog
   private let groups: GroupCoordinator
   private let memory: CoordinatorMemory
   private let owners: ResourceOwners
   private let topic: Topic
-  private let producers: LockedValue<[String: Producer]>
+  private let producers = LockedValue<[String: Producer]>([:])
   private let loop: EventLoop
+  private let pool: BlockingPool
   private let timer = LockedValue<Task<Void, Never>?>(nil)
   private let time: any TimeSource
   private let logger: Logger
@@ -53,32 +54,40 @@ final class TransactionCoordinator: Sendable {
     self.owners = owners
     self.time = time
     self.logger = logger
-    loop = group.next()
+    (loop, pool) = (group.next(), group.pool)
     topic = try await log.openCoordinatorTopic(Self.topicName)
-    var (restored, failure) = ([String: ProducerTransaction](), LogError?.none)
-    do throws(LogError) {
-      restored = try await Self.restore(topic, logger: logger)
-    } catch {
+    do throws(LogError) { try await load() } catch {
       guard topic.partitions[0].damage != nil else { throw error }
       logger.error("transactions are unavailable", ["cause": .error(error)])
-      failure = error
+      loadFailure.withLock { $0 = error }
+      owners.setRead(.transactions, false)
     }
-    for state in restored.values { owners.addTransactional(state.producerID) }
-    producers = LockedValue(
-      restored.mapValues {
-        Producer($0, memory.count($0.byteCount, for: owners.owner(of: .transactionalID($0.id))))
-      })
-    self.failure = failure
+  }
+
+  /// The reason why the stored transactions could not be read. They then stay as they are until their topic opens or is repaired.
+  var failure: LogError? { loadFailure.withLock { $0 } }
+
+  /// Requests must be refused until this has succeeded.
+  private func load() async throws(LogError) {
+    let restored = try await Self.restore(topic, logger: logger).mapValues {
+      Producer($0, memory.count($0.byteCount, for: owners.owner(of: .transactionalID($0.id))))
+    }
+    for producer in restored.values { owners.addTransactional(producer.state.withLock { $0.producerID }) }
+    producers.withLock { $0 = restored }
+    owners.setRead(.transactions, true)
+    await abortUnknownTransactions()
+    loadFailure.withLock { $0 = nil }
   }
 
   /// Ends the transactions whose outcome was decided before a crash, and starts the timer of timeouts.
   func start() {
-    if failure != nil { return }
     let task = loop.spawn { [self] in
-      await abortUnknownTransactions()
       let job = PeriodicJob(
         "kafka-transactions", every: Self.checkInterval, after: .zero, time: time, on: loop)
-      await job.run { await finishDue() }
+      await job.run(logger: logger) {
+        if failure != nil && topic.partitions[0].damage == nil { try await load() }
+        await finishDue()
+      }
     }
     timer.withLock { $0 = task }
   }
@@ -291,6 +300,8 @@ final class TransactionCoordinator: Sendable {
   private func writeMarker(
     _ committing: Bool, to partition: TopicPartition, producerID: Int64, epoch: Int16
   ) async -> Bool {
+    // The groups would miss the end of a transaction that comes while they are read.
+    if partition.topic == GroupStorage.topicName && groups.failure != nil { return false }
     do throws(LogError) {
       let target = try log.partition(PartitionID(TopicName(partition.topic), Int(partition.partition)))
       let marker = try RecordBatch(
@@ -347,28 +358,59 @@ final class TransactionCoordinator: Sendable {
     }
   }
 
-  /// Aborts transactions in partitions where their producers have none open, as after a repair that lost a marker.
-  /// Otherwise they would hold back readers of committed records for good.
+  /// Aborts transactions in partitions where their producers have none open, as after a repair that lost a marker or a state.
+  /// Otherwise they would hold back readers of committed records for good. No request is served meanwhile.
   private func abortUnknownTransactions() async {
-    let open = log.topics.flatMap(\.partitions).flatMap { partition in
-      partition.producers.filter { $0.currentTransactionFirstOffset >= 0 }.map { (partition.id, $0) }
-    }
-    // Requests are served meanwhile. Read in this order, no new producer is taken for an unknown one.
     var known: [Int64: Producer] = [:]
-    for producer in producers.withLock({ $0.values.map { $0 } }) {
+    for producer in producers.withLock({ $0 }).values {
       known[producer.state.withLock { $0.producerID }] = producer
     }
-    for (partition, entry) in open {
-      let target = TopicPartition(topic: partition.topic.text, partition: Int32(partition.index))
-      // The marker must not end a transaction that the producer begins now.
-      let producer = known[entry.producerID]
-      await producer?.mutex.lock()
-      defer { producer?.mutex.unlock() }
-      if let producer, producer.state.withLock({ $0.partitions.contains(target) }) { continue }
-      logger.warning(
-        "transaction without a coordinator aborted",
-        ["partition": .string(partition.description), "producer": .int(Int(entry.producerID))])
-      _ = await writeMarker(false, to: target, producerID: entry.producerID, epoch: entry.epoch)
+    var unknown: [Int64: [TopicPartition: Int16]] = [:]
+    for partition in log.topics.flatMap(\.partitions) {
+      let target = TopicPartition(topic: partition.id.topic.text, partition: Int32(partition.id.index))
+      for entry in partition.producers where entry.currentTransactionFirstOffset >= 0 {
+        let state = known[entry.producerID]?.state.withLock { $0 }
+        if let state, state.partitions.contains(target), entry.epoch <= state.epoch { continue }
+        logger.warning(
+          "transaction without a coordinator aborted",
+          ["partition": .string(partition.id.description), "producer": .int(Int(entry.producerID))])
+        if await hasLostOnlyMarker(in: partition, after: entry.currentTransactionFirstOffset) {
+          // These records belong to an earlier transaction, and the producer's present one is whole.
+          _ = await writeMarker(false, to: target, producerID: entry.producerID, epoch: entry.epoch)
+        } else {
+          unknown[entry.producerID, default: [:]][target] = entry.epoch
+        }
+      }
+    }
+    for (producerID, epochs) in unknown {
+      let state = known[producerID]?.state.withLock { state in
+        state.abandon(
+          foundIn: Set(epochs.keys), foundEpoch: epochs.values.reduce(0, max), now: time.wall.milliseconds)
+        return state
+      }
+      // The producer is fenced even if this fails. The timer writes the markers of the state's partitions.
+      if let state { _ = await store(state) }
+      for (target, epoch) in epochs where state?.partitions.contains(target) != true {
+        _ = await writeMarker(false, to: target, producerID: producerID, epoch: epoch)
+      }
+    }
+  }
+
+  /// True if a repair has dropped records of a partition after an offset, and none has dropped a state.
+  private func hasLostOnlyMarker(in partition: Partition, after offset: Int64) async -> Bool {
+    let (records, states) = (partition.directory, topic.partitions[0].directory)
+    do throws(LogError) {
+      return try await pool.perform { () throws(LogError) in
+        do throws(FileError) {
+          guard try KnownGaps.load(states) == .missing else { return false }
+          return try KnownGaps.load(records).gaps.ranges.contains { $0.lowerBound.value > offset }
+        } catch {
+          throw .file(error)
+        }
+      }
+    } catch {
+      logger.warning("reading the gaps of a repair failed", ["cause": .error(error)])
+      return false
     }
   }
 
@@ -416,6 +458,8 @@ final class TransactionCoordinator: Sendable {
   }
 
   // MARK: Descriptions
+
+  func has(spelling id: String) -> Bool { producers.withLock { $0.has(spelling: id) } }
 
   /// The topics of the open transaction of a transactional id.
   func topics(of id: String) -> Set<String> {
