@@ -2,7 +2,7 @@
 
 For reading, nginx takes its turn, too, with the same bytes as files. The servers run on core 0 and the load on core 1. A figure
 is the time that the scheduler gave to a server's threads, over the requests that it answered; ratios are medians of the turns'
-ratios. `make bench-volume` runs it; docs/operating/performance.md says what is aimed for.
+ratios. `make bench-volume` runs it; docs/operating/performance.md has the results.
 """
 
 import argparse
