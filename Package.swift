@@ -495,8 +495,8 @@ let suites: [Target] = [
   tests(
     "VarveTests", in: "Program",
     [
-      "CommandLine", "Commands", "Configuration", "Core", "Disk", "DomainTestKit", "Identity", "Log", "Node",
-      "Observability", "Projections", "Runtime", "Sync", "SyncGateway", "TestKit",
+      "CommandLine", "Commands", "Configuration", "Core", "Disk", "DomainTestKit", "HTTP", "Identity", "Log",
+      "Node", "Observability", "Projections", "Runtime", "Sync", "SyncGateway", "TestKit",
     ]),
   tests(
     "VolumeGatewayTests", in: "Gateways",

@@ -1,6 +1,7 @@
 import CommandLine
 import Configuration
 import Core
+import HTTP
 import Runtime
 
 /// Translates the settings of Bangumi's own programs into configuration keys: their environment variables and, for those that are not
@@ -49,9 +50,11 @@ struct BangumiSettings {
     translate("RUST_KAFKA_BROKERS KAFKA_BROKER kafka.broker", to: "bangumi.kafka.brokers") { brokers in
       ConfigurationFlag.list(Self.words(brokers).map(Self.broker))
     }
-    translate("RUST_TRUSTED_PROXIES", to: "bangumi.http.proxies.trusted") {
-      ConfigurationFlag.list(Self.words($0))
+    translate("RUST_TRUSTED_PROXIES", to: "bangumi.http.proxies.trusted") { networks in
+      // The original accepts any address of a network before the slash.
+      ConfigurationFlag.list(Self.words(networks).map { NetworkPrefix(around: $0[...])?.description ?? $0 })
     }
+    defaults["bangumi.http.proxies.field"] = "x-forwarded"
     if value(of: "RUST_TRUSTED_PROXIES") != nil {
       // All connections may come from one proxy.
       defaults["bangumi.http.connections.per_address_maximum"] = "\(SocketServer.Limits().connectionsMaximum)"

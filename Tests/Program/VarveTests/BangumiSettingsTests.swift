@@ -2,6 +2,7 @@ import CommandLine
 import Configuration
 import Core
 import Foundation
+import HTTP
 import Node
 import TestKit
 import Testing
@@ -21,6 +22,7 @@ import Testing
     #expect(mysql.address == HostPort(host: "127.0.0.1", port: 3306))
     #expect(mysql.user == "user" && mysql.password?.reveal() == "password")
     #expect(configuration.bangumi.http.addresses.map(\.description) == ["127.0.0.1:3000"])
+    #expect(configuration.bangumi.http.proxies.field == .xForwarded)
     #expect(configuration.admin.addresses.isEmpty)
     #expect(configuration.shutdown.deadline == .seconds(10))
   }
@@ -32,6 +34,11 @@ import Testing
     #expect(configuration.bangumi.http.addresses.isEmpty)
     #expect(configuration.bangumi.kafka.cluster.brokers.map(\.description) == ["a:9092", "b:1"])
     #expect(configuration.bangumi.kafka.topics == ["x", "y"])
+  }
+
+  @Test func anAddressWithAPrefixLengthNamesItsNetwork() throws {
+    let proxies = try load(.server, ["RUST_TRUSTED_PROXIES": "10.1.2.3/8 192.0.2.0/24"]).bangumi.http.proxies
+    #expect(proxies.trusted.map(\.description) == ["10.0.0.0/8", "192.0.2.0/24"])
   }
 
   @Test func aDSNReplacesTheSingleVariables() throws {
