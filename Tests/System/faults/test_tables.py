@@ -205,6 +205,8 @@ def test_a_follower_waits_for_its_leader_and_its_commands_use_the_log_of_that(fo
         assert "first difference, in catalogue.chii_subjects" in command("replay", "--verify", code=BAD_DATA).stdout
         command("replay")
         assert "catalogue.chii_subjects" in command("replay", "--verify").stdout
+        # Without the running node, nothing says that this directory follows another.
+        follower.stop()
         for words in (["replay", "--verify"], ["projections", "list"], ["cluster", "status"]):
             assert "if the node follows another" in follower.run(*words, code=BAD_DATA).stderr
         for words in (["cluster", "init", "other"], ["log", "verify"], ["bangumi", "import", CATALOGUE]):
