@@ -245,11 +245,18 @@ final class NodeSession {
       return CommandFailure(.usage, "the arguments are too long for a request")
     }
     let node = options.url ?? "the node"
-    if case .cannotConnect(_, let cause) = error {
-      return CommandFailure(.unavailable, "\(node) cannot be reached: \(cause)")
-    }
+    let text =
+      switch error {
+      case .cannotConnect(_, .unreachable(_, let cause)): "\(node) cannot be reached: \(cause.text)"
+      case .cannotConnect(_, .unknownHost(_, let reason)): "\(node) cannot be reached: \(reason)"
+      case .cannotConnect(_, .tls(let cause)): "\(node) cannot be reached: \(cause)"
+      case .cannotConnect, .timedOut(.connect, _): "\(node) cannot be reached"
+      case .connectionLost(.network(.tls(let cause)), _): "the connection to \(node) has ended: \(cause)"
+      case .connectionLost: "the connection to \(node) has ended before the response"
+      default: "the request to \(node) failed: \(error)"
+      }
     return CommandFailure(
-      .unavailable, "the request to \(node) failed: \(error)",
+      .unavailable, text,
       hint: route.audit == .never || error.isSafeToRetry
         ? nil : "the change may have been made: `varve audit` shows its outcome")
   }

@@ -75,7 +75,7 @@ package struct NodeOverview: Codable, Sendable {
   ) -> [Service] {
     let listeners = features.listeners
     let names = Features.all.map { $0.name }
-    return (names + report.components.map(\.name).filter { !names.contains($0) && $0 != "node" }).map {
+    return (names + report.components.map(\.name).filter { !(names + ["node", "loops"]).contains($0) }).map {
       name in
       let feature = Features.all.first { $0.name == name }
       let (state, reason): (Service.State, String?) =

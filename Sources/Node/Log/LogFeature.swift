@@ -38,6 +38,8 @@ package struct LogFeature: NodeFeature {
         logger.error("closing event log failed", ["cause": .error(error)])
       }
     }
+    // A command changes nothing but what it was asked to, and its configuration need not be the node's.
+    guard scope.isServing else { return log }
     try await log.restoreCompleteTopics()
     for (name, change) in topics.sorted(by: { $0.key < $1.key }) {
       do {

@@ -166,13 +166,13 @@ import Testing
       ),
       (
         "limits.body_bytes_maximum=2",
-        "POST /version HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\nabc",
+        "POST /api/v1/cluster HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\nabc",
         413
       ),
       (
         "limits.body_bytes_maximum=3",
-        "POST /version HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\nabc",
-        405
+        "POST /api/v1/cluster HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\nabc",
+        401
       ),
       ("timeouts.head=100ms", "GET /version HTTP/1.1\r\nHost: localhost\r\n", 408),
     ])

@@ -1,7 +1,6 @@
 """Commands beside a running node, from afar and without one; rights, audit and status."""
 
 import json
-import shutil
 import stat
 
 import pytest
@@ -169,16 +168,19 @@ def test_an_idempotency_key_holds_across_a_restart(folder):
 @pytest.mark.needs("loop")
 def test_a_full_disk_does_not_lock_the_operator_out(folder):
     LoopDisk(folder / "data", 32 << 20)
-    with Node(folder, {"access.tokens": TOKENS, "topics": {"junk": {}}}) as node:
-        node.start().stop()
-        node.run("log", "append", "junk", input=("x" * 100_000 + "\n") * 40)
-        node.start()
+    with Node(folder, {"access.tokens": TOKENS}).start() as node:
         with open(node.data / "filler", "wb", buffering=0) as filler, pytest.raises(OSError):
             while True:
                 filler.write(bytes(4096))
         assert "error: data directory" in node.run("status").stdout
-        assert "the audit cannot be written" in afar(node, "cluster", "init", "lake", code=75).stderr
-        assert "the audit cannot be written" in node.run("log", "topic", "delete", "junk", "--yes").stderr
-        node.wait_for_lines("writing audit entry failed", subject="junk")
-        node.wait_until("the space to be free", lambda: shutil.disk_usage(node.data).free > 2 << 20)
-        node.wait_until("a change to succeed", lambda: afar(node, "cluster", "init", "lake", code=None).returncode == 0)
+
+        def change():
+            return send(node.admin_port, "POST", f"{PREFIX}/cluster", "ops", {"name": "lake"})
+
+        refusal = change()
+        assert refusal.status == 507 and "the audit cannot be written" in refusal.json["detail"]
+        assert "there is no job" in afar(node, "jobs", "stop", "a", code=65).stderr
+        assert "there is no node" in node.run("cluster", "node", "drain", "zeta", code=65).stderr
+        node.wait_for_lines("writing audit entry failed", subject="zeta")
+        (node.data / "filler").unlink()
+        node.wait_until("a change to succeed", lambda: change().status == 200)
