@@ -60,7 +60,7 @@ package final class OperatedNode: Sendable {
     }
     let log = try await features().running(LogFeature.self)
     openLog.withLock { $0 = log }
-    // Like every change by the owner, one by a command goes on without the audit, for instance to free space.
+    // The owner's change goes on without the audit, for instance to free space. The entry for its end then reports the error.
     try? await flushAudit(to: log)
     return log
   }

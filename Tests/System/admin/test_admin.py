@@ -180,7 +180,7 @@ def test_a_full_disk_does_not_lock_the_operator_out(folder):
         refusal = change()
         assert refusal.status == 507 and "the audit cannot be written" in refusal.json["detail"]
         assert "there is no job" in afar(node, "jobs", "stop", "a", code=65).stderr
-        assert "there is no node" in node.run("cluster", "node", "drain", "zeta", code=65).stderr
+        assert "no cluster" in node.run("cluster", "node", "drain", "zeta", code=65).stderr
         node.wait_for_lines("writing audit entry failed", subject="zeta")
         (node.data / "filler").unlink()
         node.wait_until("a change to succeed", lambda: change().status == 200)

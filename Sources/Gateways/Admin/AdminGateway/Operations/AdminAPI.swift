@@ -176,16 +176,15 @@ public final class AdminAPI: Sendable {
   > {
     let isAudited = call.route.audit != .never
     if isAudited, let error = await record(.begun, of: call) {
-      let cause = describe(error)
-      let text = "the audit cannot be written: \(cause?.messages.first ?? "\(error)")"
       // The owner could change the files without any audit, and must never be locked out of freeing space.
       guard call.route.audit == .attempted || call.origin.caller.rights == nil else {
         let failure = CommandFailure(
-          .temporary, "nothing was changed, because \(text)",
-          hint: "on the node's machine, commands with --data work without it", reason: cause?.reason)
+          .temporary, "nothing was changed, because \(describeAudit(error))",
+          hint: "on the node's machine, commands with --data work without it", reason: describe(error)?.reason
+        )
         return .failure(problem(failure, of: call))
       }
-      call.state.withLock { $0.warnings.append(text) }
+      call.state.withLock { $0.warnings.append(describeAudit(error)) }
     }
     do {
       let response = try await withThrowingTaskGroup(of: Void.self) { group in
@@ -200,7 +199,10 @@ public final class AdminAPI: Sendable {
         defer { group.cancelAll() }
         return try await work(call)
       }
-      if isAudited { _ = await record(.succeeded, of: call) }
+      if isAudited, let error = await record(.succeeded, of: call) {
+        let text = describeAudit(error)
+        call.state.withLock { if !$0.warnings.contains(text) { $0.warnings.append(text) } }
+      }
       return .success(
         call.state.withLock {
           OperationOutcome(response: response, position: $0.position, warnings: $0.warnings)
@@ -244,6 +246,10 @@ public final class AdminAPI: Sendable {
   }
 
   // MARK: Audit
+
+  private func describeAudit(_ error: any Error) -> String {
+    "the audit cannot be written: \(describe(error)?.messages.first ?? "\(error)")"
+  }
 
   /// Records an entry. If that fails, it logs the entry and returns the error.
   private func record(_ outcome: AuditEntry.Outcome, code: String? = nil, of call: RunningCall) async -> (
