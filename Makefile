@@ -1,7 +1,7 @@
 # `make` prints the targets.
 
 CONFIGURATION ?= release
-DATA ?= ./data
+DATA ?= data
 PREFIX ?= /usr/local
 export PREFIX DESTDIR
 TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
@@ -12,20 +12,20 @@ TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
 
-run: varve ## build varve and start a node on DATA (default ./data), with a port for Kafka clients, Bangumi's API and files in DATA/mnt
-	@scripts/run "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" $(DATA)
+run: varve ## build varve and start a node on DATA (default data), with every service that needs no other server
+	@scripts/run bin/varve $(DATA)
 
-varve: ## build varve
+varve: ## build bin/varve
 	@scripts/setup --run-only
 	@[ -d .build ] || echo "The first build takes 6 to 12 minutes on 2 cores, depending on their speed."
 	scripts/build -c $(CONFIGURATION) --product varve
+	@mkdir -p bin && ln -sf "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" bin/varve
 
 build: ## build all programs and tests
 	@scripts/setup
 	scripts/build -c $(CONFIGURATION) --build-tests --disable-xctest
 
 volume: varve ## build bin/varve-volume, a volume server that can be started by its path alone
-	@mkdir -p bin
 	ln -sf "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" bin/varve-volume
 
 install: varve ## install varve, its manual pages and shell completions in PREFIX (default /usr/local), with sudo if needed

@@ -241,6 +241,7 @@ let services: [Target] = [
   library(
     "MySQLCapture", in: "Services", .speed,
     ["Capture", "Core", "KafkaClient", "Log", "MySQL", "Observability", "Projections", "Protobuf", "Runtime"]),
+  library("RecordStreams", in: "Services", .speed, ["CommandLine", "Core", "Log", "Runtime"]),
 ]
 
 let gateways: [Target] = [
@@ -314,21 +315,20 @@ let node: [Target] = [
       "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC",
       "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
       "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles",
-      "Observability", "Projections", "Redis", "Runtime", "S3", "Sync", "SyncGateway", "SyncProtocol", "TLS",
-      "VolumeGateway", "VolumeProtocol", "Volumes",
+      "Observability", "Projections", "Protobuf", "RecordStreams", "Redis", "Runtime", "S3", "Sync",
+      "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
     ])
 ]
 
 let programs: [Target] = [
-  library("RecordStreams", .speed, ["CommandLine", "Core", "Log", "Runtime"]),
   library(
     "Commands", .off,
     [
       "AdminGateway", "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core",
       "Crypto", "Database", "Disk", "DomainLogs", "FileInterface", "FileService", "FilesProtocol", "GRPC",
-      "HTTP", "HTTPClient", "JSON", "KafkaBridge", "KafkaGateway", "Log", "LogClient", "Mount", "MySQL",
-      "MySQLCapture", "Namespace", "Node", "Observability", "Projections", "Protobuf", "RecordStreams",
-      "Runtime", "Sync", "SyncGateway", "TLS", "Volumes",
+      "HTTP", "HTTPClient", "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture",
+      "Namespace", "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync",
+      "SyncGateway", "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(

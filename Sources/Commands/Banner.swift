@@ -2,21 +2,22 @@ import CommandLine
 import Core
 import Disk
 import Node
-import Runtime
 
 /// The text that `varve serve` prints when the node is ready: its addresses, and commands to try.
 struct Banner {
   let data: FilePath
   let isNew: Bool
-  /// Those that are not open are not shown.
   let listeners: [ListenerStatus]
   /// The command that starts this program, as `ProgramLocation.command` returns it.
   let program: String
 
   func text(for console: Console) -> String {
     var rows = [("data", "\(data)\(isNew ? " (new)" : "")")]
-    for listener in listeners where !listener.locations.isEmpty {
-      rows.append((listener.name, listener.locations.joined(separator: "  ")))
+    for listener in listeners {
+      // A port that is optional has no address if another program was using it.
+      let off = listener.keyToEnable.map { "off (\($0))" } ?? "not open"
+      rows.append(
+        (listener.name, listener.locations.isEmpty ? off : listener.locations.joined(separator: "  ")))
     }
     let width = (rows.map { $0.0.count }.max() ?? 0) + 2
     return """
@@ -33,21 +34,11 @@ struct Banner {
 
   /// Three commands that work beside the node.
   var commands: [String] {
-    let program = ProgramLocation.shellQuoted(program)
-    let data = ProgramLocation.shellQuoted(data.string)
-    let log = ["topic list", "stat", "cat __varve"].map { "\(program) log \($0) --data \(data)" }
-    return Array((healthCheck.map { [$0] + log } ?? log).prefix(3))
-  }
-
-  /// nil with TLS, which may need certificates or keys of the client.
-  private var healthCheck: String? {
-    guard let admin = listeners.first(where: { $0.name == "admin" }), !admin.isEncrypted,
-      let address = admin.addresses.first
-    else { return nil }
-    return switch address {
-    case .ip: "curl http://\(address)/readyz"
-    case .unix(let path): "curl --unix-socket \(ProgramLocation.shellQuoted(path)) http://localhost/readyz"
-    case .unnamed: nil
+    let directory =
+      data == FilePath(NodeConfiguration.defaultData)
+      ? "" : " --data \(ProgramLocation.shellQuoted(data.string))"
+    return ["status", "log topic list", "projections list"].map {
+      "\(ProgramLocation.shellQuoted(program)) \($0)\(directory)"
     }
   }
 }

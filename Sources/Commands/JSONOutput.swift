@@ -37,3 +37,8 @@ extension JSONWriter {
     bool(value)
   }
 }
+
+extension JSONValue {
+  /// The value for a table: a string without its quotes.
+  var plainText: String { string ?? text() }
+}

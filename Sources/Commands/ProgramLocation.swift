@@ -5,12 +5,18 @@ import Glibc
 /// The path of the running program.
 enum ProgramLocation {
   /// The command that starts this program from its working directory: its name if that is found on PATH, or else the
-  /// shorter of the relative and the absolute path.
+  /// path by which it was started, or the shorter of the relative and the absolute path.
   static func command(environment: [String: String]) -> String {
     guard let executable = realPath(of: "/proc/self/exe") else { return "varve" }
     let name = String(executable.split(separator: "/").last ?? "varve")
     let directories = (environment["PATH"] ?? "").split(separator: ":")
     if directories.contains(where: { realPath(of: "\($0)/\(name)") == executable }) { return name }
+    // A link is shorter than the path of a build product.
+    if let started = Swift.CommandLine.arguments.first, started.contains("/"),
+      realPath(of: started) == executable
+    {
+      return started
+    }
     guard let workingDirectory = realPath(of: ".") else { return executable }
     let relative = relativePath(to: executable, from: workingDirectory)
     return relative.count < executable.count ? relative : executable

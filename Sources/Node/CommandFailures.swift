@@ -17,6 +17,7 @@ extension CommandFailure {
   package init?(describing error: any Error) {
     switch error {
     case let error as LogError: self.init(error)
+    case let error as ExportError: self.init(.data, error.description, hint: Self.hint(for: error))
     case let error as BridgeError: self.init(error)
     case let error as KafkaClientError: self.init(BridgeError.kafka(error))
     case let error as FileError: self.init(LogError.file(error))
@@ -96,8 +97,19 @@ extension CommandFailure {
     case .unknownPartition: "`varve log topic describe` lists the partitions"
     case .unknownConsumer: "`varve log consumers list` lists the consumers"
     case .file(.locked):
-      "a log has one writer: stop the node, or use --node if this command has that option; reading needs no lock"
+      "a log has one writer: stop that process, or wait until it has ended; reading needs no lock"
     default: nil
+    }
+  }
+
+  private static func hint(for error: ExportError) -> String? {
+    switch error {
+    case .endsEarly, .wrongCount:
+      "import the complete file; records that were already imported are skipped"
+    case .fewerPartitions: "add partitions with `varve log topic alter`, or use --by-key"
+    case .unknownVersion: "use the release that wrote the export, or a newer one"
+    case .notJSON, .malformed:
+      "fix the line and import the file again; records that were already imported are skipped"
     }
   }
 

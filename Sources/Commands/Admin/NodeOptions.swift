@@ -49,6 +49,17 @@ struct NodeOptions: ArgumentGroup {
     return try await withCleanup({ try await body(session) }, cleanup: { try await session.close() })
   }
 
+  /// Like `with`, for operations that take no lock. With settings of its own, a command does the work itself, so that it can
+  /// for instance build tables in another store than that of the running node.
+  func withOwnSettings<Result: Sendable>(_ console: Console, _ body: (NodeSession) async throws -> Result)
+    async throws -> Result
+  {
+    try await with(console) { session in
+      if url == nil && configuration.hasSettings(console.environment) { try await session.stayLocal() }
+      return try await body(session)
+    }
+  }
+
   /// Runs one operation. For a job it shows the progress, and returns the result.
   @discardableResult
   func call<Request, Response>(

@@ -31,6 +31,7 @@ final class NodeSession {
   private let requestIDs = RequestIDSource()
   private var way: Way?
   private var socket: CommandSocket?
+  private var isStayingLocal = false
   private var loaded: NodeConfiguration?
 
   init(_ options: NodeOptions, _ console: Console, on group: EventLoopGroup) {
@@ -49,6 +50,13 @@ final class NodeSession {
     }
   }
 
+  /// Runs the operations in this process even beside a running node, with the configuration that `configuration` returns. That is
+  /// for work that takes no lock, or is done on a separate log.
+  func stayLocal(on log: SeparateLog? = nil) async throws {
+    _ = try local(log == nil ? try await configuration() : ownConfiguration(), log)
+    isStayingLocal = true
+  }
+
   // MARK: Operations
 
   /// Runs an operation. For a job it shows the progress, and returns the result.
@@ -58,7 +66,7 @@ final class NodeSession {
   {
     let response = try await perform(operation, request)
     guard operation.route.kind == .job else { return try decode(response) }
-    let job = try await wait(for: try decode(response), stopsOnInterrupt: true)
+    let job = try await wait(for: try decode(response), stopsOnInterrupt: !isStayingLocal)
     if let problem = job.problem { throw problem.failure }
     return try decode(job.result ?? .null)
   }
@@ -162,9 +170,11 @@ final class NodeSession {
     }
   }
 
-  private func local() throws -> (AdminAPI, OperatedNode) {
+  private func local(_ configuration: NodeConfiguration? = nil, _ log: SeparateLog? = nil) throws -> (
+    AdminAPI, OperatedNode
+  ) {
     if case .local(let api, let node) = way { return (api, node) }
-    let node = OperatedNode(try ownConfiguration(), on: group.loops[0])
+    let node = OperatedNode(try configuration ?? ownConfiguration(), on: group.loops[0], separateLog: log)
     let api = AdminAPI(for: node, logger: .disabled)
     api.open()
     way = .local(api, node)

@@ -1,11 +1,7 @@
+import AdminGateway
 import CommandLine
 import Configuration
-import Core
-import Disk
-import KafkaBridge
-import Log
 import Node
-import Observability
 
 struct BridgeOffsetCommand: DataCommand {
   static let about = CommandDescription(
@@ -21,7 +17,7 @@ struct BridgeOffsetCommand: DataCommand {
     ],
     exitCodes: BridgeCommands.exitCodes)
 
-  var options = ConfigurationOptions()
+  var options = NodeOptions()
   var name = EntryName(text: "")
   var topic = ""
   var offset: Int64 = 0
@@ -36,19 +32,8 @@ struct BridgeOffsetCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let configuration = try options.load(console).value
-    let bridges = try BridgeCommands.bridges(configuration, named: [name], logger: .disabled)
-    guard let bridge = bridges.first else { preconditionFailure("a name selects one bridge") }
-    let log = try LogDirectories(anyEngineIn: FilePath(configuration.data)).openForReading()
-    let id = BridgeProgress.Partition(topic: topic, index: partition)
-    let local = try BridgeCommands.records(of: BridgeNames.offsets, in: log).map(\.record)
-    let target = try await BridgeInspection.with(bridge, topics: try log.topics()) { inspection in
-      try await inspection.targetOffset(of: offset, in: id, local: local)
-    }
-    guard let target else {
-      throw CommandFailure(
-        .data, "bridge \(bridge.name) has copied nothing of \(topic)-\(partition) up to offset \(offset)")
-    }
-    try console.print(String(target))
+    let place = BridgeOperations.Place(
+      bridge: name.text, topic: topic, partition: partition, position: "\(offset)")
+    try console.print(String(try await options.call(BridgeOperations.offset, place, console).position))
   }
 }

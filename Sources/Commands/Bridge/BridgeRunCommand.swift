@@ -12,7 +12,7 @@ struct BridgeRunCommand: DataCommand {
   static let about = CommandDescription(
     "run", "Run bridges without a node.",
     purpose: """
-      Needs the log's lock, so no node may be running on it; a node runs its bridges itself. The command may \
+      A running node runs its bridges itself, so this is for a stopped one. The command may \
       be killed at any time: the next run continues without losing or repeating a record.
       """,
     examples: [
@@ -40,7 +40,7 @@ struct BridgeRunCommand: DataCommand {
     let logs = try LoggingPipeline(
       sink: DescriptorSink.standardError(), format: .logfmt, levels: configuration.log.level)
     let logger = logs.logger("bridge")
-    let bridges = try BridgeCommands.bridges(configuration, named: names, logger: logger)
+    let bridges = try configuration.bridges(named: names.map(\.text), logger: logger)
     let directories = LogDirectories(anyEngineIn: FilePath(configuration.data))
     let states = try await WritableLog.with(directories, mayCreate: true, logger: logs.logger("log")) { log in
       await run(bridges.map { KafkaBridge($0, log: log, logger: logger, time: SystemTime()) })

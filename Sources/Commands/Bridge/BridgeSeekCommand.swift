@@ -1,10 +1,7 @@
+import AdminGateway
 import CommandLine
 import Configuration
-import Core
-import KafkaBridge
-import Log
 import Node
-import Observability
 
 struct BridgeSeekCommand: DataCommand {
   static let about = CommandDescription(
@@ -13,7 +10,7 @@ struct BridgeSeekCommand: DataCommand {
       For the decisions that a bridge leaves to an operator: to begin although the target has records, to \
       skip a record that the target refuses, or to go on after lost records. Moving back copies records \
       again. A bridge to Kafka may be running. One from Kafka may be running only if it does not copy the \
-      partition; the command needs the log's lock, or --node.
+      partition.
       """,
     examples: [
       CommandExample(
@@ -25,22 +22,8 @@ struct BridgeSeekCommand: DataCommand {
   var target = LogTargetOptions()
   var name = EntryName(text: "")
   var topic = ""
-  var position = Bound.beginning
+  var position = ""
   var partition = 0
-
-  /// A position in the source.
-  enum Bound: Hashable, Sendable {
-    case beginning, end
-    case offset(Int64)
-
-    func offset(first: Int64, end: Int64) -> Int64 {
-      switch self {
-      case .beginning: first
-      case .end: end
-      case .offset(let offset): offset
-      }
-    }
-  }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.target)
@@ -51,73 +34,23 @@ struct BridgeSeekCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let configuration = try target.location.configuration.load(console).value
-    let bridges = try BridgeCommands.bridges(configuration, named: [name], logger: .disabled)
-    guard let bridge = bridges.first else { preconditionFailure("a name selects one bridge") }
-    let id = BridgeProgress.Partition(topic: topic, index: partition)
-    let offset =
-      switch bridge.direction {
-      case .out: try await seekOutbound(console, bridge, id)
-      case .in: try await seekInbound(console, bridge, id)
-      }
-    try console.print("position of bridge \(bridge.name) in \(topic)-\(partition) set to \(offset)")
-  }
-
-  private func seekOutbound(
-    _ console: Console, _ bridge: KafkaBridge.Configuration, _ id: BridgeProgress.Partition
-  ) async throws -> Int64 {
-    let name = try TopicName(topic)
-    let topics = try await target.read(console) { try await $0.topicDescriptions() }
-    let state = try await target.read(console) { try await $0.topicState(name) }
-    guard state.extents.indices.contains(id.index) else {
-      throw LogError.unknownPartition(PartitionID(name, id.index))
-    }
-    let extent = state.extents[id.index].extent
-    let offset = position.offset(first: extent.first.value, end: extent.end.value)
-    try await BridgeInspection.with(bridge, topics: topics) { inspection in
-      try await inspection.seek(id, of: state.topic, to: offset)
-    }
-    return offset
-  }
-
-  private func seekInbound(
-    _ console: Console, _ bridge: KafkaBridge.Configuration, _ id: BridgeProgress.Partition
-  ) async throws -> Int64 {
-    let topics = try await target.read(console) { try await $0.topicDescriptions() }
-    let local = PartitionID(try TopicName(bridge.topics.target(of: topic)), id.index)
-    return try await BridgeInspection.with(bridge, topics: topics) { inspection in
-      let extent = try await inspection.extent(of: id)
-      let offset = position.offset(first: extent.first, end: extent.end)
-      try await target.write(console) { log in
-        let next = try await log.offset(of: .end, in: local)
-        let positions = PartitionID(try TopicName(BridgeNames.positions), 0)
-        _ = try await log.append(
-          [inspection.record(id, source: offset, next: next)], to: positions, .durable)
-      }
-      return offset
-    }
+    let place = BridgeOperations.Place(
+      bridge: name.text, topic: topic, partition: partition, position: position)
+    let offset = try await target.call(BridgeOperations.seek, place, .change(), console).position
+    try console.print("position of bridge \(name.text) in \(topic)-\(partition) set to \(offset)")
   }
 }
 
-extension ValueFormat where Value == BridgeSeekCommand.Bound {
-  static var bridgeBound: ValueFormat {
+extension ValueFormat where Value == String {
+  fileprivate static var bridgeBound: ValueFormat {
     ValueFormat(
       name: "position", accepted: "an offset, beginning or end", placeholder: "POSITION",
       read: { text throws(ValueFormatError) in
-        switch text {
-        case "beginning": return .beginning
-        case "end": return .end
-        default:
-          guard let offset = Int64(text), offset >= 0 else { throw .malformed("is not a position") }
-          return .offset(offset)
+        guard ["beginning", "end"].contains(text) || Int64(text) ?? -1 >= 0 else {
+          throw .malformed("is not a position")
         }
+        return text
       },
-      write: { bound in
-        switch bound {
-        case .beginning: "beginning"
-        case .end: "end"
-        case .offset(let offset): String(offset)
-        }
-      })
+      write: { $0 })
   }
 }

@@ -3,6 +3,7 @@ import Core
 import FilesProtocol
 import GRPC
 import JSON
+import Node
 import RecordStreams
 import Runtime
 

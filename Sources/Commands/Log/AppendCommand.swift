@@ -1,6 +1,8 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
+import Disk
 import Log
 import Node
 import RecordStreams
@@ -16,7 +18,7 @@ struct AppendCommand: DataCommand {
     purpose: """
       Appends VALUE or, without it, each line of standard input. --acks writes the partition and offset of \
       each record as soon as it is durable: these records survive a crash of the process, the kernel or the \
-      machine. Needs the log's lock, or --node.
+      machine.
       """,
     examples: [
       CommandExample("varve log append jobs 'first job' --key a --header source=shell", "Append a record."),
@@ -61,7 +63,8 @@ struct AppendCommand: DataCommand {
       "Acknowledge records when they are durable, or when they are written, which is faster and syncs once at the end."
     )
     arguments.option(
-      "batch", \.batch, .integer(1...100_000), "Maximum number of lines per batch.")
+      "batch", \.batch, .integer(1...RecordOperations.appendedRecordsMaximum),
+      "Maximum number of lines per batch.")
     arguments.option("rate", \.rate, .integer(1...100_000_000), "Maximum number of records per second.")
     arguments.option(
       "acks", \.acks, .path.placeholder("FILE"),
@@ -80,35 +83,25 @@ struct AppendCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let name = try TopicName(topic)
-    // A running node checks this itself.
-    if target.node.node == nil && NodeConfiguration().reservedNames.contains(topic: topic) {
-      throw CommandFailure(
-        .usage, "only the node writes the topic \(name): a record that is not one of its events would stop it"
-      )
-    }
-    let summary = try await target.write(console) { log in
-      let partitions = try await log.partitionCount(of: name)
-      if let partition, partition >= partitions {
-        throw LogError.unknownPartition(PartitionID(name, partition))
-      }
-      var appender = RecordAppender(
-        log, name, partitions: partitions, partition: partition, isDurable: durability == .durable)
+    let summary = try await target.with(.change(), console) { session in
+      var appender = RecordAppender(session, topic: topic, partition: partition)
+      // A wrong topic is reported before the input is waited for.
+      try await appender.append([], isDurable: false)
       appender.acks = try acks.map { try AckWriter(path: $0, console) }
       if value != nil || isTombstone {
         let record = Record(
           key: key.map { ByteBuffer($0) }, value: value.map { ByteBuffer($0) }, headers: headers.map(\.header)
         )
-        try await appender.append([record])
+        try await appender.append([record], isDurable: durability == .durable)
       } else {
         try await appendLines(with: &appender, console)
       }
-      try await appender.finish()
+      if durability == .written { try await appender.append([], isDurable: true) }
       return appender.summary
     }
     // Standard output is for the offsets.
     if acks == "-" { return }
-    if isJSON { return try console.printJSON(summary.write) }
+    if isJSON { return try console.printJSON(summary) }
     try console.print(summary.text)
   }
 
@@ -127,7 +120,7 @@ struct AppendCommand: DataCommand {
     do {
       while let lines = try reader.next(step) {
         let records = try parser.records(of: lines)
-        try await appender.append(records)
+        try await appender.append(records, isDurable: durability == .durable)
         progress.advance(by: records.count)
         try await throttle.wait(after: parser.lineCount)
       }
@@ -136,6 +129,78 @@ struct AppendCommand: DataCommand {
       throw error
     }
     progress.stop()
+  }
+}
+
+/// Appends records in order, sums up their offsets, and writes acknowledgements.
+private struct RecordAppender {
+  private let session: NodeSession
+  private var request: LogAPI.Append
+  var acks: AckWriter?
+  private(set) var summary: LogAPI.Appended
+
+  init(_ session: NodeSession, topic: String, partition: Int?) {
+    self.session = session
+    request = LogAPI.Append(topic: topic, partition: partition)
+    summary = LogAPI.Appended(topic: topic)
+  }
+
+  mutating func append(_ records: [Record], isDurable: Bool) async throws {
+    var lines: ByteBuffer? = records.isEmpty ? nil : records.jsonLines
+    request.skipSync = !isDurable
+    let appended = try await session.send(RecordOperations.append, request) { lines.take() }
+    if !records.isEmpty { request.turn = (request.turn ?? 0) + 1 }
+    summary.records += appended.records
+    for range in appended.partitions {
+      try acks?.write(range)
+      if let index = summary.partitions.firstIndex(where: { $0.partition == range.partition }) {
+        summary.partitions[index].nextOffset = range.nextOffset
+      } else {
+        summary.partitions.insert(range, at: summary.partitions.count { $0.partition < range.partition })
+      }
+    }
+  }
+}
+
+extension LogAPI.Appended {
+  /// `2 records appended to jobs: partition 0 at 4 to 5`.
+  fileprivate var text: String {
+    let offsets = partitions.map { range in
+      let (first, last) = (range.firstOffset, range.nextOffset - 1)
+      return "partition \(range.partition) at \(first == last ? "\(last)" : "\(first) to \(last)")"
+    }
+    let count = "\(records) \(records == 1 ? "record" : "records") appended to \(topic)"
+    return offsets.isEmpty ? count : "\(count): \(offsets.joined(separator: ", "))"
+  }
+}
+
+/// Writes the offsets of durable records without buffering.
+private struct AckWriter {
+  private enum Target {
+    case console(Console)
+    case file(File)
+  }
+
+  private let target: Target
+  private var position = 0
+
+  /// - Parameter path: a file, which is truncated, or `-` for standard output.
+  init(path: String, _ console: Console) throws(FileError) {
+    target =
+      path == "-"
+      ? .console(console)
+      : .file(try LocalFileSystem().open(FilePath(path), [.write, .create, .truncate], mode: .userFile))
+  }
+
+  mutating func write(_ range: LogAPI.Appended.Range) throws {
+    var lines = ByteBuffer()
+    for offset in range.firstOffset..<range.nextOffset { lines.append("\(range.partition) \(offset)\n") }
+    switch target {
+    case .console(let console): try console.write(lines.readable)
+    case .file(let file):
+      try file.write(lines, at: position)
+      position += lines.count
+    }
   }
 }
 

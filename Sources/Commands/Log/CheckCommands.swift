@@ -1,7 +1,7 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
-import Disk
 import JSON
 import Log
 import Node
@@ -11,7 +11,7 @@ struct VerifyCommand: DataCommand {
   static let about = CommandDescription(
     "verify", "Verify the batches, records and indexes of a log.",
     purpose: """
-      Works beside a running node, on all durable records. Missing or unreadable records are damage and exit \
+      Checks all durable records. Missing or unreadable records are damage and exit \
       with code 65. Indexes that can be rebuilt, leftover files and the incomplete end of a log that was not \
       closed are reported but are no error. --acks also checks all records that `varve log append --acks` \
       acknowledged.
@@ -24,7 +24,7 @@ struct VerifyCommand: DataCommand {
     ],
     exitCodes: ExitCodes.readingLog)
 
-  var selection = LogSelection()
+  var selection = LogSelection<LogTargetOptions>()
   var acks: String?
   var skipsRecords = false
   var isJSON = false
@@ -38,25 +38,26 @@ struct VerifyCommand: DataCommand {
       "batches-only", \.skipsRecords, "Check headers and checksums of batches, but not their records.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per issue and per partition.")
     arguments.rule("--acks needs a TOPIC") { $0.acks == nil || $0.selection.topic != nil }
+    arguments.rule("--acks reads the node's files, and excludes --node") {
+      $0.acks == nil || $0.selection.location.node.url == nil
+    }
   }
 
   func execute(_ console: Console) async throws {
     var acknowledged = try acks.map { try AcknowledgedOffsets(path: $0) }
-    var (damaged, missing) = (0, 0)
-    if selection.topic == nil && selection.partitionDirectory == nil {
-      let log = try selection.location.directories(console).openForReading()
-      // A running node may be creating or deleting a topic.
-      if try log.holder() == nil { try log.checkDirectories() }
-    }
-    for partition in try selection.inspectors(console, allowsAll: true) {
-      let report = try verify(partition, console)
-      if report.isDamaged { damaged += 1 }
-      try show(report, console)
+    let request = LogAPI.VerificationRequest(
+      topic: selection.topic ?? selection.partitionDirectory, partition: selection.partition,
+      batchesOnly: skipsRecords)
+    let reports = try await selection.scan(console) { try await $0.call(RecordOperations.verify, request) }
+    for report in reports { try show(report, console) }
+    var missing = 0
+    for partition in acks == nil ? [] : try await selection.inspectors(console) {
       guard let offsets = acknowledged?.take(partition.id.index) else { continue }
       let absent = try offsets.missing(from: partition)
       missing += absent.count
       try show(offsets.count, absent, partition.id, console)
     }
+    let damaged = reports.count { $0.summary.damaged }
     if let unread = acknowledged?.partitions.first {
       throw CommandFailure(
         .data, "\(acks ?? "") has records of partition \(unread), which was not verified",
@@ -70,30 +71,20 @@ struct VerifyCommand: DataCommand {
     if missing > 0 { throw CommandFailure(.data, "\(missing) acknowledged records are missing") }
   }
 
-  private func verify(_ partition: PartitionInspector, _ console: Console) throws -> VerificationReport {
-    var options = PartitionVerification.Options()
-    options.records = !skipsRecords
-    return try ProgressTask.run("verify \(partition.id)", console) { progress in
-      try PartitionVerification(partition, options: options).run(progress: progress)
+  private func show(_ report: LogAPI.Verification, _ console: Console) throws {
+    let summary = report.summary
+    if isJSON {
+      for issue in report.issues { try console.printJSON(issue) }
+      return try console.printJSON(summary)
     }
-  }
-
-  private func show(_ report: VerificationReport, _ console: Console) throws {
-    for finding in report.issues {
-      if isJSON {
-        try console.printJSON { VerificationIssueFormatter.write(finding, report.partition, to: &$0) }
-      } else {
-        try console.print("  \(TerminalText.sanitized(finding.description))")
-      }
-    }
-    if isJSON { return try console.printJSON { Self.write(report, to: &$0) } }
-    let omitted = report.issuesOmitted == 0 ? "" : ", and \(report.issuesOmitted) issues not shown"
+    for issue in report.issues { try console.print("  \(TerminalText.sanitized(issue.text))") }
+    let omitted = summary.findings - report.issues.count
     try console.print(
-      "\(report.partition): \(report.isDamaged ? "DAMAGED" : "ok"), offsets \(report.extent.first) to "
-        + "\(report.extent.end), \(report.records) records in \(report.batches) batches, "
-        + "\(ByteSize(bytes: report.bytes).approximate) in \(report.segments) "
-        + "\(report.segments == 1 ? "segment" : "segments")\(report.wasLive ? ", being written" : "")\(omitted)"
-    )
+      "\(summary.topic)-\(summary.partition): \(summary.damaged ? "DAMAGED" : "ok"), offsets \(summary.firstOffset) to "
+        + "\(summary.endOffset), \(summary.records) records in \(summary.batches) batches, "
+        + "\(ByteSize(bytes: summary.bytes).approximate) in \(summary.segments) \(summary.segments == 1 ? "segment" : "segments")"
+        + (summary.wasLive ? ", being written" : "")
+        + (omitted == 0 ? "" : ", and \(omitted) issues not shown"))
   }
 
   private func show(
@@ -118,36 +109,6 @@ struct VerifyCommand: DataCommand {
         ? "\(partition): no acknowledged record of \(count) is missing"
         : "\(partition): \(missing.count) of \(count) acknowledged records are MISSING: offsets \(shown)"
           + (missing.count > 10 ? ", …" : ""))
-  }
-
-  private static func write(_ report: VerificationReport, to writer: inout JSONWriter) {
-    writer.beginObject()
-    writer.member("topic", report.partition.topic.text)
-    writer.member("partition", report.partition.index)
-    writer.member("damaged", report.isDamaged)
-    writer.member("first_offset", report.extent.first.value)
-    writer.member("end_offset", report.extent.end.value)
-    writer.member("records", report.records)
-    writer.member("batches", report.batches)
-    writer.member("bytes", report.bytes)
-    writer.member("segments", report.segments)
-    writer.member("findings", report.issues.count + report.issuesOmitted)
-    writer.member("was_live", report.wasLive)
-    writer.endObject()
-  }
-}
-
-enum VerificationIssueFormatter {
-  static func write(_ finding: VerificationIssue, _ partition: PartitionID, to writer: inout JSONWriter) {
-    writer.beginObject()
-    writer.member("severity", finding.severity.rawValue)
-    writer.member("topic", partition.topic.text)
-    writer.member("partition", partition.index)
-    writer.member("file", finding.file.string)
-    writer.member("position", finding.position)
-    writer.member("expected", finding.expected)
-    writer.member("found", finding.found)
-    writer.endObject()
   }
 }
 

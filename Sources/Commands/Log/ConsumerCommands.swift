@@ -1,12 +1,12 @@
+import AdminGateway
 import CommandLine
 import Configuration
-import JSON
-import KafkaGateway
 import Log
+import Node
 import RecordStreams
 
-extension ConsumerState {
-  static func table(_ consumers: [ConsumerState]) -> TextTable {
+extension LogAPI.Consumer {
+  static func table(_ consumers: [LogAPI.Consumer]) -> TextTable {
     var table = TextTable(
       .text("CONSUMER"), .text("KIND"), .text("TOPIC"), .number("PARTITION"), .number("POSITION"),
       .number("LAG"), .text("COMMITTED"))
@@ -14,26 +14,12 @@ extension ConsumerState {
       let members = consumer.members.map { "\($0) \($0 == 1 ? "member" : "members")" }
       let details = [consumer.state, members].compactMap(\.self).joined(separator: ", ")
       table.append(
-        consumer.name, details.isEmpty ? consumer.kind : "\(consumer.kind) (\(details))",
-        consumer.partition?.topic.text ?? "-", consumer.partition.map { String($0.index) } ?? "-",
+        consumer.consumer, details.isEmpty ? consumer.kind : "\(consumer.kind) (\(details))",
+        consumer.topic ?? "-", consumer.partition.map { String($0) } ?? "-",
         consumer.position.map { String($0) } ?? "-", consumer.lag.map { String($0) } ?? "?",
         consumer.committedAt.map { RecordFormatter.time($0) } ?? "-")
     }
     return table
-  }
-
-  func write(to writer: inout JSONWriter) {
-    writer.beginObject()
-    writer.member("consumer", name)
-    writer.member("kind", kind)
-    writer.member("topic", partition?.topic.text)
-    writer.member("partition", partition?.index)
-    writer.member("position", position)
-    writer.member("lag", lag)
-    writer.member("committed_at", committedAt)
-    writer.member("state", state)
-    writer.member("members", members)
-    writer.endObject()
   }
 }
 
@@ -41,8 +27,8 @@ struct ConsumerListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the consumers and Kafka's consumer groups with position and lag.",
     purpose: """
-      Works beside a running node. The lag counts durable records only. Kafka's consumer groups have the kind \
-      `group`; with --node they are not listed.
+      The lag counts durable records only. Kafka's consumer groups have the kind \
+      `group`.
       """,
     examples: [CommandExample("varve log consumers list --json", "List all positions for programs.")],
     exitCodes: ExitCodes.readingLog)
@@ -56,12 +42,11 @@ struct ConsumerListCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let consumers = try await target.read(console) { try await $0.consumerStates() }
-    if isJSON {
-      for consumer in consumers { try console.printJSON { consumer.write(to: &$0) } }
-    } else {
-      try console.print(ConsumerState.table(consumers))
+    let consumers = try await target.with(.query, console) {
+      try await $0.list(TopicOperations.listConsumers, ListRequest())
     }
+    if isJSON { return try consumers.forEach { try console.printJSON($0) } }
+    try console.print(LogAPI.Consumer.table(consumers))
   }
 }
 
@@ -70,8 +55,7 @@ struct ConsumerCommitCommand: DataCommand {
     "commit", "Commit the position of a consumer in a partition.",
     purpose: """
       Creates the consumer if it does not exist. The position is the offset of the next record to process; \
-      it may move back. Retention keeps records that a consumer has not processed. Needs the log's lock, or \
-      --node.
+      it may move back. Retention keeps records that a consumer has not processed.
       """,
     examples: [
       CommandExample(
@@ -97,20 +81,17 @@ struct ConsumerCommitCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let (consumer, id) = (try ConsumerName(name), PartitionID(try TopicName(topic), partition))
-    let committed = try await target.write(console) { log in
-      let offset = try await log.offset(of: position, in: id)
-      try await log.commit(consumer, id, position: offset, kind: kind)
-      return offset
-    }
-    try console.print("position of \(kind.rawValue) \(consumer) in \(id) set to \(committed)")
+    let request = LogAPI.Commit(
+      consumer: name, topic: topic, partition: partition, position: position, kind: kind)
+    let committed = try await target.call(TopicOperations.commit, request, .change(), console)
+    try console.print(
+      "position of \(kind.rawValue) \(name) in \(topic)-\(partition) set to \(committed.position)")
   }
 }
 
 struct ConsumerRemoveCommand: DataCommand {
   static let about = CommandDescription(
     "remove", "Remove a consumer's positions, so that retention no longer waits for it.",
-    purpose: "Needs the log's lock, or --node.",
     examples: [
       CommandExample("varve log consumers remove billing", "Remove all positions."),
       CommandExample(
@@ -133,11 +114,8 @@ struct ConsumerRemoveCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let consumer = try ConsumerName(name)
-    let topic = try topic.map { text throws(LogError) in try TopicName(text) }
-    let count = try await target.write(console) { log in
-      try await log.removeConsumer(consumer, topic: topic, partition: partition)
-    }
-    try console.print("\(consumer) removed from \(count) \(count == 1 ? "partition" : "partitions")")
+    let request = LogAPI.ConsumerRemoval(consumer: name, topic: topic, partition: partition)
+    let count = try await target.call(TopicOperations.removeConsumer, request, .change(), console).partitions
+    try console.print("\(name) removed from \(count) \(count == 1 ? "partition" : "partitions")")
   }
 }

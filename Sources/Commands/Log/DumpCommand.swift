@@ -22,7 +22,7 @@ struct DumpCommand: DataCommand {
     ],
     exitCodes: ExitCodes.readingLog)
 
-  var selection = LogSelection()
+  var selection = LogSelection<LogLocationOptions>()
   var files: [String] = []
   var segment: Int64?
   var showsRecords = false
@@ -49,7 +49,7 @@ struct DumpCommand: DataCommand {
     options.records = showsRecords
     let dump = PartitionDump(LocalFileSystem(), options: options)
     let formatter = DumpFormatter(isJSON: isJSON, showsHex: showsHex)
-    for path in try paths(dump, console) {
+    for path in try await paths(dump, console) {
       var buffer = ByteBuffer()
       try dump.run(path) { row in
         formatter.append(row, to: &buffer)
@@ -64,9 +64,9 @@ struct DumpCommand: DataCommand {
 
   private static let blockBytes = 64 << 10
 
-  private func paths(_ dump: PartitionDump, _ console: Console) throws -> [FilePath] {
+  private func paths(_ dump: PartitionDump, _ console: Console) async throws -> [FilePath] {
     if !files.isEmpty { return files.map { FilePath($0) } }
-    let contents = try selection.inspectors(console).flatMap {
+    let contents = try await selection.inspectors(console).flatMap {
       try dump.contents(of: $0.directory.path, base: segment)
     }
     if contents.isEmpty, let segment {

@@ -1,17 +1,17 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
 import Disk
-import Log
 import Node
-import Runtime
+import RecordStreams
 
 struct ExportCommand: DataCommand {
   static let about = CommandDescription(
     "export", "Export the records of a topic as JSON lines, for `varve log import`.",
     purpose: """
       The first line describes the topic, the last contains the number of records; docs/operating/log.md describes the \
-      format. Works beside a running node and exports the records that are durable at the start. Events are \
+      format. Exports the records that are durable at the start. Events are \
       not decoded.
       """,
     examples: [
@@ -22,7 +22,7 @@ struct ExportCommand: DataCommand {
     ],
     exitCodes: ExitCodes.readingLog + [.cannotCreate])
 
-  var selection = LogSelection()
+  var selection = LogSelection<LogTargetOptions>()
   var from = ReadBound.beginning
   var to: ReadBound?
   var output: String?
@@ -36,50 +36,28 @@ struct ExportCommand: DataCommand {
       "New file to write instead of standard output; it appears when the export is complete.")
   }
 
-  private static let blockBytes = 256 << 10
-
   func execute(_ console: Console) async throws {
-    let partitions = try selection.inspectors(console)
-    let now = SystemTime().wall
-    var readers: [RecordReader] = []
-    var total = 0
-    for partition in partitions {
-      let extent = try partition.extent()
-      let ends = (to?.readEnd(now: now).map { [$0] } ?? []) + [.offset(extent.end)]
-      let reader = RecordReader(
-        try partition.reader(from: from.start(now: now)), of: partition.id, ends: ends)
-      total += Int(max(0, extent.end.value - reader.nextOffset.value))
-      readers.append(reader)
-    }
+    let request = LogAPI.Export(
+      topic: try selection.requiredTopic(), partition: selection.partition, from: from, to: to)
     let progress = ProgressReporter(
-      ProgressState("export", unit: .items("records"), total: to == nil ? total : nil), console: console)
-    do {
-      let header = header(of: partitions, at: now)
-      if let output {
-        try write(header, readers, toFile: FilePath(output), progress)
-      } else {
-        _ = try write(header, readers, progress) { try console.write($0.readable) }
+      ProgressState("export", unit: .items("lines"), total: nil), console: console)
+    defer { progress.stop() }
+    try await console.write(to: output) { write in
+      try await selection.scan(console) { session in
+        try await session.receive(RecordOperations.export, request) { lines in
+          try write(lines)
+          progress.advance(by: lines.lineCount)
+        }
       }
-    } catch {
-      progress.stop()
-      throw error
     }
     progress.finish()
   }
+}
 
-  private func header(of partitions: [PartitionInspector], at now: Timestamp) -> ExportHeader {
-    var random = SystemRandomNumberGenerator()
-    let settings = partitions.first?.settings.map { TopicChange($0).texts } ?? []
-    return ExportHeader(
-      id: UUID(version4: &random), topic: partitions.first?.id.topic ?? .metadata,
-      partitions: (partitions.map(\.id.index).max() ?? 0) + 1, exportedAt: now.milliseconds,
-      settings: settings.map { ExportHeader.Setting(key: $0.key, value: $0.text) })
-  }
-
-  /// Writes a temporary file and renames it at the end, so that the file is never incomplete.
-  private func write(
-    _ header: ExportHeader, _ readers: [RecordReader], toFile path: FilePath, _ progress: ProgressReporter
-  ) throws {
+extension Console {
+  /// Lets `body` write to a new file, which appears only when it is complete, or without a path to standard output.
+  func write(to output: String?, _ body: ((ByteBuffer) throws -> Void) async throws -> Void) async throws {
+    guard let path = output.map({ FilePath($0) }) else { return try await body { try write($0.readable) } }
     let files = LocalFileSystem()
     if try files.exists(path) {
       throw CommandFailure(.cannotCreate, "\(path) already exists", hint: "choose another file")
@@ -87,7 +65,7 @@ struct ExportCommand: DataCommand {
     let (file, temporary) = try files.createTemporaryFile(in: path.parent, for: path.name)
     do {
       var position = 0
-      _ = try write(header, readers, progress) { bytes in
+      try await body { bytes in
         try file.write(bytes, at: position)
         position += bytes.count
       }
@@ -98,31 +76,5 @@ struct ExportCommand: DataCommand {
       try files.remove(temporary)
       throw error
     }
-  }
-
-  private func write(
-    _ header: ExportHeader, _ readers: [RecordReader], _ progress: ProgressReporter,
-    to sink: (ByteBuffer) throws -> Void
-  ) throws -> Int {
-    var buffer = ByteBuffer()
-    var (records, shown) = (0, 0)
-    ExportLine.header(header).append(to: &buffer)
-    for var reader in readers {
-      while let record = try reader.next() {
-        ExportLine.record(ExportedRecord(partition: reader.partition.index, stored: record))
-          .append(to: &buffer)
-        records += 1
-        if buffer.count >= Self.blockBytes {
-          try sink(buffer)
-          buffer.clear()
-          progress.advance(by: records - shown)
-          shown = records
-        }
-      }
-    }
-    ExportLine.end(records: records).append(to: &buffer)
-    try sink(buffer)
-    progress.advance(by: records - shown)
-    return records
   }
 }

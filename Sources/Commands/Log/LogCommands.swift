@@ -6,8 +6,7 @@ enum LogCommands {
     "log", "Read, write, verify and repair the event log.",
     purpose: """
       A log has topics, a topic has partitions, and a partition is an append-only sequence of records with \
-      offsets. Commands that read work beside a running node and see all durable records. Commands that \
-      write need the log's lock; many also work on a running node with --node.
+      offsets. Commands that read see all durable records. Only `repair` and `migrate` need the node stopped.
       """,
     [
       .group(

@@ -24,124 +24,93 @@ struct LogLocationOptions: ArgumentGroup {
 
   func directories(_ console: Console) throws -> LogDirectories {
     if let log { return LogDirectories(log: FilePath(log)) }
-    let node = try configuration.load(console).value
-    let data = FilePath(node.data)
-    let directories = LogDirectories(anyEngineIn: data)
-    // These commands work on segment files only, so setting the engine would not help.
-    try KafkaEngineMarker(data: data).requireAbsent(
-      advice: "read the topics with Kafka's tools, select the old segment files with --log \(directories.log)"
-    )
-    try node.requireOwnEvents(
-      hint: "run this command there; --log \(directories.log) names this node's unused log")
-    return directories
+    return try configuration.load(console).value.segmentDirectories()
   }
 }
 
-/// A running node as the target of a command: `--node` and its credentials.
-struct RemoteNodeOptions: ArgumentGroup {
-  private static let tokenBytesMaximum = 8 << 10
+/// The log that a command works on: that of a node, whether it runs or not, or a separate one.
+struct LogTargetOptions: ArgumentGroup {
+  /// The way in which a command uses the log.
+  enum Use {
+    /// It needs a running node, if there is one, or else the lock.
+    case change(mayCreate: Bool = false)
+    /// It asks a running node, if there is one, or else reads the files.
+    case query
+    /// It reads the files even beside a running node, which that spares the work.
+    case scan
+  }
 
-  var node: HostPort?
-  var tokenFile: String?
+  var node = NodeOptions()
+  var log: String?
   var isEncrypted = false
-  var authoritiesFile: String?
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.node)
     arguments.option(
-      "node", \.node, .hostPort, "gRPC address of a running node (grpc.listen), instead of a directory.")
-    arguments.option(
-      "token-file", \.tokenFile, .path.placeholder("FILE"),
-      "File with the access token; default: the variable \(ConfigurationOptions.tokenVariable).")
-    arguments.flag("tls", \.isEncrypted, "Connect with TLS, using the system's CA certificates.")
-    arguments.option(
-      "tls-ca", \.authoritiesFile, .path.placeholder("FILE"),
-      "Connect with TLS, using the CA certificates of this PEM file.")
-    arguments.rule("--token-file, --tls and --tls-ca are for --node") {
-      $0.node != nil || ($0.tokenFile == nil && !$0.isEncrypted && $0.authoritiesFile == nil)
+      "log", \.log, .directory, "Directory of a log that does not belong to a node, instead of --data.")
+    arguments.flag("tls", \.isEncrypted, "Use TLS with the former --node HOST:PORT, which names a gRPC port.")
+    arguments.rule("--log excludes --data and --node") {
+      $0.log == nil || ($0.node.configuration.data == nil && $0.node.url == nil)
+    }
+    arguments.rule("--tls is for --node HOST:PORT") { !$0.isEncrypted || $0.grpcAddress != nil }
+  }
+
+  /// The value of `--node`, if it has the form in which earlier versions took the gRPC port.
+  var grpcAddress: HostPort? { node.url.flatMap { try? ValueFormat.hostPort.read($0) } }
+
+  /// Runs `body` with the way to the operations on the log.
+  func with<Result: Sendable>(_ use: Use, _ console: Console, _ body: (NodeSession) async throws -> Result)
+    async throws -> Result
+  {
+    try await node.with(console) { session in
+      func run(on log: SeparateLog) async throws -> Result {
+        try await session.stayLocal(on: log)
+        return try await body(session)
+      }
+      if let result = try await withGRPC(console, { try await run(on: .remote($0)) }) { return result }
+      if let directories = log.map({ LogDirectories(log: FilePath($0)) }) {
+        guard case .change(let mayCreate) = use else {
+          return try await run(on: .files(directories.openForReading()))
+        }
+        return try await WritableLog.with(directories, mayCreate: mayCreate) { try await run(on: .open($0)) }
+      }
+      if case .scan = use, node.url == nil { try await session.stayLocal() }
+      return try await body(session)
     }
   }
 
-  /// Connects to the node and runs `body`; returns nil without `--node`.
-  func with<Result: Sendable>(
-    _ console: Console, _ body: (RemoteLog) async throws -> Result
-  ) async throws -> Result? {
-    guard let node else { return nil }
+  @discardableResult
+  func call<Request, Response>(
+    _ operation: NodeOperation<Request, Response>, _ request: Request, _ use: Use, _ console: Console
+  ) async throws -> Response {
+    try await with(use, console) { try await $0.call(operation, request) }
+  }
+
+  /// Connects to the gRPC port and runs `body`; returns nil if `--node` does not name one.
+  func withGRPC<Result: Sendable>(_ console: Console, _ body: (RemoteLog) async throws -> Result) async throws
+    -> Result?
+  {
+    guard let grpcAddress else { return nil }
+    try console.note(
+      "varve: warning: --node now takes the URL of the admin port; \(grpcAddress) is used as a gRPC port")
     let address = NodeAddress(
-      at: node, token: try token(console), isEncrypted: isEncrypted || authoritiesFile != nil,
-      authoritiesFile: authoritiesFile)
-    let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
-    return try await withCleanup {
-      let channel = try address.channel(on: group.loops[0], logger: .disabled)
+      at: grpcAddress, token: try node.token(console),
+      isEncrypted: isEncrypted || node.authoritiesFile != nil,
+      authoritiesFile: node.authoritiesFile)
+    return try await TemporaryEventLoop.with { loop in
+      let channel = try address.channel(on: loop, logger: .disabled)
       return try await withCleanup {
         try await body(RemoteLog(channel))
       } cleanup: {
         await channel.close(within: .seconds(1))
       }
-    } cleanup: {
-      await group.shutdown()
-    }
-  }
-
-  private func token(_ console: Console) throws -> String? {
-    guard let tokenFile else {
-      let token = console.environment[ConfigurationOptions.tokenVariable] ?? ""
-      return token.isEmpty ? nil : token
-    }
-    let bytes = try LocalFileSystem().contents(of: FilePath(tokenFile), bytesMaximum: Self.tokenBytesMaximum)
-    guard let text = String(validating: bytes) else {
-      throw CommandFailure(.data, "\(tokenFile) is not valid UTF-8")
-    }
-    return String(text.reversed().drop { $0.isNewline }.reversed())
-  }
-}
-
-/// The log that a command works on: in a directory or on a running node.
-struct LogTargetOptions: ArgumentGroup {
-  var location = LogLocationOptions()
-  var node = RemoteNodeOptions()
-
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.location)
-    arguments.group(\.node)
-    arguments.rule("--node excludes --data and --log") {
-      $0.node.node == nil || ($0.location.log == nil && $0.location.configuration.data == nil)
-    }
-  }
-
-  /// Runs `body` with the catalogue of the log, which needs no lock.
-  func read<Result: Sendable>(
-    _ console: Console, _ body: (any LogCatalog) async throws -> Result
-  ) async throws -> Result {
-    if let result = try await node.with(console, { try await body($0) }) { return result }
-    return try await body(location.directories(console).openForReading())
-  }
-
-  /// The settings that a new topic starts from. A log that belongs to no node has the built-in ones.
-  func defaults(for topic: TopicName, _ console: Console) async throws -> TopicSettings {
-    if location.log != nil { return TopicSettings() }
-    // The warnings about the configuration are printed when the log is opened.
-    let configuration = try location.configuration.load(console.environment).value
-    let remote = try await node.with(console) { try await $0.topicDefaults() }
-    return configuration.reservedNames.settings(
-      ofNew: topic, defaults: try remote ?? configuration.defaultTopicSettings())
-  }
-
-  /// Runs `body` with the log opened for writing. A log in a directory is locked.
-  ///
-  /// - Parameter mayCreate: creates a missing log; otherwise that is an error.
-  func write<Result: Sendable>(
-    _ console: Console, mayCreate: Bool = false, _ body: (any LogClient) async throws -> Result
-  ) async throws -> Result {
-    if let result = try await node.with(console, { try await body($0) }) { return result }
-    return try await WritableLog.with(location.directories(console), mayCreate: mayCreate) {
-      try await body(LocalLog(log: $0))
     }
   }
 }
 
 /// The partitions that a command reads: of a topic in a log, or in a directory of their own.
-struct LogSelection: ArgumentGroup {
-  var location = LogLocationOptions()
+struct LogSelection<Location: ArgumentGroup>: ArgumentGroup {
+  var location = Location()
   var topic: String?
   var partition: Int?
   var partitionDirectory: String?
@@ -159,21 +128,50 @@ struct LogSelection: ArgumentGroup {
     }
   }
 
-  /// - Parameter allowsAll: selects all partitions of the log when no topic is given; otherwise that is an error.
-  func inspectors(_ console: Console, allowsAll: Bool = false) throws -> [PartitionInspector] {
+  /// The topic for a request. A directory takes its place.
+  func requiredTopic() throws -> String {
+    guard let name = topic ?? partitionDirectory else {
+      throw CommandFailure(.usage, "the argument TOPIC is required", hint: "or use --partition-dir")
+    }
+    return name
+  }
+
+  fileprivate func inspectors(in directories: () async throws -> LogDirectories) async throws
+    -> [PartitionInspector]
+  {
     if let partitionDirectory {
       return [try PartitionInspector(path: FilePath(partitionDirectory), files: LocalFileSystem())]
     }
-    if topic == nil && !allowsAll {
-      throw CommandFailure(.usage, "the argument TOPIC is required", hint: "or use --partition-dir")
+    let topic = try requiredTopic()
+    return try await directories().openForReading().inspectors(of: topic, partition: partition)
+  }
+}
+
+extension LogSelection where Location == LogLocationOptions {
+  func inspectors(_ console: Console) async throws -> [PartitionInspector] {
+    try await inspectors { try location.directories(console) }
+  }
+}
+
+extension LogSelection where Location == LogTargetOptions {
+  /// Runs `body` with the way to the operations that read the partitions.
+  func scan<Result: Sendable>(_ console: Console, _ body: (NodeSession) async throws -> Result) async throws
+    -> Result
+  {
+    guard let partitionDirectory else { return try await location.with(.scan, console, body) }
+    guard location.node.url == nil else { throw CommandFailure(.usage, "--node excludes --partition-dir") }
+    return try await location.node.with(console) { session in
+      try await session.stayLocal(on: .partition(FilePath(partitionDirectory)))
+      return try await body(session)
     }
-    let log = try location.directories(console).openForReading()
-    if let topic, let partition {
-      return [try log.partition(PartitionID(TopicName(readable: topic), partition))]
+  }
+
+  /// The files of the partitions, for commands that read them without an operation.
+  func inspectors(_ console: Console) async throws -> [PartitionInspector] {
+    try await inspectors {
+      if let log = location.log { return LogDirectories(log: FilePath(log)) }
+      return try await location.node.with(console) { try await $0.configuration().segmentDirectories() }
     }
-    let topics =
-      try topic.map { [try log.topic(TopicName(readable: $0))] } ?? [log.topic(.metadata)] + log.topics()
-    return try topics.flatMap { topic in try topic.partitions.map { try log.partition($0, of: topic) } }
   }
 }
 

@@ -1,8 +1,7 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
-import JSON
-import Log
 import Node
 
 struct RetentionCommand: DataCommand {
@@ -10,7 +9,7 @@ struct RetentionCommand: DataCommand {
     "retention", "Apply the retention policy of a topic: delete old segments.",
     purpose: """
       A running node does this regularly. Only whole segments are deleted, never the active one. Segments \
-      that a consumer or a snapshot still needs are kept unless --force is given. Needs the log's lock.
+      that a consumer or a snapshot still needs are kept unless --force is given.
       """,
     examples: [
       CommandExample("varve log retention clicks", "Delete old segments and show which were kept."),
@@ -18,51 +17,32 @@ struct RetentionCommand: DataCommand {
     ],
     exitCodes: ExitCodes.writingLog)
 
-  var location = LogLocationOptions()
+  var target = LogTargetOptions()
   var topic = ""
   var isForced = false
   var isJSON = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.location)
+    arguments.group(\.target)
     arguments.argument("TOPIC", \.topic, .topic, "Topic.")
     arguments.flag("force", \.isForced, "Delete segments that consumers or snapshots still need, too.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per partition.")
   }
 
   func execute(_ console: Console) async throws {
-    let name = try TopicName(topic)
-    let isForced = isForced
-    let report = try await WritableLog.with(location.directories(console), mayCreate: false) { log in
-      try await log.applyRetention(name, force: isForced)
-    }
-    if isJSON {
-      for part in report.partitions { try console.printJSON { Self.write(part, to: &$0) } }
-      return
-    }
+    let request = LogAPI.RetentionRequest(topic: topic, force: isForced)
+    let partitions = try await target.call(TopicOperations.applyRetention, request, .change(), console)
+    if isJSON { return try partitions.forEach { try console.printJSON($0) } }
     var table = TextTable(
       .number("PARTITION"), .number("SEGMENTS DELETED"), .number("BYTES"), .number("FIRST"),
       .text("HELD BACK BY"))
-    for part in report.partitions {
-      let held = part.heldBack.map { "\($0) (\(part.heldBackSegments) segments)" } ?? "-"
+    for part in partitions {
       table.append(
-        String(part.partition.index), String(part.segments), ByteSize(bytes: part.bytes).approximate,
-        part.first.description, held)
+        "\(part.partition)", "\(part.segmentsDeleted)", ByteSize(bytes: part.bytesDeleted).approximate,
+        "\(part.firstOffset)",
+        part.heldBackBy.map { "\($0) (\(part.segmentsHeldBack) segments)" } ?? "-")
     }
     try console.print(table)
-  }
-
-  private static func write(_ part: RetentionReport.Part, to writer: inout JSONWriter) {
-    writer.beginObject()
-    writer.member("topic", part.partition.topic.text)
-    writer.member("partition", part.partition.index)
-    writer.member("segments_deleted", part.segments)
-    writer.member("bytes_deleted", part.bytes)
-    writer.member("first_offset", part.first.value)
-    writer.member("held_back_by", part.heldBack?.name.text)
-    writer.member("segments_held_back", part.heldBackSegments)
-    writer.member("bytes_held_back", part.heldBackBytes)
-    writer.endObject()
   }
 }
 
@@ -71,70 +51,36 @@ struct CompactCommand: DataCommand {
     "compact", "Compact a topic: keep the latest record of each key.",
     purpose: """
       A running node does this regularly, when there are enough new records. The active segment is not \
-      compacted. Needs the log's lock.
+      compacted.
       """,
     examples: [CommandExample("varve log compact users", "Compact all closed segments.")],
     exitCodes: ExitCodes.writingLog)
 
-  var location = LogLocationOptions()
+  var target = LogTargetOptions()
   var topic = ""
   var isJSON = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.location)
+    arguments.group(\.target)
     arguments.argument("TOPIC", \.topic, .topic, "Topic.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per partition.")
   }
 
   func execute(_ console: Console) async throws {
-    let name = try TopicName(topic)
-    let report = try await WritableLog.with(location.directories(console), mayCreate: false) { log in
-      guard try log.topic(name).settings.cleanup.compacts else {
-        throw CommandFailure(
-          .data, "topic \(name) is not compacted", hint: "`varve log topic alter \(name) --cleanup compact`")
-      }
-      return try await log.compact(name)
-    }
-    if isJSON {
-      for part in report.partitions { try console.printJSON { Self.write(part, to: &$0) } }
-      return
-    }
+    let partitions = try await target.call(
+      TopicOperations.compact, LogAPI.TopicRequest(topic: topic), .change(), console)
+    if isJSON { return try partitions.forEach { try console.printJSON($0) } }
     var table = TextTable(
       .number("PARTITION"), .number("SEGMENTS"), .number("RECORDS"), .number("BYTES"), .number("KEYS"),
       .text("HELD BACK BY"))
-    for part in report.partitions {
-      let held = part.heldBack.map { "\($0) (\(part.heldBackTombstones) deletions)" } ?? "-"
+    for part in partitions {
       table.append(
-        String(part.partition.index), "\(part.before.segments) to \(part.after.segments)",
+        "\(part.partition)", "\(part.before.segments) to \(part.after.segments)",
         "\(part.before.records) to \(part.after.records)",
         "\(ByteSize(bytes: part.before.bytes).approximate) to \(ByteSize(bytes: part.after.bytes).approximate)",
-        String(part.keys), held)
+        "\(part.keys)",
+        part.heldBackBy.map { "\($0) (\(part.tombstonesHeldBack) deletions)" } ?? "-")
     }
     try console.print(table)
-  }
-
-  private static func write(_ part: CompactionReport.Part, to writer: inout JSONWriter) {
-    writer.beginObject()
-    writer.member("topic", part.partition.topic.text)
-    writer.member("partition", part.partition.index)
-    write("before", part.before, to: &writer)
-    write("after", part.after, to: &writer)
-    writer.member("keys", part.keys)
-    writer.member("compacted_end", part.compactedEnd.value)
-    writer.member("held_back_by", part.heldBack?.name.text)
-    writer.member("tombstones_held_back", part.heldBackTombstones)
-    writer.member("is_partial", part.isPartial)
-    writer.endObject()
-  }
-
-  private static func write(
-    _ name: String, _ totals: CompactionReport.Totals, to writer: inout JSONWriter
-  ) {
-    writer.key(name)
-    writer.beginObject()
-    writer.member("segments", totals.segments)
-    writer.member("records", totals.records)
-    writer.member("bytes", totals.bytes)
-    writer.endObject()
   }
 }

@@ -1,7 +1,10 @@
+import AdminGateway
 import CommandLine
 import Configuration
+import Core
 import Log
 import LogClient
+import Node
 import RecordStreams
 import Runtime
 
@@ -9,7 +12,7 @@ struct CatCommand: DataCommand {
   static let about = CommandDescription(
     "cat", "Print the records of a topic.",
     purpose: """
-      Works beside a running node and prints durable records, partition by partition. Events of known types \
+      Prints durable records, partition by partition. Events of known types \
       are decoded to JSON. Without --to or --follow it stops at the end that the topic has at the start.
       """,
     examples: [
@@ -29,7 +32,7 @@ struct CatCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    try await LogReader.run(options, console) { _ in options.from ?? .beginning }
+    try await LogReader.run(options, last: nil, console)
   }
 }
 
@@ -37,7 +40,7 @@ struct TailCommand: DataCommand {
   static let about = CommandDescription(
     "tail", "Print the last records of a topic, and new ones with --follow.",
     purpose: """
-      Works beside a running node and prints durable records. Ctrl-C stops --follow.
+      Prints durable records. Ctrl-C stops --follow.
       """,
     examples: [
       CommandExample("varve log tail jobs --follow", "Follow new records."),
@@ -60,16 +63,12 @@ struct TailCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    try await LogReader.run(options, console) { extent in
-      options.from ?? .offset(max(extent.first.value, extent.end.value - Int64(count)))
-    }
+    try await LogReader.run(options, last: count, console)
   }
 }
 
 /// Prints records from the files of a log.
 struct LogReader {
-  /// Each followed partition has a thread.
-  static let followedMaximum = 256
   /// The polling interval, for file systems without change notifications.
   private static let timeout = Duration.seconds(1)
 
@@ -77,23 +76,48 @@ struct LogReader {
   private let partitions: [PartitionInspector]
   private let output: RecordOutput
 
-  init(_ options: ReadOptions, _ console: Console) throws {
+  init(_ options: ReadOptions, _ console: Console) async throws {
     self.options = options
-    partitions = try options.selection.inspectors(console)
-    output = RecordOutput(
-      console, formatter: try options.formatter(), filter: options.filter, limit: options.limit)
+    partitions = try await options.selection.inspectors(console)
+    output = try options.output(console)
   }
 
-  /// Prints records from files or from a running node.
+  /// Prints records from files or from a node of `--node`.
   ///
-  /// - Parameter from: returns the start for a partition with the given offsets.
-  static func run(
-    _ options: ReadOptions, _ console: Console, from: @Sendable (OffsetRange) -> ReadBound
-  ) async throws {
-    let wasRemote: Void? = try await options.node.with(console) { log in
-      try await RemoteLogReader(options, log, console).run(from: from)
+  /// - Parameter last: without `--from`, the number of offsets before the end of each partition to begin at.
+  static func run(_ options: ReadOptions, last: Int?, _ console: Console) async throws {
+    @Sendable func start(in extent: OffsetRange) -> ReadBound {
+      options.from ?? last.map { .offset(max(extent.first.value, extent.end.value - Int64($0))) }
+        ?? .beginning
     }
-    if wasRemote == nil { try LogReader(options, console).run(from: from) }
+    let target = options.selection.location
+    if target.node.url == nil { return try await LogReader(options, console).run(from: start) }
+    if target.grpcAddress == nil { return try await receive(options, last: last, console) }
+    try await target.withGRPC(console) { try await RemoteLogReader(options, $0, console).run(from: start) }
+  }
+
+  /// Prints records from the admin API. They are filtered and decoded here, where `--descriptors` is.
+  private static func receive(_ options: ReadOptions, last: Int?, _ console: Console) async throws {
+    struct LimitReached: Error {}
+    let (selection, output) = (options.selection, try options.output(console))
+    let topic = try TopicName(readable: selection.requiredTopic())
+    var request = LogAPI.Selection(
+      topic: topic.text, partition: selection.partition, from: options.from, to: options.to)
+    (request.last, request.follow, request.undecoded) = (last, options.isFollowing, true)
+    do {
+      try await selection.scan(console) { session in
+        try await session.receive(RecordOperations.read, request) { block in
+          var lines = block
+          while let line = lines.takeLine() {
+            guard case .record(let record) = try ExportLine(parsing: line, line: 1) else { continue }
+            if try !output.take(record.stored, PartitionID(topic, record.partition)) { throw LimitReached() }
+          }
+          try output.flush()
+        }
+      }
+    } catch is LimitReached {
+      return
+    }
   }
 
   private func run(from: (OffsetRange) -> ReadBound) throws {
@@ -122,11 +146,7 @@ struct LogReader {
   /// Follows several partitions with a thread each, until the first error or the limit. Waiting threads end with the
   /// process.
   private func follow(_ readers: [RecordReader]) throws {
-    guard readers.count <= Self.followedMaximum else {
-      throw CommandFailure(
-        .usage, "cannot follow \(readers.count) partitions: the maximum is \(Self.followedMaximum)",
-        hint: "select one with --partition")
-    }
+    try RecordOperations.checkFollowed(readers.count)
     let failure = LockedValue<(any Error)?>(nil)
     let isLimitReached = LockedValue(false)
     let ended = ThreadSemaphore()
@@ -150,7 +170,7 @@ struct LogReader {
   }
 }
 
-/// Prints records from a running node.
+/// Prints records from the gRPC port of a node.
 struct RemoteLogReader {
   /// The number of consecutive lost connections before an error, without --follow.
   private static let lossesMaximum = 3
@@ -162,8 +182,7 @@ struct RemoteLogReader {
   init(_ options: ReadOptions, _ log: RemoteLog, _ console: Console) throws {
     self.options = options
     self.log = log
-    output = RecordOutput(
-      console, formatter: try options.formatter(), filter: options.filter, limit: options.limit)
+    output = try options.output(console)
   }
 
   func run(from: @Sendable (OffsetRange) -> ReadBound) async throws {

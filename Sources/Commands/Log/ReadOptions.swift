@@ -10,8 +10,7 @@ import Runtime
 
 /// The options of `cat` and `tail`: the selection of records and the output format.
 struct ReadOptions: ArgumentGroup {
-  var selection = LogSelection()
-  var node = RemoteNodeOptions()
+  var selection = LogSelection<LogTargetOptions>()
   var from: ReadBound?
   var to: ReadBound?
   var isFollowing = false
@@ -27,7 +26,6 @@ struct ReadOptions: ArgumentGroup {
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.selection)
-    arguments.group(\.node)
     arguments.option(
       "from", \.from, .readBound, "First record to print; for a time, the first record at or after it.")
     arguments.option("to", \.to, .readBound, "Print only records before this one.")
@@ -46,10 +44,8 @@ struct ReadOptions: ArgumentGroup {
     arguments.option(
       "descriptors", \.descriptors, .path.placeholder("FILE"),
       "Descriptors of further event types: a FileDescriptorSet from `protoc --descriptor_set_out`.")
-    arguments.rule("--node excludes --data, --log and --partition-dir") {
-      $0.node.node == nil
-        || ($0.selection.location.log == nil && $0.selection.location.configuration.data == nil
-          && $0.selection.partitionDirectory == nil)
+    arguments.rule("--node excludes --partition-dir") {
+      $0.selection.location.node.url == nil || $0.selection.partitionDirectory == nil
     }
     arguments.rule("--json, --value-only and --raw exclude each other") {
       [$0.isJSON, $0.isValueOnly, $0.isRaw].count { $0 } <= 1
@@ -58,7 +54,11 @@ struct ReadOptions: ArgumentGroup {
 
   private static let descriptorBytesMaximum = 64 << 20
 
-  func formatter() throws -> RecordFormatter {
+  func output(_ console: Console) throws -> RecordOutput {
+    RecordOutput(console, formatter: try formatter(), filter: filter, limit: limit)
+  }
+
+  private func formatter() throws -> RecordFormatter {
     let kind: RecordFormatter.Kind = isJSON ? .json : isValueOnly ? .value : isRaw ? .raw : .line
     guard let descriptors else { return RecordFormatter(kind, payloads: EventPayloads()) }
     let bytes = try LocalFileSystem().contents(
@@ -100,74 +100,6 @@ extension ValueFormat where Value == EventTypeName {
         }
       },
       write: \.description)
-  }
-}
-
-/// A start or end of reading in a partition.
-enum ReadBound: Hashable, Sendable {
-  case beginning
-  case end
-  case offset(Int64)
-  case time(Timestamp)
-  case ago(Duration)
-
-  func start(now: Timestamp) -> ReadStart {
-    switch self {
-    case .beginning: .beginning
-    case .end: .end
-    case .offset(let offset): .offset(LogOffset(offset))
-    case .time(let moment): .time(moment.milliseconds)
-    case .ago(let duration): .time(Self.moment(duration, before: now))
-    }
-  }
-
-  /// nil: unlimited.
-  func readEnd(now: Timestamp) -> ReadEnd? {
-    switch self {
-    case .beginning: .offset(.zero)
-    case .end: nil
-    case .offset(let offset): .offset(LogOffset(offset))
-    case .time(let moment): .time(moment.milliseconds)
-    case .ago(let duration): .time(Self.moment(duration, before: now))
-    }
-  }
-
-  private static func moment(_ duration: Duration, before now: Timestamp) -> Int64 {
-    now.milliseconds - Int64(duration / .milliseconds(1))
-  }
-}
-
-extension ValueFormat where Value == ReadBound {
-  /// `1200`, `2026-03-01T12:00:00Z`, `15m`, `beginning`, `end`.
-  static var readBound: ValueFormat {
-    ValueFormat(
-      name: "position",
-      accepted: "an offset, a time such as 2026-03-01T12:00:00Z, an age such as 15m, beginning, or end",
-      placeholder: "POSITION",
-      read: { text throws(ValueFormatError) in
-        if text == "beginning" { return .beginning }
-        if text == "end" { return .end }
-        if text.utf8.allSatisfy({ (UInt8(ascii: "0")...UInt8(ascii: "9")).contains($0) }), !text.isEmpty {
-          guard let offset = Int64(text) else { throw .outOfRange }
-          return .offset(offset)
-        }
-        if text.contains("T") {
-          guard let moment = Timestamp(rfc3339: text) else {
-            throw .malformed("is not an RFC 3339 time")
-          }
-          return .time(moment)
-        }
-        return .ago(try DurationFormat.read(text))
-      },
-      write: { bound in
-        switch bound {
-        case .beginning: "beginning"
-        case .end: "end"
-        case .offset(let offset): String(offset)
-        case .time(let moment): moment.description
-        case .ago(let duration): DurationFormat.write(duration)
-        }
-      })
   }
 }
 

@@ -24,7 +24,7 @@ struct RepairCommand: DataCommand {
     ],
     exitCodes: ExitCodes.writingLog)
 
-  var selection = LogSelection()
+  var selection = LogSelection<LogLocationOptions>()
   var isDryRun = false
   var isConfirmed = false
   var salvages = false
@@ -59,7 +59,7 @@ struct RepairCommand: DataCommand {
     var options = PartitionRepair.Options()
     options.salvage = !truncates
     var isComplete = true
-    for partition in try selection.inspectors(console) {
+    for partition in try await selection.inspectors(console) {
       let mayHaveCopies = try !ignoresCopies && Self.belongsToFileSystem(partition)
       options.allowsLoss = allowsLoss && !mayHaveCopies
       let repair = PartitionRepair(partition, options: options)
@@ -195,7 +195,7 @@ struct RepairCommand: DataCommand {
 
   private func write(_ plan: RepairPlan, _ console: Console) throws {
     for finding in plan.issues {
-      try console.printJSON { VerificationIssueFormatter.write(finding, plan.partition, to: &$0) }
+      try console.printJSON(LogAPI.Issue(finding, in: plan.partition))
     }
     for step in plan.steps {
       try console.printJSON { writer in

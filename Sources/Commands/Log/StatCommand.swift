@@ -1,15 +1,15 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
-import JSON
-import Log
+import Node
 import RecordStreams
 
 struct StatCommand: DataCommand {
   static let about = CommandDescription(
     "stat", "Show statistics of a log: records, keys, batches, bytes, time range.",
     purpose: """
-      Reads all records. Works beside a running node. RATIO is the compression ratio.
+      Reads all records. RATIO is the compression ratio.
       """,
     examples: [
       CommandExample("varve log stat --data ./data", "Show all partitions of all topics."),
@@ -19,7 +19,7 @@ struct StatCommand: DataCommand {
     ],
     exitCodes: ExitCodes.readingLog)
 
-  var selection = LogSelection()
+  var selection = LogSelection<LogTargetOptions>()
   var showsSegments = false
   var countsKeys = false
   var isJSON = false
@@ -33,73 +33,28 @@ struct StatCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    var options = PartitionStatistics.Options()
-    options.countsKeys = countsKeys
+    let request = LogAPI.StatisticsRequest(
+      topic: selection.topic, partition: selection.partition, segments: showsSegments, keys: countsKeys)
+    let rows = try await selection.scan(console) { try await $0.call(RecordOperations.statistics, request) }
+    if isJSON { return try rows.forEach { try console.printJSON($0) } }
     var table = TextTable(
       .text("PARTITION"), .number("SEGMENT"), .number("RECORDS"), .number("KEYS"), .number("BATCHES"),
       .number("BYTES"), .number("RATIO"), .number("OFFSETS"), .text("TIME"))
-    for partition in try selection.inspectors(console, allowsAll: true) {
-      let statistics = try ProgressTask.run("stat \(partition.id)", console) { progress in
-        try PartitionStatistics.collect(partition, options: options, progress: progress)
+    for row in rows {
+      if let damage = row.damage { try console.note("varve: warning: \(damage)") }
+      let offsets = row.firstOffset.flatMap { first in row.lastOffset.map { "\(first) to \($0)" } }
+      let times = row.firstTimestamp.flatMap { first in
+        row.lastTimestamp.map { "\(RecordFormatter.time(first)) to \(RecordFormatter.time($0))" }
       }
-      if showsSegments {
-        for segment in statistics.segments {
-          if isJSON {
-            try console.printJSON { Self.write(segment.counts, partition.id, base: segment.base, to: &$0) }
-          } else {
-            Self.append(segment.counts, partition.id, String(segment.base), to: &table)
-          }
-        }
-      }
-      if isJSON {
-        try console.printJSON {
-          Self.write(statistics.total, partition.id, base: nil, damage: statistics.damage, to: &$0)
-        }
-      } else {
-        Self.append(statistics.total, partition.id, "all", to: &table)
-        if let damage = statistics.damage { try console.note("varve: warning: \(damage)") }
-      }
+      let ratio =
+        row.recordBytesStored == 0
+        ? 100 : Int((Double(row.recordBytes) / Double(row.recordBytesStored) * 100).rounded())
+      table.append(
+        "\(row.topic)-\(row.partition)", row.segment.map { String($0) } ?? "all", String(row.records),
+        row.keys.map { String($0) } ?? "-",
+        String(row.batches), ByteSize(bytes: row.bytes).approximate,
+        "\(ratio / 100).\(ratio % 100 < 10 ? "0" : "")\(ratio % 100)", offsets ?? "-", times ?? "-")
     }
-    if !isJSON { try console.print(table) }
-  }
-
-  private static func append(
-    _ counts: RecordCounts, _ partition: PartitionID, _ segment: String, to table: inout TextTable
-  ) {
-    let offsets = counts.firstOffset.flatMap { first in counts.lastOffset.map { "\(first) to \($0)" } }
-    let times = counts.firstTimestamp.flatMap { first in
-      counts.lastTimestamp.map { "\(RecordFormatter.time(first)) to \(RecordFormatter.time($0))" }
-    }
-    let ratio = Int((counts.compressionRatio * 100).rounded())
-    table.append(
-      partition.description, segment, String(counts.records), counts.keys.map { String($0) } ?? "-",
-      String(counts.batches), ByteSize(bytes: counts.bytes).approximate,
-      "\(ratio / 100).\(ratio % 100 < 10 ? "0" : "")\(ratio % 100)", offsets ?? "-", times ?? "-")
-  }
-
-  private static func write(
-    _ counts: RecordCounts, _ partition: PartitionID, base: Int64?, damage: Corruption? = nil,
-    to writer: inout JSONWriter
-  ) {
-    writer.beginObject()
-    writer.member("topic", partition.topic.text)
-    writer.member("partition", partition.index)
-    writer.member("segment", base)
-    writer.member("records", counts.records)
-    writer.member("keyed", counts.keyed)
-    writer.member("keys", counts.keys)
-    writer.member("tombstones", counts.tombstones)
-    writer.member("batches", counts.batches)
-    writer.member("bytes", counts.bytes)
-    writer.member("record_bytes", counts.recordBytes)
-    writer.member("record_bytes_stored", counts.recordBytesStored)
-    writer.member("first_offset", counts.firstOffset)
-    writer.member("last_offset", counts.lastOffset)
-    writer.member("first_timestamp", counts.firstTimestamp)
-    writer.member("last_timestamp", counts.lastTimestamp)
-    if base == nil {
-      writer.member("damage", damage?.description)
-    }
-    writer.endObject()
+    try console.print(table)
   }
 }

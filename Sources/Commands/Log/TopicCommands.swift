@@ -1,7 +1,7 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import JSON
-import KafkaGateway
 import Log
 import Node
 
@@ -9,8 +9,7 @@ struct TopicCreateCommand: DataCommand {
   static let about = CommandDescription(
     "create", "Create a topic.",
     purpose: """
-      Settings that are not given come from topic_defaults. Creates the log if it is missing. Needs the \
-      log's lock, or --node for a running node. A node creates the topics of its configuration (section \
+      Settings that are not given come from topic_defaults. Creates the log if it is missing. A node creates the topics of its configuration (section \
       `topics`) at start.
       """,
     examples: [
@@ -40,23 +39,15 @@ struct TopicCreateCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let name = try TopicName(topic)
-    var settings = try await target.defaults(for: name, console)
-    change.apply(to: &settings)
-    let newSettings = settings
-    let isNew = try await target.write(console, mayCreate: true) { log in
-      do {
-        try await log.createTopic(name, newSettings)
-        return true
-      } catch LogError.topicExists where acceptsExisting {
-        return false
-      }
-    }
-    let count = settings.partitions
+    // An invalid name must not create a log.
+    let request = LogAPI.TopicSettingsRequest(
+      topic: try TopicName(topic).text, change, ifMissing: acceptsExisting)
+    let created = try await target.call(TopicOperations.create, request, .change(mayCreate: true), console)
+    let count = created.partitions
     try console.print(
-      isNew
-        ? "topic \(name) created with \(count) \(count == 1 ? "partition" : "partitions")"
-        : "topic \(name) already exists")
+      created.isNew
+        ? "topic \(topic) created with \(count) \(count == 1 ? "partition" : "partitions")"
+        : "topic \(topic) already exists")
   }
 }
 
@@ -65,7 +56,7 @@ struct TopicAlterCommand: DataCommand {
     "alter", "Change the settings of a topic.",
     purpose: """
       Settings that are not given stay as they are. The number of partitions can only grow; it changes the \
-      partition of new records with a key, but moves no existing records. Needs the log's lock, or --node.
+      partition of new records with a key, but moves no existing records.
       """,
     examples: [
       CommandExample("varve log topic alter jobs --retention-age 7d", "Set the retention to a week."),
@@ -85,10 +76,9 @@ struct TopicAlterCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let name = try TopicName(topic)
-    let change = change
-    try await target.write(console) { log in try await log.alterTopic(name, change) }
-    try console.print("topic \(name) altered")
+    try await target.call(
+      TopicOperations.alter, LogAPI.TopicSettingsRequest(topic: topic, change), .change(), console)
+    try console.print("topic \(topic) altered")
   }
 }
 
@@ -97,7 +87,7 @@ struct TopicDeleteCommand: DataCommand {
     "delete", "Delete a topic with all its records.",
     purpose: """
       Also removes the positions of the topic's consumers. A topic in the configuration of the node is \
-      created again, empty, at the next start. Needs the log's lock, or --node.
+      created again, empty, at the next start.
       """,
     examples: [CommandExample("varve log topic delete jobs --yes", "Delete a topic.")],
     exitCodes: ExitCodes.writingLog)
@@ -114,16 +104,14 @@ struct TopicDeleteCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let name = try TopicName(topic)
-    try await target.write(console) { log in try await log.deleteTopic(name) }
-    try console.print("topic \(name) deleted")
+    try await target.call(TopicOperations.delete, LogAPI.TopicRequest(topic: topic), .change(), console)
+    try console.print("topic \(topic) deleted")
   }
 }
 
 struct TopicListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the topics.",
-    purpose: "Works beside a running node.",
     examples: [
       CommandExample("varve log topic list --data ./data", "List the topics as a table."),
       CommandExample("varve log topic list --json", "List the topics with all settings as JSON."),
@@ -139,20 +127,18 @@ struct TopicListCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let topics = try await target.read(console) { try await $0.topicDescriptions() }
-    if isJSON {
-      for topic in topics { try console.printJSON { TopicDescribeCommand.write(topic, to: &$0) } }
-      return
+    let topics = try await target.with(.query, console) {
+      try await $0.list(TopicOperations.list, ListRequest())
     }
+    if isJSON { return try topics.forEach { try console.printJSON($0) } }
     var table = TextTable(
       .text("TOPIC"), .number("PARTITIONS"), .text("CLEANUP"), .text("RETENTION AGE"),
       .text("RETENTION BYTES"), .text("COMPRESSION"))
     for topic in topics {
-      let texts = Dictionary(
-        uniqueKeysWithValues: TopicChange(topic.settings).texts.map { ($0.key, $0.text) })
+      func setting(_ key: String) -> String { topic.settings[key]?.plainText ?? "" }
       table.append(
-        topic.name.text, String(topic.partitionCount), texts["cleanup"] ?? "", texts["retention_age"] ?? "",
-        texts["retention_bytes"] ?? "", texts["compression"] ?? "")
+        topic.topic, setting("partitions"), setting("cleanup"), setting("retention_age"),
+        setting("retention_bytes"), setting("compression"))
     }
     try console.print(table)
   }
@@ -161,7 +147,6 @@ struct TopicListCommand: DataCommand {
 struct TopicDescribeCommand: DataCommand {
   static let about = CommandDescription(
     "describe", "Show the settings, partitions and consumers of a topic.",
-    purpose: "Works beside a running node.",
     examples: [CommandExample("varve log topic describe jobs", "Show all details of a topic.")],
     exitCodes: ExitCodes.readingLog)
 
@@ -176,64 +161,25 @@ struct TopicDescribeCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let name = try TopicName(readable: topic)
-    let (state, allConsumers) = try await target.read(console) { log in
-      let state = try await log.topicState(name)
-      let consumers = try await log.consumerStates()
-      return (state, consumers)
-    }
-    let consumers = allConsumers.filter { $0.partition?.topic == name }
-    if isJSON {
-      return try console.printJSON { writer in
-        Self.write(state.topic, state.extents, consumers, to: &writer)
-      }
-    }
-    try console.print("topic \(state.topic.name)\nid    \(state.topic.id)\n")
+    let details = try await target.call(
+      TopicOperations.describe, LogAPI.TopicRequest(topic: topic), .query, console)
+    if isJSON { return try console.printJSON(details) }
+    try console.print("topic \(details.topic)\nid    \(details.id)\n")
     var settings = TextTable(.text("SETTING"), .text("VALUE"))
-    for (key, text) in TopicChange(state.topic.settings).texts { settings.append(key, text) }
+    for setting in details.settings.object?.members ?? [] {
+      settings.append(setting.key, setting.value.plainText)
+    }
     try console.print(settings)
     var partitions = TextTable(.number("PARTITION"), .number("FIRST"), .number("END"), .number("OFFSETS"))
-    for (id, extent) in state.extents {
+    for part in details.partitions {
       partitions.append(
-        String(id.index), extent.first.description, extent.end.description, String(extent.count))
+        "\(part.partition)", "\(part.firstOffset)", "\(part.endOffset)",
+        "\(part.endOffset - part.firstOffset)")
     }
     try console.write("\n")
     try console.print(partitions)
-    if consumers.isEmpty { return }
+    if details.consumers.isEmpty { return }
     try console.write("\n")
-    try console.print(ConsumerState.table(consumers))
-  }
-
-  static func write(
-    _ topic: TopicDescription, _ partitions: [(id: PartitionID, extent: OffsetRange)]? = nil,
-    _ consumers: [ConsumerState] = [], to writer: inout JSONWriter
-  ) {
-    writer.beginObject()
-    writer.member("topic", topic.name.text)
-    writer.member("id", topic.id.description)
-    writer.key("settings")
-    writer.beginObject()
-    for (key, text) in TopicChange(topic.settings).texts {
-      // Sizes and durations are text in the format of the configuration.
-      if let number = Int(text) { writer.member(key, number) } else { writer.member(key, text) }
-    }
-    writer.endObject()
-    if let partitions {
-      writer.key("partitions")
-      writer.beginArray()
-      for (id, extent) in partitions {
-        writer.beginObject()
-        writer.member("partition", id.index)
-        writer.member("first_offset", extent.first.value)
-        writer.member("end_offset", extent.end.value)
-        writer.endObject()
-      }
-      writer.endArray()
-      writer.key("consumers")
-      writer.beginArray()
-      for consumer in consumers { consumer.write(to: &writer) }
-      writer.endArray()
-    }
-    writer.endObject()
+    try console.print(LogAPI.Consumer.table(details.consumers))
   }
 }

@@ -1,22 +1,19 @@
-import Capture
+import AdminGateway
 import CommandLine
 import Configuration
-import Core
-import Database
 import Disk
-import JSON
 import Log
 import Node
 import Projections
 import Runtime
 
-struct ReplayCommand: ProjectionCommand {
+struct ReplayCommand: DataCommand {
   static let about = CommandDescription(
     "replay", "Rebuild read models from the event log, or verify them.",
     purpose: """
       Builds a new generation of each read model and keeps the old one. A running node switches to the new \
       generation. --verify changes nothing: it compares the current read models with a replay of the log, \
-      row by row where they differ. Works beside a running node and needs no lock. An interrupted rebuild is \
+      row by row where they differ. An interrupted rebuild is \
       resumed by the next run. If the log has lost events, nothing is rebuilt without --accept-loss.
       """,
     examples: [
@@ -28,8 +25,7 @@ struct ReplayCommand: ProjectionCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var access: ReadModelSchemas.Access { isVerification || end != nil ? .reading : .full }
-  var options = ConfigurationOptions()
+  var options = NodeOptions()
   var projections: [String] = []
   var isVerification = false
   var acceptsLoss = false
@@ -40,7 +36,7 @@ struct ReplayCommand: ProjectionCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.repeatedOption(
-      "projection", \.projections, .string(bytes: 1...ProjectionName.bytesMaximum),
+      "projection", \.projections, .projection,
       "Projection to replay; default: all.")
     arguments.flag("verify", \.isVerification, "Compare the current read models with a replay.")
     arguments.flag(
@@ -48,7 +44,7 @@ struct ReplayCommand: ProjectionCommand {
     arguments.option(
       "to", \.end, .readBound, "Build the read model up to this position or time, into --output.")
     arguments.option(
-      "output", \.output, .path, "New SQLite file for --to.")
+      "output", short: "o", \.output, .path.placeholder("FILE"), "New SQLite file for --to.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per projection or table.")
     arguments.rule("--to and --output must be used together") { ($0.end == nil) == ($0.output == nil) }
     arguments.rule("--accept-loss requires --projection and excludes --verify and --to") {
@@ -59,23 +55,22 @@ struct ReplayCommand: ProjectionCommand {
     }
   }
 
-  func execute(_ context: ProjectionContext, _ console: Console) async throws {
-    var isValid = true
-    for projection in try await selected(context, console) {
-      let progress = ReplayProgressLine(projection.name.text, console)
-      do {
-        isValid = try await replay(projection, context, progress, console) && isValid
-      } catch {
-        progress.stop()
-        if case .lost(let name, _) = error as? EngineError, context.configuration.files.isEnabled,
-          ["files", "cluster"].contains(name.text)
-        {
-          try console.note(FilesFeature.recoveryAdvice)
+  func execute(_ console: Console) async throws {
+    try await options.withOwnSettings(console) { session in
+      if let end, let output { return try await build(FilePath(output), to: end, session, console) }
+      var isValid = true
+      for name in try await selected(session, console) {
+        if isVerification {
+          let tables = try await session.call(
+            ProjectionOperations.verify, ProjectionAPI.Name(projection: name))
+          try report(tables, console)
+          isValid = isValid && tables.allSatisfy(\.holds)
+        } else {
+          let request = ProjectionAPI.Rebuild(projection: name, acceptLoss: acceptsLoss)
+          try report(try await session.call(ProjectionOperations.rebuild, request), console)
         }
-        throw error
       }
-    }
-    if !isValid {
+      if isValid { return }
       throw CommandFailure(
         .data, "the read models differ from the event log",
         hint: "inspect the difference before you rebuild them with `varve replay`")
@@ -83,147 +78,74 @@ struct ReplayCommand: ProjectionCommand {
   }
 
   /// Returns at least one projection, since success without any would be taken for a result.
-  private func selected(_ context: ProjectionContext, _ console: Console) async throws -> [any Projection] {
-    let candidates =
-      projections.isEmpty
-      ? try await ProjectionCatalogue.used(context) : try projections.map(ProjectionCatalogue.named)
-    let hint = "if the node runs with a configuration, name it with --config"
-    var selected: [any Projection] = []
-    for projection in candidates {
-      guard try await context.readModels.hasTopic(of: projection, in: context.source) else {
-        throw CommandFailure(.data, "the log has no topic \(projection.topic)", hint: hint)
-      }
-      if isVerification, try await context.readModels.current(of: projection.name) == nil {
-        if !projections.isEmpty {
-          throw CommandFailure(.data, "\(projection.name) has no read model yet", hint: hint)
-        }
-        try console.note("\(projection.name): no read model yet")
+  private func selected(_ session: NodeSession, _ console: Console) async throws -> [String] {
+    if !projections.isEmpty { return try projections.map { try Features.projection(named: $0).name.text } }
+    var names: [String] = []
+    for candidate in try await session.call(ProjectionOperations.replayable, Nothing()) {
+      if isVerification && !candidate.hasTables {
+        try console.note("\(candidate.projection): no read model yet")
       } else {
-        selected.append(projection)
+        names.append(candidate.projection)
       }
     }
-    if selected.isEmpty {
-      throw CommandFailure(
-        .data,
-        "there is nothing to \(isVerification ? "verify" : "rebuild") in \(context.readModels.location)",
-        hint: hint)
-    }
-    return selected
+    if !names.isEmpty { return names }
+    throw CommandFailure(
+      .data, "there is nothing to \(isVerification ? "verify" : "rebuild")",
+      hint: "if the stopped node has a configuration, name it with --config")
   }
 
-  /// Returns false if the verification found a difference.
-  private func replay(
-    _ projection: some Projection, _ context: ProjectionContext, _ progress: ReplayProgressLine,
-    _ console: Console
-  ) async throws -> Bool {
-    let models = context.readModels
-    if isVerification {
-      let verification = try await models.verify(projection, from: context.source, on: context.loop) {
-        progress.show($0)
-      }
-      progress.stop()
-      try report(verification, of: projection.name, console)
-      return verification.holds
+  /// Builds the tables of a past moment in this process, which is where the file is wanted.
+  private func build(_ output: FilePath, to end: ReadBound, _ session: NodeSession, _ console: Console)
+    async throws
+  {
+    let (projection, configuration) = (
+      try Features.projection(named: projections[0]), try await session.configuration()
+    )
+    if try LocalFileSystem().exists(output) {
+      throw CommandFailure(
+        .cannotCreate, "\(output) already exists", hint: "choose another file with --output")
     }
-    if let end, let output {
-      if try LocalFileSystem().exists(FilePath(output)) {
-        throw CommandFailure(.data, "\(output) already exists", hint: "choose another file with --output")
+    let progress = ReplayProgressLine(projection.name.text, console)
+    defer { progress.stop() }
+    func replay(_ projection: some Projection) async throws -> [PartitionID: LogOffset] {
+      try await TemporaryEventLoop.with { loop in
+        try await DomainEvents.read(configuration, on: loop) { log in
+          try await Replay(projection, from: log).build(
+            output, to: end.replayEnd(now: SystemTime().wall), on: loop
+          ) { progress.show($0) }
+        }
       }
-      let replay = try await Replay(projection, from: context.source)
-      let positions = try await replay.build(
-        FilePath(output), to: end.replayEnd(now: SystemTime().wall), on: context.loop
-      ) { progress.show($0) }
-      progress.stop()
-      try report(positions, "built \(output)", of: projection.name, console)
-      return true
     }
-    let rebuilt = try await models.rebuild(
-      projection, from: context.source, on: context.loop,
-      start: acceptsLoss ? .beginningAcceptingLoss : .beginning
-    ) { progress.show($0) }
+    let offsets = try await replay(projection).values.reduce(0) { $0 + $1.value }
     progress.stop()
     try report(
-      rebuilt.positions, "rebuilt as generation \(rebuilt.generation.number)", of: projection.name, console)
-    if let old = rebuilt.replaced, !isJSON {
-      try console.print(
-        "generation \(old.number) is kept: `varve projections drop \(projection.name) \(old.number)` deletes it"
-      )
-    }
-    if acceptsLoss && projection is CaptureProjection {
-      try console.note(
-        "the tables may lack the lost changes; if they are captured from a MySQL server, "
-          + "`varve canal snapshot` reads them again")
-    }
-    return true
+      ProjectionAPI.Built(projection: projection.name.text, done: "built \(output)", offsets: offsets),
+      console)
   }
 
-  private func report(
-    _ positions: [PartitionID: LogOffset], _ what: String, of projection: ProjectionName, _ console: Console
-  ) throws {
-    let events = positions.values.reduce(0) { $0 + $1.value }
-    if !isJSON { return try console.print("\(projection): \(what) from \(events) offsets") }
-    try console.printJSON { writer in
-      writer.beginObject()
-      writer.member("projection", projection.text)
-      writer.member("done", what)
-      writer.member("offsets", events)
-      writer.endObject()
-    }
+  private func report(_ built: ProjectionAPI.Built, _ console: Console) throws {
+    if isJSON { return try console.printJSON(built) }
+    try console.print("\(built.projection): \(built.done) from \(built.offsets) offsets")
+    guard let old = built.replaced else { return }
+    try console.print(
+      "generation \(old) is kept: `varve projections drop \(built.projection) \(old)` deletes it")
   }
 
-  private func report(_ verification: Verification, of projection: ProjectionName, _ console: Console) throws
-  {
-    if isJSON {
-      for table in verification.tables {
-        try console.printJSON { Self.write(table, of: projection, to: &$0) }
-      }
-      return
-    }
+  private func report(_ tables: [ProjectionAPI.VerifiedTable], _ console: Console) throws {
+    if isJSON { return try tables.forEach { try console.printJSON($0) } }
     var lines = TextTable(.text("TABLE"), .number("ROWS"), .text("DIGEST"), .text("LIVE EQUALS REPLAYED"))
-    for table in verification.tables {
+    for table in tables {
       lines.append(
-        "\(projection).\(table.live.table)", String(table.live.rows), String(table.live.hash.prefix(16)),
-        table.isSame ? "yes" : "NO, replayed: \(table.replayed.rows) rows, \(table.replayed.hash.prefix(16))")
+        "\(table.projection).\(table.table)", String(table.rows), String(table.digest.prefix(16)),
+        table.holds ? "yes" : "NO, replayed: \(table.rowsReplayed) rows, \(table.digestReplayed.prefix(16))")
     }
     try console.print(lines)
-    for difference in verification.tables.compactMap(\.difference) {
-      try console.print("first difference, in \(projection).\(difference.table):")
-      try console.print("  live:     \(Self.row(difference.left, difference.columns))")
-      try console.print("  replayed: \(Self.row(difference.right, difference.columns))")
+    for table in tables {
+      guard let live = table.live, let replayed = table.replayed else { continue }
+      try console.print(
+        "first difference, in \(table.projection).\(table.table):\n  live:     \(live)\n  replayed: \(replayed)"
+      )
     }
-  }
-
-  private static func row(_ values: [SQLValue]?, _ columns: [String]) -> String {
-    guard let values else { return "(missing)" }
-    return zip(columns, values).map { "\($0)=\(text($1))" }.joined(separator: " ")
-  }
-
-  private static func text(_ value: SQLValue) -> String {
-    switch value {
-    case .null: "NULL"
-    case .integer(let value): String(value)
-    case .real(let value): String(value)
-    case .text(let text): "'\(text)'"
-    case .bytes(let bytes): "x'\(Hex.encode(bytes.readable))'"
-    }
-  }
-
-  private static func write(
-    _ table: Verification.Table, of projection: ProjectionName, to writer: inout JSONWriter
-  ) {
-    writer.beginObject()
-    writer.member("projection", projection.text)
-    writer.member("table", table.live.table)
-    writer.member("holds", table.isSame)
-    writer.member("rows", table.live.rows)
-    writer.member("rows_replayed", table.replayed.rows)
-    writer.member("digest", table.live.hash)
-    writer.member("digest_replayed", table.replayed.hash)
-    if let difference = table.difference {
-      writer.member("live", row(difference.left, difference.columns))
-      writer.member("replayed", row(difference.right, difference.columns))
-    }
-    writer.endObject()
   }
 }
 

@@ -23,6 +23,7 @@ package final class OperatedNode: Sendable {
   package let loop: EventLoop
   /// The features of the running node; nil in a command.
   package let serving: Features?
+  let separateLog: SeparateLog?
   let startedAt = SystemTime().wall
   private let locked = LockedValue<Features?>(nil)
   private let openLog = LockedValue<EventLog?>(nil)
@@ -30,7 +31,11 @@ package final class OperatedNode: Sendable {
   private let pendingEntries = LockedValue<[AuditEntry]>([])
   private let mutex = AsyncMutex()
 
-  package init(_ configuration: NodeConfiguration, on loop: EventLoop, serving: Features? = nil) {
+  package init(
+    _ configuration: NodeConfiguration, on loop: EventLoop, serving: Features? = nil,
+    separateLog: SeparateLog? = nil
+  ) {
+    self.separateLog = separateLog
     self.configuration = configuration
     self.loop = loop
     self.serving = serving

@@ -9,6 +9,7 @@ import Runtime
 /// Change data capture from a MySQL or MariaDB server.
 struct CaptureFeature: NodeFeature {
   static let name = "canal"
+  static var operations: [AnyNodeOperation] { CaptureOperations.all }
   static var projections: [any Projection] {
     get throws { try CaptureTopic.allCases.map { try CaptureProjection($0) } }
   }

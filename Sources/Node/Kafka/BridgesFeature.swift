@@ -7,6 +7,7 @@ import Runtime
 struct BridgesFeature: NodeFeature {
   static let name = "bridges"
   static let loggingModule = "bridge"
+  static var operations: [AnyNodeOperation] { BridgeOperations.all }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     configuration.bridges.isEmpty ? "bridges" : nil

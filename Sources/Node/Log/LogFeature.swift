@@ -8,6 +8,7 @@ import Runtime
 /// partitions.
 package struct LogFeature: NodeFeature {
   package static let name = "log"
+  package static var operations: [AnyNodeOperation] { TopicOperations.all + RecordOperations.all }
 
   private var configuration: EventLog.Configuration
   private let topics: [TopicName: TopicChange]

@@ -101,18 +101,6 @@ package enum DomainEvents {
     return try await log.connected { try await body(log.events) }
   }
 
-  /// Appends an operator's decision about a projection. A node with its own log must be stopped.
-  package static func append(_ decision: OperatorDecision, _ configuration: NodeConfiguration) async throws {
-    try configuration.requireOwnEvents()
-    if configuration.logPlace == .kafka {
-      let log = try configuration.connectToKafka(logger: .disabled)
-      return try await log.connected { try await log.record(decision) }
-    }
-    try await WritableLog.with(configuration.logDirectories, mayCreate: false) {
-      try await $0.record(decision)
-    }
-  }
-
   package enum Migration: String, CaseIterable, Sendable {
     case toKafka = "to-kafka"
     case fromKafka = "from-kafka"

@@ -10,6 +10,7 @@ import Runtime
 /// itself: each feature opens its own.
 package struct ProjectionsFeature: NodeFeature {
   package static let name = "projections"
+  package static var operations: [AnyNodeOperation] { ProjectionOperations.all }
   private static let maintenanceInterval = Duration.seconds(1)
 
   private let configuration: NodeConfiguration
@@ -82,6 +83,7 @@ package final class OpenProjections: Sendable {
   private let context: NodeContext
   private let component: HealthComponent
   private let services = LockedValue<[ProjectionName: any Sendable]>([:])
+  private let maintenance = AsyncMutex()
   private let openings = KeyedMutex<ProjectionName>()
   /// The error of the last access to the read models or to a log outside this process.
   private let unavailability = LockedValue<(any Error)?>(nil)
@@ -137,7 +139,9 @@ package final class OpenProjections: Sendable {
   }
 
   /// Switches to rebuilt tables, and checks that log and read models can be reached.
-  fileprivate func maintain() async throws {
+  func maintain() async throws {
+    await maintenance.lock()
+    defer { maintenance.unlock() }
     do {
       if let partition = engine.statuses.first?.partition {
         try await engine.log.checkConnection(to: partition)

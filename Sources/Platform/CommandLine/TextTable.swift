@@ -18,13 +18,17 @@ public struct TextTable: Sendable {
   static let columnWidthMinimum = 8
   private static let gap = 2
 
-  public init(_ columns: Column...) {
+  public init(_ columns: Column...) { self.init(columns) }
+
+  public init(_ columns: [Column]) {
     precondition(!columns.isEmpty, "a table without columns")
     self.columns = columns
   }
 
   /// Adds a row with one cell per column; control characters are replaced.
-  public mutating func append(_ cells: String...) {
+  public mutating func append(_ cells: String...) { append(cells) }
+
+  public mutating func append(_ cells: [String]) {
     precondition(cells.count == columns.count, "a row has a cell for each column")
     rows.append(cells.map(TerminalText.sanitized))
   }

@@ -13,9 +13,13 @@ import Testing
   }
 
   @Test func showsTheGatewaysAndCommands() {
+    var grpc = gateway("grpc", nil)
+    grpc.keyToEnable = "grpc.listen"
     let banner = Banner(
       data: FilePath("my data"), isNew: true,
-      listeners: [gateway("admin", 7070), gateway("grpc", nil), gateway("sync", 5379, isEncrypted: true)],
+      listeners: [
+        gateway("admin", 7070), grpc, gateway("kafka", nil), gateway("sync", 5379, isEncrypted: true),
+      ],
       program: ".build/varve")
     let console = Console(output: CapturedOutput(), errors: CapturedOutput())
     let lines = banner.text(for: console).split(separator: "\n").dropFirst()
@@ -23,20 +27,20 @@ import Testing
       lines.joined(separator: "\n") == """
           data   my data (new)
           admin  http://127.0.0.1:7070/
+          grpc   off (grpc.listen)
+          kafka  not open
           sync   https://127.0.0.1:5379/
         Try in another terminal:
-          curl http://127.0.0.1:7070/readyz
+          .build/varve status --data 'my data'
           .build/varve log topic list --data 'my data'
-          .build/varve log stat --data 'my data'
+          .build/varve projections list --data 'my data'
         Stop with Ctrl-C.
         """)
   }
 
-  @Test func suggestsNoRequestThatNeedsACertificate() {
-    let banner = Banner(
-      data: FilePath("data"), isNew: false, listeners: [gateway("admin", 7070, isEncrypted: true)],
-      program: "varve")
-    #expect(banner.commands.count == 3 && banner.commands.allSatisfy { $0.hasPrefix("varve log ") })
+  @Test func omitsTheDefaultDirectory() {
+    let banner = Banner(data: FilePath("data"), isNew: false, listeners: [], program: "varve")
+    #expect(banner.commands == ["varve status", "varve log topic list", "varve projections list"])
   }
 
   @Test func commandsWorkBesideTheNode() throws {

@@ -114,15 +114,14 @@ extension ExportLine {
   ///   - bytes: the line without its line break.
   ///   - line: the line number, for errors.
   public init(parsing bytes: ByteBuffer, line: Int) throws(ExportError) {
-    var members = ExportLineMembers(line: line)
-    do throws(JSONError) {
-      var reader = try JSONReader(bytes.readable, limits: Self.limits, duplicateKeys: .refuse)
-      try members.read(&reader)
-      try reader.finish()
-    } catch {
-      throw .notJSON(line: line, error)
-    }
-    self = try members.makeLine()
+    self = try ExportLineMembers(parsing: bytes, line: line).makeLine()
+  }
+}
+
+extension Record {
+  /// Parses the key, value and headers of a line in the format of an export. Its other members are ignored.
+  public init(parsing bytes: ByteBuffer, line: Int) throws(ExportError) {
+    self = try ExportLineMembers(parsing: bytes, line: line).content(at: nil)
   }
 }
 
@@ -151,7 +150,16 @@ private struct ExportLineMembers {
     var encoded: String?
   }
 
-  init(line: Int) { self.line = line }
+  init(parsing bytes: ByteBuffer, line: Int) throws(ExportError) {
+    self.line = line
+    do throws(JSONError) {
+      var reader = try JSONReader(bytes.readable, limits: ExportLine.limits, duplicateKeys: .refuse)
+      try read(&reader)
+      try reader.finish()
+    } catch {
+      throw .notJSON(line: line, error)
+    }
+  }
 
   // MARK: Members
 
@@ -273,15 +281,18 @@ private struct ExportLineMembers {
     }
     guard let offset, offset >= 0 else { throw malformed("is not a record: it has no offset") }
     guard let timestamp else { throw malformed("is not a record: it has no timestamp") }
+    let stored = StoredRecord(offset: offset, timestamp: timestamp, record: try content(at: timestamp))
+    return ExportedRecord(partition: partition, stored: stored)
+  }
+
+  func content(at timestamp: Int64?) throws(ExportError) -> Record {
     guard value.isPresent else { throw malformed("is not a record: it has no value, not even null") }
     var fields: [RecordHeader] = []
     for header in headers {
       fields.append(RecordHeader(key: header.name, value: try bytes(header.value, "header \(header.name)")))
     }
-    let record = Record(
+    return Record(
       key: try bytes(key, "key"), value: try bytes(value, "value"), headers: fields, timestamp: timestamp)
-    return ExportedRecord(
-      partition: partition, stored: StoredRecord(offset: offset, timestamp: timestamp, record: record))
   }
 
   private func bytes(_ field: Field, _ name: String) throws(ExportError) -> ByteBuffer? {

@@ -30,7 +30,7 @@ public struct LogImport {
 
   private let topic: Topic
   private let placement: Placement
-  private let producer: Int64
+  public let producer: Int64
   private var pending: [Int: Pending] = [:]
 
   private struct Pending {

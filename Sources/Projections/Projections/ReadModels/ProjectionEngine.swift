@@ -113,14 +113,16 @@ public final class ProjectionEngine: Sendable {
     } catch {
       throw .database(error)
     }
-    do throws(LogError) {
-      try await log.record(
-        OperatorDecision(
-          projection: projection, partition: partition, offset: offset, reason: reason, cause: cause))
-    } catch {
-      throw .log(error)
-    }
-    service?.tables.skips.add(partition, offset.value)
+    try await skip(
+      OperatorDecision(
+        projection: projection, partition: partition, offset: offset, reason: reason, cause: cause))
+  }
+
+  /// Records a decision whose cause is known. The projection need not be open.
+  public func skip(_ decision: OperatorDecision) async throws(EngineError) {
+    do throws(LogError) { try await log.record(decision) } catch { throw .log(error) }
+    let service = running.withLock { $0.first { $0.name == decision.projection } }
+    service?.tables.skips.add(decision.partition, decision.offset.value)
   }
 
   fileprivate func processor<Decider: Domain>(
@@ -313,7 +315,7 @@ public final class ProjectionEngine: Sendable {
   public func adoptCurrentTables() async throws(EngineError) {
     for service in running.withLock({ $0 }) {
       let inUse = service.tables.storage.generation
-      let current = try await readModels.current(of: service.name)
+      let current = try await currentGeneration(of: service)
       // Tables that are about to be replaced may contain events that an operator has given up.
       if current == inUse || current?.version != service.version { recordAppliedRanges(of: service) }
       guard let current, current.version == service.version else { continue }
@@ -339,6 +341,24 @@ public final class ProjectionEngine: Sendable {
           ["tables": .string(current.description), "cause": .error(error)])
       }
     }
+  }
+
+  /// Tables that were deleted while they are open count as damaged. They would go on working until the next restart, but no
+  /// other reader could open them.
+  private func currentGeneration(of service: any RunningProjection) async throws(EngineError) -> Generation? {
+    let inUse = service.tables.storage.generation
+    var failure: EngineError?
+    do throws(EngineError) {
+      if let current = try await readModels.current(of: service.name) { return current }
+    } catch {
+      failure = error
+    }
+    guard try await readModels.generations(of: service.name).contains(inUse) else {
+      service.tables.damage.note(.database(.damaged(target: "\(inUse)", findings: ["it was deleted"])))
+      return inUse
+    }
+    if let failure { throw failure }
+    return nil
   }
 
   /// Records how much of the log is both applied and durable. After a failure the earlier record is still true.

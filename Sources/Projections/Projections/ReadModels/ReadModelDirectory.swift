@@ -9,6 +9,8 @@ public struct ReadModelDirectory: ReadModels {
   public let path: FilePath
   let files: any FileSystem
   let settings: SQLiteSettings
+  /// The highest generations that were opened. Their numbers are not used again, even if their files are deleted meanwhile.
+  private let opened = LockedValue<[ProjectionName: Int]>([:])
 
   /// The file with the name of the current generation.
   static let currentName = "current"
@@ -87,7 +89,8 @@ public struct ReadModelDirectory: ReadModels {
 
   /// Returns a new generation without tables.
   public func newGeneration(of projection: ProjectionName, version: Int) throws(EngineError) -> Generation {
-    let newest = try generations(of: projection).last?.number ?? 0
+    let newest = max(
+      try generations(of: projection).last?.number ?? 0, opened.withLock { $0[projection] ?? 0 })
     try EngineError.wrapFileErrors { () throws(FileError) in
       try files.createDirectories(path / projection.text)
     }
@@ -101,6 +104,7 @@ public struct ReadModelDirectory: ReadModels {
 
   /// Opens a generation's file, and creates it if it is missing.
   public func open(_ generation: Generation, on loop: EventLoop) async throws(EngineError) -> Store {
+    opened.withLock { $0[generation.projection] = max($0[generation.projection] ?? 0, generation.number) }
     do throws(DatabaseError) {
       return try await Store.openSQLite(file(of: generation).string, settings, on: loop)
     } catch {

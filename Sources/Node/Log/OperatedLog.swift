@@ -1,11 +1,109 @@
+import CommandLine
+package import Disk
+import DomainLogs
 import KafkaGateway
-import Log
-import LogClient
-import Node
+package import Log
+package import LogClient
 import Runtime
 
-/// The operations of writing commands, on a log that this process has opened or on that of a running node.
-protocol LogClient: Sendable {
+/// A log that a command has opened itself, and that its operations use instead of the node's.
+package enum SeparateLog: Sendable {
+  /// A log that belongs to no node.
+  case open(EventLog)
+  case files(LogDirectory)
+  /// The directory of a single partition.
+  case partition(FilePath)
+  /// The log behind a gRPC port.
+  case remote(RemoteLog)
+}
+
+extension NodeConfiguration {
+  /// The directories of the node's log. Throws if its events are in another place, since its own segments would mislead.
+  package func segmentDirectories() throws -> LogDirectories {
+    let directories = LogDirectories(anyEngineIn: dataPath)
+    try KafkaEngineMarker(data: dataPath).requireAbsent(
+      advice: "read the topics with Kafka's tools, select the old segment files with --log \(directories.log)"
+    )
+    try requireOwnEvents(
+      hint: "run this command there; --log \(directories.log) names this node's unused log")
+    return directories
+  }
+}
+
+extension OperatedNode {
+  /// Returns the log, open for writing.
+  ///
+  /// - Parameter mayCreate: creates a missing log; otherwise that is an error.
+  func segments(mayCreate: Bool = false) async throws -> EventLog {
+    if case .open(let log) = separateLog { return log }
+    guard separateLog == nil else { throw Self.needsAdminPort }
+    let directories = try configuration.segmentDirectories()
+    if !mayCreate { try directories.requireLog() }
+    return try await log(mayCreate: true)
+  }
+
+  func logWriter(mayCreate: Bool = false) async throws -> any LogWriter {
+    if case .remote(let log) = separateLog { return log }
+    return LocalLog(log: try await segments(mayCreate: mayCreate), broker: nil)
+  }
+
+  /// Returns the topics and consumers. Without a running node that takes no lock.
+  func logCatalog() async throws -> any LogCatalog {
+    if case .remote(let log) = separateLog { return log }
+    guard let serving else { return try segmentFiles() }
+    return LocalLog(log: try await segments(), broker: serving.started(KafkaFeature.self) ?? nil)
+  }
+
+  /// Returns the files of one or all partitions of a topic, or without a topic those of the whole log.
+  func inspectors(of topic: String?, partition: Int?) async throws -> [PartitionInspector] {
+    try await blocking { [self] in
+      if case .partition(let path) = separateLog {
+        return [try PartitionInspector(path: path, files: LocalFileSystem())]
+      }
+      return try segmentFiles().inspectors(of: topic, partition: partition)
+    }
+  }
+
+  func segmentFiles() throws -> LogDirectory {
+    if case .files(let directory) = separateLog { return directory }
+    guard separateLog == nil else { throw Self.needsAdminPort }
+    return try configuration.segmentDirectories().openForReading()
+  }
+
+  private static var needsAdminPort: CommandFailure {
+    CommandFailure(
+      .usage, "the gRPC port does not offer this",
+      hint: "--node takes the URL of the admin port, such as http://127.0.0.1:7070")
+  }
+}
+
+extension LogDirectory {
+  package func inspectors(of topic: String?, partition index: Int?) throws -> [PartitionInspector] {
+    if let topic, let index {
+      return [try partition(PartitionID(TopicName(allowingInternal: topic), requested: index))]
+    }
+    let topics =
+      try topic.map { [try self.topic(TopicName(allowingInternal: $0))] } ?? [self.topic(.metadata)]
+      + topics()
+    return try topics.flatMap { topic in try topic.partitions.map { try partition($0, of: topic) } }
+  }
+}
+
+extension PartitionID {
+  /// Checks the number from a request.
+  init(_ topic: TopicName, requested index: Int) throws {
+    guard (0..<Self.partitionsMaximum).contains(index) else {
+      throw CommandFailure(.usage, "partition must be from 0 to \(Self.partitionsMaximum - 1)")
+    }
+    self.init(topic, index)
+  }
+}
+
+// MARK: Writing
+
+/// The changes to a log in this process, or to one behind a gRPC port.
+protocol LogWriter: Sendable {
+  func topicDefaults() async throws(LogError) -> TopicSettings
   func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError)
   func alterTopic(_ name: TopicName, _ change: TopicChange) async throws(LogError)
   func deleteTopic(_ name: TopicName) async throws(LogError)
@@ -25,8 +123,11 @@ protocol LogClient: Sendable {
   ) async throws(LogError) -> Int
 }
 
-struct LocalLog: LogClient {
+struct LocalLog: LogWriter {
   let log: EventLog
+  let broker: KafkaBroker?
+
+  func topicDefaults() -> TopicSettings { log.topicDefaults }
 
   func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) {
     try await log.createTopic(name, settings)
@@ -74,7 +175,7 @@ struct LocalLog: LogClient {
   }
 }
 
-extension RemoteLog: LogClient {
+extension RemoteLog: LogWriter {
   func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) {
     let _: Topic = try await createTopic(name, settings)
   }
@@ -90,7 +191,7 @@ extension RemoteLog: LogClient {
   /// A no-op: the node syncs appended records by itself.
   func sync(_ partition: PartitionID) async throws(LogError) {}
 
-  func offset(of bound: ReadBound, in partition: PartitionID) async throws(LogError) -> LogOffset {
+  package func offset(of bound: ReadBound, in partition: PartitionID) async throws(LogError) -> LogOffset {
     switch bound.start(now: SystemTime().wall) {
     case .beginning: try await extent(of: partition).first
     case .end: try await extent(of: partition).end
@@ -102,7 +203,7 @@ extension RemoteLog: LogClient {
 
 // MARK: Reading
 
-/// The topics and consumers of a log, in a directory or on a running node.
+/// The topics and consumers of a log, wherever it is.
 protocol LogCatalog: Sendable {
   func topicDescriptions() async throws(LogError) -> [TopicDescription]
   func topicState(_ name: TopicName) async throws(LogError) -> TopicState
@@ -113,6 +214,21 @@ protocol LogCatalog: Sendable {
 struct TopicState: Sendable {
   let topic: TopicDescription
   let extents: [(id: PartitionID, extent: OffsetRange)]
+}
+
+extension LocalLog: LogCatalog {
+  func topicDescriptions() -> [TopicDescription] {
+    log.topics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
+  }
+
+  func topicState(_ name: TopicName) throws(LogError) -> TopicState {
+    let topic = try log.topic(name)
+    return TopicState(
+      topic: TopicDescription(name: name, id: topic.id, settings: topic.settings),
+      extents: topic.partitions.map { ($0.id, $0.extent()) })
+  }
+
+  func consumerStates() async throws -> [ConsumerState] { try await ConsumerList.read(log, broker: broker) }
 }
 
 extension LogDirectory: LogCatalog {

@@ -1,0 +1,178 @@
+package import AdminGateway
+import CommandLine
+import HTTP
+import KafkaGateway
+import Log
+
+/// The operations on the topics and consumers of the event log.
+package enum TopicOperations {
+  static let all: [AnyNodeOperation] = [
+    list, create, describe, alter, delete, applyRetention, compact, listConsumers, commit, removeConsumer,
+  ]
+
+  package static let list = NodeOperation(
+    "log topic list", .get, "/topics", right: .describe, scope: .checkedByWork, "List the topics.",
+    example: ListRequest()
+  ) { request, call in
+    let topics = try await call.node.logCatalog().topicDescriptions()
+    let visible = topics.filter { call.caller.allows(.describe, on: .topic($0.name.text)) }
+    return try Page(visible.map(LogAPI.Topic.init), request, sortedBy: \.topic)
+  }
+
+  package static let create = NodeOperation(
+    "log topic create", .post, "/topics", right: .manage, scope: .topic, "Create a topic.",
+    example: LogAPI.TopicSettingsRequest(topic: "jobs", TopicChange()), subject: ["topic"]
+  ) { request, call in
+    let (name, change) = (try TopicName(request.topic), try request.change())
+    let log = try await call.node.logWriter(mayCreate: true)
+    var settings = try await log.topicDefaults()
+    if call.node.separateLog == nil {
+      settings = call.node.configuration.reservedNames.settings(ofNew: name, defaults: settings)
+    }
+    let usual = settings.partitions
+    change.apply(to: &settings)
+    if call.caller.rights != nil && settings.partitions > usual {
+      try settings.validateGrowth(topic: name.text, from: 0)
+    }
+    do {
+      try await log.createTopic(name, settings)
+    } catch LogError.topicExists where request.ifMissing {
+      return LogAPI.CreatedTopic(isNew: false, partitions: try await log.partitionCount(of: name))
+    }
+    return LogAPI.CreatedTopic(isNew: true, partitions: settings.partitions)
+  }
+
+  package static let describe = NodeOperation(
+    "log topic describe", .get, "/topics/{topic}", right: .describe,
+    "Show the settings, partitions and consumers of a topic.", example: LogAPI.TopicRequest(topic: "jobs")
+  ) { request, call in
+    let name = try TopicName(allowingInternal: request.topic)
+    let state = try await call.node.logCatalog().topicState(name)
+    return LogAPI.TopicDetails(state, try await consumers(call).filter { $0.topic == name.text })
+  }
+
+  package static let alter = NodeOperation(
+    "log topic alter", .patch, "/topics/{topic}", right: .manage, "Change the settings of a topic.",
+    example: LogAPI.TopicSettingsRequest(topic: "jobs", TopicChange()), audit: .attempted
+  ) { request, call in
+    let (name, change) = (try TopicName(request.topic), try request.change())
+    let log = try await call.node.logWriter()
+    if call.caller.rights != nil {
+      var settings = TopicSettings()
+      change.apply(to: &settings)
+      try settings.validateGrowth(topic: name.text, from: try await log.partitionCount(of: name))
+    }
+    try await log.alterTopic(name, change)
+    return Nothing()
+  }
+
+  package static let delete = NodeOperation(
+    "log topic delete", .delete, "/topics/{topic}", right: .manage, "Delete a topic with all its records.",
+    example: LogAPI.TopicRequest(topic: "old-jobs"), audit: .attempted
+  ) { request, call in
+    let name = try TopicName(request.topic)
+    try call.node.requireStopped(toChange: name)
+    try await call.node.logWriter().deleteTopic(name)
+    return Nothing()
+  }
+
+  // MARK: Cleanup
+
+  package static let applyRetention = NodeOperation(
+    "log retention", .post, "/topics/{topic}/retention", right: .manage,
+    "Delete the segments that are past their retention.",
+    example: LogAPI.RetentionRequest(topic: "jobs", force: false), kind: .job, audit: .attempted
+  ) { request, call in
+    let name = try TopicName(request.topic)
+    return try await call.node.segments().applyRetention(name, force: request.force).partitions.map(
+      LogAPI.Retention.init)
+  }
+
+  package static let compact = NodeOperation(
+    "log compact", .post, "/topics/{topic}/compaction", right: .manage,
+    "Keep only the latest record of each key.",
+    example: LogAPI.TopicRequest(topic: "jobs"), kind: .job, audit: .attempted
+  ) { request, call in
+    let name = try TopicName(request.topic)
+    let log = try await call.node.segments()
+    guard try log.topic(name).settings.cleanup.compacts else {
+      throw CommandFailure(
+        .data, "topic \(name) is not compacted", hint: "`varve log topic alter \(name) --cleanup compact`")
+    }
+    return try await log.compact(name).partitions.map(LogAPI.Compaction.init)
+  }
+
+  // MARK: Consumers
+
+  package static let listConsumers = NodeOperation(
+    "log consumers list", .get, "/consumers", right: .describe, scope: .checkedByWork,
+    "List the positions of consumers and of Kafka's consumer groups.", example: ListRequest()
+  ) { request, call in
+    try Page(try await consumers(call), request) { consumer in
+      // The number is padded so that partition 10 follows partition 9.
+      [consumer.consumer, consumer.kind, consumer.topic ?? "", "\(1_000_000 + (consumer.partition ?? 0))"]
+        .joined(separator: "\0")
+    }
+  }
+
+  package static let commit = NodeOperation(
+    "log consumers commit", .put, "/consumers/{consumer}/positions", right: .append, scope: .checkedByWork,
+    "Set the position of a consumer in a partition.",
+    example: LogAPI.Commit(consumer: "billing", topic: "jobs", partition: 0, position: .end, kind: .consumer),
+    subject: ["consumer", "topic"]
+  ) { request, call in
+    let consumer = try ConsumerName(request.consumer)
+    let partition = try PartitionID(TopicName(request.topic), requested: request.partition ?? 0)
+    let resource = LogResource.position(consumer: consumer.text, topic: partition.topic.text)
+    try call.caller.require(.append, on: resource)
+    let bound = try ReadBound(request.position, member: "position")
+    let log = try await call.node.logWriter()
+    let offset = try await log.offset(of: bound, in: partition)
+    try await log.commit(
+      consumer, partition, position: offset, kind: request.isSnapshot ? .snapshot : .consumer)
+    await call.caller.rights?.claim(resource)
+    return LogAPI.Position(position: offset.value)
+  }
+
+  package static let removeConsumer = NodeOperation(
+    "log consumers remove", .delete, "/consumers/{consumer}", right: .append, scope: .checkedByWork,
+    "Remove the positions of a consumer.",
+    example: LogAPI.ConsumerRemoval(consumer: "billing", topic: "jobs", partition: nil),
+    audit: .attempted, subject: ["consumer", "topic"]
+  ) { request, call in
+    let (consumer, topic) = (try ConsumerName(request.consumer), try request.topic.map { try TopicName($0) })
+    if request.partition != nil && topic == nil { throw CommandFailure(.usage, "partition needs topic") }
+    if call.caller.rights != nil {
+      let own = try await call.node.segments().consumers.filter { $0.name == consumer }
+      for topic in topic.map({ [$0] }) ?? own.map(\.partition.topic) {
+        try call.caller.require(.append, on: .position(consumer: consumer.text, topic: topic.text))
+      }
+    }
+    let log = try await call.node.logWriter()
+    return LogAPI.RemovedPositions(
+      partitions: try await log.removeConsumer(consumer, topic: topic, partition: request.partition))
+  }
+
+  /// The consumers that the caller may see.
+  private static func consumers(_ call: NodeCall) async throws -> [LogAPI.Consumer] {
+    let visible = try await call.node.logCatalog().consumerStates().filter { state in
+      let topic = state.partition?.topic.text
+      guard state.kind == ConsumerState.groupKind else {
+        return call.caller.allows(.describe, on: .position(consumer: state.name, topic: topic ?? ""))
+      }
+      return call.caller.allows(.describe, on: .group(state.name))
+        && topic.map { call.caller.allows(.describe, on: .topic($0)) } ?? true
+    }
+    return visible.map(LogAPI.Consumer.init)
+  }
+}
+
+extension OperatedNode {
+  /// Throws if a running node may be using the topic for itself.
+  func requireStopped(toChange topic: TopicName) throws {
+    guard serving != nil, configuration.reservedNames.contains(topic: topic.text) else { return }
+    throw CommandFailure(
+      .temporary, "the running node uses the topic \(topic) itself", hint: "stop the node first",
+      reason: "running")
+  }
+}

@@ -1,0 +1,165 @@
+import AdminGateway
+import Core
+import Database
+import JSON
+import Log
+import Projections
+
+/// The requests and responses of the operations on projections.
+package enum ProjectionAPI {
+  package struct Name: Codable, Sendable {
+    let projection: String
+
+    package init(projection: String) { self.projection = projection }
+  }
+
+  /// The progress of a projection in one partition.
+  package struct Status: Codable, Sendable {
+    package let projection: String
+    package let version: Int
+    package let generation: Int
+    package let topic: String
+    package let partition: Int
+    package let position: Int64
+    package let lag: Int
+    package let stoppedAt: Int64?
+    package let cause: String?
+    package let loss: String?
+    /// The version that a rebuild would have.
+    package let programVersion: Int
+
+    init(_ part: ProjectionStatus.Part, of status: ProjectionStatus) {
+      let tables = status.generation
+      (projection, version, generation) = (tables.projection.text, tables.version, tables.number)
+      (topic, partition, position, lag) = (
+        part.partition.topic.text, part.partition.index, part.position.value, Int(part.lag)
+      )
+      (stoppedAt, cause) = (part.failure?.offset.value, part.failure?.cause)
+      (loss, programVersion) = (status.loss?.description, status.programVersion)
+    }
+  }
+
+  package struct Replayable: Codable, Sendable {
+    package let projection: String
+    package let hasTables: Bool
+  }
+
+  package struct Skip: Codable, Sendable {
+    let projection: String
+    let partition: Int?
+    let offset: Int64
+    let reason: String
+
+    package init(projection: String, partition: Int, offset: Int64, reason: String) {
+      (self.projection, self.partition, self.offset, self.reason) = (projection, partition, offset, reason)
+    }
+  }
+
+  package struct Skipped: Codable, Sendable {
+    package let partition: String
+    /// False if the skip takes effect at the next start of the node.
+    package let isRunning: Bool
+  }
+
+  package struct GenerationName: Codable, Sendable {
+    let projection: String
+    let generation: Int
+
+    package init(projection: String, generation: Int) {
+      (self.projection, self.generation) = (projection, generation)
+    }
+  }
+
+  package struct Dropped: Codable, Sendable {
+    package let tables: String
+  }
+
+  // MARK: Replays
+
+  package struct Rebuild: Codable, Sendable {
+    let projection: String
+    let acceptLoss: Bool
+
+    package init(projection: String, acceptLoss: Bool) {
+      (self.projection, self.acceptLoss) = (projection, acceptLoss)
+    }
+  }
+
+  package struct Built: Codable, Sendable {
+    package let projection: String
+    package let done: String
+    package let offsets: Int64
+    /// The generation that was current before, and is kept.
+    package let replaced: Int?
+
+    package init(projection: String, done: String, offsets: Int64, replaced: Int? = nil) {
+      (self.projection, self.done, self.offsets, self.replaced) = (projection, done, offsets, replaced)
+    }
+  }
+
+  package struct VerifiedTable: Codable, Sendable {
+    package let projection: String
+    package let table: String
+    package let holds: Bool
+    package let rows: Int
+    package let rowsReplayed: Int
+    package let digest: String
+    package let digestReplayed: String
+    /// The first row that differs.
+    package let live: String?
+    package let replayed: String?
+
+    init(_ compared: Verification.Table, of name: ProjectionName) {
+      (projection, table, holds) = (name.text, compared.live.table, compared.isSame)
+      (rows, rowsReplayed) = (compared.live.rows, compared.replayed.rows)
+      (digest, digestReplayed) = (compared.live.hash, compared.replayed.hash)
+      live = compared.difference.map { Self.row($0.left, $0.columns) }
+      replayed = compared.difference.map { Self.row($0.right, $0.columns) }
+    }
+
+    private static func row(_ values: [SQLValue]?, _ columns: [String]) -> String {
+      guard let values else { return "(missing)" }
+      return zip(columns, values).map { "\($0)=\($1.literal)" }.joined(separator: " ")
+    }
+  }
+
+  // MARK: Tables
+
+  package struct Table: Codable, Sendable {
+    package let table: String
+    package let columns: [String]
+    package let rows: Int
+  }
+
+  package struct RowsRequest: PageRequest {
+    let projection: String
+    let table: String
+    package var limit: Int?
+    package var cursor: String?
+
+    package init(projection: String, table: String) { (self.projection, self.table) = (projection, table) }
+  }
+}
+
+extension SQLValue {
+  fileprivate var literal: String {
+    switch self {
+    case .null: "NULL"
+    case .integer(let value): String(value)
+    case .real(let value): String(value)
+    case .text(let text): "'\(text)'"
+    case .bytes(let bytes): "x'\(Hex.encode(bytes.readable))'"
+    }
+  }
+
+  /// Bytes are a string in the hexadecimal notation of PostgreSQL.
+  var json: JSONValue {
+    switch self {
+    case .null: .null
+    case .integer(let value): .integer(value)
+    case .real(let value): JSONNumber("\(value)").map { .number($0) } ?? .string("\(value)")
+    case .text(let text): .string(text)
+    case .bytes(let bytes): .string("\\x" + Hex.encode(bytes.readable))
+    }
+  }
+}

@@ -1,0 +1,325 @@
+package import AdminGateway
+import Capture
+import CommandLine
+import Database
+import HTTP
+package import JSON
+import Log
+package import Projections
+import Runtime
+
+/// The operations on projections. They open log and tables themselves and take no lock, so they also work on a projection that
+/// the node has not opened, or could not open.
+package enum ProjectionOperations {
+  static let all: [AnyNodeOperation] = [list, replayable, tables, rows, rebuild, verify, skip, drop]
+
+  private static let example = ProjectionAPI.Name(projection: "cluster")
+  private static let configurationHint = "if the stopped node has a configuration, name it with --config"
+
+  package static let list = NodeOperation(
+    "projections list", .get, "/projections", right: .describe,
+    "List the projections with position, lag and last error.",
+    example: ListRequest(), isAlwaysAvailable: true
+  ) { request, call in
+    let statuses = try await StoredProjections.with(call, awaitsNode: false) { stored in
+      var statuses: [ProjectionAPI.Status] = []
+      for projection in try Features.projections {
+        guard let generation = try await stored.models.current(of: projection.name),
+          try await stored.models.hasTopic(of: projection, in: stored.log)
+        else { continue }
+        let status = try await stored.status(of: projection, generation)
+        statuses += status.parts.map { ProjectionAPI.Status($0, of: status) }
+      }
+      return statuses
+    }
+    return try Page(statuses, request) { "\($0.projection) \(1_000_000 + $0.partition)" }
+  }
+
+  // MARK: Tables
+
+  package static let tables = NodeOperation(
+    "projections show", .get, "/projections/{projection}/tables", right: .describe,
+    "List the tables of a projection.", example: example
+  ) { request, call in
+    try await read(request.projection, call) { reader, shapes throws(DatabaseError) in
+      var tables: [ProjectionAPI.Table] = []
+      for shape in shapes {
+        tables.append(
+          ProjectionAPI.Table(
+            table: shape.name, columns: shape.columns, rows: try await reader.count(of: shape)))
+      }
+      return tables
+    }
+  }
+
+  package static let rows = NodeOperation(
+    "projections show TABLE", .get, "/projections/{projection}/tables/{table}", right: .node,
+    "List the rows of a table in the order of its key.",
+    example: ProjectionAPI.RowsRequest(projection: "cluster", table: "nodes")
+  ) { request, call in
+    let limit = try request.checkedLimit()
+    guard let skipped = Int(try request.lastKey() ?? "0"), (0..<1 << 48).contains(skipped) else {
+      throw CommandFailure(.usage, "cursor is not the member next of an earlier page")
+    }
+    let page = try await read(request.projection, call) {
+      reader, shapes throws(DatabaseError) -> Page<JSONValue>? in
+      guard let shape = shapes.first(where: { $0.name == request.table }) else { return nil }
+      let total = try await reader.count(of: shape)
+      let order = (shape.key.isEmpty ? shape.columns : shape.key).map(DynamicSQL.quoted).joined(
+        separator: ", ")
+      let found = try await reader.rows(
+        dynamic: "SELECT * FROM \(DynamicSQL.quoted(shape.name)) ORDER BY \(order) LIMIT ? OFFSET ?",
+        [.integer(Int64(limit)), .integer(Int64(skipped))])
+      let items = found.rows.map { row in
+        JSONValue.object(
+          JSONObject(zip(found.columns.names, row).map { JSONObject.Member(key: $0, value: $1.json) }))
+      }
+      return Page(items: items, lastKey: skipped + limit < total ? "\(skipped + limit)" : nil, total: total)
+    }
+    guard let page else {
+      throw CommandFailure.notFound(
+        "\(request.projection) has no such table",
+        hint: "`varve projections show \(request.projection)` lists its tables")
+    }
+    return page
+  }
+
+  private static func read<Output: Sendable>(
+    _ name: String, _ call: NodeCall,
+    _ body: @escaping @Sendable (TableReader, [SchemaShape.Table]) async throws(DatabaseError) -> Output
+  ) async throws -> Output {
+    let projection = try Features.projection(named: name)
+    return try await StoredProjections.with(call) { stored in
+      guard let model = try await stored.models.openForReading(projection, on: stored.loop) else {
+        throw CommandFailure.notFound(
+          "\(name) has no read model yet", hint: "`varve replay --projection \(name)` builds one")
+      }
+      return try await withCleanup {
+        try await model.read { reader throws(DatabaseError) in
+          let dynamic = try await projection.dynamicTables(reading: reader)
+          return try await body(reader, try SchemaShape(of: [projection.schema]).tables + dynamic)
+        }
+      } cleanup: {
+        try await model.close()
+      }
+    }
+  }
+
+  // MARK: Replays
+
+  package static let replayable = NodeOperation(
+    "replay list", .get, "/replayable-projections", right: .describe,
+    "List the projections that the node has, as far as its tables, its log and its configuration show.",
+    example: Nothing(),
+    isAlwaysAvailable: true
+  ) { _, call in
+    let (configuration, all) = (call.node.configuration, try Features.projections)
+    let enabled = try Features.all.filter { $0.isEnabled(in: configuration) }.flatMap { try $0.projections }
+      .filter { !($0 is CaptureProjection) || $0.topic.text == configuration.captureTopic.rawValue }
+      .map(\.name)
+    return try await StoredProjections.with(call) { stored in
+      var used: [ProjectionAPI.Replayable] = []
+      for projection in all {
+        // A topic does not imply the projection if two share it, or if it is another node's.
+        let isImplied =
+          all.count { $0.topic == projection.topic } == 1 && configuration.logPlace != .followedNode
+        let hasTables = try await !stored.models.generations(of: projection.name).isEmpty
+        guard hasTables || isImplied || enabled.contains(projection.name),
+          try await stored.models.hasTopic(of: projection, in: stored.log)
+        else { continue }
+        // A damaged record of the current generation is for a verification to report, and for a rebuild to replace.
+        let isCurrent = (try? await stored.models.current(of: projection.name) == nil) != true
+        used.append(ProjectionAPI.Replayable(projection: projection.name.text, hasTables: isCurrent))
+      }
+      return used
+    }
+  }
+
+  package static let rebuild = NodeOperation(
+    "replay", .post, "/projections/{projection}/rebuild", right: .manage,
+    "Build a new generation of a projection's tables from the log, and keep the old one.",
+    example: ProjectionAPI.Rebuild(projection: "cluster", acceptLoss: false), kind: .job
+  ) { request, call in
+    let rebuilt = try await replay(request.projection, .full, call) { projection, stored, progress in
+      let rebuilt = try await stored.models.rebuild(
+        projection, from: stored.log, on: stored.loop,
+        start: request.acceptLoss ? .beginningAcceptingLoss : .beginning,
+        progress: progress)
+      if request.acceptLoss && projection is CaptureProjection {
+        call.warn(
+          "the tables may lack the lost changes; if they are captured from a MySQL server, `varve canal snapshot` reads them again"
+        )
+      }
+      return rebuilt
+    }
+    return ProjectionAPI.Built(
+      projection: request.projection, done: "rebuilt as generation \(rebuilt.generation.number)",
+      offsets: rebuilt.positions.values.reduce(0) { $0 + $1.value }, replaced: rebuilt.replaced?.number)
+  }
+
+  package static let verify = NodeOperation(
+    "replay --verify", .post, "/projections/{projection}/verify", right: .node,
+    "Compare a projection's tables with a replay of the log. A difference is shown with its row.",
+    example: example, kind: .job,
+    audit: .never
+  ) { request, call in
+    try await replay(request.projection, .reading, call) { projection, stored, progress in
+      guard try await stored.models.current(of: projection.name) != nil else {
+        throw CommandFailure(.data, "\(projection.name) has no read model yet", hint: configurationHint)
+      }
+      let verification = try await stored.models.verify(
+        projection, from: stored.log, on: stored.loop, progress: progress)
+      return verification.tables.map { ProjectionAPI.VerifiedTable($0, of: projection.name) }
+    }
+  }
+
+  private static func replay<Output: Sendable>(
+    _ name: String, _ access: ReadModelSchemas.Access, _ call: NodeCall,
+    _ body: (any Projection, StoredProjections, @escaping @Sendable (ReplayProgress) -> Void) async throws ->
+      Output
+  ) async throws -> Output {
+    let projection = try Features.projection(named: name)
+    let step = LockedValue<JobStep?>(nil)
+    do {
+      return try await StoredProjections.with(call, access) { stored in
+        guard try await stored.models.hasTopic(of: projection, in: stored.log) else {
+          throw CommandFailure(.data, "the log has no topic \(projection.topic)", hint: configurationHint)
+        }
+        return try await body(projection, stored) { progress in
+          let done = progress.resumedAt + progress.done
+          step.withLock { step in
+            step =
+              step ?? call.progress(ProgressState(name, unit: .items("events"), total: done + progress.left))
+            step?.advance(to: done)
+          }
+        }
+      }
+    } catch {
+      if case .lost = error as? EngineError, call.node.configuration.files.isEnabled,
+        ["files", "cluster"].contains(name)
+      {
+        call.warn(FilesFeature.recoveryAdvice)
+      }
+      throw error
+    }
+  }
+
+  // MARK: Decisions of an operator
+
+  package static let skip = NodeOperation(
+    "projections skip", .post, "/projections/{projection}/skip", right: .manage,
+    "Skip the event on which a projection failed.",
+    example: ProjectionAPI.Skip(
+      projection: "cluster", partition: 0, offset: 4711, reason: "written by a test"),
+    subject: ["projection", "offset"]
+  ) { request, call in
+    try call.node.configuration.requireOwnEvents()
+    guard (1...1000).contains(request.reason.utf8.count) else {
+      throw CommandFailure(.usage, "reason must have 1 to 1000 bytes")
+    }
+    let projection = try Features.projection(named: request.projection)
+    let (name, index) = (projection.name, request.partition ?? 0)
+    let status = try await StoredProjections.with(call) { stored in
+      guard let newest = try await stored.models.generations(of: name).last else {
+        throw CommandFailure(.data, "\(name) has no read model yet")
+      }
+      // The failure may be that of a rebuild, which has not become current because of it.
+      let status = try await stored.status(of: projection, newest)
+      guard status.parts.allSatisfy({ $0.failure == nil }),
+        let current = try await stored.models.current(of: name)
+      else {
+        return status
+      }
+      return try await stored.status(of: projection, current)
+    }
+    guard status.parts.indices.contains(index) else {
+      throw CommandFailure(.data, "\(name) has no partition \(index)")
+    }
+    let part = status.parts[index]
+    guard let failure = part.failure, failure.offset.value == request.offset else {
+      let state = part.failure.map { "it failed at offset \($0.offset)" } ?? "it has not failed"
+      throw CommandFailure(
+        .data, "\(name) did not fail at offset \(request.offset) of \(part.partition): \(state)")
+    }
+    let engine = try await call.node.running(ProjectionsFeature.self).engine
+    try await engine.skip(
+      OperatorDecision(
+        projection: name, partition: part.partition, offset: failure.offset, reason: request.reason,
+        cause: failure.cause))
+    return ProjectionAPI.Skipped(partition: part.partition.description, isRunning: call.node.serving != nil)
+  }
+
+  package static let drop = NodeOperation(
+    "projections drop", .delete, "/projections/{projection}/generations/{generation}", right: .manage,
+    "Delete an old generation of a projection's tables.",
+    example: ProjectionAPI.GenerationName(projection: "cluster", generation: 1), audit: .attempted
+  ) { request, call in
+    guard let name = ProjectionName(request.projection) else {
+      throw CommandFailure(.data, "\(request.projection.prefix(64)) is not the name of a projection")
+    }
+    return try await StoredProjections.with(call, .full) { stored in
+      guard
+        let selected = try await stored.models.generations(of: name).first(where: {
+          $0.number == request.generation
+        })
+      else {
+        throw CommandFailure.notFound("\(name) has no generation \(request.generation)")
+      }
+      if try await stored.models.current(of: name) == selected {
+        throw CommandFailure(.data, "\(selected) is in use", hint: "`varve replay` builds a new generation")
+      }
+      try await stored.models.drop(selected)
+      return ProjectionAPI.Dropped(tables: selected.description)
+    }
+  }
+}
+
+/// The log and the tables of a node, opened apart from its engine.
+struct StoredProjections {
+  let log: any EventSource
+  let models: any ReadModels
+  let loop: EventLoop
+
+  static func with<Output: Sendable>(
+    _ call: NodeCall, _ access: ReadModelSchemas.Access = .reading, awaitsNode: Bool = true,
+    _ body: (StoredProjections) async throws -> Output
+  ) async throws -> Output {
+    if awaitsNode {
+      // A node notices rebuilt or deleted tables only once a second. Its health reports a failure to replace them.
+      try? await call.node.serving?.started(ProjectionsFeature.self)?.maintain()
+    }
+    let configuration = call.node.configuration
+    let storage = try ReadModelStorage(configuration)
+    return try await TemporaryEventLoop.with { loop in
+      try await DomainEvents.read(configuration, on: loop) { log in
+        try await storage.with(access, on: loop) {
+          try await body(StoredProjections(log: log, models: $0, loop: loop))
+        }
+      }
+    }
+  }
+
+  func status(of projection: some Projection, _ generation: Generation) async throws -> ProjectionStatus {
+    try await models.status(of: projection, generation, log: log, on: loop)
+  }
+}
+
+extension Features {
+  package static func projection(named name: String) throws -> any Projection {
+    let all = try projections
+    guard let projection = all.first(where: { $0.name.text == name }) else {
+      throw CommandFailure.notFound(
+        "there is no projection \(name.prefix(64))",
+        hint: "available: \(all.map(\.name.text).joined(separator: ", "))")
+    }
+    return projection
+  }
+}
+
+extension TableReader {
+  fileprivate func count(of table: SchemaShape.Table) async throws(DatabaseError) -> Int {
+    let found = try await rows(dynamic: "SELECT count(*) FROM \(DynamicSQL.quoted(table.name))", [])
+    guard case .integer(let count) = found.rows.first?.first else { return 0 }
+    return Int(count)
+  }
+}

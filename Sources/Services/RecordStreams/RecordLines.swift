@@ -1,0 +1,102 @@
+package import Core
+package import Log
+
+/// Reads partitions one after the other, as blocks of JSON lines. Only the partition that is being read holds files.
+package struct RecordLines: Sendable {
+  /// The records of one partition that are still to be read.
+  package struct Range: Sendable {
+    let partition: PartitionInspector
+    var start: ReadStart
+    let ends: [ReadEnd]
+
+    package init(_ partition: PartitionInspector, from start: ReadStart, ends: [ReadEnd]) {
+      self.partition = partition
+      self.start = start
+      self.ends = ends
+    }
+  }
+
+  private static let blockBytes = 256 << 10
+
+  private let json: RecordJSON
+  private let decodes: Bool
+  private let limit: Int
+  private var unread: ArraySlice<Range>
+  /// The ranges whose ends the partitions have not reached yet.
+  private var unfinished: [Range] = []
+  private var reader: RecordReader?
+  package private(set) var count = 0
+
+  /// - Parameter decodes: shows events as JSON, and names the topic. Otherwise the lines are those of an export.
+  package init(_ ranges: [Range], decodes: Bool, limit: Int = .max) {
+    json = RecordJSON(showingEventsBy: decodes ? EventPayloads() : nil)
+    self.decodes = decodes
+    self.limit = limit
+    unread = ranges[...]
+  }
+
+  /// Returns the next lines, or nil when all records that exist now have been read. It blocks.
+  package mutating func next() throws(LogError) -> ByteBuffer? {
+    var lines = ByteBuffer()
+    while lines.count < Self.blockBytes, count < limit, var range = unread.first {
+      let id = range.partition.id
+      if reader == nil {
+        reader = RecordReader(try range.partition.reader(from: range.start), of: id, ends: range.ends)
+      }
+      if let record = try reader?.next() {
+        json.append(record, partition: id.index, topic: decodes ? id.topic : nil, to: &lines)
+        lines.append("\n")
+        count += 1
+        continue
+      }
+      if let reader = reader.take(), !reader.isFinished {
+        range.start = .offset(reader.nextOffset)
+        unfinished.append(range)
+      }
+      unread.removeFirst()
+    }
+    return lines.isEmpty ? nil : lines
+  }
+
+  /// Makes `next` look for new records. Returns false if no more can be selected.
+  package mutating func resume() -> Bool {
+    unread += exchange(&unfinished, with: [])
+    return count < limit && !unread.isEmpty
+  }
+}
+
+extension [Record] {
+  /// The records as JSON lines, which `Record(parsing:line:)` reads.
+  package var jsonLines: ByteBuffer {
+    var lines = ByteBuffer()
+    let json = RecordJSON(showingEventsBy: nil)
+    for record in self {
+      json.append(
+        StoredRecord(offset: 0, timestamp: 0, record: record), partition: nil, topic: nil, to: &lines)
+      lines.append("\n")
+    }
+    return lines
+  }
+}
+
+extension ByteBuffer {
+  /// Removes the first line, and returns it without its line break; nil if the buffer is empty.
+  package mutating func takeLine() -> ByteBuffer? {
+    if isEmpty { return nil }
+    let line = split(withReadableBytes { $0.firstIndex(of: UInt8(ascii: "\n")) } ?? count)
+    if !isEmpty { consume(1) }
+    return line
+  }
+
+  package var lineCount: Int { withReadableBytes { $0.count { $0 == UInt8(ascii: "\n") } } }
+}
+
+extension [ByteBuffer] {
+  /// The lines, each with a line break.
+  package var joinedAsLines: ByteBuffer {
+    reduce(into: ByteBuffer()) { joined, line in
+      joined.append(line)
+      joined.append("\n")
+    }
+  }
+}
