@@ -40,7 +40,7 @@ IN_BACKGROUND = "{} & node=$!; ready"
 
 # The steps that a page describes in prose. Each text is replaced once, and `{}` in the replacement stands for it.
 STEPS = {
-    "README.md": {"scripts/setup": ""},
+    "README.md": {"PATH=": "scripts/run varve data & node=$!; ready; await mountpoint data/mnt\n{}"},
     "docs/guides/capture.md": {
         "varve serve -c varve.yaml --data data": f"{MYSQL}\ncp block-0.yaml varve.yaml\n{IN_BACKGROUND}",
         "curl -s http://127.0.0.1:7700": """stop; meilisearch --no-analytics 2>meilisearch.log &
@@ -64,8 +64,8 @@ STEPS = {
         "wormfs store": "# {}",
     },
     "docs/operating/log.md": {
-        "export VARVE_TOKEN": "varve serve -c block-0.yaml --data db1 & node=$!; ready\n{}",
-        "--follow --node db1:7411 --tls-ca ca.pem": "{} >followed & await test -s followed; kill $!",
+        "export VARVE_TOKEN": "varve serve -c block-0.yaml --data db1 & node=$!; await curl -f --cacert ca.pem https://db1:7070/readyz\n{}",
+        "--follow --node https://db1:7070 --tls-ca ca.pem": "{} >followed & await test -s followed; kill $!",
         "varve log topic create jobs\n": "stop; unset VARVE_TOKEN; rm -r data\n{}",
         "kill -9 $writer; wait $writer;": "set +e; {} set -e;",
     },

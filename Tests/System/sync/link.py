@@ -1,4 +1,4 @@
-"""The connections of the test client, with the habits of betterbase's client that docs/internals/sync-connections.md describes."""
+"""The test client's connections, with the habits of betterbase's client that docs/internals/sync-connections.md describes."""
 
 import asyncio
 import collections

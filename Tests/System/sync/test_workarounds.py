@@ -1,4 +1,4 @@
-"""Each workaround of the server has a scenario that succeeds with it and fails without it (docs/internals/sync-connections.md)."""
+"""Each workaround has a scenario that succeeds with it and fails without it (docs/internals/sync-connections.md)."""
 
 import asyncio
 

@@ -1,0 +1,111 @@
+"""The commands for the log and the projections: without a node, beside one, and from afar."""
+
+import json
+import re
+import shutil
+
+import pytest
+
+from ..harness import VARVE, Node, Process, wait
+from .api import PREFIX, principals, send, token
+from .test_admin import afar, objects
+
+TOKENS = principals(ops={"right": "node"}, shop={"right": "append", "topics": ["shop.*"]})
+
+STORY = [
+    (0, "log topic create jobs --partitions 2 --cleanup compact"),
+    (65, "log topic create jobs"),
+    (0, "log topic alter jobs --retention-age 7d"),
+    (0, "log append jobs first --key a --header source=test"),
+    (0, "log append jobs --key-separator : --batch 2 --durability written"),
+    (65, "log append jobs lost --key a --partition 2"),
+    (0, "log cat jobs --value-only"),
+    (0, "log cat jobs --value-only --key b"),
+    (0, "log cat jobs --value-only --limit 1"),
+    (0, "log tail jobs -n 1 --value-only"),
+    (65, "log cat jobs --from 99"),
+    (0, "log consumers commit billing jobs end"),
+    (0, "log consumers remove billing"),
+    (65, "log consumers remove billing"),
+    (0, "log retention jobs"),
+    (0, "log compact jobs --json"),
+    (0, "log stat jobs --keys"),
+    (0, "log verify jobs"),
+    (0, "log export jobs --output jobs.jsonl"),
+    (0, "log import jobs.jsonl --topic copy --create"),
+    (0, "log import jobs.jsonl --topic copy"),
+    (0, "log cat copy --value-only"),
+    (0, "log topic delete jobs --yes"),
+    (65, "log topic describe jobs"),
+    (0, "replay --projection cluster"),
+    (0, "projections drop cluster 1"),
+    (65, "projections drop cluster 2"),
+    (65, "projections skip cluster --offset 0 --reason test"),
+    (65, "projections show cluster nothing"),
+]
+
+
+def test_every_way_gives_the_same_output_and_exit_code(folder):
+    def tell(way):
+        with Node(folder / way, {"access.tokens": TOKENS}) as node:
+            node.run("cluster", "init", "lake")
+            if way != "alone":
+                node.start()
+            call = (lambda *line, **options: afar(node, *line, **options)) if way == "afar" else node.run
+            results = [call(*line.split(), code=code, input="a:1\nb:2\nc:3\n") for code, line in STORY]
+            assert all(table["holds"] for table in objects(call("replay", "--verify", "--json")))
+            texts = [result.stdout + result.stderr * (result.returncode != 0) for result in results]
+            return [re.sub(r"\d{4}-\S+Z| +", " ", text.replace(", being written", "")) for text in texts]
+
+    alone = tell("alone")
+    assert sorted(alone[6].split()) == ["1", "2", "3", "first"] and "4 already imported" in alone[20]
+    assert tell("beside") == alone
+    assert tell("afar") == alone
+
+
+def test_records_are_followed_from_afar(folder):
+    with Node(folder, {"access.tokens": TOKENS}).start() as node:
+        node.run("log", "topic", "create", "jobs", "--partitions=2")
+        node.run("log", "append", "jobs", "old", "-p", "1")
+        url = f"http://127.0.0.1:{node.admin_port}"
+        line = [VARVE, "log", "tail", "jobs", "--follow", "--value-only", "--limit=3", "--node", url]
+        follower = Process(line, folder / "followed", env={"VARVE_TOKEN": token("ops")})
+        wait("the old record", lambda: "old" in (folder / "followed").read_text())
+        for partition in "01":
+            node.run("log", "append", "jobs", f"new{partition}", "-p", partition)
+        assert sorted(follower.finish().split()) == ["new0", "new1", "old"]
+
+
+def test_a_token_sees_and_changes_only_its_topics(folder):
+    with Node(folder, {"access.tokens": TOKENS}).start() as node:
+        for topic in ("shop.orders", "wages"):
+            node.run("log", "topic", "create", topic)
+            node.run("log", "consumers", "commit", "billing", topic, "0")
+        for listing in (["topic", "list"], ["consumers", "list"]):
+            assert [item["topic"] for item in objects(afar(node, "log", *listing, "--json", name="shop"))] == ["shop.orders"]
+        for line in ("append wages x", "cat wages", "export cluster", "consumers commit own wages 0", "consumers remove billing"):
+            afar(node, "log", *line.split(), name="shop", code=77)
+        assert len(objects(node.run("log", "consumers", "list", "--json"))) == 2
+        assert send(node.admin_port, "GET", f"{PREFIX}/projections/cluster/tables/nodes", "shop").status == 403
+
+
+def test_a_running_node_keeps_its_own_topics(folder):
+    with Node(folder).start() as node:
+        assert "stop the node" in node.run("log", "topic", "delete", "cluster", "--yes", code=75).stderr
+
+
+@pytest.mark.parametrize("deleted", ["cluster", "cluster/1-v1.sqlite"])
+def test_tables_that_are_deleted_beside_the_node_are_replayed(folder, deleted):
+    def names():
+        return [row["name"] for row in objects(node.run("projections", "show", "cluster", "nodes", "--json"))]
+
+    with Node(folder).start() as node:
+        node.run("cluster", "init", "lake")
+        node.run("cluster", "node", "join", "alpha", "--address", "/ip4/10.0.0.1/tcp/4001")
+        path = node.data / "projections" / deleted
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+        node.run("replay", "--projection", "cluster")
+        node.run("cluster", "node", "join", "beta", "--address", "/ip4/10.0.0.2/tcp/4001")
+        assert sorted(names()) == ["alpha", "beta"]
+        node.run("replay", "--verify")
+        assert json.loads(node.run("cluster", "status", "--json").stdout)
