@@ -41,6 +41,7 @@ IN_BACKGROUND = "{} & node=$!; ready"
 # The steps that a page describes in prose. Each text is replaced once, and `{}` in the replacement stands for it.
 STEPS = {
     "README.md": {"PATH=": "scripts/run varve data & node=$!; ready; await mountpoint data/mnt\n{}"},
+    "docs/start/install.md": {"varve config show": "cp block-0.yaml varve.yaml\n{}", "varve serve -c varve.yaml": IN_BACKGROUND},
     "docs/guides/capture.md": {
         "varve serve -c varve.yaml --data data": f"{MYSQL}\ncp block-0.yaml varve.yaml\n{IN_BACKGROUND}",
         "curl -s http://127.0.0.1:7700": """stop; meilisearch --no-analytics 2>meilisearch.log &
