@@ -64,6 +64,20 @@ def test_a_transaction_goes_on_after_a_rollback_to_a_savepoint(folder, server):
     compare(server, node)
 
 
+@pytest.mark.parametrize("release", [MARIADB])
+def test_zero_bytes_are_replaced_in_text_and_kept_in_binary_strings(folder, server):
+    server.sql("CREATE DATABASE shop CHARACTER SET utf8mb4", "CREATE TABLE shop.notes (id int PRIMARY KEY, a blob, b blob)")
+    node = CaptureNode(folder / "node", server, ["shop.*"]).start_streaming()
+    # The first row comes with the snapshot that follows the change of type, and the second from the binlog.
+    insert = "INSERT INTO notes VALUES ({}, x'610062', x'610062')"
+    server.sql(insert.format(1), "ALTER TABLE notes MODIFY a varchar(20)", database="shop")
+    catch_up(server, node)
+    server.sql(insert.format(2), database="shop")
+    node.wait_until("the second row", lambda: node.tables("canal").execute("SELECT id FROM notes WHERE id = 2").fetchall())
+    assert node.tables("canal").execute("SELECT a, b FROM notes").fetchall() == [("a\ufffdb", b"a\0b")] * 2
+    compare(server, node)
+
+
 def check_workload(folder, server, seed, seconds, victims, engines):
     create_database(server)
     node, stopped = CaptureNode(folder / "node", server, ["shop.*", "!shop.ignored*"]), threading.Event()
@@ -131,7 +145,10 @@ def comparable(kind, left):
         return float(left)
     if kind == "bit":
         return int.from_bytes(left, "big")
-    return left.decode() if isinstance(left, bytes) and kind not in ("varbinary", "blob") else left
+    if kind in ("varbinary", "blob"):
+        return left
+    # PostgreSQL cannot store U+0000, so no read model does.
+    return (left.decode() if isinstance(left, bytes) else left).replace("\0", "\ufffd")
 
 
 def compare(server, node):

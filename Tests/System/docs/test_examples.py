@@ -196,7 +196,9 @@ def test_commands_succeed(page, desk):
     write_configurations(page, desk)
     start_peers(page, desk)
     namespaces = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
-    output = Process([*namespaces, "bash", "page.sh"], desk / "page.log", cwd=desk).finish(seconds=4 * PATIENCE)
+    # The long pages wait for thousands of syncs, which take many times longer on a disk that is shared.
+    seconds = (20 if page in LONG else 4) * PATIENCE
+    output = Process([*namespaces, "bash", "page.sh"], desk / "page.log", cwd=desk).finish(seconds=seconds)
     # The exit code of a pipeline is that of its last command.
     assert not re.findall(r"(?m)^varve: error.*", output)
 

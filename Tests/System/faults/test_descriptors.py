@@ -61,10 +61,14 @@ class LimitedNode(FilesNode):
             created[name].result()
 
     def produce(self, partitions, value):
-        errors, producer = [], Producer(self.kafka | {"enable.idempotence": True})
+        errors, producer = [], Producer(self.kafka | {"enable.idempotence": True, "message.timeout.ms": 0})
         for topic, partition in partitions:
             producer.produce(topic, value, partition=partition, on_delivery=lambda error, _: errors.append(error))
-        producer.flush(PATIENCE * (1 + len(partitions) / 10_000))
+        # Each partition needs its own files and syncs, so the wait goes on for as long as acknowledgements arrive.
+        pending = len(partitions)
+        while remaining := producer.flush(PATIENCE):
+            assert remaining < pending, f"none of {remaining} records was acknowledged in {PATIENCE} s"
+            pending = remaining
         assert errors == [None] * len(partitions)
 
     def consume(self, partitions, count):
