@@ -1,5 +1,5 @@
 """Bangumi's API on the log, with a made-up database: subjects beside nginx with the same JSON in files, and beside a small
-Python server on MySQL; searches; and changes of collections beside `varve server` on MySQL.
+Python server on MySQL; searches; and changes of collections beside `varve bangumi serve` on MySQL.
 
 Reading is measured as the other servers are: the server on core 0, wrk on core 1, and CPU time of the server's threads. What
 needs several processes has all cores. `make bench-catalogue` runs it; docs/operating/performance.md has the results. The

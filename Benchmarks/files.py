@@ -1,7 +1,7 @@
 """Measures a mounted file system beside the disk itself, libfuse's passthrough example and SeaweedFS's `weed mount`.
 
 `make bench-files` runs it; docs/operating/performance.md says what each row measures. The load comes from files.c.
-Needs root, or write access to /dev/fuse. JuiceFS has no package of its makers: mount it, and add --mount juicefs=DIRECTORY.
+Needs root, or write access to /dev/fuse. JuiceFS has no official package: mount it, and add --mount juicefs=DIRECTORY.
 """
 
 import argparse
