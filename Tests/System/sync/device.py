@@ -1,4 +1,4 @@
-"""A notes app with the habits of betterbase's client that docs/internals/sync-connections.md describes. It shares no code with it."""
+"""A notes app that behaves like betterbase's client (docs/internals/sync-connections.md), but shares no code with it."""
 
 import asyncio
 import collections
