@@ -88,11 +88,11 @@ import Testing
     let match = try #require(line.firstMatch(of: /address=127\.0\.0\.1:(\d+)/))
     let port = try #require(UInt16(match.1))
     _ = try #require(node.waitForError(containing: "node ready"))
-    // Reading needs no lock, writing says who has it.
+    // Reading needs no lock; a repair does, and says who has it.
     #expect(try bench.must("cat", "jobs", "--value-only").output == "before the node\n")
-    let refused = try bench.log("append", "jobs", "x")
+    let refused = try bench.log("repair", "jobs", "--yes")
     #expect(refused.code == 75 && refused.errors.contains("locked by process \(node.pid) "))
-    #expect(refused.errors.contains("stop the node"))
+    #expect(refused.errors.contains("stop that process"))
     let topics = try bench.must("topic", "list", "--json").objects()
     #expect(topics.compactMap { $0["topic"] as? String } == ["clicks", "cluster", "jobs", "plain"])
     let settings = topics.compactMap { $0["settings"] as? [String: Any] }

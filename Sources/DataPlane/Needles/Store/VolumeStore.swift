@@ -286,7 +286,7 @@ extension VolumeStore {
     set { limits.withLock { $0.volumeBytes = newValue } }
   }
 
-  /// What has become of a volume after the TTL in its superblock.
+  /// The state of a volume after the TTL in its superblock.
   public enum ExpiryStep: Hashable, Sendable {
     case deleted(TimeToLive)
     /// It is kept, for this reason.

@@ -9,7 +9,7 @@ import Runtime
 public struct VolumeExpiry: Hashable, Sendable {
   /// In seconds since 1970; nil if the volume has needles that never expire, or if nothing confirms the superblock.
   public let end: UInt64?
-  /// What contradicts the superblock, in words; nil if nothing does.
+  /// The evidence against the superblock, in words; nil if there is none.
   public let conflict: String?
   /// The length of the data that was looked at.
   let dataBytes: Int

@@ -91,7 +91,7 @@ public final class ResourceOwners: Sendable {
   }
 
   /// True while a source could not be read. Requests that depend on it are refused, because a name without a known owner would go
-  /// to whoever asks first.
+  /// to the first user that requests it.
   public func lacks(_ source: Source) -> Bool { unread.load(ordering: .acquiring) & source.rawValue != 0 }
 
   public func setRead(_ source: Source, _ isRead: Bool) {
