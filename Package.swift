@@ -325,10 +325,9 @@ let programs: [Target] = [
     "Commands", .off,
     [
       "AdminGateway", "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core",
-      "Crypto", "Database", "Disk", "DomainLogs", "FileInterface", "FileService", "FilesProtocol", "GRPC",
-      "HTTP", "HTTPClient", "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture",
-      "Namespace", "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "Sync",
-      "SyncGateway", "TLS", "Volumes",
+      "Crypto", "Database", "Disk", "DomainLogs", "FileService", "FilesProtocol", "GRPC", "HTTP",
+      "HTTPClient", "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace",
+      "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(

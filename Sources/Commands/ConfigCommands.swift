@@ -21,7 +21,8 @@ struct ConfigShowCommand: DataCommand {
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
-    arguments.option("format", short: "f", \.format, .choice, "Output format.")
+    arguments.option("format", \.format, .choice, "Output format.")
+    arguments.formerName("-f", of: "--format")
   }
 
   func execute(_ console: Console) async throws {
@@ -56,7 +57,8 @@ struct ConfigSchemaCommand: Command {
   var format = Format.text
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.option("format", short: "f", \.format, .choice, "Output format.")
+    arguments.option("format", \.format, .choice, "Output format.")
+    arguments.formerName("-f", of: "--format")
   }
 
   func run(_ console: Console) async throws {

@@ -86,7 +86,7 @@ struct NodeRun {
       return try DataDirectory(LocalFileSystem(), at: FilePath(configuration.data), time: SystemTime())
     } catch .locked(let path, let holder) {
       throw CommandFailure(
-        .cannotCreate, FileError.locked(path: path, holder: holder).description,
+        .temporary, FileError.locked(path: path, holder: holder).description,
         hint: "stop that process, or choose another directory with --data")
     } catch {
       throw CommandFailure(.cannotCreate, "opening the data directory failed: \(error)")

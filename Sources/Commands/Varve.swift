@@ -37,7 +37,10 @@ package enum Varve {
       secret keys and a few local files are kept beside the log, so back them up with it.
       """,
     environmentPrefix: NodeConfiguration.schema.environmentPrefix,
-    commands: [
+    commands: commands)
+
+  static let commands: [CommandNode] =
+    [
       .command(ServeCommand.self),
       .command(StatusCommand.self),
       .command(VolumeCommand.self),
@@ -60,7 +63,7 @@ package enum Varve {
         [.command(ConfigShowCommand.self), .command(ConfigSchemaCommand.self)]),
       .command(ManCommand.self),
     ]
-      + BangumiCommands.originalNames.map {
-        $0.listed(under: "Under the names of the programs that Varve replaces")
-      })
+    + BangumiCommands.originalNames.map {
+      $0.listed(under: "Under the names of the programs that Varve replaces")
+    }
 }

@@ -97,7 +97,7 @@ extension CommandFailure {
     case .unknownPartition: "`varve log topic describe` lists the partitions"
     case .unknownConsumer: "`varve log consumers list` lists the consumers"
     case .file(.locked):
-      "a log has one writer: stop that process, or wait until it has ended; reading needs no lock"
+      "this command needs the data directory for itself: stop the node, or wait until the other command has ended"
     default: nil
     }
   }

@@ -19,6 +19,8 @@ struct NodeOptions: ArgumentGroup {
   var certificateFile: String?
   var keyFile: String?
 
+  var hasURL: Bool { url?.contains("/") == true }
+
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     let file = ValueFormat<String>.path.placeholder("FILE")
     arguments.group(\.configuration)
@@ -32,7 +34,8 @@ struct NodeOptions: ArgumentGroup {
       "tls-ca", \.authoritiesFile, file, "CA certificates for --node; default: those of the system.")
     arguments.option("tls-certificate", \.certificateFile, file, "Client certificate for --node.")
     arguments.option("tls-key", \.keyFile, file, "Key of the client certificate; default: in the same file.")
-    arguments.rule("--node excludes --data") { $0.url == nil || $0.configuration.data == nil }
+    // `varve files --node HOST:PORT` may take its key from a data directory.
+    arguments.rule("--node URL excludes --data") { !$0.hasURL || $0.configuration.data == nil }
     arguments.rule("--token-file and the options for TLS are for --node") {
       $0.url != nil || [$0.tokenFile, $0.authoritiesFile, $0.certificateFile].allSatisfy { $0 == nil }
     }

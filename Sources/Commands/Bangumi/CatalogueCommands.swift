@@ -16,8 +16,8 @@ struct CatalogueImportCommand: DataCommand {
   static let about = CommandDescription(
     "import", "Import tables from SQL dumps.",
     purpose: """
-      Reads what mysqldump and mariadb-dump write. The tables replace existing ones of the same names, all at once. Needs the log's \
-      lock.
+      Reads what mysqldump and mariadb-dump write. The tables replace existing ones of the same names, all at once, so the \
+      node must be stopped.
       """,
     examples: [
       CommandExample(

@@ -32,18 +32,23 @@ struct CatalogueExportCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
+    var node = NodeOptions()
+    node.configuration = options
+    let configuration = try await node.with(console) { try await $0.configuration() }
     let others = tables.filter { $0 != TimelineExport.table }
-    if tables.isEmpty || !others.isEmpty { try await exportCatalogue(others, console) }
-    if tables.isEmpty || others != tables { try await exportTimeline(console) }
+    if tables.isEmpty || !others.isEmpty { try await exportCatalogue(others, configuration, console) }
+    if tables.isEmpty || others != tables { try await exportTimeline(configuration, console) }
   }
 
-  private func exportCatalogue(_ tables: [String], _ console: Console) async throws {
+  private func exportCatalogue(_ tables: [String], _ configuration: NodeConfiguration, _ console: Console)
+    async throws
+  {
     let creation = "`varve bangumi import` creates the tables"
     let noTables = CommandFailure(.data, "the log has no tables", hint: creation)
     let access = DomainAccess(
       domain: try BangumiDomain(), name: "the tables of the API", creation: creation,
       updater: "a node at start", missing: noTables)
-    let names = try await export(access, console) { reader, write throws(DatabaseError) in
+    let names = try await export(access, configuration, console) { reader, write throws(DatabaseError) in
       try await TableExport(reader: reader, selected: Set(tables), write: write).run()
     }
     if let missing = tables.first(where: { !names.contains($0) }) {
@@ -52,9 +57,8 @@ struct CatalogueExportCommand: DataCommand {
     if names.isEmpty { throw noTables }
   }
 
-  private func exportTimeline(_ console: Console) async throws {
+  private func exportTimeline(_ configuration: NodeConfiguration, _ console: Console) async throws {
     struct NoTimeline: Error {}
-    let configuration = try options.load(console).value
     if tables.isEmpty, let leader = configuration.follow.node {
       return try console.note(
         "varve: warning: the timeline is left out, because only \(leader) can export it")
@@ -65,7 +69,7 @@ struct CatalogueExportCommand: DataCommand {
       domain: try TimelineDomain(), name: "the tables of the timeline", creation: creation,
       updater: "a node with bangumi.timeline", missing: NoTimeline())
     do {
-      try await export(access, console) { reader, write throws(DatabaseError) in
+      try await export(access, configuration, console) { reader, write throws(DatabaseError) in
         try await TimelineExport.run(reading: reader, write: write)
       }
     } catch is NoTimeline {
@@ -77,13 +81,17 @@ struct CatalogueExportCommand: DataCommand {
 
   /// Runs `body` on one state of a domain's tables, with a function that writes to the console.
   private func export<Output: Sendable>(
-    _ access: DomainAccess<some Domain>, _ console: Console,
+    _ access: DomainAccess<some Domain>, _ configuration: NodeConfiguration, _ console: Console,
     _ body: @escaping @Sendable (TableReader, @escaping Writer) async throws(DatabaseError) -> Output
   ) async throws -> Output {
-    try await access.catchUp(options, console)
+    if try await access.open(configuration, { _, warning in warning != nil }) {
+      try console.note("varve: the tables are behind the log, and are updated first")
+      try configuration.requireOwnEvents(hint: "start this node, or run the command there")
+      try await access.write(configuration) { _ in }
+    }
     let failure = LockedValue<CommandLineError?>(nil)
     do {
-      return try await access.read(options, console) { model in
+      return try await access.open(configuration) { model, _ in
         try await model.read { reader throws(DatabaseError) in
           try await body(reader) { text throws(DatabaseError) in
             do throws(CommandLineError) { try console.write(text) } catch {

@@ -40,7 +40,8 @@ struct ClusterInitCommand: DataCommand {
     examples: [
       CommandExample("varve cluster init lake --data ./data", "4+2 shards and stripes of 1 MiB."),
       CommandExample(
-        "varve cluster init lake -k 8 -m 4 --stripe '4 MiB'", "Survives the loss of any 4 shards."),
+        "varve cluster init lake --data-chunks 8 --parity-chunks 4 --stripe '4 MiB'",
+        "Survives the loss of any 4 shards."),
     ],
     exitCodes: ExitCodes.projections)
 

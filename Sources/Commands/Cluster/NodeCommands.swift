@@ -33,7 +33,8 @@ struct NodeJoinCommand: DataCommand {
     arguments.group(\.options)
     arguments.option("id", \.id, .clusterID, "Id of the node; default: a new one.")
     arguments.repeatedOption(
-      "address", short: "a", \.addresses, .address, "Address, the preferred one first.")
+      "address", \.addresses, .address, "Address, the preferred one first.")
+    arguments.formerName("-a", of: "--address")
     arguments.option("failure-domain", \.failureDomain, .failureDomain, "Failure domain, for example a rack.")
     arguments.option("release", \.release, .release, "Software release of the node.")
     arguments.repeatedOption("disk", \.disks, .newDisk, "Name and directory of a disk.")
@@ -120,7 +121,8 @@ struct NodeUpdateCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option("name", \.name, .clusterName, "New name.")
-    arguments.repeatedOption("address", short: "a", \.addresses, .address, "New address.")
+    arguments.repeatedOption("address", \.addresses, .address, "New address.")
+    arguments.formerName("-a", of: "--address")
     arguments.option(
       "failure-domain", \.failureDomain, .failureDomain,
       "New failure domain, for example a rack; empty: none.")

@@ -3,7 +3,7 @@ import Cluster
 import CommandLine
 import Node
 
-/// The options of a storage policy: `--data-shards`, `--parity-shards`, `--stripe`.
+/// The options of a storage policy: `--data-chunks`, `--parity-chunks`, `--stripe`.
 struct CodingOptions: ArgumentGroup {
   var dataShards: Int?
   var parityShards: Int?
@@ -12,10 +12,12 @@ struct CodingOptions: ArgumentGroup {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     let maximum = ClusterLimits.shardsMaximum
     arguments.option(
-      "data-shards", short: "k", \.dataShards, .integer(1...maximum), "Number of data shards per stripe.")
+      "data-chunks", \.dataShards, .integer(1...maximum), "Number of data chunks per stripe.")
     arguments.option(
-      "parity-shards", short: "m", \.parityShards, .integer(1...maximum - 1),
-      "Number of parity shards per stripe: the number of shards that may be lost.")
+      "parity-chunks", \.parityShards, .integer(1...maximum - 1),
+      "Number of parity chunks per stripe: the number of chunks that may be lost.")
+    for former in ["--data-shards", "-k"] { arguments.formerName(former, of: "--data-chunks") }
+    for former in ["--parity-shards", "-m"] { arguments.formerName(former, of: "--parity-chunks") }
     arguments.option(
       "stripe", \.stripe,
       .byteSize(
@@ -38,8 +40,11 @@ struct PolicySetCommand: DataCommand {
       Existing data is not changed. The default is 4+2 with stripes of 1 MiB.
       """,
     examples: [
-      CommandExample("varve cluster policy set /photos -k 6 -m 3 --stripe '2 MiB'", "Store photos as 6+3."),
-      CommandExample("varve cluster policy set / -k 4 -m 2", "Change the default policy."),
+      CommandExample(
+        "varve cluster policy set /photos --data-chunks 6 --parity-chunks 3 --stripe '2 MiB'",
+        "Store photos as 6+3."),
+      CommandExample(
+        "varve cluster policy set / --data-chunks 4 --parity-chunks 2", "Change the default policy."),
     ],
     exitCodes: ExitCodes.projections)
 

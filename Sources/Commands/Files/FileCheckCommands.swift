@@ -1,11 +1,9 @@
 import CommandLine
 import Configuration
 import Core
-import FileInterface
 import FileService
 import FilesProtocol
 import GRPC
-import JSON
 import Node
 import Observability
 import Runtime
@@ -59,7 +57,7 @@ struct FileRecoverCommand: DataCommand {
     purpose: """
       For disks whose data directory is lost or damaged, or was restored from an older backup. The log is completed from its \
       copies on the disks in files.disks. Files that it lacks get the path that their chunks name if that is free; anything \
-      else that is newer is put in /lost+found. Needs the data directory's lock; can be repeated.
+      else that is newer is put in /lost+found. The node must be stopped. It can be repeated.
       """,
     examples: [CommandExample("varve files recover -c varve.yaml", "Recover the files of a node's disks.")],
     exitCodes: [.lost] + ExitCodes.projections)
@@ -137,46 +135,21 @@ struct FileCheckRun: ArgumentGroup {
   }
 
   func run(_ console: Console, repairs: Bool, removesOrphans: Bool) async throws {
-    var request = Wormfs_CheckFilesRequest()
-    request.mode = isDeep ? .deep : isQuick ? .quick : .shallow
-    (request.repair, request.removeOrphans) = (repairs, removesOrphans)
-    if let file {
-      guard let id = UUID(file) else { throw CommandFailure(.usage, "\(file) is no id") }
-      request.fileID = id.bytes
+    var check = FilesAPI.Check()
+    (check.file, check.removesOrphans) = (file, removesOrphans)
+    check.depth = isDeep ? .deep : isQuick ? .quick : .shallow
+    let operation = repairs ? FilesOperations.repair : FilesOperations.verify
+    let result = try await options.perform(operation, check, console) { [check] client in
+      try await call(check, repairs: repairs, client, console)
     }
-    let progress = ProgressReporter(
-      ProgressState("checking", unit: .items("files"), total: nil), console: console)
-    var (found, unrepaired, isLogUnreadable) = (0, 0, false)
-    let last = try await options.connect(console) { [request] client in
-      var last = Wormfs_CheckFilesResponse()
-      for try await response in try await client.checkFiles(request) {
-        for issue in response.issues {
-          found += 1
-          if !issue.isRepaired { unrepaired += 1 }
-          if issue.kind == FileIssue.Kind.unreadableLog.rawValue { isLogUnreadable = true }
-          try print(issue, console)
-        }
-        progress.advance(to: Int(response.files))
-        last = response
-      }
-      return last
-    }
-    progress.stop()
+    for issue in result.issues { try print(issue, console) }
+    let (last, unrepaired) = (result.summary, result.summary.issues - result.summary.repaired)
     if options.isJSON {
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("files", last.files)
-        writer.member("stripes", last.stripes)
-        writer.member("chunks", last.chunks)
-        writer.member("issues", found)
-        writer.member("repaired", found - unrepaired)
-        writer.member("lost_stripes", last.lostStripes)
-        writer.endObject()
-      }
+      try console.printJSON(last)
     } else {
       try console.print(
         "\(last.files) files with \(last.stripes) stripes checked: "
-          + (found == 0 ? "no issues" : "\(found) issues, \(found - unrepaired) repaired"))
+          + (last.issues == 0 ? "no issues" : "\(last.issues) issues, \(last.repaired) repaired"))
     }
     if last.lostStripes > 0 {
       throw CommandFailure(
@@ -189,7 +162,7 @@ struct FileCheckRun: ArgumentGroup {
     }
     if unrepaired == 0 { return }
     let hint =
-      isLogUnreadable
+      result.logIsUnreadable
       ? "the log in the data directory cannot be read: stop the node and run: varve files recover"
       : repairs
         ? "\(Self.remountHint); otherwise add a disk or retire the failed one: varve files disk"
@@ -197,25 +170,36 @@ struct FileCheckRun: ArgumentGroup {
     throw CommandFailure(.found, "\(unrepaired) issues\(repairs ? " remain" : "")", hint: hint)
   }
 
-  private func print(_ issue: Wormfs_CheckFilesResponse.Issue, _ console: Console) throws {
-    if options.isJSON {
-      return try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("type", issue.kind)
-        writer.member("severity", issue.severity)
-        writer.member("file_id", UUID(bytes: issue.fileID.readable)?.description)
-        writer.member("path", issue.path)
-        writer.member("stripe", issue.stripeIndex)
-        writer.member("chunk", issue.chunkIndex)
-        writer.member("description", issue.description_p)
-        writer.member("repaired", issue.isRepaired)
-        writer.endObject()
+  /// Checks through the gRPC API, and prints the issues as they are found.
+  private func call(_ check: FilesAPI.Check, repairs: Bool, _ client: FilesOptions.Client, _ console: Console)
+    async throws -> FilesAPI.CheckResult
+  {
+    var (request, result) = (Wormfs_CheckFilesRequest(), FilesAPI.CheckResult())
+    request.mode = isDeep ? .deep : isQuick ? .quick : .shallow
+    (request.repair, request.removeOrphans) = (repairs, check.removesOrphans)
+    if let file { request.fileID = try FilesOperations.fileID(file).bytes }
+    let progress = ProgressReporter(
+      ProgressState("checking", unit: .items("files"), total: nil), console: console)
+    defer { progress.stop() }
+    for try await response in try await client.checkFiles(request) {
+      for issue in response.issues.map({ FilesAPI.Issue($0) }) {
+        result.count(issue)
+        try print(issue, console)
       }
+      result.summary.files = Int(clamping: response.files)
+      result.summary.stripes = Int(clamping: response.stripes)
+      result.summary.chunks = Int(clamping: response.chunks)
+      result.summary.lostStripes = Int(clamping: response.lostStripes)
+      progress.advance(to: result.summary.files)
     }
-    let place =
-      issue.path.isEmpty ? "" : "\(TerminalText.sanitized(issue.path)), stripe \(issue.stripeIndex): "
+    return result
+  }
+
+  private func print(_ issue: FilesAPI.Issue, _ console: Console) throws {
+    if options.isJSON { return try console.printJSON(issue) }
+    let place = issue.path.isEmpty ? "" : "\(issue.path), stripe \(issue.stripe): "
     try console.print(
-      "\(issue.severity) \(issue.kind)\(issue.isRepaired ? ", repaired" : ""): \(place)\(issue.description_p)"
-    )
+      TerminalText.sanitized(
+        "\(issue.severity) \(issue.type)\(issue.repaired ? ", repaired" : ""): \(place)\(issue.description)"))
   }
 }

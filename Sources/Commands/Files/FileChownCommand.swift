@@ -3,7 +3,6 @@ import Configuration
 import Core
 import FilesProtocol
 import GRPC
-import JSON
 import Namespace
 
 /// Changes owners through the API, where the role admin is enough. In a mount only root can do that.
@@ -38,7 +37,7 @@ struct FileChownCommand: DataCommand {
       throw CommandFailure(
         .usage, "\(owner) is not a user and a group", hint: "use numbers, such as 1000:1000")
     }
-    let count = try await options.connect(console) { client in
+    let count = try await options.connect(console, about: file) { client in
       var lookup = Wormfs_GetAttrRequest()
       lookup.ref = try Wormfs_Ref(naming: file)
       var (remaining, count) = ([try await client.getAttr(lookup).attr], 0)
@@ -54,11 +53,7 @@ struct FileChownCommand: DataCommand {
       return count
     }
     if !options.isJSON { return try console.print("Files and directories changed: \(count)") }
-    try console.printJSON { writer in
-      writer.beginObject()
-      writer.member("changed", count)
-      writer.endObject()
-    }
+    try console.printJSON(["changed": count])
   }
 
   private static func members(

@@ -1,10 +1,10 @@
+import AdminGateway
 import Cluster
 import CommandLine
 import Configuration
 import Disk
 import FilesProtocol
 import GRPC
-import JSON
 import Node
 
 /// The commands under `varve files disk`.
@@ -26,26 +26,15 @@ struct FileDiskListCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let disks = try await options.connect(console) { client in
-      try await client.getClusterStatus(Wormfs_Empty()).nodes.flatMap(\.disks)
-    }
+    let disks = try await options.perform(FilesOperations.listDisks, Nothing(), console) { client in
+      FilesAPI.Disks(try await client.getClusterStatus(Wormfs_Empty()))
+    }.disks
     var table = TextTable(
       .text("NAME"), .text("STATE"), .number("SIZE"), .number("FREE"), .text("PATH"), .text("ERROR"))
     for disk in disks {
       table.append(
-        disk.name, disk.state, FileSize.text(disk.totalBytes), FileSize.text(disk.freeBytes), disk.path,
-        disk.error)
-      guard options.isJSON else { continue }
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("name", disk.name)
-        writer.member("state", disk.state)
-        writer.member("total_bytes", disk.totalBytes)
-        writer.member("free_bytes", disk.freeBytes)
-        writer.member("path", disk.path)
-        writer.member("error", disk.error)
-        writer.endObject()
-      }
+        disk.name, disk.state, disk.totalBytes.sizeText, disk.freeBytes.sizeText, disk.path, disk.error)
+      if options.isJSON { try console.printJSON(disk) }
     }
     if !options.isJSON { try console.print(table) }
   }
@@ -75,10 +64,15 @@ struct FileDiskAddCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    var request = Wormfs_AddDiskRequest()
-    (request.name, request.minFreeBytes) = (name, UInt64(minFreeBytes))
-    request.path = options.node == nil ? try FilePath(absolute: path).string : path
-    try await options.connect(console) { [request] client in _ = try await client.addDisk(request) }
+    let disk = FilesAPI.NewDisk(
+      name: name, path: options.node.url == nil ? try FilePath(absolute: path).string : path,
+      minFreeBytes: minFreeBytes)
+    try await options.perform(FilesOperations.addDisk, disk, console) { client in
+      var request = Wormfs_AddDiskRequest()
+      (request.name, request.path, request.minFreeBytes) = (name, disk.path, UInt64(minFreeBytes))
+      _ = try await client.addDisk(request)
+      return Nothing()
+    }
     if !options.isJSON { try console.print("disk \(name) added") }
   }
 }
@@ -103,19 +97,20 @@ struct FileDiskRetireCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    var request = Wormfs_RetireDiskRequest()
-    (request.name, request.force) = (name, isForced)
-    let progress = ProgressReporter(ProgressState("draining", unit: .bytes, total: nil), console: console)
-    let last = try await options.connect(console) { [request] client in
-      var last = Wormfs_CheckFilesResponse()
+    let retirement = FilesAPI.Retirement(name: name, force: isForced)
+    let disk = try await options.perform(FilesOperations.retireDisk, retirement, console) { client in
+      var (request, last) = (Wormfs_RetireDiskRequest(), Wormfs_CheckFilesResponse())
+      (request.name, request.force) = (name, isForced)
+      let progress = ProgressReporter(ProgressState("draining", unit: .bytes, total: nil), console: console)
+      defer { progress.stop() }
       for try await response in try await client.retireDisk(request) {
         progress.advance(to: Int(clamping: response.bytes))
         last = response
       }
-      return last
+      return FilesAPI.RetiredDisk(
+        movedChunks: Int(clamping: last.stripes), lostChunks: Int(clamping: last.lostStripes))
     }
-    progress.stop()
-    if options.isJSON { return }
-    try console.print("disk \(name) retired: \(last.stripes) chunks moved, \(last.lostStripes) given up")
+    if options.isJSON { return try console.printJSON(disk) }
+    try console.print("disk \(name) retired: \(disk.movedChunks) chunks moved, \(disk.lostChunks) given up")
   }
 }

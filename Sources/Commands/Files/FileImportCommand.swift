@@ -6,6 +6,7 @@ import Disk
 import FilesProtocol
 import GRPC
 import JSON
+import Node
 import Runtime
 
 struct FileImportCommand: DataCommand {
@@ -53,7 +54,7 @@ struct FileImportCommand: DataCommand {
     let (refused, unreadable) = (counts[.refused] ?? 0, counts[.unreadable] ?? 0)
     if !options.isJSON {
       try console.print(
-        "\(counts[.imported] ?? 0) files imported (\(FileSize.text(bytes))), \(counts[.present] ?? 0) present already, "
+        "\(counts[.imported] ?? 0) files imported (\(bytes.sizeText)), \(counts[.present] ?? 0) present already, "
           + "\(refused) refused, \(unreadable) unreadable")
     }
     if unreadable > 0 { throw CommandFailure(.lost, "\(unreadable) files cannot be read") }

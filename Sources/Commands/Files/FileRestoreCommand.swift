@@ -1,10 +1,10 @@
+import AdminGateway
 import CommandLine
 import Core
 import FilesProtocol
 import GRPC
 import JSON
 import Node
-import RecordStreams
 import Runtime
 
 struct FileRestoreCommand: DataCommand {
@@ -25,22 +25,22 @@ struct FileRestoreCommand: DataCommand {
     ], exitCodes: [.found] + ExitCodes.projections)
 
   var options = FilesOptions()
-  var destination = ""
+  var destination: String?
   var asOf: ReadBound?
   var file: String?
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.option(
-      "path", short: "p", \.destination, .string(bytes: 0...4095),
-      "Path to restore to; default: the last one.")
+      "path", \.destination, .string(bytes: 1...4095), "Path to restore to; default: the last one.")
+    arguments.formerName("-p", of: "--path")
     arguments.option(
       "as-of", \.asOf, .pastTime, "Restore what existed at this time and was deleted since.")
     arguments.argument(
       "PATH-OR-ID", \.file, .string(bytes: 1...4095),
       "Path in the file system, or id of a file; without it, deleted files are listed.")
     arguments.rule("--as-of needs a path") { $0.asOf == nil || $0.file?.hasPrefix("/") == true }
-    arguments.rule("--path needs a path or an id to restore") { $0.destination.isEmpty || $0.file != nil }
+    arguments.rule("--path needs a path or an id to restore") { $0.destination == nil || $0.file != nil }
   }
 
   func execute(_ console: Console) async throws {
@@ -48,38 +48,36 @@ struct FileRestoreCommand: DataCommand {
     guard case .fileID(let id) = try Wormfs_Ref(naming: file).target else {
       return try await restoreTree(file, console)
     }
-    let restored = try await options.connect(console) { client in
+    let restore = FilesAPI.FileRestore(file: file, destination: destination)
+    let restored = try await options.perform(FilesOperations.restoreFile, restore, console) { client in
       var request = Wormfs_RestoreFileRequest()
-      (request.fileID, request.path) = (id, destination)
-      return try await client.restoreFile(request).path
+      (request.fileID, request.path) = (id, destination ?? "")
+      return FilesAPI.RestoredFile(path: try await client.restoreFile(request).path)
     }
-    if !options.isJSON { return try console.print("restored: \(TerminalText.sanitized(restored))") }
-    try console.printJSON { writer in
-      writer.beginObject()
-      writer.member("path", restored)
-      writer.endObject()
-    }
+    if options.isJSON { return try console.printJSON(restored) }
+    try console.print("restored: \(TerminalText.sanitized(restored.path))")
   }
 
   private func list(_ console: Console) async throws {
     var table = TextTable(.text("ID"), .number("SIZE"), .text("DELETED"), .text("PATH"))
-    try await options.connect(console) { client in
-      for try await response in try await client.listDeletedFiles(Wormfs_Empty()) {
-        for file in response.files {
-          let id = UUID(bytes: file.fileID.readable)?.description ?? ""
-          let deleted = RecordFormatter.time(Timestamp(file.deleted)?.milliseconds ?? 0)
-          guard options.isJSON else {
-            table.append(id, FileSize.text(file.size), deleted, TerminalText.sanitized(file.path))
-            continue
+    func show(_ file: FilesAPI.DeletedFile) throws {
+      if options.isJSON { return try console.printJSON(file) }
+      table.append(
+        file.fileId, file.size.sizeText, file.deleted.brief, TerminalText.sanitized(file.path ?? ""))
+    }
+    if options.usesOperations {
+      try await options.node.with(console) { session in
+        try await session.receive(FilesOperations.listDeleted, Nothing()) { lines in
+          for line in lines.withReadableBytes({ Array($0) }).split(separator: UInt8(ascii: "\n")) {
+            let json = try JSONValue(parsing: String(decoding: line, as: UTF8.self))
+            try show(try json.decoded(as: FilesAPI.DeletedFile.self))
           }
-          try console.printJSON { writer in
-            writer.beginObject()
-            writer.member("file_id", id)
-            writer.member("path", file.path.isEmpty ? nil : file.path)
-            writer.member("size", file.size)
-            writer.member("deleted", deleted)
-            writer.endObject()
-          }
+        }
+      }
+    } else {
+      try await options.connect(console) { client in
+        for try await response in try await client.listDeletedFiles(Wormfs_Empty()) {
+          for file in response.files { try show(FilesAPI.DeletedFile(file)) }
         }
       }
     }
@@ -89,29 +87,14 @@ struct FileRestoreCommand: DataCommand {
   // MARK: Trees
 
   private func restoreTree(_ path: String, _ console: Console) async throws {
-    var request = Wormfs_RestoreTreeRequest()
-    (request.path, request.destination) = (path, destination)
-    if let time = asOf?.time(now: SystemTime().wall) { request.asOf = Wormfs_Time(time) }
-    var problems: [String: Int] = [:]
-    let last = try await options.connect(console) { [request] client in
-      var last = Wormfs_RestoreTreeResponse()
-      var progress: ProgressReporter?
-      defer { progress?.stop() }
-      for try await response in try await client.restoreTree(request) {
-        for problem in response.problems {
-          problems[problem.kind, default: 0] += 1
-          try print(problem, console)
-        }
-        progress =
-          progress
-          ?? ProgressReporter(
-            ProgressState("restoring", unit: .items("names"), total: Int(response.total)), console: console)
-        progress?.advance(to: Int(response.restored + response.skipped))
-        last = response
-      }
-      return last
+    let restore = FilesAPI.TreeRestore(
+      path: path, destination: destination, asOf: asOf?.time(now: SystemTime().wall))
+    let tree = try await options.perform(FilesOperations.restoreTree, restore, console) { client in
+      try await call(restore, client, console)
     }
-    if last.total + last.restoredBefore == 0 && problems.isEmpty {
+    for problem in tree.problems { try print(problem, console) }
+    let problems = tree.problemCounts
+    if tree.total == 0 && tree.summary.restoredBefore == 0 && problems.isEmpty {
       throw CommandFailure(
         .data, "nothing at \(path) can be restored\(asOf == nil ? "" : " as of that time")",
         hint: """
@@ -119,40 +102,52 @@ struct FileRestoreCommand: DataCommand {
           files are kept for files.keep_deleted or until a disk is full, and overwritten content is not kept
           """)
     }
-    try print(last, console)
+    try print(tree.summary, console)
     if problems.isEmpty { return }
     throw CommandFailure(
       .found, "\(problems.values.reduce(0, +)) paths are not as they were",
       hint: problems["exists"] == nil ? nil : "to restore the skipped ones to another path, add --path PATH")
   }
 
-  private func print(_ problem: Wormfs_RestoreTreeResponse.Problem, _ console: Console) throws {
-    guard options.isJSON else {
-      return try console.print(
-        "\(problem.kind): \(TerminalText.sanitized(problem.path)): \(problem.description_p)")
+  /// Restores through the gRPC API, and prints the problems as they appear.
+  private func call(_ restore: FilesAPI.TreeRestore, _ client: FilesOptions.Client, _ console: Console)
+    async throws -> FilesAPI.RestoredTree
+  {
+    var (request, tree) = (Wormfs_RestoreTreeRequest(), FilesAPI.RestoredTree())
+    (request.path, request.destination) = (restore.path, restore.destination ?? "")
+    if let time = restore.asOf { request.asOf = Wormfs_Time(time) }
+    var progress: ProgressReporter?
+    defer { progress?.stop() }
+    for try await response in try await client.restoreTree(request) {
+      for found in response.problems {
+        tree.problemCounts[found.kind, default: 0] += 1
+        try print(
+          FilesAPI.RestoreProblem(problem: found.kind, path: found.path, description: found.description_p),
+          console)
+      }
+      tree.total = Int(clamping: response.total)
+      tree.summary.since = Timestamp(response.since)
+      tree.summary.restored = Int(clamping: response.restored)
+      tree.summary.skipped = Int(clamping: response.skipped)
+      tree.summary.restoredBefore = Int(clamping: response.restoredBefore)
+      tree.summary.older = Int(clamping: response.older)
+      progress =
+        progress
+        ?? ProgressReporter(
+          ProgressState("restoring", unit: .items("names"), total: tree.total), console: console)
+      progress?.advance(to: Int(clamping: response.restored &+ response.skipped))
     }
-    try console.printJSON { writer in
-      writer.beginObject()
-      writer.member("problem", problem.kind)
-      writer.member("path", problem.path)
-      writer.member("description", problem.description_p)
-      writer.endObject()
-    }
+    return tree
   }
 
-  private func print(_ totals: Wormfs_RestoreTreeResponse, _ console: Console) throws {
-    let since = Timestamp(totals.since)?.description ?? ""
-    if options.isJSON {
-      return try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("since", since)
-        writer.member("restored", totals.restored)
-        writer.member("skipped", totals.skipped)
-        writer.member("restored_before", totals.restoredBefore)
-        writer.member("older", totals.older)
-        writer.endObject()
-      }
-    }
+  private func print(_ found: FilesAPI.RestoreProblem, _ console: Console) throws {
+    if options.isJSON { return try console.printJSON(found) }
+    try console.print(TerminalText.sanitized("\(found.problem): \(found.path): \(found.description)"))
+  }
+
+  private func print(_ totals: FilesAPI.RestoredTree.Summary, _ console: Console) throws {
+    if options.isJSON { return try console.printJSON(totals) }
+    let since = (totals.since ?? Timestamp(nanoseconds: 0)).description
     var counts = "\(totals.restored) restored, \(totals.skipped) skipped"
     if totals.restoredBefore > 0 { counts += ", \(totals.restoredBefore) restored before" }
     try console.print("names deleted since \(since): \(counts)")

@@ -1,3 +1,4 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
@@ -31,7 +32,7 @@ struct FileListCommand: DataCommand {
     arguments.option("prefix", \.prefix, .string(bytes: 0...4095), "Beginning of the paths.")
     arguments.option(
       "as-of", \.end, .readBound, "List the files before this time, or offset of the topic files.")
-    arguments.rule("--as-of excludes --node") { $0.end == nil || $0.options.node == nil }
+    arguments.rule("--as-of excludes --node") { $0.end == nil || $0.options.node.url == nil }
   }
 
   func execute(_ console: Console) async throws {
@@ -59,7 +60,8 @@ struct FileListCommand: DataCommand {
   private func list(
     before end: ReplayEnd, _ console: Console, _ show: ([Wormfs_FileInfo]) throws -> Void
   ) async throws {
-    let (node, files) = (try options.configuration.load(console).value, LocalFileSystem())
+    let node = try await options.node.with(console) { try await $0.configuration() }
+    let files = LocalFileSystem()
     let directory = try files.createTemporaryDirectory(
       in: FilePath(console.environment["TMPDIR"] ?? "/tmp"), prefix: "varve-files-")
     let path = directory / "files.sqlite"
@@ -120,7 +122,7 @@ struct FileListCommand: DataCommand {
     }
     try console.print(
       Self.row(
-        id, TerminalText.sanitized(file.path), FileSize.text(file.size), "\(file.stripeCount)",
+        id, TerminalText.sanitized(file.path), file.size.sizeText, "\(file.stripeCount)",
         "\(file.chunkCount)"))
   }
 }
@@ -135,8 +137,11 @@ struct FileHealthCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let health = try await options.connect(console) { try await $0.healthCheck(Wormfs_Empty()) }
-    if health.status != .serving { throw CommandFailure(.unavailable, "the node is shutting down") }
+    let health = try await options.perform(FilesOperations.health, Nothing(), console) { client in
+      let health = try await client.healthCheck(Wormfs_Empty())
+      if health.status != .serving { throw CommandFailure(.unavailable, "the node is shutting down") }
+      return FilesAPI.Health(problems: health.problems)
+    }
     if !health.problems.isEmpty {
       try console.print(options.isJSON ? "{\"status\":\"DEGRADED\"}" : "DEGRADED")
       throw CommandFailure(.found, health.problems.joined(separator: "; "))
@@ -155,57 +160,24 @@ struct FileStatsCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    let (space, status, policy, totals) = try await options.connect(console) { client in
+    let status = try await options.perform(FilesOperations.statistics, Nothing(), console) { client in
       var root = Wormfs_StoragePolicyRequest()
       root.scopePath = "/"
-      return (
-        try await client.statFs(Wormfs_Empty()), try await client.getClusterStatus(Wormfs_Empty()),
-        try await client.getStoragePolicy(root).policy, try await client.getTotals(Wormfs_Empty())
-      )
+      return FilesAPI.Statistics(
+        try await client.getClusterStatus(Wormfs_Empty()), try await client.statFs(Wormfs_Empty()),
+        try await client.getTotals(Wormfs_Empty()), try await client.getStoragePolicy(root).policy)
     }
-    let coding = "\(policy.dataShards)+\(policy.parityShards) (data+parity shards)"
-    if options.isJSON {
-      return try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("node_id", status.master)
-        writer.member("files", totals.files)
-        writer.member("stripes", totals.stripes)
-        writer.member("chunks", totals.chunks)
-        writer.member("bytes", totals.bytes)
-        writer.member("free_bytes", space.bavail * UInt64(space.bsize))
-        writer.member("total_bytes", space.blocks * UInt64(space.bsize))
-        writer.member("data_shards", policy.dataShards)
-        writer.member("parity_shards", policy.parityShards)
-        writer.member("stripe_size", policy.stripeSize)
-        writer.member("repair_backlog", status.repairBacklog)
-        writer.member("degraded_stripes", status.degradedStripes)
-        writer.member("lost_stripes", status.lostStripes)
-        writer.member("narrow_stripes", status.narrowStripes)
-        writer.key("redundancy")
-        writer.beginArray()
-        for level in status.redundancy {
-          writer.beginObject()
-          writer.member("spare_disks", level.spareDisks)
-          writer.member("stripes", level.stripes)
-          writer.member("bytes", level.bytes)
-          writer.endObject()
-        }
-        writer.endArray()
-        writer.member("activity", status.activity)
-        writer.member("examined_stripes", status.examinedStripes)
-        writer.endObject()
-      }
-    }
+    if options.isJSON { return try console.printJSON(status) }
     try console.print(
       """
       Storage Node Statistics:
-        Node ID: \(status.master)
-        Total files: \(totals.files)
-        Total chunks: \(totals.chunks)
-        Total size: \(FileSize.text(totals.bytes))
-        Available space: \(FileSize.text(space.bavail * UInt64(space.bsize)))
-        Erasure coding: \(coding)
-        Stripe size: \(FileSize.text(policy.stripeSize))
+        Node ID: \(status.nodeId)
+        Total files: \(status.files)
+        Total chunks: \(status.chunks)
+        Total size: \(status.bytes.sizeText)
+        Available space: \(status.freeBytes.sizeText)
+        Erasure coding: \(status.dataShards)+\(status.parityShards) (data+parity chunks)
+        Stripe size: \(status.stripeSize.sizeText)
         Stripes to repair: \(max(status.degradedStripes, status.repairBacklog))
         Narrow stripes: \(status.narrowStripes)
         Lost stripes: \(status.lostStripes)
@@ -213,11 +185,11 @@ struct FileStatsCommand: DataCommand {
     for level in status.redundancy {
       let disks = level.spareDisks == 1 ? "1 disk" : "\(level.spareDisks) disks"
       let label = level.spareDisks == 0 ? "At risk if a disk fails" : "Safe from the loss of \(disks)"
-      try console.print("  \(label): \(level.stripes) stripes, \(FileSize.text(level.bytes))")
+      try console.print("  \(label): \(level.stripes) stripes, \(level.bytes.sizeText)")
     }
     if status.activity.isEmpty { return }
     try console.print(
-      "  In progress: \(status.activity), \(status.examinedStripes) of \(status.totalStripes) stripes examined"
+      "  In progress: \(status.activity), \(status.examinedStripes) of \(status.stripesToExamine) stripes examined"
     )
   }
 }

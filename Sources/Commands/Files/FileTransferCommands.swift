@@ -11,25 +11,32 @@ struct FileStoreCommand: DataCommand {
   static let about = CommandDescription(
     "store", "Store a file.",
     purpose: "Missing directories of the path are created. The file appears when all of it is on the disks.",
-    examples: [CommandExample("varve files store -f holiday.mp4 -p /videos/holiday.mp4", "Store a video.")],
+    examples: [CommandExample("varve files store holiday.mp4 /videos/holiday.mp4", "Store a video.")],
     exitCodes: ExitCodes.projections)
 
   var options = FilesOptions()
-  var source = ""
-  var path = ""
+  var source = ArgumentOrOption()
+  var path = ArgumentOrOption()
   var replaces = false
   var rejectsEmpty = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
-    arguments.requiredOption("file", short: "f", \.source, .path, "File to store.")
-    arguments.requiredOption("path", short: "p", \.path, .string(bytes: 1...4095), "Path in the file system.")
+    arguments.argument("SOURCE", \.source.argument, .path, "Local file to store.")
+    arguments.argument("PATH", \.path.argument, .string(bytes: 1...4095), "Path in the file system.")
+    arguments.option("source", \.source.option, .path, "SOURCE as an option.")
+    arguments.option("path", \.path.option, .string(bytes: 1...4095), "PATH as an option.")
+    arguments.formerName("-f", of: "--source")
+    arguments.formerName("--file", of: "--source")
+    arguments.formerName("-p", of: "--path")
     arguments.flag("replace", \.replaces, "Replace a file that has the path.")
     arguments.flag("reject-empty", \.rejectsEmpty, "Refuse an empty file, as WormFS does.")
-    arguments.rule("--path must begin with /") { $0.path.hasPrefix("/") }
+    arguments.rule("SOURCE and PATH must be given once") { $0.source.count == 1 && $0.path.count == 1 }
+    arguments.rule("PATH must begin with /") { $0.path.value.hasPrefix("/") }
   }
 
   func execute(_ console: Console) async throws {
+    let (source, path) = (source.value, path.value)
     guard try LocalFileSystem().exists(FilePath(source)) else {
       throw CommandFailure(.data, "there is no file \(source)")
     }
@@ -39,7 +46,7 @@ struct FileStoreCommand: DataCommand {
     if try file.status().kind != .file { throw CommandFailure(.data, "\(source) is no regular file") }
     if bytes == 0 && rejectsEmpty { throw CommandFailure(.data, "\(source) is empty") }
     let progress = ProgressReporter(ProgressState("storing", unit: .bytes, total: bytes), console: console)
-    let stored = try await options.connect(console) { client in
+    let stored = try await options.connect(console, about: path) { client in
       try await client.storeFile { requests throws(GRPCStatus) in
         var request = Wormfs_StoreFileRequest()
         (request.path, request.exclusive, request.size) = (path, !replaces, UInt64(bytes))
@@ -65,7 +72,7 @@ struct FileStoreCommand: DataCommand {
         writer.endObject()
       }
     } else {
-      try console.print("File stored successfully!\nFile ID: \(id)\nVirtual path: \"\(path)\"")
+      try console.print("\(path) stored with the id \(id)")
     }
   }
 
@@ -83,24 +90,29 @@ struct FileStoreCommand: DataCommand {
 struct FileRetrieveCommand: DataCommand {
   static let about = CommandDescription(
     "retrieve", "Write a stored file to a local one.",
-    purpose: "The output file appears when all of it was read and its checksums were right.",
+    purpose: "FILE appears when all of it was read and its checksums were right.",
     examples: [
-      CommandExample("varve files retrieve -f /videos/holiday.mp4 -o holiday.mp4", "Retrieve a video.")
+      CommandExample("varve files retrieve /videos/holiday.mp4 holiday.mp4", "Retrieve a video.")
     ],
     exitCodes: ExitCodes.projections)
 
   var options = FilesOptions()
-  var file = ""
-  var output = ""
+  var file = StoredFileName()
+  var output = ArgumentOrOption()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
-    arguments.requiredOption(
-      "file-id", short: "f", \.file, .string(bytes: 1...4095), "Id or path of the file.")
-    arguments.requiredOption("output", short: "o", \.output, .path, "File to write.")
+    arguments.group(\.file)
+    arguments.argument("FILE", \.output.argument, .path, "Local file to write; default: standard output.")
+    arguments.option("output", short: "o", \.output.option, .path, "FILE as an option.")
+    arguments.rule("FILE excludes --output") { $0.output.count <= 1 }
   }
 
   func execute(_ console: Console) async throws {
+    if output.count == 0 {
+      return try await retrieve(console, showsProgress: false) { data, _ in try console.write(data.readable) }
+    }
+    let output = output.value
     let files = LocalFileSystem()
     // The new file takes the place of the old one, which must not be a device or a link.
     let target = FilePath(realPath(of: output) ?? output)
@@ -110,25 +122,7 @@ struct FileRetrieveCommand: DataCommand {
       in: target.parent, for: target.name,
       mode: old.map { FileMode(rawValue: $0.mode.rawValue & 0o777) } ?? .userFile)
     do {
-      try await options.connect(console) { client in
-        var request = Wormfs_RetrieveFileRequest()
-        request.ref = try Wormfs_Ref(naming: file)
-        var attributes = Wormfs_GetAttrRequest()
-        attributes.ref = request.ref
-        let bytes = Int(clamping: try await client.getAttr(attributes).attr.size)
-        let progress = ProgressReporter(
-          ProgressState("retrieving", unit: .bytes, total: bytes), console: console)
-        var offset = 0
-        for try await response in try await client.retrieveFile(request) {
-          try temporary.write(response.data, at: offset)
-          offset += response.data.count
-          progress.advance(to: offset)
-        }
-        progress.finish()
-        if offset != bytes {
-          throw CommandFailure(.temporary, "the file has changed meanwhile", hint: "try again")
-        }
-      }
+      try await retrieve(console, showsProgress: true) { try temporary.write($0, at: $1) }
       try temporary.sync()
       try temporary.close()
       try files.rename(path, to: target)
@@ -137,7 +131,31 @@ struct FileRetrieveCommand: DataCommand {
       throw error
     }
     try files.syncDirectory(target.parent)
-    if !options.isJSON { try console.print("File retrieved successfully!\nOutput file: \"\(output)\"") }
+    if !options.isJSON { try console.print("\(file.value) written to \(output)") }
+  }
+
+  private func retrieve(
+    _ console: Console, showsProgress: Bool, write: (ByteBuffer, _ offset: Int) throws -> Void
+  ) async throws {
+    var (request, attributes) = (Wormfs_RetrieveFileRequest(), Wormfs_GetAttrRequest())
+    request.ref = try Wormfs_Ref(naming: file.value)
+    attributes.ref = request.ref
+    try await options.connect(console, about: file.value) { [request, attributes] client in
+      let bytes = Int(clamping: try await client.getAttr(attributes).attr.size)
+      let progress =
+        showsProgress
+        ? ProgressReporter(ProgressState("retrieving", unit: .bytes, total: bytes), console: console) : nil
+      var offset = 0
+      for try await response in try await client.retrieveFile(request) {
+        try write(response.data, offset)
+        offset += response.data.count
+        progress?.advance(to: offset)
+      }
+      progress?.finish()
+      if offset != bytes {
+        throw CommandFailure(.temporary, "the file has changed meanwhile", hint: "try again")
+      }
+    }
   }
 }
 
@@ -145,25 +163,48 @@ struct FileDeleteCommand: DataCommand {
   static let about = CommandDescription(
     "delete", "Delete a file.",
     purpose: "It can be restored for a while: see files.keep_deleted and `varve files restore`.",
-    examples: [CommandExample("varve files delete -f /videos/holiday.mp4", "Delete a video.")],
+    examples: [CommandExample("varve files delete /videos/holiday.mp4", "Delete a video.")],
     exitCodes: ExitCodes.projections)
 
   var options = FilesOptions()
-  var file = ""
+  var file = StoredFileName()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
-    arguments.requiredOption(
-      "file-id", short: "f", \.file, .string(bytes: 1...4095), "Id or path of the file.")
+    arguments.group(\.file)
   }
 
   func execute(_ console: Console) async throws {
-    try await options.connect(console) { client in
+    try await options.connect(console, about: file.value) { client in
       var request = Wormfs_DeleteFileRequest()
-      request.ref = try Wormfs_Ref(naming: file)
+      request.ref = try Wormfs_Ref(naming: file.value)
       _ = try await client.deleteFile(request)
     }
-    if !options.isJSON { try console.print("File deleted successfully!") }
+    if !options.isJSON { try console.print("\(file.value) deleted") }
+  }
+}
+
+/// A value that is an argument, or an option as in the command lines of WormFS.
+struct ArgumentOrOption: Sendable {
+  var argument: String?
+  var option: String?
+
+  var count: Int { [argument, option].count { $0 != nil } }
+  var value: String { argument ?? option ?? "" }
+}
+
+/// The argument that names a stored file.
+struct StoredFileName: ArgumentGroup {
+  var name = ArgumentOrOption()
+
+  var value: String { name.value }
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.argument("PATH", \.name.argument, .string(bytes: 1...4095), "Path or id of the file.")
+    arguments.option("file", \.name.option, .string(bytes: 1...4095), "PATH as an option.")
+    arguments.formerName("-f", of: "--file")
+    arguments.formerName("--file-id", of: "--file")
+    arguments.rule("PATH must be given once") { $0.name.count == 1 }
   }
 }
 
@@ -181,14 +222,7 @@ extension Wormfs_Ref {
   }
 }
 
-/// Sizes as WormFS prints them: base 1024, with one decimal.
-enum FileSize {
-  static func text(_ bytes: UInt64) -> String {
-    if bytes < 1024 { return "\(bytes) B" }
-    var (size, unit) = (Double(bytes) / 1024, 0)
-    let units = ["KB", "MB", "GB", "TB"]
-    while size >= 1024 && unit < units.count - 1 { (size, unit) = (size / 1024, unit + 1) }
-    let tenths = UInt64((size * 10).rounded(.toNearestOrEven))
-    return "\(tenths / 10).\(tenths % 10) \(units[unit])"
-  }
+extension UInt64 {
+  /// A number of bytes for people, such as `1.43 GiB`.
+  var sizeText: String { ByteSize(bytes: Int(clamping: self)).approximate }
 }

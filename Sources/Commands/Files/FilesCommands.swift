@@ -5,9 +5,10 @@ enum FilesCommands {
   static let node = CommandNode.group(
     "files", "Store, list and check the files of the file system.",
     purpose: """
-      The commands use the API of a node: by default that of the node with the data directory, otherwise the \
-      one named with --node. If no node runs on the data directory, they open the file system themselves. To \
-      use files with other programs, mount them: `varve mount`.
+      With --data they find the running node, or open the file system themselves if none runs. From afar, \
+      stats, health-check, disk, verify, repair and restore take the URL of the admin port as --node, and all take \
+      --node HOST:PORT of files.listen with --user and --key-file. To use files with other programs, mount them: \
+      `varve mount`.
       """,
     [
       .command(FileStoreCommand.self), .command(FileRetrieveCommand.self), .command(FileListCommand.self),

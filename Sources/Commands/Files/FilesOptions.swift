@@ -1,3 +1,4 @@
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
@@ -13,60 +14,29 @@ import Observability
 import Runtime
 import TLS
 
-/// The options of all commands of the file system.
-struct FilesOptions: ArgumentGroup {
-  var configuration = ConfigurationOptions()
-  var node: HostPort?
-  var user = FileIdentities.localUser
+/// The options that name a user of the files' gRPC API.
+struct FileUserOptions: ArgumentGroup {
+  var name: String?
   var keyFile: String?
-  var isJSON = false
+
+  var user: String { name ?? FileIdentities.localUser }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
-    arguments.group(\.configuration)
     arguments.option(
-      "node", \.node, .hostPort, "Node whose files to use; default: that of the data directory.")
-    arguments.option("user", \.user, .string(bytes: 1...255), "User of the API.")
+      "user", \.name, .string(bytes: 1...255), "User at files.listen; default: \(FileIdentities.localUser).")
     arguments.option(
       "key-file", \.keyFile, .path,
       "File with the user's key; default: USER.psk in the data directory's identities.")
-    arguments.flag("json", \.isJSON, "Print JSON, one object per line.")
-  }
-
-  /// Connects to the API, runs `body`, and closes the connection.
-  func connect<Result: Sendable>(
-    _ console: Console, _ body: (Wormfs_WormFSServiceClient) async throws -> Result
-  ) async throws -> Result {
-    var node = try configuration.load(console).value
-    if let address = self.node { return try await call(address, try key(node), body) }
-    if try hasRunningNode(node) {
-      guard case .tcp(let address)? = node.files.addresses.first else {
-        throw CommandFailure(
-          .configuration, "the node has no API", hint: "set files.listen, or name a node with --node")
-      }
-      return try await call(address, try key(node), body)
-    }
-    if !node.files.isEnabled {
-      throw CommandFailure(
-        .configuration, "there is no file system", hint: "set files.disks, or name a node with --node")
-    }
-    node.files.addresses = [.tcp(HostPort(host: "127.0.0.1", port: 0))]
-    let configuration = node
-    return try await Features.with(configuration) { features in
-      let port = try await features.running(FilesAPIFeature.self).first?.port ?? 0
-      return try await call(HostPort(host: "127.0.0.1", port: port), try key(configuration), body)
-    }
-  }
-
-  private func hasRunningNode(_ node: NodeConfiguration) throws -> Bool {
-    let directories = LogDirectories(anyEngineIn: FilePath(node.data))
-    return try LocalFileSystem().exists(directories.log) && directories.openForReading().holder() != nil
   }
 
   /// Reads the user's key.
   func key(_ node: NodeConfiguration) throws -> SecretBytes {
-    let identities =
-      node.files.identities.map { FilePath($0) } ?? FileIdentities.directory(data: FilePath(node.data))
-    let path = keyFile.map { FilePath($0) } ?? FileIdentities.file(of: user, in: identities)
+    try key(in: node.files.identities, data: FilePath(node.data))
+  }
+
+  fileprivate func key(in identities: String?, data: FilePath) throws -> SecretBytes {
+    let directory = identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
+    let path = keyFile.map { FilePath($0) } ?? FileIdentities.file(of: user, in: directory)
     let content: ByteBuffer
     do throws(FileError) {
       content = try LocalFileSystem().contents(of: path, bytesMaximum: FileUser.Limit.fileBytes)
@@ -79,12 +49,78 @@ struct FilesOptions: ArgumentGroup {
       throw CommandFailure(.data, "\(path) is no key file: \(error)")
     }
   }
+}
+
+/// The options of all commands of the file system.
+///
+/// The contents and names of files go through the gRPC API at `files.listen`, where they have the owner of a key. Everything else is
+/// an operation, unless the command names a user or the address of that API.
+struct FilesOptions: ArgumentGroup {
+  typealias Client = Wormfs_WormFSServiceClient
+
+  var node = NodeOptions()
+  var identity = FileUserOptions()
+  var isJSON = false
+
+  var usesOperations: Bool {
+    node.hasURL || node.url == nil && identity.name == nil && identity.keyFile == nil
+  }
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.node)
+    arguments.group(\.identity)
+    arguments.flag("json", \.isJSON, "Print JSON, one object per line.")
+    arguments.rule("--user and --key-file are for --node HOST:PORT, not for a URL") {
+      !$0.node.hasURL || $0.identity.name == nil && $0.identity.keyFile == nil
+    }
+  }
+
+  /// Runs an operation, or the calls of the gRPC API that do the same.
+  @discardableResult
+  func perform<Request, Response>(
+    _ operation: NodeOperation<Request, Response>, _ request: Request, _ console: Console,
+    orCall body: (Client) async throws -> Response
+  ) async throws -> Response {
+    usesOperations ? try await node.call(operation, request, console) : try await connect(console, body)
+  }
+
+  /// Connects to the gRPC API, runs `body`, and closes the connection. Without a running node it opens the file system itself.
+  ///
+  /// - Parameter subject: the file that errors are about.
+  func connect<Result: Sendable>(
+    _ console: Console, about subject: String? = nil, _ body: (Client) async throws -> Result
+  ) async throws -> Result {
+    if let text = node.url {
+      guard !node.hasURL, let address = try? HostPort(parsing: text) else {
+        throw CommandFailure(
+          .usage,
+          "--node \(Quoting.quoted(text)) is not the HOST:PORT of files.listen, which this command uses",
+          hint: "for example --node lake.example:4002 --user anna --key-file anna.psk")
+      }
+      return try await call(address, try identity.key(node.configuration.load(console).value), subject, body)
+    }
+    let (endpoint, data) = try await node.with(console) { session in
+      let endpoint = try await session.callIfRunning(FilesOperations.endpoint, Nothing())
+      return (endpoint, endpoint == nil ? nil : try session.dataPath())
+    }
+    if let endpoint, let data {
+      let key = try identity.key(in: endpoint.identities, data: data)
+      return try await call(try HostPort(parsing: endpoint.address), key, subject, body)
+    }
+    var own = try node.configuration.load(console).value
+    try own.files.requireEnabled()
+    own.files.addresses = [.tcp(HostPort(host: "127.0.0.1", port: 0))]
+    return try await Features.with(own) { [own] features in
+      let port = try await features.running(FilesAPIFeature.self).first?.port ?? 0
+      return try await call(HostPort(host: "127.0.0.1", port: port), try identity.key(own), subject, body)
+    }
+  }
 
   private func call<Result: Sendable>(
-    _ node: HostPort, _ key: SecretBytes, _ body: (Wormfs_WormFSServiceClient) async throws -> Result
+    _ node: HostPort, _ key: SecretBytes, _ subject: String?, _ body: (Client) async throws -> Result
   ) async throws -> Result {
     var tls = TLSClientConfiguration(trust: .preSharedKeyOnly)
-    tls.preSharedKey = try TLSPreSharedKey(identity: user, key: key)
+    tls.preSharedKey = try TLSPreSharedKey(identity: identity.user, key: key)
     tls.minimumVersion = .v1_3
     tls.resumesSessions = false
     let context = try TLSClientContext(tls)
@@ -100,30 +136,10 @@ struct FilesOptions: ArgumentGroup {
         return result
       } catch {
         await channel.close(within: .zero)
-        if let status = error as? GRPCStatus { throw CommandFailure(status, node) }
-        throw error
+        guard let status = error as? GRPCStatus else { throw error }
+        throw CommandFailure(
+          status, about: subject, unavailableHint: "is a node running at \(node)? See files.listen")
       }
     }
-  }
-}
-
-extension GRPCStatus {
-  /// EFBIG, which shares its code with errors that pass, such as a full disk.
-  var isFileTooBig: Bool { message == FileOperationError(.fileTooBig).status.message }
-}
-
-extension CommandFailure {
-  /// The failure of a call to the API.
-  init(_ status: GRPCStatus, _ node: HostPort) {
-    let code: ExitCode =
-      switch status.code {
-      case .notFound, .alreadyExists, .invalidArgument, .failedPrecondition, .outOfRange: .data
-      case .permissionDenied, .unauthenticated: .permission
-      case .unavailable, .deadlineExceeded: .unavailable
-      case .aborted, .resourceExhausted: status.isFileTooBig ? .data : .temporary
-      default: .inputOutput
-      }
-    let hint = code == .unavailable ? "is a node running at \(node)? See files.listen" : nil
-    self.init(code, status.message.isEmpty ? "\(status)" : status.message, hint: hint)
   }
 }

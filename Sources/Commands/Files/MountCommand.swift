@@ -19,12 +19,14 @@ struct MountCommand: Command {
         "Mount the files of other machines read-only."),
     ], exitCodes: [.unavailable, .permission, .configuration])
 
-  var options = FilesOptions()
+  var settings = ConfigurationOptions()
+  var options = FileUserOptions()
   var mountOptions: [String] = []
   var nodes = ""
   var directory = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.settings)
     arguments.group(\.options)
     arguments.repeatedOption(
       "option", short: "o", \.mountOptions, .string(bytes: 1...4096),
@@ -36,7 +38,7 @@ struct MountCommand: Command {
   }
 
   func run(_ console: Console) async throws {
-    let node = try options.configuration.load(console).value
+    let node = try settings.load(console).value
     var addresses: [HostPort] = []
     for text in nodes.split(separator: ",") {
       do throws(ValueFormatError) { addresses.append(try HostPort(parsing: String(text))) } catch {
@@ -48,7 +50,7 @@ struct MountCommand: Command {
       words.last { $0.hasPrefix("\(name)=") }.map { String($0.dropFirst(name.count + 1)) }
     }
     var options = options
-    options.user = value(of: "identity") ?? options.user
+    options.name = value(of: "identity") ?? options.name
     options.keyFile = value(of: "key_file") ?? options.keyFile
     var configuration = MountNode.Configuration(
       nodes: addresses, directory: directory, user: options.user, key: try options.key(node))

@@ -14,7 +14,7 @@ struct RepairCommand: DataCommand {
       changed segment stays in the directory `aside` of the partition. A missing partition is created without \
       records. The repair of __varve also rebuilds the topic list from the partitions, \
       including a deleted topic whose directories were restored. Records of the topics files and cluster have \
-      copies on the disks of a file system, and `varve files recover` repairs them. Needs the log's lock.
+      copies on the disks of a file system, and `varve files recover` repairs them. The node must be stopped.
       """,
     examples: [
       CommandExample("varve log repair jobs -p 0 --dry-run", "Show the repair without changes."),

@@ -20,7 +20,7 @@ struct ReplayCommand: DataCommand {
       CommandExample("varve replay --verify", "Verify all read models."),
       CommandExample("varve replay --projection cluster", "Rebuild one read model."),
       CommandExample(
-        "varve replay --projection cluster --to 2026-03-01T12:00:00Z --output then.sqlite",
+        "varve replay --projection cluster --as-of 2026-03-01T12:00:00Z --output then.sqlite",
         "Build the read model of a past time, for queries with sqlite3."),
     ],
     exitCodes: ExitCodes.projections)
@@ -42,15 +42,16 @@ struct ReplayCommand: DataCommand {
     arguments.flag(
       "accept-loss", \.acceptsLoss, "Rebuild although the log has lost events, and give up their effects.")
     arguments.option(
-      "to", \.end, .readBound, "Build the read model up to this position or time, into --output.")
+      "as-of", \.end, .readBound, "Build the read model up to this position or time, into --output.")
+    arguments.formerName("--to", of: "--as-of")
     arguments.option(
-      "output", short: "o", \.output, .path.placeholder("FILE"), "New SQLite file for --to.")
+      "output", short: "o", \.output, .path.placeholder("FILE"), "New SQLite file for --as-of.")
     arguments.flag("json", \.isJSON, "Print JSON, one object per projection or table.")
-    arguments.rule("--to and --output must be used together") { ($0.end == nil) == ($0.output == nil) }
-    arguments.rule("--accept-loss requires --projection and excludes --verify and --to") {
+    arguments.rule("--as-of and --output must be used together") { ($0.end == nil) == ($0.output == nil) }
+    arguments.rule("--accept-loss requires --projection and excludes --verify and --as-of") {
       !$0.acceptsLoss || (!$0.projections.isEmpty && !$0.isVerification && $0.end == nil)
     }
-    arguments.rule("--to requires a single --projection and excludes --verify") {
+    arguments.rule("--as-of requires a single --projection and excludes --verify") {
       $0.end == nil || ($0.projections.count == 1 && !$0.isVerification)
     }
   }

@@ -1,14 +1,7 @@
+import AdminGateway
 import CommandLine
 import Configuration
-import Core
-import Crypto
-import Database
-import Disk
 import Node
-import Projections
-import Runtime
-import Sync
-import SyncGateway
 
 /// The commands under `varve sync`.
 enum SyncCommands {
@@ -27,38 +20,21 @@ enum SyncCommands {
     ])
 }
 
-/// A command on the spaces of a sync server.
-protocol SpacesCommand: DataCommand {
-  var options: ConfigurationOptions { get }
-  /// Overrides the variable DATABASE_URL.
-  var databaseURL: String? { get }
-  /// True if the command creates a missing log and topic; otherwise that is an error.
-  var mayCreate: Bool { get }
-}
-
-extension SpacesCommand {
-  var databaseURL: String? { nil }
-  var mayCreate: Bool { false }
-
-  /// Locks the log, opens the spaces, runs `body`, and closes everything.
-  func withSpaces<Result: Sendable>(
-    _ console: Console, _ body: (DomainService<SyncDomain>, NodeConfiguration) async throws -> Result
-  ) async throws -> Result {
-    var options = options
-    var variables = console.environment
+extension NodeOptions {
+  /// Runs an operation of a sync server. Without a running node and a configuration file, DATABASE_URL names its read models.
+  ///
+  /// - Parameter databaseURL: overrides the variable.
+  @discardableResult
+  func callSyncServer<Request, Response>(
+    _ operation: NodeOperation<Request, Response>, _ request: Request, _ console: Console,
+    databaseURL: String? = nil
+  ) async throws -> Response {
+    var (options, variables) = (self, console.environment)
     if let databaseURL { variables["DATABASE_URL"] = databaseURL }
-    if options.file == nil { options.defaults = try BetterbaseEnvironment(variables).databaseFlags() }
-    let configuration = try options.load(console).value
-    let hint = "name the sync server's data directory with --data"
-    try configuration.requireOwnEvents()
-    if !mayCreate && configuration.eventLog.engine == .segments {
-      try LogDirectories(data: FilePath(configuration.data)).requireLog(hint: hint)
+    if configuration.file == nil {
+      options.configuration.defaults = try BetterbaseEnvironment(variables).databaseFlags()
     }
-    let missing = mayCreate ? nil : CommandFailure(.data, "the log has no topic sync", hint: hint)
-    let spaces = try SyncDomain(configuration.sync.policy)
-    return try await WritableDomain.with(spaces, configuration, missing: missing) { domain in
-      try await body(domain.service, configuration)
-    }
+    return try await options.call(operation, request, console)
   }
 }
 
@@ -100,73 +76,52 @@ struct SyncServeCommand: Command {
   }
 }
 
-struct SyncMigrateCommand: SpacesCommand {
+struct SyncMigrateCommand: DataCommand {
   static let about = CommandDescription(
     "migrate", "Create or upgrade the event log and read models of a sync server.",
-    purpose: """
-      A server does the same at start. Needs the data directory's lock, so no node may be running on it.
-      """,
+    purpose: "A server does the same at start.",
     examples: [CommandExample("varve sync migrate --data /srv/sync", "Prepare the first start.")],
     exitCodes: ExitCodes.projections)
 
-  var options = ConfigurationOptions()
-  var mayCreate: Bool { true }
+  var options = NodeOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    try await withSpaces(console) { _, _ in }
+    try await options.callSyncServer(SyncOperations.migrate, Nothing(), console)
     try console.print("migrations complete")
   }
 }
 
-struct SyncRenewCommand: SpacesCommand {
+struct SyncRenewCommand: DataCommand {
   static let about = CommandDescription(
     "renew", "Make all apps pull everything again, after a restore or a loss of events.",
     purpose: """
       Apps have cursors of changes that the log has lost, and would ignore new changes with the same cursors. \
-      This gives all records and files later ones. Needs the data directory's lock, so no node may be running on it.
+      This gives all records and files later ones. Run it before apps connect again.
       """,
     examples: [
       CommandExample("varve sync renew --data /srv/sync", "Prepare the first start after a restore.")
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ConfigurationOptions()
+  var options = NodeOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    // No space has had a change for each millisecond since 1970. Unlike a fixed step, the time is also later than the cursors of
-    // an earlier renewal that the log has lost.
-    let now = SystemTime().wall.milliseconds
-    let count = try await withSpaces(console) { spaces, _ in
-      var (count, last): (Int, SpaceID?) = (0, nil)
-      while true {
-        let previous = last
-        let page = try await spaces.read { tables throws(DatabaseError) in
-          try await SyncQueries(tables).spaces(after: previous)
-        }
-        if page.isEmpty { return count }
-        for space in page where space.homeServer == nil {
-          let cursor = SpaceCursor(max(now, space.cursor.value + 1))
-          try await spaces.submit(.change(space.id, .renewCursors(after: cursor), by: Caller()))
-          count += 1
-        }
-        last = page.last?.id
-      }
-    }
-    try console.print("renewed spaces: \(count)")
+    let renewal = try await options.callSyncServer(SyncOperations.renew, Nothing(), console)
+    try console.print("renewed spaces: \(renewal.spaces)")
   }
 }
 
-struct SyncHomeCommand: SpacesCommand {
+struct SyncHomeCommand: DataCommand {
   static let about = CommandDescription(
     "home", "Set the home server of a space.",
     purpose: """
       Users of this server then subscribe, push and pull there through this server. Without SERVER the space \
       moves back to this server, in the state that it has here. A space that does not exist here yet needs \
-      --root-key. Needs the data directory's lock, so no node may be running on it.
+      --root-key.
       """,
     examples: [
       CommandExample(
@@ -175,12 +130,11 @@ struct SyncHomeCommand: SpacesCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ConfigurationOptions()
+  var options = NodeOptions()
   var rootKey: String?
-  var client = "federation"
+  var client = SyncOperations.defaultClient
   var space = ""
   var server: String?
-  var mayCreate: Bool { rootKey != nil }
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
@@ -194,36 +148,8 @@ struct SyncHomeCommand: SpacesCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let id: SpaceID
-    do {
-      id = try SpaceID(parsing: space)
-    } catch {
-      throw CommandFailure(.usage, "SPACE is not a space id: \(error)")
-    }
-    if let server, PeerAddress(server) == nil {
-      throw CommandFailure(.usage, "SERVER is neither a domain nor a URL")
-    }
-    let key = try rootKey.map(Self.parseRootKey)
-    try await withSpaces(console) { spaces, _ in
-      if let key {
-        do throws(CommandError<SyncError>) {
-          try await spaces.submit(.createSpace(id, client: client, rootKey: key))
-        } catch .refused(.spaceExists) {
-          // The command may be repeated.
-        }
-      }
-      try await spaces.submit(.setHomeServer(id, server))
-    }
-    try console.print("home server of \(id): \(server ?? "this server")")
-  }
-
-  private static func parseRootKey(_ text: String) throws(CommandFailure) -> FixedBytes<33> {
-    do {
-      let bytes = try Hex.decode(text)
-      return try P256.PublicKey(bytes.readable).compressed
-    } catch {
-      throw CommandFailure(
-        .usage, "--root-key is not a compressed P-256 point in hexadecimal: \(error)")
-    }
+    let home = SyncOperations.Home(space: space, server: server, rootKey: rootKey, client: client)
+    try await options.callSyncServer(SyncOperations.setHome, home, console)
+    try console.print("home server of \(space): \(server ?? "this server")")
   }
 }

@@ -34,8 +34,9 @@ private enum VolumeMap {
     _ options: ConfigurationOptions, _ console: Console,
     _ body: @escaping @Sendable (VolumeMapQueries) async throws(DatabaseError) -> Output
   ) async throws -> Output {
-    try await access().read(options, console) { model in
-      try await model.read { tables throws(DatabaseError) in try await body(VolumeMapQueries(tables)) }
+    try await access().open(options.load(console).value) { model, warning in
+      if let warning { try console.note("varve: warning: \(warning)") }
+      return try await model.read { tables throws(DatabaseError) in try await body(VolumeMapQueries(tables)) }
     }
   }
 }
@@ -125,8 +126,8 @@ struct VolumesForgetCommand: DataCommand {
     "forget", "Remove a decommissioned server and its volumes from the volume map.",
     purpose: """
       Also for a server whose name or address has changed: its volumes are listed under both until the old \
-      one is removed. A server that still runs is added again at its next start. Needs the directory's lock, \
-      so the server must not be running.
+      one is removed. A server that still runs is added again at its next start. The volume server that \
+      keeps the map must be stopped.
       """,
     examples: [
       CommandExample(
@@ -143,7 +144,7 @@ struct VolumesForgetCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    try await VolumeMap.access().write(options, console) { map in
+    try await VolumeMap.access().write(options.load(console).value) { map in
       _ = try await map.submit(.forget(server: server))
     }
     try console.print("server \(server) removed from the volume map")

@@ -21,9 +21,7 @@ package struct FilesRecovery {
   package static func with<Result: Sendable>(
     _ configuration: NodeConfiguration, isForced: Bool, _ body: (FilesRecovery) async throws -> Result
   ) async throws -> Result {
-    guard configuration.files.isEnabled else {
-      throw CommandFailure(.configuration, "there is no file system", hint: "set files.disks")
-    }
+    try configuration.files.requireEnabled()
     var configuration = configuration
     configuration.files.adoptsDisks = true
     let (paths, storage) = (try configuration.files.fileDisks().paths, try ReadModelStorage(configuration))

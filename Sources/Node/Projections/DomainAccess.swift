@@ -1,5 +1,5 @@
 import AdminGateway
-package import CommandLine
+import CommandLine
 import Configuration
 package import Database
 import Disk
@@ -44,8 +44,8 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     case let service as DomainService<Decider>: return try await service.read(atLeast: own, query)
     case let replica as ReplicaService<Decider>: return try await replica.read(atLeast: own, query)
     default:
-      return try await open(call.node.configuration) { model, lag in
-        if lag > 0 { call.warn("\(describe(lag: lag)); \(updater) updates them") }
+      return try await open(call.node.configuration) { model, warning in
+        if let warning { call.warn(warning) }
         return try await model.read(query)
       }
     }
@@ -89,50 +89,22 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     node.presentFeatures?.started(ProjectionsFeature.self)?.opened(domain.name)
   }
 
-  // MARK: Commands that use no operation
-
-  /// Opens the read models, runs `body`, and closes them. Takes no lock and changes nothing.
-  package func read<Result: Sendable>(
-    _ options: ConfigurationOptions, _ console: Console, _ body: (ReadOnlyModel) async throws -> Result
-  ) async throws -> Result {
-    try await open(options.load(console).value) { model, lag in
-      if lag > 0 { try console.note("varve: warning: \(describe(lag: lag)); \(updater) updates them") }
-      return try await body(model)
-    }
-  }
-
-  /// Applies the events that the read models of a stopped node lack. Takes the lock only if there are any.
-  package func catchUp(_ options: ConfigurationOptions, _ console: Console) async throws {
-    let lag = try await open(options.load(console).value) { _, lag in lag }
-    guard lag > 0 else { return }
-    try console.note("varve: \(describe(lag: lag)), and must be updated first")
-    try options.load(console).value.requireOwnEvents(hint: "start this node, or run the command there")
-    try await write(options, console) { _ in }
-  }
-
-  /// Locks the log, opens the domain, runs `body`, and closes everything.
-  ///
-  /// - Parameter mayCreate: creates a missing log; otherwise that is an error.
-  package func write<Result: Sendable>(
-    _ options: ConfigurationOptions, _ console: Console, mayCreate: Bool = false,
-    _ body: (DomainService<Decider>) async throws -> Result
-  ) async throws -> Result {
-    let configuration = try options.load(console).value
-    try configuration.requireOwnEvents()
-    if !mayCreate && configuration.eventLog.engine == .segments {
-      try LogDirectories(data: FilePath(configuration.data)).requireLog(hint: hint)
-    }
-    return try await WritableDomain.with(domain, configuration, missing: mayCreate ? nil : missing) {
-      domain in
-      try await body(domain.service)
-    }
-  }
-
   // MARK: Tables that this process has not opened
 
-  /// Runs `body` with the read models and their lag.
-  private func open<Result: Sendable>(
-    _ configuration: NodeConfiguration, _ body: (ReadOnlyModel, Int) async throws -> Result
+  /// Locks the log, opens the domain, runs `body`, and closes everything. It is for directories on which no node runs, such as that
+  /// of a volume server.
+  package func write<Result: Sendable>(
+    _ configuration: NodeConfiguration, _ body: (DomainService<Decider>) async throws -> Result
+  ) async throws -> Result {
+    if configuration.logPlace == .ownLog { try configuration.logDirectories.requireLog(hint: hint) }
+    return try await WritableDomain.with(domain, configuration, missing: missing) {
+      try await body($0.service)
+    }
+  }
+
+  /// Runs `body` with the read models, and with a warning if they are behind the log. Takes no lock and changes nothing.
+  package func open<Result: Sendable>(
+    _ configuration: NodeConfiguration, _ body: (ReadOnlyModel, _ warning: String?) async throws -> Result
   ) async throws -> Result {
     let models = try ReadModelStorage(configuration)
     return try await TemporaryEventLoop.with { loop in
@@ -143,7 +115,7 @@ package struct DomainAccess<Decider: Domain>: Sendable {
             throw CommandFailure(.data, "\(name) do not exist yet", hint: "\(updater) creates them")
           }
           return try await withCleanup {
-            try await body(model, lag(of: model, behind: source, configuration))
+            try await body(model, warning(lag: lag(of: model, behind: source, configuration)))
           } cleanup: {
             try await model.close()
           }
@@ -165,7 +137,8 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     return Int(end - (try await model.position(in: partition)).value)
   }
 
-  private func describe(lag: Int) -> String {
-    "\(name) are \(lag) \(lag == 1 ? "event" : "events") behind the log"
+  private func warning(lag: Int) -> String? {
+    lag <= 0
+      ? nil : "\(name) are \(lag) \(lag == 1 ? "event" : "events") behind the log; \(updater) updates them"
   }
 }

@@ -1,24 +1,27 @@
 import CommandLine
 import Core
 import Crypto
-package import Disk
-package import SyncGateway
+import Disk
+import Runtime
+import SyncGateway
 
 /// The file with the key encryption key of a sync server: 32 bytes in hexadecimal. It encrypts the signing keys in the
 /// log, so a copy of the log alone cannot be used to sign.
-package struct KEKFile {
+struct KEKFile: Sendable {
   private static let name = "federation.seal"
   private static let bytesMaximum = 1024
+  /// Keeps two operations from generating a key each, of which one would be lost.
+  private static let generation = LockedValue(())
 
   private let path: FilePath
   private let files = LocalFileSystem()
 
-  package init(_ configuration: SyncFederationConfiguration, data: FilePath) {
+  init(_ configuration: SyncFederationConfiguration, data: FilePath) {
     path = configuration.keyEncryptionKeyFile.map { FilePath($0) } ?? data / Self.name
   }
 
   /// nil when the file does not exist, which is so until a signing key is generated.
-  package func load() throws -> KeyEncryptionKey? {
+  func load() throws -> KeyEncryptionKey? {
     guard try files.exists(path) else { return nil }
     let text = try files.contents(of: path, bytesMaximum: Self.bytesMaximum)
     let words = text.withReadableBytes { String(decoding: $0, as: UTF8.self) }.split(
@@ -36,8 +39,11 @@ package struct KEKFile {
   }
 
   /// Loads the key, or generates it if the file does not exist.
-  package func loadOrGenerate() throws -> KeyEncryptionKey {
-    if let key = try load() { return key }
+  func loadOrGenerate() throws -> KeyEncryptionKey {
+    try Self.generation.withLock { _ in try load() ?? generate() }
+  }
+
+  private func generate() throws -> KeyEncryptionKey {
     let secret = SecretBytes(randomCount: KeyEncryptionKey.byteCount)
     let text = secret.withBytes { Hex.encode($0) }
     try files.replace(atomically: path, with: ByteBuffer("\(text)\n"))

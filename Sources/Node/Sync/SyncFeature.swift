@@ -17,6 +17,7 @@ import TLS
 struct SyncFeature: NodeFeature {
   static let name = "sync"
   static let listener: ListenerStatus? = ListenerStatus("sync")
+  static var operations: [AnyNodeOperation] { SyncOperations.all }
   static var projections: [any Projection] { get throws { [try SyncDomain()] } }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
@@ -95,9 +96,14 @@ struct SyncFeature: NodeFeature {
   {
     let federation = configuration.federation
     let file = KEKFile(federation, data: scope.data)
-    // Without a file there is no signing key yet, or it cannot be decrypted, which `primary` reports.
-    let kek = try file.load() ?? KeyEncryptionKey(SecretBytes(randomCount: KeyEncryptionKey.byteCount))
-    let signer = FederationSigner(of: spaces, under: kek, time: scope.time)
+    let (known, pool) = (try file.load(), scope.loops.pool)
+    let signer = FederationSigner(of: spaces, time: scope.time) {
+      if let known { return known }
+      // The file appears with the first signing key, which may be generated while the node runs.
+      return try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in
+        try file.load()
+      }
+    }
     do {
       if let (id, _) = try await signer.primary() {
         scope.logger.info("federation signing key loaded", ["key": .string(id.text)])

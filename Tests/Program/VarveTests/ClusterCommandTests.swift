@@ -29,7 +29,9 @@ import Testing
       bench, "node", "join", "alpha", "--id", "00000000-0000-0000-0000-00000000000a", "--address",
       "/ip4/10.0.0.1/tcp/4001", "--failure-domain", "rack1", "--disk", "main=/srv/main", "--min-free",
       "1 MiB")
-    try must(bench, "node", "join", "beta", "-a", "/dns4/beta/tcp/4001", "-a", "/ip4/10.0.0.2/tcp/4001")
+    try must(
+      bench, "node", "join", "beta", "--address", "/dns4/beta/tcp/4001", "--address", "/ip4/10.0.0.2/tcp/4001"
+    )
     return bench
   }
 
@@ -77,7 +79,8 @@ import Testing
 
   @Test func policiesAreInherited() throws {
     let bench = try lake()
-    try must(bench, "policy", "set", "/photos", "-k", "6", "-m", "3", "--stripe", "2 MiB")
+    try must(
+      bench, "policy", "set", "/photos", "--data-chunks", "6", "--parity-chunks", "3", "--stripe", "2 MiB")
     let photos = try object(bench, "policy", "get", "/photos/2026")
     #expect(photos["from"] as? String == "/photos" && photos["inherited"] as? Bool == true)
     #expect(photos["data_shards"] as? Int == 6 && photos["stripe_bytes"] as? Int == 2 << 20)
@@ -93,12 +96,12 @@ import Testing
     (["init", "pond"], 65, "a cluster exists already: lake"),
     (["init", "two words"], 64, "cluster name"),
     (["node", "join", "x"], 64, "at least one --address"),
-    (["node", "join", "x", "-a", "10.0.0.1"], 64, "written like /ip4/"),
-    (["node", "join", "alpha", "-a", "/a"], 65, "the name alpha is in use by node"),
-    (["node", "join", "x", "-a", "/a", "--id", "7"], 64, "UUID"),
-    (["node", "join", "x", "-a", "/a", "--disk", "/srv"], 64, "has no name and ="),
+    (["node", "join", "x", "--address", "10.0.0.1"], 64, "written like /ip4/"),
+    (["node", "join", "alpha", "--address", "/a"], 65, "the name alpha is in use by node"),
+    (["node", "join", "x", "--address", "/a", "--id", "7"], 64, "UUID"),
+    (["node", "join", "x", "--address", "/a", "--disk", "/srv"], 64, "has no name and ="),
     (
-      ["node", "join", "alpha", "-a", "/a", "--id", "00000000-0000-0000-0000-00000000000a"], 65,
+      ["node", "join", "alpha", "--address", "/a", "--id", "00000000-0000-0000-0000-00000000000a"], 65,
       "different addresses, failure domain, disks"
     ),
     (["node", "show", "zeta"], 65, "there is no node zeta"),
@@ -110,7 +113,7 @@ import Testing
     (["disk", "update", "alpha", "main", "--state", "retired"], 64, "offline"),
     (["disk", "update", "alpha", "main", "--free", "1 GiB"], 64, "at most the disk's 0"),
     (["policy", "set", "photos"], 64, "an absolute path"),
-    (["policy", "set", "/a", "-k", "250", "-m", "6"], 64, "255 shards at most"),
+    (["policy", "set", "/a", "--data-chunks", "250", "--parity-chunks", "6"], 64, "255 shards at most"),
     (["policy", "set", "/a", "--stripe", "5000"], 64, "a power of two"),
     (["policy", "remove", "/"], 65, "every path needs a policy"),
     (["policy", "remove", "/x"], 65, "/x has no policy of its own"),
@@ -170,7 +173,7 @@ import Testing
     try FileManager.default.removeItem(atPath: "\(bench.data)/projections")
     let missing = try bench.run(["cluster", "status", "--data", bench.data])
     #expect(missing.code == 65 && missing.errors.contains("do not exist yet"))
-    try must(bench, "policy", "set", "/", "-k", "2", "-m", "1")
+    try must(bench, "policy", "set", "/", "--data-chunks", "2", "--parity-chunks", "1")
     #expect(try must(bench, "node", "list", "--all", "--json").output == before)
   }
 

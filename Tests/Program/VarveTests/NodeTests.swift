@@ -98,7 +98,7 @@ import Testing
     let second = try NodeProcess([
       "serve", "--data", node.folder.path("data"), "--set", "admin.listen=127.0.0.1:0",
     ])
-    #expect(second.wait().ending == .exited(73))
+    #expect(second.wait().ending == .exited(75))
     #expect(second.errorLines.joined().contains("locked by process \(node.process.pid) "))
     #expect(try node.get("/healthz").status == 200)
   }

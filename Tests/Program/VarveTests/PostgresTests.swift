@@ -97,7 +97,7 @@ import Testing
     let bench = try PostgresFixture()
     try lake(bench)
     let file = bench.bench.folder.path("then.sqlite")
-    try bench.must("replay", "--projection", "cluster", "--to", "2", "--output", file)
+    try bench.must("replay", "--projection", "cluster", "--as-of", "2", "--output", file)
     let script =
       "import sqlite3,sys; print(sqlite3.connect(sys.argv[1]).execute('SELECT name FROM nodes').fetchall())"
     let found = String(decoding: try InteropProgram.run("python3", ["-c", script, file]), as: UTF8.self)

@@ -180,7 +180,7 @@ import Testing
     _ = follower.process.wait()
     leader.node.process.signal(SIGTERM)
     _ = leader.node.process.wait()
-    try cluster("policy", "set", "/films", "--data-shards", "6", "--parity-shards", "3")
+    try cluster("policy", "set", "/films", "--data-chunks", "6", "--parity-chunks", "3")
     // The replica starts first and waits for its leader.
     follower = try NodeTests.Running(follow, folder: followerFolder)
     leader = try Serving(bench.folder, port: port)

@@ -137,31 +137,31 @@ import Testing
     let kid = try #require(made.firstMatch(of: /key_id=(.*)/)).1
     try bench.must("sync", "federation-retire", String(kid))
 
-    let taken = try bench.must("sync", "import", "--from", server.address(database: names[0]))
+    let taken = try bench.must("sync", "import", "--from-database", server.address(database: names[0]))
     #expect(
       taken.output.contains(
         "imported: 2 spaces, 3001 records, 2 members' entries, 1 files, 1 revocations, 1 invitations, 1 keys"
       ),
       "\(taken.output)")
-    let again = try bench.must("sync", "import", "--from", server.address(database: names[0]))
+    let again = try bench.must("sync", "import", "--from-database", server.address(database: names[0]))
     #expect(again.output.contains("2 existing spaces were not changed"), "\(again.output)")
     try bench.must("replay", "--verify")
 
-    try bench.must("sync", "export", "--to", server.address(database: names[1]))
+    try bench.must("sync", "export", "--to-database", server.address(database: names[1]))
     for query in Self.contents {
       #expect(try server.psql(query, in: names[1]) == server.psql(query, in: names[0]))
     }
     // An export into a database with data fails and changes nothing.
-    let twice = try bench.run("sync", "export", "--to", server.address(database: names[1]))
+    let twice = try bench.run("sync", "export", "--to-database", server.address(database: names[1]))
     #expect(twice.code != 0)
     #expect(try server.psql("SELECT count(*) FROM records", in: names[1]) == "3001")
   }
 
   @Test("A database that is none of the original's is refused") func foreign() throws {
     let (bench, server) = (try PostgresFixture(isUsed: false), try PostgresServer.shared.get())
-    let refused = try bench.run("sync", "import", "--from", server.address())
+    let refused = try bench.run("sync", "import", "--from-database", server.address())
     #expect(refused.code != 0 && refused.errors.contains("spaces"), "\(refused.errors)")
-    let unreachable = try bench.run("sync", "import", "--from", "postgres://nobody@127.0.0.1:1/none")
+    let unreachable = try bench.run("sync", "import", "--from-database", "postgres://nobody@127.0.0.1:1/none")
     #expect(unreachable.code == 69, "\(unreachable.errors)")
   }
 }

@@ -192,7 +192,7 @@ def test_stored_files_are_private_and_exposed_ones_are_reported(folder):
         (folder / "d0").mkdir()
         with LimitedNode(folder, 4096, 4096).start() as node:
             node.check_gateways()
-            node.files("retrieve", "-f", node.store("/file", "content"), "-o", "retrieved")
+            node.files("retrieve", node.store("/file", "content"), "retrieved")
             node.run("log", "export", "files", "--output", "exported")
             stored = [path for name in ("data", "d0", "d1", "d2") for path in (folder / name).rglob("*")]
             stored += [folder / name for name in ("data", "d1", "exported")]

@@ -276,7 +276,7 @@ def test_renewed_cursors_are_later_than_those_that_a_restore_has_lost(server):
 def test_commands_for_existing_spaces_create_nothing(folder):
     node = Node(folder)
     commands = [["renew"], ["federation-keys"], ["federation-retire", "key"], ["home", str(uuid.uuid4())]]
-    for words in [*commands, ["export", "--to", "postgres://sync@127.0.0.1:1/sync"]]:
+    for words in [*commands, ["export", "--to-database", "postgres://sync@127.0.0.1:1/sync"]]:
         assert "there is no log" in node.run("sync", *words, "--data", "typo", code=65).stderr
         assert not (node.folder / "typo").exists()
     node.run("cluster", "init", "lake")

@@ -220,7 +220,7 @@ def test_a_follower_that_has_seen_a_shorter_log_stays_stopped_when_it_grows(fold
 
         def set_policies(*paths):
             for path in paths:
-                leader.run("cluster", "policy", "set", path, "-k", 2, "-m", 1)
+                leader.run("cluster", "policy", "set", path, "--data-chunks", 2, "--parity-chunks", 1)
 
         def policies():
             return re.findall(r"^/\w+", follower.run("cluster", "policy", "list", *follower.arguments()).stdout, re.M)

@@ -81,16 +81,16 @@ class FilesNode(Node):
 
     def store(self, path, content, *options, code=0):
         """Returns the ID of the file, or the errors if the command is expected to fail."""
-        output = self.files("store", "-f", self.source(content), "-p", path, *options, code=code)
+        output = self.files("store", self.source(content), path, *options, code=code)
         if code:
             return output
-        match = re.fullmatch(f'File stored successfully!\nFile ID: ([0-9a-f-]{{36}})\nVirtual path: "{path}"\n', output)
+        match = re.fullmatch(f"{re.escape(path)} stored with the id ([0-9a-f-]{{36}})\n", output)
         assert match, output
         return match[1]
 
     def retrieve(self, file):
         target = f"{self.folder}/retrieved-{os.urandom(8).hex()}"
-        assert self.files("retrieve", "-f", file, "-o", target) == f'File retrieved successfully!\nOutput file: "{target}"\n'
+        assert self.files("retrieve", file, target) == f"{file} written to {target}\n"
         return read(target)
 
     def chunks(self, disk="d*"):

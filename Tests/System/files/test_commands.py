@@ -78,11 +78,11 @@ def test_stored_file_is_listed_counted_and_spread_over_the_disks(node):
         "Stored files:",
         f"{'File ID':36} {'Path':50} {'Size':12} {'Stripes':8} {'Chunks':10}",
         "-" * 120,
-        f"{file} {'/test/one':50} {'5.0 KB':12} {'1':8} {'6':10}",
+        f"{file} {'/test/one':50} {'5.00 KiB':12} {'1':8} {'6':10}",
     ]
     stats = node.files("stats")
-    assert "\n  Total files: 1\n  Total chunks: 6\n  Total size: 5.0 KB\n  Available space: " in stats
-    assert "\n  Erasure coding: 4+2 (data+parity shards)\n  Stripe size: 64.0 KB\n" in stats
+    assert "\n  Total files: 1\n  Total chunks: 6\n  Total size: 5.00 KiB\n  Available space: " in stats
+    assert "\n  Erasure coding: 4+2 (data+parity chunks)\n  Stripe size: 64.0 KiB\n" in stats
     names = sorted(re.search(r"chunk_(\d+_\d+)", path)[1] for path in node.chunks())
     assert names == [f"0_{chunk}" for chunk in range(6)], "chunks are named by stripe and index"
     assert [len(node.chunks(f"d{disk}")) for disk in range(6)] == [1] * 6, "a chunk on each disk"
@@ -104,20 +104,20 @@ def test_deleting_a_file_leaves_the_others(node):
     node.store("/test/one", randbytes(5120))
     file = node.store("/test/one", randbytes(10240), "--replace")
     other = node.store("/test/two", b"two")
-    assert node.files("delete", "-f", file) == "File deleted successfully!\n"
-    node.files("retrieve", "-f", file, "-o", "deleted", code=BAD_DATA)
+    assert node.files("delete", file) == f"{file} deleted\n"
+    node.files("retrieve", file, "deleted", code=BAD_DATA)
     assert (node.paths(), node.retrieve(other)) == (["/test/two"], b"two"), "the other file stays"
-    node.files("delete", "-f", other)
+    node.files("delete", other)
     assert (node.paths(), totals(node)) == ([], (0, 0, 0, 0))
 
 
 def test_failed_commands_leave_nothing_behind(node):
     deleted, unknown = node.files("restore"), str(uuid.uuid4())
-    node.files("store", "-f", "absent", "-p", "/a", code=BAD_DATA)
-    assert "there is no file" in node.files("retrieve", "-f", unknown, "-o", "unknown", code=BAD_DATA)
+    node.files("store", "absent", "/a", code=BAD_DATA)
+    assert "there is no file" in node.files("retrieve", unknown, "unknown", code=BAD_DATA)
     assert [name for name in os.listdir(node.folder) if "unknown" in name] == [], "no output is left"
-    assert "there is no file" in node.files("delete", "-f", unknown, code=BAD_DATA)
-    node.files("delete", "-f", "no-id", code=USAGE)
+    assert "there is no file" in node.files("delete", unknown, code=BAD_DATA)
+    node.files("delete", "no-id", code=USAGE)
     assert "is empty" in node.store("/empty", b"", "--reject-empty", code=BAD_DATA)
     node.store("relative", b"x", code=USAGE)
     node.store("/a/../b", b"x", code=BAD_DATA)
@@ -132,10 +132,10 @@ def test_retrieving_keeps_pipes_links_and_modes(node):
     node.store("/new", b"")
     pipe, link, private = (f"{node.folder}/{name}" for name in ("pipe", "link", "private"))
     os.mkfifo(pipe)
-    assert "not a regular file" in node.files("retrieve", "-f", "/new", "-o", pipe, code=USAGE)
+    assert "not a regular file" in node.files("retrieve", "/new", pipe, code=USAGE)
     os.chmod(write(private, "old"), 0o600)
     os.symlink(private, link)
-    node.files("retrieve", "-f", "/new", "-o", link)
+    node.files("retrieve", "/new", link)
     assert (os.path.islink(link), os.stat(private).st_mode & 0o777, read(private)) == (True, 0o600, b""), "links and modes stay"
 
 
@@ -152,12 +152,12 @@ def test_files_of_many_sizes_are_stored_at_once(node):
     large = node.objects("list", "--prefix", f"/many/{200 << 10}")[0]
     assert (large["stripes"], large["chunks"]) == (4, 24)
     sizes = [line[88:100].strip() for line in node.files("list").splitlines()[3:]]
-    assert sizes == ["1.0 KB", "1.0 MB", "1.5 KB", "2.0 KB", "200.0 KB", "512 B", "0 B"]
+    assert sizes == ["1.00 KiB", "1.00 MiB", "1.50 KiB", "2.00 KiB", "200 KiB", "512 B", "0 B"]
 
 
 def test_one_of_several_stores_to_a_path_wins(node):
     def store(data):
-        return node.command("files", "store", "-f", node.source(data), "-p", "/race", code=None).returncode
+        return node.command("files", "store", node.source(data), "/race", code=None).returncode
 
     versions = [randbytes(100_000) for _ in range(4)]
     codes = at_once(store, versions)
@@ -194,14 +194,14 @@ def test_damage_is_reported_and_tolerated_up_to_the_parity(node):
             os.remove(path)
     code, issues, summary = verify(node, "--deep", "--file", file)
     assert (code, summary["lost_stripes"], "critical" in {issue["severity"].lower() for issue in issues}) == (DATA_LOST, 1, True)
-    assert node.command("files", "retrieve", "-f", file, "-o", "lost", code=None).returncode != 0
+    assert node.command("files", "retrieve", file, "lost", code=None).returncode != 0
     assert glob.glob(f"{node.folder}/*lost*") + glob.glob(f"{node.folder}/.*lost*") == [], "no output is left"
 
 
 def test_policy_without_parity_is_refused(folder):
     with FilesNode.with_disks(folder, 6) as node:
         node.files("list")
-        node.command("cluster", "policy", "set", "/bare", "-k", "2", "-m", "0", code=USAGE)
+        node.command("cluster", "policy", "set", "/bare", "--data-chunks", "2", "--parity-chunks", "0", code=USAGE)
         node.store("/bare/file", randbytes(5000))
         assert len(node.chunks()) == 6
 
@@ -218,7 +218,7 @@ def test_listing_shows_an_earlier_time_or_offset(node):
     wait("the clock", lambda: datetime.datetime.now(datetime.UTC) > moment)
     projections = node.command("projections", "list", "--json").stdout
     offset = next(json.loads(line)["position"] for line in projections.splitlines() if '"files"' in line)
-    node.files("delete", "-f", "/race")
+    node.files("delete", "/race")
     node.store("/later", b"later")
     assert node.paths("--as-of", moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")) == before
     assert node.paths("--as-of", str(offset)) == before
@@ -230,7 +230,7 @@ def test_listing_shows_an_earlier_time_or_offset(node):
 
 def test_tables_are_rebuilt_from_the_log(node):
     files, _ = store_many(node)
-    node.files("delete", "-f", "/new")
+    node.files("delete", "/new")
     del files["/new"]
     assert "files.inodes" in node.command("replay", "--verify").stdout
     assert "rebuilt as generation" in node.command("replay", "--projection", "files").stdout
@@ -377,7 +377,7 @@ def test_import_takes_what_is_readable_and_reports_the_rest(folder):
             shutil.rmtree(path)
         node.stop()
         result = node.command("files", "import", root, code=ISSUES_FOUND)
-        assert result.stdout.splitlines()[-1] == "1 files imported (8.8 KB), 6 present already, 1 refused, 0 unreadable"
+        assert result.stdout.splitlines()[-1] == "1 files imported (8.79 KiB), 6 present already, 1 refused, 0 unreadable"
         assert f"refused: /taken ({wormfs.folder_of('/taken')}): /taken exists" in result.stdout
         assert node.retrieve(lost) == lost_data, "the file that was lost"
 
@@ -391,7 +391,7 @@ def test_moving_from_wormfs_leaves_its_chunks_untouched(folder):
         os.utime(path, (0, 0))
     write(folder / CONFIGURATION, PLAIN)
     with FilesNode(folder, options=["-c", CONFIGURATION]) as node:
-        assert node.files("import", "data/chunks") == "1 files imported (97.7 KB), 0 present already, 0 refused, 0 unreadable\n"
+        assert node.files("import", "data/chunks") == "1 files imported (97.7 KiB), 0 present already, 0 refused, 0 unreadable\n"
         node.start()
         remote = FilesNode(folder, options=["--node", node.address, "--key-file", "data/varve/identities/local.psk"])
         second, _ = wormfs.store(root, "/second", b"second")
@@ -400,7 +400,7 @@ def test_moving_from_wormfs_leaves_its_chunks_untouched(folder):
         assert outcomes == {file: "present", second: "imported"}, "a repeated import, with --node"
         node.files("repair", "--orphans")
         assert node.retrieve(file) == data
-        node.files("delete", "-f", file)
+        node.files("delete", file)
         assert "a deleted file has the id" in import_files(node, "data/chunks", ISSUES_FOUND)[file]["note"]
         write(f"{folder}/varve.yaml", show_configuration(folder, PLAIN, "--format", "yaml").stdout)
     assert file in FilesNode(folder, options=["-c", "varve.yaml"]).files("restore")

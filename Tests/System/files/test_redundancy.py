@@ -160,7 +160,7 @@ def test_a_lost_disk_is_reported_at_once_and_new_files_are_narrow_until_it_retur
                     node.stop()
                     node.start()
                 assert spare_disks(node) == {0: 4, 1: 6}
-                assert "At risk if a disk fails: 4 stripes, 1.0 MB" in node.files("stats")
+                assert "At risk if a disk fails: 4 stripes, 1.00 MiB" in node.files("stats")
                 assert "4 may not survive the loss of another disk" in node.files("health-check", code=ISSUES_FOUND)
                 node.wait_until("/readyz", lambda: b"4 stripes lack chunks" in get(node.admin_port, "/readyz"), ignoring=OSError)
                 assert node.metrics()['varve_files_stripe_bytes{spare_disks="0"}'] == 4 * STRIPE

@@ -127,13 +127,13 @@ def test_node_without_root_uses_its_own_files(folder):
     settings = CODING | {"files.mounts": ["mnt"], "files.http.listen": f"127.0.0.1:{free_port()}"}
     node = UnprivilegedNode.with_disks(folder, 3, settings).enter().start()
     node.shell(f"echo mounted >mnt/first; mkdir -m 770 mnt/shared; chgrp {STAFF} mnt/shared; echo stored >source")
-    node.files("store", "-f", "source", "-p", "/commands/second")
+    node.files("store", "source", "/commands/second")
     assert request(node, "local", "PUT", "/shared/third", b"put\n") == 201
     node.shell("for file in mnt/commands/second mnt/shared/third; do echo more >>$file; done; touch mnt/commands/new")
     assert node.shell("stat -c %u:%g mnt mnt/commands mnt/commands/second mnt/shared/third").split() == ["1:1"] * 4
     # Commands are those of an administrator, whoever owns a file.
     node.files("chown", "--recursive", f"{ALICE}:{ALICE}", "/commands")
-    node.files("delete", "-f", "/commands/new")
+    node.files("delete", "/commands/new")
 
     node.kill()
     node.start()

@@ -1,7 +1,7 @@
 import Cluster
 import Core
 import Disk
-import FileInterface
+public import FileInterface
 public import FilesProtocol
 public import GRPC
 import Namespace
@@ -81,17 +81,7 @@ private final class CheckOutput {
     sent = loop.now
   }
 
-  func add(_ issue: FileIssue) async {
-    var message = Wormfs_CheckFilesResponse.Issue()
-    (message.kind, message.severity) = (issue.kind.rawValue, issue.severity.rawValue)
-    message.fileID = issue.file?.bytes ?? ByteBuffer()
-    message.path = issue.path ?? ""
-    message.stripeIndex = issue.stripe ?? 0
-    message.chunkIndex = UInt32(issue.chunk ?? 0)
-    message.description_p = issue.description
-    (message.canRepair, message.isRepaired) = (issue.canRepair, issue.isRepaired)
-    issues.append(message)
-  }
+  func add(_ issue: FileIssue) async { issues.append(Wormfs_CheckFilesResponse.Issue(issue)) }
 
   func show(_ report: FileCheckReport) async {
     if issues.count < Self.issuesPerMessage && loop.now.since(sent) < Self.interval { return }
@@ -113,5 +103,18 @@ private final class CheckOutput {
     (response.end, response.stopped) = (isEnd, report.stopped ?? "")
     (issues, sent) = ([], loop.now)
     do throws(GRPCStatus) { try await responses.send(response) } catch { failure = error }
+  }
+}
+
+extension Wormfs_CheckFilesResponse.Issue {
+  public init(_ issue: FileIssue) {
+    self.init()
+    (kind, severity) = (issue.kind.rawValue, issue.severity.rawValue)
+    fileID = issue.file?.bytes ?? ByteBuffer()
+    path = issue.path ?? ""
+    stripeIndex = issue.stripe ?? 0
+    chunkIndex = UInt32(issue.chunk ?? 0)
+    description_p = issue.description
+    (canRepair, isRepaired) = (issue.canRepair, issue.isRepaired)
   }
 }

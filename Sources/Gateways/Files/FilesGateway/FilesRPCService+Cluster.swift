@@ -1,6 +1,6 @@
-import Cluster
+public import Cluster
 import Disk
-import FileInterface
+public import FileInterface
 public import FilesProtocol
 public import GRPC
 import Namespace
@@ -43,13 +43,8 @@ extension FilesRPCService {
   private func response(
     for path: ScopePath
   ) async throws(FileOperationError) -> Wormfs_StoragePolicyResponse {
-    let effective = try await administration.policy(of: path)
     var response = Wormfs_StoragePolicyResponse()
-    response.policy.dataShards = UInt32(effective.policy.coding.dataShards)
-    response.policy.parityShards = UInt32(effective.policy.coding.parityShards)
-    response.policy.stripeSize = UInt64(effective.policy.coding.stripeBytes)
-    response.policy.scopePath = effective.policy.path.text
-    response.policy.inherited = effective.isInherited
+    response.policy = Wormfs_Policy(try await administration.policy(of: path))
     return response
   }
 
@@ -113,7 +108,7 @@ extension ErasureCoding {
 }
 
 extension Wormfs_ClusterStatusResponse {
-  fileprivate init(_ status: FileClusterStatus) {
+  public init(_ status: FileClusterStatus) {
     self.init()
     term = status.term
     master = status.leader.map { "\($0)" } ?? ""
@@ -155,5 +150,16 @@ extension Wormfs_DiskStatus {
     freeBytes = UInt64(clamping: disk.freeBytes)
     state = "\(disk.state)"
     error = disk.error
+  }
+}
+
+extension Wormfs_Policy {
+  public init(_ effective: EffectivePolicy) {
+    self.init()
+    dataShards = UInt32(effective.policy.coding.dataShards)
+    parityShards = UInt32(effective.policy.coding.parityShards)
+    stripeSize = UInt64(effective.policy.coding.stripeBytes)
+    scopePath = effective.policy.path.text
+    inherited = effective.isInherited
   }
 }

@@ -1,6 +1,6 @@
 import Core
 import Disk
-import FileInterface
+public import FileInterface
 public import FilesProtocol
 public import GRPC
 import Namespace
@@ -24,14 +24,7 @@ extension FilesRPCService {
       if files.isEmpty { return }
       last = files.last?.file
       var response = Wormfs_ListDeletedFilesResponse()
-      response.files = files.map { summary in
-        var message = Wormfs_ListDeletedFilesResponse.File()
-        message.fileID = summary.file.fileID.bytes
-        message.path = summary.path ?? ""
-        message.size = UInt64(summary.file.size)
-        message.deleted = Wormfs_Time(Timestamp(nanoseconds: summary.file.deleted * 1_000_000))
-        return message
-      }
+      response.files = files.map { Wormfs_ListDeletedFilesResponse.File($0) }
       try await responses.send(response)
     }
   }
@@ -63,6 +56,16 @@ extension FilesRPCService {
       }
     }
     if let failure { throw failure }
+  }
+}
+
+extension Wormfs_ListDeletedFilesResponse.File {
+  public init(_ summary: DeletedFileSummary) {
+    self.init()
+    fileID = summary.file.fileID.bytes
+    path = summary.path ?? ""
+    size = UInt64(summary.file.size)
+    deleted = Wormfs_Time(Timestamp(nanoseconds: summary.file.deleted * 1_000_000))
   }
 }
 

@@ -3,7 +3,7 @@ import Disk
 import FileInterface
 public import FilesProtocol
 public import GRPC
-import Namespace
+public import Namespace
 import Observability
 import Runtime
 
@@ -122,11 +122,7 @@ extension FilesRPCService {
     _ request: Wormfs_Empty, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_TotalsResponse {
     try await respond(to: call, .administration) { _ throws(FileOperationError) in
-      let totals = try await administration.totals()
-      var response = Wormfs_TotalsResponse()
-      (response.files, response.bytes) = (UInt64(totals.files), UInt64(totals.bytes))
-      (response.stripes, response.chunks) = (UInt64(totals.stripes), UInt64(totals.chunks))
-      return response
+      Wormfs_TotalsResponse(try await administration.totals())
     }
   }
 
@@ -208,5 +204,13 @@ extension Wormfs_StripeResponse {
     stripeIndex = index
     generation = stripe.generation
     stripeSize = UInt64(stripe.stripeBytes)
+  }
+}
+
+extension Wormfs_TotalsResponse {
+  public init(_ totals: NamespaceTotals) {
+    self.init()
+    (files, bytes) = (UInt64(totals.files), UInt64(totals.bytes))
+    (stripes, chunks) = (UInt64(totals.stripes), UInt64(totals.chunks))
   }
 }

@@ -12,13 +12,15 @@ public import Sync
 /// restart.
 public final class FederationSigner: Sendable {
   private let spaces: DomainService<SyncDomain>
-  private let keyEncryptionKey: KeyEncryptionKey
+  private let keyEncryptionKey: @Sendable () async throws -> KeyEncryptionKey?
   private let time: any TimeSource
   /// The time of the last signature, in seconds since 1970.
   private let lastCreated = LockedValue<Int64>(0)
 
+  /// - Parameter keyEncryptionKey: returns nil if there is none yet.
   public init(
-    of spaces: DomainService<SyncDomain>, under keyEncryptionKey: KeyEncryptionKey, time: any TimeSource
+    of spaces: DomainService<SyncDomain>, time: any TimeSource,
+    under keyEncryptionKey: @escaping @Sendable () async throws -> KeyEncryptionKey?
   ) {
     (self.spaces, self.keyEncryptionKey, self.time) = (spaces, keyEncryptionKey, time)
   }
@@ -55,10 +57,13 @@ public final class FederationSigner: Sendable {
     }
     guard let stored else { return nil }
     let id = PeerKeyID(stored.id)
-    do throws(CryptoError) {
-      let key = try keyEncryptionKey.open(stored.sealedPrivateKey, named: id)
+    do {
+      guard let kek = try await keyEncryptionKey() else {
+        throw CryptoError.invalidKey(kind: "key encryption", reason: "its file is missing")
+      }
+      let key = try kek.open(stored.sealedPrivateKey, named: id)
       guard FixedBytes<32>(stored.publicKey.readable) == key.publicKey.encoded else {
-        throw .invalidKey(kind: "signing", reason: "it does not match the published key \(id)")
+        throw CryptoError.invalidKey(kind: "signing", reason: "it does not match the published key \(id)")
       }
       return (id, key)
     } catch {

@@ -1,0 +1,94 @@
+package import CommandLine
+import Core
+import Disk
+import FileInterface
+package import FilesProtocol
+package import GRPC
+import Namespace
+import Runtime
+
+// Operations and the gRPC API describe the file system with the same messages, so a command prints the same on both ways.
+
+extension FilesAPI.Statistics {
+  package init(
+    _ status: Wormfs_ClusterStatusResponse, _ space: Wormfs_StatFsResponse, _ totals: Wormfs_TotalsResponse,
+    _ policy: Wormfs_Policy
+  ) {
+    self.init(
+      nodeId: status.master, files: totals.files, stripes: totals.stripes, chunks: totals.chunks,
+      bytes: totals.bytes, freeBytes: space.bavail &* UInt64(space.bsize),
+      totalBytes: space.blocks &* UInt64(space.bsize), dataShards: UInt64(policy.dataShards),
+      parityShards: UInt64(policy.parityShards), stripeSize: policy.stripeSize,
+      repairBacklog: status.repairBacklog, degradedStripes: status.degradedStripes,
+      lostStripes: status.lostStripes, narrowStripes: status.narrowStripes,
+      redundancy: status.redundancy.map {
+        Redundancy(spareDisks: UInt64($0.spareDisks), stripes: $0.stripes, bytes: $0.bytes)
+      }, activity: status.activity, examinedStripes: status.examinedStripes,
+      stripesToExamine: status.totalStripes)
+  }
+}
+
+extension FilesAPI.Disks {
+  package init(_ status: Wormfs_ClusterStatusResponse) {
+    disks = status.nodes.flatMap(\.disks).map {
+      Disk(
+        name: $0.name, state: $0.state, totalBytes: $0.totalBytes, freeBytes: $0.freeBytes, path: $0.path,
+        error: $0.error)
+    }
+  }
+}
+
+extension FilesAPI.Issue {
+  package init(_ issue: Wormfs_CheckFilesResponse.Issue) {
+    self.init(
+      type: issue.kind, severity: issue.severity, fileId: UUID(bytes: issue.fileID.readable)?.description,
+      path: issue.path, stripe: issue.stripeIndex, chunk: UInt64(issue.chunkIndex),
+      description: issue.description_p, repaired: issue.isRepaired)
+  }
+}
+
+extension FilesAPI.CheckResult {
+  /// Counts an issue without listing it.
+  package mutating func count(_ issue: FilesAPI.Issue) {
+    summary.issues += 1
+    if issue.repaired { summary.repaired += 1 }
+    if issue.type == FileIssue.Kind.unreadableLog.rawValue { logIsUnreadable = true }
+  }
+}
+
+extension FilesAPI.DeletedFile {
+  package init(_ file: Wormfs_ListDeletedFilesResponse.File) {
+    self.init(
+      fileId: UUID(bytes: file.fileID.readable)?.description ?? "", path: file.path.isEmpty ? nil : file.path,
+      size: file.size, deleted: Timestamp(file.deleted) ?? Timestamp(nanoseconds: 0))
+  }
+}
+
+extension GRPCStatus {
+  /// EFBIG, which shares its code with errors that pass, such as a full disk.
+  package var isFileTooBig: Bool { message == FileOperationError(.fileTooBig).status.message }
+}
+
+extension CommandFailure {
+  /// The failure of a call to the file system.
+  ///
+  /// - Parameter subject: the file that the call was about, for an error that is only a number.
+  package init(_ status: GRPCStatus, about subject: String? = nil, unavailableHint: String? = nil) {
+    let code: ExitCode =
+      switch status.code {
+      case .notFound, .alreadyExists, .invalidArgument, .failedPrecondition, .outOfRange: .data
+      case .permissionDenied, .unauthenticated: .permission
+      case .unavailable, .deadlineExceeded: .unavailable
+      case .aborted, .resourceExhausted: status.isFileTooBig ? .data : .temporary
+      default: .inputOutput
+      }
+    var text = status.message.isEmpty ? "\(status)" : status.message
+    let name = text.prefix { $0.isUppercase }
+    if let subject, name.hasPrefix("E"), text.dropFirst(name.count).hasPrefix(" ("), text.hasSuffix(")") {
+      text = "\(subject): \(text.dropFirst(name.count + 2).dropLast())"
+    }
+    self.init(
+      code, text, hint: code == .unavailable ? unavailableHint : nil,
+      reason: status.code == .notFound ? "not_found" : nil)
+  }
+}

@@ -1,0 +1,322 @@
+package import AdminGateway
+import CommandLine
+import Core
+import Crypto
+import Database
+import HTTP
+import Projections
+import Runtime
+import Sync
+import SyncGateway
+
+/// The operations on the spaces and signing keys of a sync server.
+package enum SyncOperations {
+  static let all: [AnyNodeOperation] = [
+    migrate, renew, setHome, listKeys, generateKey, retireKey, importDatabase, exportDatabase,
+  ]
+
+  // MARK: Spaces
+
+  package struct Renewal: Codable, Sendable {
+    package let spaces: Int
+  }
+
+  package struct Home: Codable, Sendable {
+    let space: String
+    /// Null for this server.
+    let server: String?
+    /// Creates a missing space: a compressed P-256 point in hexadecimal.
+    let rootKey: String?
+    let client: String?
+
+    package init(space: String, server: String?, rootKey: String? = nil, client: String? = nil) {
+      (self.space, self.server, self.rootKey, self.client) = (space, server, rootKey, client)
+    }
+  }
+
+  package static let defaultClient = "federation"
+
+  package static let migrate = NodeOperation(
+    "sync migrate", .post, "/sync/migration", right: .manage,
+    "Create or upgrade the log and the tables of a sync server, as its start does.", example: Nothing()
+  ) { _, call in
+    try await call.spaces.service(call, mayCreate: true)
+    return Nothing()
+  }
+
+  package static let renew = NodeOperation(
+    "sync renew", .post, "/sync/renewal", right: .manage, "Make all apps pull everything again.",
+    example: Nothing(), kind: .job
+  ) { (_, call) -> Renewal in
+    let spaces = try await call.spaces.service(call)
+    // No space has had a change for each millisecond since 1970. Unlike a fixed step, the time is also later than the cursors of
+    // an earlier renewal that the log has lost.
+    let now = SystemTime().wall.milliseconds
+    let progress = call.progress(ProgressState("renewing", unit: .items("spaces"), total: nil))
+    var (count, last): (Int, SpaceID?) = (0, nil)
+    while true {
+      let previous = last
+      let page = try await spaces.read { tables throws(DatabaseError) in
+        try await SyncQueries(tables).spaces(after: previous)
+      }
+      if page.isEmpty { return Renewal(spaces: count) }
+      for space in page where space.homeServer == nil {
+        try Task.checkCancellation()
+        let cursor = SpaceCursor(max(now, space.cursor.value + 1))
+        try await spaces.submit(.change(space.id, .renewCursors(after: cursor), by: .init()))
+        count += 1
+        progress.advance(to: count)
+      }
+      last = page.last?.id
+    }
+  }
+
+  package static let setHome = NodeOperation(
+    "sync home", .put, "/sync/spaces/{space}/home", right: .node, "Set the home server of a space.",
+    example: Home(space: "6b1f0c2e-2f0f-4b6c-9d58-0a7c52d6b7a1", server: "sync.example.com")
+  ) { (request, call) -> Nothing in
+    let id: SpaceID
+    do { id = try SpaceID(parsing: request.space) } catch {
+      throw CommandFailure(.usage, "the id of the space is invalid: \(error)")
+    }
+    if let server = request.server, PeerAddress(server) == nil {
+      throw CommandFailure(.usage, "the home server is neither a domain nor a URL")
+    }
+    if let key = try request.rootKey.map(rootKey) {
+      do {
+        try await call.spaces.submit(
+          .createSpace(id, client: request.client ?? defaultClient, rootKey: key), call, mayCreate: true)
+      } catch CommandError<SyncError>.refused(.spaceExists) {
+        // The request may be repeated.
+      }
+    }
+    try await call.spaces.submit(.setHomeServer(id, request.server), call)
+    return Nothing()
+  }
+
+  private static func rootKey(_ text: String) throws -> FixedBytes<33> {
+    do {
+      let bytes = try Hex.decode(text)
+      return try P256.PublicKey(bytes.readable).compressed
+    } catch {
+      throw CommandFailure(.usage, "the root key is not a compressed P-256 point in hexadecimal: \(error)")
+    }
+  }
+
+  // MARK: Signing keys
+
+  package struct Keys: Codable, Sendable {
+    package struct Key: Codable, Sendable {
+      package enum State: String, Codable, CaseIterable, Sendable {
+        case signs, published, retired
+      }
+
+      package let id: String
+      package let state: State
+    }
+
+    /// The oldest first.
+    package let keys: [Key]
+  }
+
+  package struct NewKey: Codable, Sendable {
+    package var domain: String
+    /// Null for one that is derived from the time. The name of an existing key promotes that key.
+    package var name: String?
+    package var keepsPrimary = false
+    package var onlyIfMissing = false
+    package var showsPrivateKey = false
+
+    package init(domain: String) { self.domain = domain }
+  }
+
+  package struct Generation: Codable, Sendable {
+    package struct Key: Codable, Sendable {
+      package let id, publicKey: String
+      package let privateKey: String?
+      package let signs: Bool
+    }
+
+    /// Null if the server had a signing key, and no other was wanted.
+    package let key: Key?
+  }
+
+  package struct KeyName: Codable, Sendable {
+    let id: String
+
+    package init(id: String) { self.id = id }
+  }
+
+  package static let listKeys = NodeOperation(
+    "sync federation-keys", .get, "/sync/keys", right: .describe, "List the signing keys for federation.",
+    example: Nothing()
+  ) { (_, call) -> Keys in
+    let keys = try await call.spaces.read(call) { tables throws(DatabaseError) in
+      try await SyncQueries(tables).federationKeys(includingInactive: true)
+    }
+    return Keys(
+      keys: keys.map {
+        Keys.Key(id: $0.id, state: $0.isPrimary ? .signs : $0.isActive ? .published : .retired)
+      })
+  }
+
+  package static let generateKey = NodeOperation(
+    "sync federation-keygen", .post, "/sync/keys", right: .manage, "Generate a signing key for federation.",
+    example: NewKey(domain: "sync.example.com"), subject: ["domain", "name"]
+  ) { (request, call) -> Generation in
+    guard let domain = PeerDomain(canonicalizing: request.domain) else {
+      throw CommandFailure(.usage, "\(Quoting.quoted(request.domain)) is not a domain")
+    }
+    if request.showsPrivateKey && call.caller.rights != nil {
+      throw CommandFailure(
+        .permission, "only the owner of the data directory may see a private key",
+        hint: "run the command on the node's machine, with --data")
+    }
+    let now = SystemTime().wall.nanoseconds
+    let id = PeerKeyID(
+      domain: domain, fragment: request.name ?? "fed-\(now / 1_000_000_000)-\(now % 1_000_000_000)")
+    let spaces = try await call.spaces.service(call, mayCreate: true)
+    func storedKeys() async throws -> [StoredFederationKey] {
+      try await spaces.read { tables throws(DatabaseError) in try await SyncQueries(tables).federationKeys() }
+    }
+    let keys = try await storedKeys()
+    if request.onlyIfMissing, keys.contains(where: \.isPrimary) { return Generation(key: nil) }
+    let kek = try await call.keyEncryptionKey()
+    let key: Ed25519.PrivateKey
+    if let existing = keys.first(where: { $0.id == id.text }) {
+      do { key = try kek.open(existing.sealedPrivateKey, named: id) } catch {
+        throw CommandFailure(
+          .configuration, "the key \(id) cannot be decrypted",
+          hint: "sync.federation.key_encryption_key_file must be the key that was used to generate it")
+      }
+    } else {
+      key = try Ed25519.PrivateKey()
+      let sealed = try kek.seal(key, named: id)
+      try await spaces.submit(
+        .addFederationKey(
+          NewFederationKey(id.text, publicKey: key.publicKey.encoded, sealedPrivateKey: sealed)))
+    }
+    if !request.keepsPrimary { try await spaces.submit(.promoteFederationKey(id.text)) }
+    let signs = try await storedKeys().contains { $0.id == id.text && $0.isPrimary }
+    return Generation(
+      key: Generation.Key(
+        id: id.text, publicKey: key.publicKey.encoded.withBytes { Base64.url.encode($0) },
+        privateKey: request.showsPrivateKey ? key.seed.withBytes { Base64.url.encode($0) } : nil, signs: signs
+      ))
+  }
+
+  package static let retireKey = NodeOperation(
+    "sync federation-retire", .post, "/sync/keys/retirement", right: .manage,
+    "Retire a signing key for federation.",
+    example: KeyName(id: "https://sync.example.com/.well-known/jwks.json#fed-1"), audit: .attempted,
+    subject: ["id"]
+  ) { request, call in
+    try await call.spaces.submit(.deactivateFederationKey(request.id), call)
+    return Nothing()
+  }
+
+  // MARK: Databases of betterbase-sync
+
+  package struct Database: Codable, Sendable {
+    let url: String
+
+    package init(url: String) { self.url = url }
+
+    /// Has long timeouts, because much work may be done between two statements.
+    fileprivate func settings() throws -> PostgresSettings {
+      do {
+        var settings = try PostgresSettings(url)
+        settings.idleTransactionTimeout = .seconds(3600)
+        settings.statementTimeout = .seconds(600)
+        settings.answerTimeout = .seconds(615)
+        return settings
+      } catch {
+        throw CommandFailure(.usage, "the URL of the database is invalid: \(error)")
+      }
+    }
+  }
+
+  package struct Transfer: Codable, Sendable {
+    /// The numbers of spaces, records and so on, for people.
+    package let summary: String
+    package let rows: Int
+    /// The spaces that an import has left as they were.
+    package let skippedSpaces: Int
+  }
+
+  // Both move private keys, and their URL may name files of the node's machine, so only the owner may use them.
+
+  package static let importDatabase = NodeOperation(
+    "sync import", .post, "/sync/import", right: .owner, "Import the database of a betterbase-sync server.",
+    example: Database(url: "postgres://sync@db/sync"), kind: .job
+  ) { (request, call) -> Transfer in
+    let settings = try request.settings()
+    let spaces = try await call.spaces.service(call, mayCreate: true)
+    let kek = try await call.keyEncryptionKey()
+    return try await PostgresSession.with(settings, on: call.node.loop, for: .reading) { session in
+      let tables = BetterbaseDatabase(session)
+      let progress = call.progress(
+        ProgressState("import", unit: .items("rows"), total: try await tables.size()))
+      var importer = BetterbaseImporter(of: tables, into: spaces, under: kek) {
+        progress.advance(to: $0.total)
+      }
+      let (imported, skipped) = try await importer.run()
+      return Transfer(summary: imported.description, rows: imported.total, skippedSpaces: skipped)
+    }
+  }
+
+  package static let exportDatabase = NodeOperation(
+    "sync export", .post, "/sync/export", right: .owner, "Export all data to a database of betterbase-sync.",
+    example: Database(url: "postgres://sync@db/sync"), kind: .job
+  ) { (request, call) -> Transfer in
+    let settings = try request.settings()
+    let spaces = try await call.spaces.service(call)
+    let file = call.kekFile
+    let kek = try await call.node.blocking { try file.load() }
+    return try await PostgresSession.with(settings, on: call.node.loop, for: .writing) { session in
+      let progress = call.progress(ProgressState("export", unit: .items("rows"), total: nil))
+      var exporter = BetterbaseExporter(of: spaces, into: BetterbaseDatabase(session), under: kek) {
+        progress.advance(to: $0.total)
+      }
+      let (before, exported): ([ConsistencyToken], MigrationCounters)
+      before = spaces.positions
+      do {
+        exported = try await exporter.run(at: SystemTime().wall.milliseconds)
+      } catch let error as BetterbaseExporter.InterruptedImportError {
+        throw CommandFailure(.data, error.description, hint: "repeat `varve sync import`")
+      }
+      // The export reads in many steps, so a change between them would leave cursors that do not match the records.
+      guard spaces.positions == before else {
+        throw CommandFailure(
+          .temporary, "nothing was exported, because the spaces have changed meanwhile",
+          hint: "keep the clients away, or stop the node, and repeat the export")
+      }
+      return Transfer(summary: exported.description, rows: exported.total, skippedSpaces: 0)
+    }
+  }
+}
+
+extension NodeCall {
+  fileprivate var spaces: DomainAccess<SyncDomain> {
+    get async throws {
+      // Only the feature knows whether other nodes write to the topic too, so nobody else opens it in a running node.
+      if let features = node.serving { _ = try await features.running(SyncFeature.self) }
+      return DomainAccess(
+        domain: try SyncDomain(node.configuration.sync.policy), name: "the tables of the spaces",
+        creation: "`varve sync migrate` prepares a sync server in it",
+        updater: "a sync server at start, or `varve sync migrate`,",
+        missing: CommandFailure(
+          .data, "the log has no topic sync", hint: "name the sync server's data directory with --data"))
+    }
+  }
+
+  fileprivate var kekFile: KEKFile { KEKFile(node.configuration.sync.federation, data: node.dataPath) }
+
+  /// Returns the key for storing signing keys, which is generated at its first use.
+  fileprivate func keyEncryptionKey() async throws -> KeyEncryptionKey {
+    // A key that a following node made up would be unknown to the others.
+    try node.configuration.requireOwnEvents()
+    let file = kekFile
+    return try await node.blocking { try file.loadOrGenerate() }
+  }
+}
