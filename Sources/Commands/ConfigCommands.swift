@@ -65,7 +65,7 @@ struct ConfigSchemaCommand: Command {
     let schema = NodeConfiguration.schema
     switch format {
     case .text: try console.write(schema.text)
-    case .markdown: try console.write(schema.markdown)
+    case .markdown: try console.write("# Configuration keys\n\n" + schema.markdown)
     case .json: try console.write(schema.json)
     }
   }

@@ -53,7 +53,7 @@ package struct PostgresConfiguration: ConfigurationSection {
       "Maximum number of connections for reading, per projection; each has one more for writing.")
     section.key(
       "connect_timeout", \.connectTimeout, .duration(.milliseconds(100) ... .seconds(300)),
-      "Timeout for connecting, over all addresses of the server. A node does not start without its database."
+      "Timeout for connecting, over all addresses of the server. Until its database responds, a node runs without its domains."
     )
     section.key(
       "statement_timeout", \.statementTimeout, .duration(.milliseconds(100) ... .seconds(3600)),
