@@ -52,9 +52,11 @@ def server(folder, home):
     provider = IdentityProvider()
     provider.open()
     with Server(folder, provider.url) as node, node.sockets:
+        # The running node must sign with a key of which it knew nothing at its start.
+        node.start()
         node.run("sync", "federation-keygen", "--domain", "here.example.com")
         node.run("sync", "home", SPACE, home.address, "--root-key", compressed(User(provider.url, "root").key).hex())
-        yield node.start()
+        yield node
     provider.close()
 
 
