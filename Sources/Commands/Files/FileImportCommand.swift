@@ -32,7 +32,7 @@ struct FileImportCommand: DataCommand {
     let (root, files) = (FilePath(directory), LocalFileSystem())
     guard try files.exists(root / "430"), try !files.exists(root / DiskMarker.fileName) else {
       throw CommandFailure(
-        .data, "\(directory) is no storage_root of WormFS", hint: "it has the directories 001 to 1000")
+        .data, "\(directory) is not a storage_root of WormFS", hint: "it has the directories 001 to 1000")
     }
     let source = WormFSDirectory(root)
     let folders = try source.folders()

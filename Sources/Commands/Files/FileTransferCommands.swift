@@ -43,7 +43,7 @@ struct FileStoreCommand: DataCommand {
     let file = try LocalFileSystem().open(FilePath(source), .read)
     let bytes = try file.status().bytes
     // A pipe has no size, and would be stored as an empty file.
-    if try file.status().kind != .file { throw CommandFailure(.data, "\(source) is no regular file") }
+    if try file.status().kind != .file { throw CommandFailure(.data, "\(source) is not a regular file") }
     if bytes == 0 && rejectsEmpty { throw CommandFailure(.data, "\(source) is empty") }
     let progress = ProgressReporter(ProgressState("storing", unit: .bytes, total: bytes), console: console)
     let stored = try await options.connect(console, about: path) { client in

@@ -46,7 +46,7 @@ struct FileUserOptions: ArgumentGroup {
         hint: "name a file with the user's key with --key-file")
     }
     do throws(FileUser.ParsingError) { return try FileUser(name: user, parsing: content).key } catch {
-      throw CommandFailure(.data, "\(path) is no key file: \(error)")
+      throw CommandFailure(.data, "\(path) is not a key file: \(error)")
     }
   }
 }

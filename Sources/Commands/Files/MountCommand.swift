@@ -42,7 +42,7 @@ struct MountCommand: Command {
     var addresses: [HostPort] = []
     for text in nodes.split(separator: ",") {
       do throws(ValueFormatError) { addresses.append(try HostPort(parsing: String(text))) } catch {
-        throw CommandFailure(.usage, "\(text) is no host:port")
+        throw CommandFailure(.usage, "\(text) is not of the form host:port")
       }
     }
     let words = mountOptions.flatMap { $0.split(separator: ",") }

@@ -25,7 +25,7 @@ package struct RedisServer: Sendable {
     guard url.scheme == "redis" || url.scheme == "rediss",
       let database = Int(url.path.isEmpty ? "0" : url.path)
     else {
-      throw CommandFailure(.configuration, "\(name) is no address like redis://:password@host:6379/0")
+      throw CommandFailure(.configuration, "\(name) is not an address like redis://:password@host:6379/0")
     }
     address = RedisAddress(host: url.host, port: url.port)
     (address.user, address.password, address.database) = (url.user, url.password, database)

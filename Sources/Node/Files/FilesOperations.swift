@@ -212,7 +212,7 @@ package enum FilesOperations {
 
   package static func fileID(_ text: String) throws -> UUID {
     guard let id = UUID(text) else {
-      throw CommandFailure(.usage, "\(Quoting.quoted(text)) is no id of a file")
+      throw CommandFailure(.usage, "\(Quoting.quoted(text)) is not a valid ID of a file")
     }
     return id
   }

@@ -52,7 +52,9 @@ import Testing
       await #expect(throws: CommandFailure.self) { try await change(fixture, data: "old") { _ in } }
       #expect(try await migrate(.fromKafka, fixture, data: "old") == [0])
       try await change(fixture, data: "old") { _ = try await $0.submit(.open("c", balance: 3)) }
-      try await DomainEvents.append(decision(fixture, at: 2), try configuration(fixture, data: "old"))
+      try await WritableLog.with(LogDirectories(data: fixture.folder / "old"), mayCreate: false) {
+        try await $0.record(decision(fixture, at: 2))
+      }
       let second = try await migrate(.toKafka, fixture, data: "old")
       let third = try await migrate(.toKafka, fixture, data: "old")
       #expect([first, second, third] == [[2], [1], [0]])
