@@ -52,6 +52,7 @@ struct LogTargetOptions: ArgumentGroup {
     arguments.rule("--log excludes --data and --node") {
       $0.log == nil || ($0.node.configuration.data == nil && $0.node.url == nil)
     }
+    arguments.rule("--node excludes --data") { $0.node.url == nil || $0.node.configuration.data == nil }
     arguments.rule("--tls is for --node HOST:PORT") { !$0.isEncrypted || $0.grpcAddress != nil }
   }
 

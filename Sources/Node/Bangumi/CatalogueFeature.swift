@@ -87,7 +87,9 @@ struct CatalogueFeature: NodeFeature {
     } else if isCaptured {
       location = .captured(domain, from: nil)
     } else if let log {
-      let queue = try QueuedMessages(of: domain, in: log, logger: logger, time: time)
+      let health = scope.context.health.component("catalogue-messages")
+      health.state = .ready
+      let queue = try QueuedMessages(of: domain, in: log, health: health, logger: logger, time: time)
       scope.spawn { await queue.run() }
     }
     let cache = ResponseCache(

@@ -92,7 +92,7 @@ import Testing
     #expect(try bench.must("cat", "jobs", "--value-only").output == "before the node\n")
     let refused = try bench.log("repair", "jobs", "--yes")
     #expect(refused.code == 75 && refused.errors.contains("locked by process \(node.pid) "))
-    #expect(refused.errors.contains("stop that process"))
+    #expect(refused.errors.contains("stop the node"))
     let topics = try bench.must("topic", "list", "--json").objects()
     #expect(topics.compactMap { $0["topic"] as? String } == ["clicks", "cluster", "jobs", "plain"])
     let settings = topics.compactMap { $0["settings"] as? [String: Any] }

@@ -2,12 +2,13 @@
 
 import json
 import shutil
+import urllib.request
 
 import confluent_kafka
 import confluent_kafka.admin
 
 from ..capture.node import CaptureNode
-from ..harness import PATIENCE, free_port, wait
+from ..harness import PATIENCE, ROOT, Node, free_port, wait
 from .servers import BangumiNode, Client, wait_for_search
 from .test_workers import TABLES, post
 
@@ -143,3 +144,15 @@ def test_searches_follow_the_changes_on_the_leader_and_on_a_follower(folder, dat
     check("TRUNCATE chii_persons", [], "persons")
     follower.stop()
     leader.stop()
+
+
+def test_a_message_that_cannot_be_appended_shows_in_the_status(folder):
+    port = free_port()
+    node = Node(folder, {"bangumi.http.listen": f"127.0.0.1:{port}", "topics": {"timeline": {"record_bytes_maximum": "100 B"}}})
+    node.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql")
+    node.start()
+    headers = {"Authorization": "Bearer example-token", "Content-Type": "application/json", "User-Agent": "test/1"}
+    body = json.dumps({"type": 2, "comment": "x" * 380}).encode()
+    urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}/v0/users/-/collections/1", body, headers)).close()
+    node.wait_until("the report", lambda: "appending queued messages failed" in node.run("status", code=None).stdout)
+    node.stop()

@@ -12,14 +12,18 @@ public struct QueuedMessages: Sendable {
   private let name: ConsumerName
   private let consumer: Consumer<FeedEvent<CaptureEvent>>
 
-  /// - Parameter log: has the events of the domain, and the topics of the messages.
+  /// - Parameters:
+  ///   - log: has the events of the domain, and the topics of the messages.
+  ///   - health: is degraded while a message cannot be appended.
   public init<Decider: Domain>(
-    of domain: DomainService<Decider>, in log: EventLog, logger: Logger, time: any TimeSource
+    of domain: DomainService<Decider>, in log: EventLog, health: HealthComponent? = nil, logger: Logger,
+    time: any TimeSource
   ) throws where Decider.Event == CaptureEvent {
     self.log = log
     name = try ConsumerName("canal:messages")
     consumer = Consumer(
-      "appending queued messages", reading: TableEventSource(domain, in: log, consumer: name), logger: logger,
+      "appending queued messages", reading: TableEventSource(domain, in: log, consumer: name), health: health,
+      logger: logger,
       time: time)
   }
 
