@@ -62,7 +62,7 @@ package struct FilesFeature: NodeFeature {
       logCopies: logCopies,
       on: scope.loops, time: time, logger: logger)
     try await service.updatePolicies()
-    try await service.start()
+    try await service.start(isRecovery: configuration.adoptsDisks)
     scope.onStop { _ in await service.stop() }
     warnOfMissingDisks(of: chunks, for: service.policies.standard, logger)
     scope.spawn { await service.maintain() }

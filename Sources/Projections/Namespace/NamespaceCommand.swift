@@ -35,6 +35,8 @@ public enum NamespaceCommand: Hashable, Sendable {
   case expireNames(until: Timestamp)
   /// Returns the number of a disk, and gives it one if it has none.
   case numberDisk(UUID)
+  /// Leaves out at least `count` numbers of inodes, and all below `next`.
+  case skipNumbers(count: UInt64, next: UInt64)
   case recordSync(SyncRecord)
   case recordScrub(ScrubCursor)
   case recordLockHolder(UUID, isPresent: Bool)
@@ -42,7 +44,8 @@ public enum NamespaceCommand: Hashable, Sendable {
   /// The inode or directory whose commands are decided in order.
   var subject: InodeNumber {
     switch self {
-    case .createRoot, .removeDeleted, .expireNames, .numberDisk, .recordSync, .recordScrub, .recordLockHolder:
+    case .createRoot, .removeDeleted, .expireNames, .numberDisk, .skipNumbers, .recordSync, .recordScrub,
+      .recordLockHolder:
       .root
     case .create(_, _, let directory, _), .link(_, _, let directory, _), .unlink(_, let directory, _),
       .removeDirectory(_, let directory, _), .restore(_, _, let directory, _, _):

@@ -164,6 +164,14 @@ extension NamespaceDecider {
     return accepted(.namesExpired(event), about: .root)
   }
 
+  func skipNumbers(_ count: UInt64, upTo next: UInt64) async throws(DecisionFailure) -> Decision<
+    NamespaceDomain
+  > {
+    var event = Varve_Files_V1_NumbersSkipped()
+    event.last = max(try await nextNumber().rawValue + count, next) - 1
+    return accepted(.numbersSkipped(event), about: .root)
+  }
+
   // MARK: Disks
 
   func number(_ disk: UUID) async throws(DecisionFailure) -> Decision<NamespaceDomain> {

@@ -41,6 +41,7 @@ struct NamespaceDecider {
       try await restore(inode, name, in: directory, former, directoryModified: modified)
     case .expireNames(let time): expireNames(until: time)
     case .numberDisk(let disk): try await number(disk)
+    case .skipNumbers(let count, let next): try await skipNumbers(count, upTo: next)
     case .recordSync(let record): recordSync(record)
     case .recordScrub(let cursor): recordScrub(cursor)
     case .recordLockHolder(let client, let isPresent): recordLockHolder(client, isPresent)

@@ -18,6 +18,7 @@ public enum NamespaceEvent: DomainEvent {
   case removed(Varve_Files_V1_InodesRemoved)
   case restored(Varve_Files_V1_Restored)
   case namesExpired(Varve_Files_V1_NamesExpired)
+  case numbersSkipped(Varve_Files_V1_NumbersSkipped)
   case diskNumbered(Varve_Files_V1_DiskNumbered)
   case chunksSynced(Varve_Files_V1_ChunksSynced)
   case scrubbed(Varve_Files_V1_Scrubbed)
@@ -39,6 +40,7 @@ public enum NamespaceEvent: DomainEvent {
     .init(Varve_Files_V1_InodesRemoved.self) { NamespaceEvent.removed($0) },
     .init(Varve_Files_V1_Restored.self) { NamespaceEvent.restored($0) },
     .init(Varve_Files_V1_NamesExpired.self) { NamespaceEvent.namesExpired($0) },
+    .init(Varve_Files_V1_NumbersSkipped.self) { NamespaceEvent.numbersSkipped($0) },
     .init(Varve_Files_V1_DiskNumbered.self) { NamespaceEvent.diskNumbered($0) },
     .init(Varve_Files_V1_ChunksSynced.self) { NamespaceEvent.chunksSynced($0) },
     .init(Varve_Files_V1_Scrubbed.self) { NamespaceEvent.scrubbed($0) },
@@ -60,6 +62,7 @@ public enum NamespaceEvent: DomainEvent {
     case .removed(let message): message
     case .restored(let message): message
     case .namesExpired(let message): message
+    case .numbersSkipped(let message): message
     case .diskNumbered(let message): message
     case .chunksSynced(let message): message
     case .scrubbed(let message): message

@@ -20,6 +20,7 @@ extension NamespaceDomain {
         "UPDATE inodes SET accessed_ns = ?2 WHERE inode = ?1", InodeNumber(event.inode), event.accessedNs)
     case .written(let event): try projector.write(event)
     case .stripesMoved(let event): for stripe in event.stripes { try projector.put(stripe, of: event.inode) }
+    case .numbersSkipped(let event): try projector.useNumbers(through: event.last)
     case .linked(let event):
       try projector.addEntry(event.name, in: event.directory, event.inode, cookie: event.cookie)
       try projector.countLinks(1, of: event.inode)
@@ -60,7 +61,9 @@ extension NamespaceDomain {
     case .created(let event): return [inode(event.inode), inode(event.directory)]
     case .attributesSet(let event): return [inode(event.inode)]
     case .written(let event): return [inode(event.inode)]
-    case .accessed, .stripesMoved, .namesExpired, .chunksSynced, .scrubbed, .lockHolderChanged: return []
+    case .accessed, .stripesMoved, .namesExpired, .numbersSkipped, .chunksSynced, .scrubbed,
+      .lockHolderChanged:
+      return []
     case .linked(let event): return [inode(event.inode), inode(event.directory)]
     case .unlinked(let event): return [inode(event.inode), inode(event.directory)]
     case .renamed(let event):
@@ -219,9 +222,12 @@ private struct NamespaceProjector {
     try tables.write(
       "INSERT INTO entries (directory, name, inode, cookie) VALUES (?1, ?2, ?3, ?4)", InodeNumber(directory),
       name, InodeNumber(inode), InodeNumber(cookie))
+    try useNumbers(through: cookie)
+  }
+
+  func useNumbers(through last: UInt64) throws(DatabaseError) {
     try tables.write(
-      "UPDATE file_system SET next_number = ?1 WHERE single = 1 AND next_number < ?1", InodeNumber(cookie + 1)
-    )
+      "UPDATE file_system SET next_number = ?1 WHERE single = 1 AND next_number < ?1", InodeNumber(last + 1))
   }
 
   func setEntry(_ name: ByteBuffer, in directory: UInt64, to inode: UInt64) throws(DatabaseError) {

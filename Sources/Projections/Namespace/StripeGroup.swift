@@ -30,12 +30,17 @@ extension NamespaceQueries {
 
   /// Returns runs of stripes that begin at evenly spaced inodes, so that old and new files are among them.
   public func sampleOfStripes(places: Int, stripesEach: Int) async throws(DatabaseError) -> [ListedStripe] {
-    let step = try await nextNumber().rawValue / UInt64(places)
-    var sample: [ListedStripe] = []
-    for place in 0..<UInt64(places) {
-      var start = StripeID(inode: InodeNumber(place * step), index: 0)
+    // Inodes are counted, since their numbers have wide gaps after a crash.
+    let step = try await inodeCount() / places
+    var (sample, place) = ([ListedStripe](), InodeNumber.root)
+    for _ in 0..<places {
+      var start = StripeID(inode: place, index: 0)
       if let last = sample.last?.id, last.inode >= start.inode { start = last }
       sample += try await stripes(after: start, maximum: stripesEach)
+      let next = try await tables.first(
+        "SELECT inode FROM inodes WHERE inode >= ?1 ORDER BY inode LIMIT 1 OFFSET ?2", place, step
+      ) { row throws(DatabaseError) in try row.take(InodeNumber.self) }
+      place = next ?? place
     }
     return sample
   }

@@ -14,6 +14,9 @@ import Runtime
 struct CrashRecovery {
   private typealias Conditions = [InodeNumber: [FileStripe: StripeCondition]]
 
+  /// More names than a node makes in several minutes at full speed, and so between two syncs of its log.
+  private static let unsyncedNumbersMaximum: UInt64 = 1 << 24
+
   private let service: FileService
   private var checkpointer: Checkpointer { service.checkpointer }
 
@@ -22,7 +25,7 @@ struct CrashRecovery {
 
   init(_ service: FileService) { self.service = service }
 
-  func run() async throws(FileOperationError) {
+  func run(isRecovery: Bool) async throws(FileOperationError) {
     let verified = try await service.read { queries throws(DatabaseError) in try await queries.syncedOffset()
     }
     // A feed waits for further events, so this record marks the end.
@@ -30,6 +33,7 @@ struct CrashRecovery {
     var events = UnsyncedEvents()
     try await service.readEvents(min(verified, end)..<end) { events.add($0, at: $1.offset) }
     if isLogCurrent { checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end } }
+    try await skipLostNumbers(hasCrashed: events.leaksFrom != nil, isRecovery: isRecovery)
 
     let plan = try await examine(events)
     checkpointer.hasUndecidedWrites = !plan.undecided.isEmpty
@@ -55,6 +59,19 @@ struct CrashRecovery {
           "hint": "restart the node when all disks can be read, so that it examines the file again",
         ])
     }
+  }
+
+  /// Clients may still know inodes whose creation the log has lost. With the same numbers, new files would get their writes.
+  private func skipLostNumbers(hasCrashed: Bool, isRecovery: Bool) async throws(FileOperationError) {
+    let mayLackSyncedEvents =
+      isRecovery || service.logCopies?.contradictsLog == true || (hasCrashed && !isLogCurrent)
+    guard hasCrashed || mayLackSyncedEvents else { return }
+    // Such a log does not tell how far the numbers had got, nor how often they were skipped. But they rise more slowly than the
+    // microseconds since 1970.
+    let next = mayLackSyncedEvents ? UInt64(clamping: service.time.wall.nanoseconds / 1000) : 0
+    _ = try await service.submit(.skipNumbers(count: Self.unsyncedNumbersMaximum, next: next))
+    // Otherwise the start after another power failure would skip to the same number.
+    try await checkpointer.syncLog()
   }
 
   private func path(of inode: InodeNumber) async throws(FileOperationError) -> String? {

@@ -110,10 +110,12 @@ public final class FileService: Sendable {
   }
 
   /// Takes over from the node's last run. Call it before clients connect.
-  public func start() async throws(FileOperationError) {
+  ///
+  /// - Parameter isRecovery: true if the log may be a backup, or may have been restored from its copies.
+  public func start(isRecovery: Bool = false) async throws(FileOperationError) {
     logCopies?.follow(policies)
     await logCopies?.update()
-    try await CrashRecovery(self).run()
+    try await CrashRecovery(self).run(isRecovery: isRecovery)
     state.withLock { $0.started = time.wall }
     gracePeriod.begin(
       awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })

@@ -724,6 +724,19 @@ public struct Varve_Files_V1_NamesExpired: Protobuf.Message {
   ])
 }
 
+/// The numbers of inodes and names up to this one are not used, since events that were lost may have given them out.
+public struct Varve_Files_V1_NumbersSkipped: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  public var last: UInt64 = 0
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.files.v1.NumbersSkipped", [
+    .plain(1, .uint64, MemoryLayout<Self>.offset(of: \.last)),
+  ])
+}
+
 /// A disk got the number by which stripes refer to it.
 public struct Varve_Files_V1_DiskNumbered: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()

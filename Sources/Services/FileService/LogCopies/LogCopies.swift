@@ -97,6 +97,9 @@ public final class LogCopies: Sendable {
   /// True if the copies that were found show that the log has lost no synced events.
   var confirmsLog: Bool { state.withLock { $0.hasMatched && !$0.hasDiffered } }
 
+  /// True if a copy was found with events that the log lacks.
+  var contradictsLog: Bool { state.withLock { $0.hasDiffered } }
+
   private var onlineDisks: [DiskInfo] { chunks.disks.filter { $0.state == .online } }
 
   private func name(of disk: DiskNumber) -> String {
