@@ -39,7 +39,7 @@ extension ClusterAPI.Node {
       table.append(
         node.name, node.state, node.failureDomain.isEmpty ? "-" : node.failureDomain,
         String(node.disks.count),
-        size(node.disks.reduce(0) { $0 &+ $1.freeBytes }), node.addresses.first ?? "-", node.id)
+        size(node.disks.map(\.freeBytes).saturatingSum), node.addresses.first ?? "-", node.id)
     }
     return table
   }

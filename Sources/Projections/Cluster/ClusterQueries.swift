@@ -37,8 +37,8 @@ public struct ClusterQueries {
       id: cluster.id, name: cluster.name, created: cluster.created,
       nodes: states.reduce(into: [:]) { $0[$1, default: 0] += 1 },
       disks: disks.reduce(into: [:]) { $0[$1.state, default: 0] += 1 },
-      totalBytes: used.reduce(0) { $0 + $1.total }, freeBytes: used.reduce(0) { $0 + $1.free },
-      writableBytes: used.reduce(0) { $0 + $1.writable }, policies: try await policyCount(),
+      totalBytes: used.map(\.total).saturatingSum, freeBytes: used.map(\.free).saturatingSum,
+      writableBytes: used.map(\.writable).saturatingSum, policies: try await policyCount(),
       policy: root.coding)
   }
 
@@ -315,4 +315,11 @@ public struct EffectivePolicy: Hashable, Sendable {
 
   /// True if the policy belongs to an ancestor.
   public var isInherited: Bool { policy.path != path }
+}
+
+extension [Int] {
+  /// The sum of sizes, or `Int.max` if it is larger. Each disk's size has a limit, but the sum of what callers report has none.
+  public var saturatingSum: Int {
+    reduce(0) { sum, size in sum + Swift.min(Swift.max(0, size), Int.max - sum) }
+  }
 }

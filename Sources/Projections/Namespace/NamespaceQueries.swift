@@ -252,9 +252,16 @@ public struct NamespaceQueries {
 
   /// Returns totals of all files that have a name.
   public func totals() async throws(DatabaseError) -> NamespaceTotals {
+    // The sizes of sparse files can add up to more than 63 bits, which is an error in SQL, so their halves are summed apart.
     let files = try await tables.first(
-      "SELECT COUNT(*), CAST(coalesce(SUM(size), 0) AS INTEGER), CAST(coalesce(SUM(stored_bytes), 0) AS INTEGER) FROM inodes WHERE kind = 1 AND links > 0"
-    ) { row throws(DatabaseError) in (try row.take(Int.self), try row.take(Int.self), try row.take(Int.self))
+      """
+      SELECT COUNT(*), CAST(coalesce(SUM(size / 4294967296), 0) AS INTEGER),
+        CAST(coalesce(SUM(size % 4294967296), 0) AS INTEGER), CAST(coalesce(SUM(stored_bytes), 0) AS INTEGER)
+      FROM inodes WHERE kind = 1 AND links > 0
+      """
+    ) { row throws(DatabaseError) in
+      let (count, high, low) = (try row.take(Int.self), try row.take(Int.self), try row.take(Int.self))
+      return (count, Int(clamping: (Int128(high) << 32) + Int128(low)), try row.take(Int.self))
     }
     let stripes = try await tables.first(
       """

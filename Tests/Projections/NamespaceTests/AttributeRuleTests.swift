@@ -1,6 +1,7 @@
 import Core
 import Database
 import Disk
+import DomainTestKit
 import Namespace
 import Projections
 import Runtime
@@ -137,6 +138,20 @@ import Testing
       }
       #expect(times[0].nanoseconds == start.nanoseconds + 123_456)
       #expect(zip(times, times.dropFirst()).allSatisfy { $0 < $1 }, "\(times)")
+    }
+  }
+
+  @Test(arguments: StoreKind.allCases)
+  func totalSizeOfSparseFilesSaturates(_ kind: StoreKind) async throws {
+    try await NamespaceFixture.with(kind) { tree in
+      let size = (1 << 62) - 1
+      for (index, total) in [size, 2 * size, Int.max].enumerated() {
+        try await tree.run(.create("/\(index)"))
+        let change = ContentChange(try await tree.inode("/\(index)"), size: UInt64(size), stripeBytes: 100)
+        try await tree.run(.command(.write(change)))
+        let totals = try await tree.read { queries throws(DatabaseError) in try await queries.totals() }
+        #expect(totals.bytes == total && totals.files == index + 1 && totals.storedBytes == 0)
+      }
     }
   }
 }
