@@ -1,6 +1,7 @@
 import AdminGateway
 import CommandLine
 import Core
+import JSON
 import Node
 import Runtime
 
@@ -160,11 +161,15 @@ private struct JobOptions: ArgumentGroup {
 private struct JobWaitCommand: DataCommand {
   static let about = CommandDescription(
     "wait", "Show the progress of a job until it ends.",
-    purpose: "If the job fails, this command reports its error. Ctrl-C leaves the job running.",
+    purpose: """
+      It prints the job's result, or reports its error. After `files verify`, `files repair`, `log verify` and \
+      `replay --verify` it exits as that command does; otherwise 0 only means that the job has run to its end. Ctrl-C \
+      leaves the job running.
+      """,
     examples: [
       CommandExample("varve jobs wait 5d41402abc4b --json", "Wait for a job, and print it with its result.")
     ],
-    exitCodes: ExitCodes.projections)
+    exitCodes: [.found, .lost] + ExitCodes.projections)
 
   var options = JobOptions()
 
@@ -172,9 +177,18 @@ private struct JobWaitCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     try await options.report.node.with(console) { node in
-      let job = try await node.call(NodeOperations.showJob, NodeOperations.JobQuery(id: options.id))
-      if let problem = try await JobCommands.follow(job, in: node, options.report, console).problem {
-        throw problem.failure
+      let started = try await node.call(NodeOperations.showJob, NodeOperations.JobQuery(id: options.id))
+      let job = try await JobCommands.follow(started, in: node, options.report, console)
+      if let problem = job.problem { throw problem.failure }
+      guard let result = job.result else { return }
+      if !options.report.isJSON { try console.print("result: \(TerminalText.sanitized(result.text()))") }
+      // A check succeeds as a job whatever it finds.
+      switch job.operation {
+      case FilesOperations.verify.route.name: try FileCheckRun.judge(try node.decode(result), repairs: false)
+      case FilesOperations.repair.route.name: try FileCheckRun.judge(try node.decode(result), repairs: true)
+      case RecordOperations.verify.route.name: try VerifyCommand.judge(try node.decode(result))
+      case ProjectionOperations.verify.route.name: try ReplayCommand.judge(try node.decode(result))
+      default: break
       }
     }
   }

@@ -240,7 +240,7 @@ final class NodeSession {
     try console.note("varve: warning: \(TerminalText.sanitized(text))")
   }
 
-  private func decode<Response: Decodable>(_ json: JSONValue) throws -> Response {
+  func decode<Response: Decodable>(_ json: JSONValue) throws -> Response {
     do {
       return try json.decoded(as: Response.self)
     } catch {

@@ -143,7 +143,7 @@ struct FileCheckRun: ArgumentGroup {
       try await call(check, repairs: repairs, client, console)
     }
     for issue in result.issues { try print(issue, console) }
-    let (last, unrepaired) = (result.summary, result.summary.issues - result.summary.repaired)
+    let last = result.summary
     if options.isJSON {
       try console.printJSON(last)
     } else {
@@ -151,6 +151,12 @@ struct FileCheckRun: ArgumentGroup {
         "\(last.files) files with \(last.stripes) stripes checked: "
           + (last.issues == 0 ? "no issues" : "\(last.issues) issues, \(last.repaired) repaired"))
     }
+    try Self.judge(result, repairs: repairs, removesOrphans: removesOrphans)
+  }
+
+  /// Throws if issues remain.
+  static func judge(_ result: FilesAPI.CheckResult, repairs: Bool, removesOrphans: Bool = false) throws {
+    let (last, unrepaired) = (result.summary, result.summary.issues - result.summary.repaired)
     if last.lostStripes > 0 {
       throw CommandFailure(
         .lost,

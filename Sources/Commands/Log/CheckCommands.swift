@@ -57,18 +57,23 @@ struct VerifyCommand: DataCommand {
       missing += absent.count
       try show(offsets.count, absent, partition.id, console)
     }
-    let damaged = reports.count { $0.summary.damaged }
     if let unread = acknowledged?.partitions.first {
       throw CommandFailure(
         .data, "\(acks ?? "") has records of partition \(unread), which was not verified",
         hint: "verify the topic of the file with all of its partitions")
     }
+    try Self.judge(reports)
+    if missing > 0 { throw CommandFailure(.data, "\(missing) acknowledged records are missing") }
+  }
+
+  /// Throws if a partition is damaged.
+  static func judge(_ reports: [LogAPI.Verification]) throws {
+    let damaged = reports.count { $0.summary.damaged }
     if damaged > 0 {
       throw CommandFailure(
         .data, damaged == 1 ? "a partition is damaged" : "\(damaged) partitions are damaged",
         hint: "`varve log repair TOPIC --partition N` shows what is lost and keeps all other records")
     }
-    if missing > 0 { throw CommandFailure(.data, "\(missing) acknowledged records are missing") }
   }
 
   private func show(_ report: LogAPI.Verification, _ console: Console) throws {

@@ -59,23 +59,28 @@ struct ReplayCommand: DataCommand {
   func execute(_ console: Console) async throws {
     try await options.withOwnSettings(console) { session in
       if let end, let output { return try await build(FilePath(output), to: end, session, console) }
-      var isValid = true
+      var verified: [ProjectionAPI.VerifiedTable] = []
       for name in try await selected(session, console) {
         if isVerification {
           let tables = try await session.call(
             ProjectionOperations.verify, ProjectionAPI.Name(projection: name))
           try report(tables, console)
-          isValid = isValid && tables.allSatisfy(\.holds)
+          verified += tables
         } else {
           let request = ProjectionAPI.Rebuild(projection: name, acceptLoss: acceptsLoss)
           try report(try await session.call(ProjectionOperations.rebuild, request), console)
         }
       }
-      if isValid { return }
-      throw CommandFailure(
-        .data, "the read models differ from the event log",
-        hint: "inspect the difference before you rebuild them with `varve replay`")
+      try Self.judge(verified)
     }
+  }
+
+  /// Throws if a table differs from its replay.
+  static func judge(_ tables: [ProjectionAPI.VerifiedTable]) throws {
+    if tables.allSatisfy(\.holds) { return }
+    throw CommandFailure(
+      .data, "the read models differ from the event log",
+      hint: "inspect the difference before you rebuild them with `varve replay`")
   }
 
   /// Returns at least one projection, since success without any would be taken for a result.
