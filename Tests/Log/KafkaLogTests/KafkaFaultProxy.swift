@@ -28,8 +28,11 @@ struct KafkaFaultProxy {
     _ = try program.next(after: "listening")
   }
 
-  /// Adds a fault, for example `EndTxn lost`.
-  func add(_ fault: String) throws { try program.say(fault) }
+  /// Adds faults, for example `EndTxn lost`, and waits until the proxy has them. Otherwise a request could overtake its fault.
+  func add(_ faults: [String]) throws {
+    for line in faults + [""] { try program.say(line) }
+    _ = try program.next(after: "ready")
+  }
 
   /// The next fault that has happened.
   func next() throws -> String { try program.next() }

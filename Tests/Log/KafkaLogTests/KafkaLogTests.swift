@@ -110,7 +110,7 @@ import Testing
       let names = try await fixture.withNode("one") { accounts, _ in
         var names: [String] = []
         for faults in KafkaFaultProxy.faults {
-          for fault in faults { try proxy.add(fault) }
+          try proxy.add(faults)
           let name = faults.joined(separator: ", ")
           names.append(name)
           var failures = 0

@@ -6,6 +6,7 @@ Each line of standard input is a fault for the next response of a kind: `EndTxn 
 broker has done what was asked; `EndTxn lost` ends the connection instead. The fault is printed when it happens.
 `Metadata hidden TOPIC` and `Metadata shown TOPIC` wait for a response with the partitions of that topic; the first denies its
 existence, as a broker does that has not learned of it yet. With REPLICAS, every partition seems to have so many.
+An empty line prints `ready`, once the faults before it are in place.
 """
 
 import asyncio
@@ -120,7 +121,10 @@ async def main():
     print("listening", flush=True)
     async with server:
         while line := await asyncio.to_thread(sys.stdin.readline):
-            faults.append(line.split())
+            if line.strip():
+                faults.append(line.split())
+            else:
+                print("ready", flush=True)
 
 
 asyncio.run(main())
