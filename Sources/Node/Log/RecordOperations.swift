@@ -35,7 +35,9 @@ package enum RecordOperations {
     if let index = request.partition, !(0..<partitions).contains(index) {
       throw LogError.unknownPartition(try PartitionID(name, requested: index))
     }
-    let records = try await records(of: call)
+    let memory = call.reserveMemory()
+    defer { memory.release() }
+    let records = try await records(of: call, in: memory)
     var appended = LogAPI.Appended(topic: name.text)
     if records.isEmpty {
       for index in 0..<partitions where !request.skipSync { try await log.sync(PartitionID(name, index)) }
@@ -54,9 +56,10 @@ package enum RecordOperations {
     return appended
   }
 
-  private static func records(of call: NodeCall) async throws -> [Record] {
-    var (records, headers) = ([Record](), 0)
+  private static func records(of call: NodeCall, in memory: RequestMemory) async throws -> [Record] {
+    var (records, headers, bytes) = ([Record](), 0, 0)
     while var lines = try await call.read() {
+      bytes += lines.count
       while let line = lines.takeLine() {
         do { records.append(try Record(parsing: line, line: records.count + 1)) } catch {
           throw CommandFailure(.data, error.description, hint: "no record of this request was appended")
@@ -68,6 +71,8 @@ package enum RecordOperations {
             .usage, "a request has at most \(appendedRecordsMaximum) records, and ten times as many headers")
         }
       }
+      try memory.resize(
+        to: bytes + records.count * MemoryLayout<Record>.stride + headers * MemoryLayout<RecordHeader>.stride)
     }
     return records
   }

@@ -25,6 +25,7 @@ package struct RecordLines: Sendable {
   /// The ranges whose ends the partitions have not reached yet.
   private var unfinished: [Range] = []
   private var reader: RecordReader?
+  private var failure: LogError?
   package private(set) var count = 0
 
   /// - Parameter decodes: shows events as JSON, and names the topic. Otherwise the lines are those of an export.
@@ -36,8 +37,19 @@ package struct RecordLines: Sendable {
   }
 
   /// Returns the next lines, or nil when all records that exist now have been read. It blocks.
+  ///
+  /// An error is thrown only after all lines before it have been returned.
   package mutating func next() throws(LogError) -> ByteBuffer? {
+    if let failure { throw failure }
     var lines = ByteBuffer()
+    do { try fill(&lines) } catch {
+      if lines.isEmpty { throw error }
+      failure = error
+    }
+    return lines.isEmpty ? nil : lines
+  }
+
+  private mutating func fill(_ lines: inout ByteBuffer) throws(LogError) {
     while lines.count < Self.blockBytes, count < limit, var range = unread.first {
       let id = range.partition.id
       if reader == nil {
@@ -55,7 +67,6 @@ package struct RecordLines: Sendable {
       }
       unread.removeFirst()
     }
-    return lines.isEmpty ? nil : lines
   }
 
   /// Makes `next` look for new records. Returns false if no more can be selected.

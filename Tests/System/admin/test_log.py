@@ -76,6 +76,19 @@ def test_records_are_followed_from_afar(folder):
         assert sorted(follower.finish().split()) == ["new0", "new1", "old"]
 
 
+def test_the_records_before_a_damaged_one_are_printed_from_afar(folder):
+    with Node(folder, {"access.tokens": TOKENS}).start() as node:
+        node.run("log", "topic", "create", "jobs")
+        for value in ("intact", "to-be-damaged", "last"):
+            node.run("log", "append", "jobs", value)
+        (segment,) = node.data.glob("**/jobs-0/*.log")
+        with open(segment, "r+b") as file:
+            file.seek(file.read(4096).index(b"to-be-damaged"))
+            file.write(b"X")
+        result = afar(node, "log", "cat", "jobs", "--value-only", code=None)
+        assert result.returncode != 0 and result.stdout == "intact\n"
+
+
 def test_a_token_sees_and_changes_only_its_topics(folder):
     with Node(folder, {"access.tokens": TOKENS}).start() as node:
         for topic in ("shop.orders", "wages"):

@@ -29,7 +29,7 @@ public final class APIResponder: HTTPHandler {
   private let time: any TimeSource
   private let logger: Logger
   private let router = LockedValue<Router?>(nil)
-  private let signIns = LockedValue(SignInLimit())
+  private let signIns = LockedValue(FailureLimit<IPAddress?>(perMinute: 10))
 
   /// - Parameter operations: called for the first request, so that the routes cost nothing when a node starts.
   public init(
@@ -136,13 +136,13 @@ public final class APIResponder: HTTPHandler {
     let name = address.map { "\($0)" } ?? "proxy"
     let rights = try signIns.withLock { signIns in
       // A valid token is refused as well, or the limit would not slow down guessing.
-      if signIns.isBlocked(address, at: time.monotonic) {
+      if signIns.isBlocked(address?.clientNetwork, at: time.monotonic) {
         throw CommandFailure(
           .temporary, "too many requests from \(name) had an unknown token", hint: "try again in a minute",
           reason: "too_many_requests")
       }
       let rights = access.rights(ofToken: String(words[1]))
-      if rights == nil { signIns.recordFailure(address, at: time.monotonic) }
+      if rights == nil { signIns.recordFailure(address?.clientNetwork, at: time.monotonic) }
       return rights
     }
     if let rights { return Caller(rights, address: name) }
@@ -186,7 +186,7 @@ public final class APIResponder: HTTPHandler {
 
   /// Moves lines between the connection and the work until it ends. Returns nil if the response was a stream.
   private func drive(_ call: RunningCall, _ exchange: inout Exchange) async throws -> HTTPResponse? {
-    var (input, received, isIdle) = (LineBuffer(), 0, true)
+    var (input, received, isIdle) = (LineBuffer(memory: call.reserveMemory()), 0, true)
     for await event in call.events {
       switch event {
       case .needsLines:
@@ -267,30 +267,9 @@ public final class APIResponder: HTTPHandler {
   }
 }
 
-/// Allows each address ten unknown tokens a minute.
-struct SignInLimit {
-  static let failuresMaximum = 10
-  static let window = Duration.seconds(60)
-
-  private var failures = BoundedCache<IPAddress?, (since: MonotonicInstant, count: Int)>(capacity: 20_000)
-
-  mutating func isBlocked(_ address: IPAddress?, at now: MonotonicInstant) -> Bool {
-    (recent(address, at: now)?.count ?? 0) >= Self.failuresMaximum
-  }
-
-  mutating func recordFailure(_ address: IPAddress?, at now: MonotonicInstant) {
-    let recent = recent(address, at: now) ?? (now, 0)
-    failures[Self.network(of: address)] = (recent.since, recent.count + 1)
-  }
-
-  private mutating func recent(_ address: IPAddress?, at now: MonotonicInstant) -> (
-    since: MonotonicInstant, count: Int
-  )? {
-    failures[Self.network(of: address)].flatMap { now.since($0.since) < Self.window ? $0 : nil }
-  }
-
+extension IPAddress {
   /// One client of IPv6 usually has a whole network of 64 bits.
-  private static func network(of address: IPAddress?) -> IPAddress? {
-    if case .v6(let high, _, _)? = address { .v6(high, 0, scope: 0) } else { address }
+  fileprivate var clientNetwork: IPAddress {
+    if case .v6(let high, _, _) = self { .v6(high, 0, scope: 0) } else { self }
   }
 }

@@ -2,6 +2,7 @@ public import CommandLine
 public import Core
 import HTTP
 public import JSON
+import Log
 public import Observability
 public import Runtime
 
@@ -10,6 +11,10 @@ public import Runtime
 public final class AdminAPI: Sendable {
   /// The maximum number of operations at work, with their streams.
   public static let callsMaximum = 128
+  /// The memory for the lines of unfinished requests. One principal's half of it can hold the longest line.
+  public static let requestBytesMaximum = 2 * LineBuffer.lineBytesMaximum
+  /// The number of changes a minute that a principal may try in vain, if only their work checks its right.
+  public static let failedAttemptsMaximum = 30
   private static let repeatableFor = Duration.seconds(86_400)
   private static let tickInterval = Duration.seconds(2)
 
@@ -29,9 +34,11 @@ public final class AdminAPI: Sendable {
     var repeatables = BoundedCache<[String], Repeatable>(capacity: 4096)
     /// Keeps a client without rights from filling the disk with refusals.
     var refusals = TokenBucket(RateLimit(burst: 100, perSecond: 1))
+    var attempts = FailureLimit<[String]>(perMinute: AdminAPI.failedAttemptsMaximum)
   }
 
   private let jobs: JobTable
+  private let memory = MemoryBudget(bytesMaximum: AdminAPI.requestBytesMaximum)
   private let loop: EventLoop
   private let time: any TimeSource
   private let logger: Logger
@@ -82,7 +89,7 @@ public final class AdminAPI: Sendable {
   ) async throws -> OperationOutcome {
     let call = await begin(operation, request, from: origin)
     defer { call.abandon() }
-    var lines = LineBuffer()
+    var lines = LineBuffer(memory: call.reserveMemory())
     for await event in call.events {
       switch event {
       case .needsLines:
@@ -103,7 +110,7 @@ public final class AdminAPI: Sendable {
   func begin(_ operation: BoundOperation, _ request: JSONValue, from origin: RequestOrigin) async
     -> RunningCall
   {
-    let call = RunningCall(operation.route, request, origin, jobs: jobs, time: time)
+    let call = RunningCall(operation.route, request, origin, jobs: jobs, memory: memory, time: time)
     do {
       try await authorize(call)
       let work = try operation.prepare(request)
@@ -143,10 +150,18 @@ public final class AdminAPI: Sendable {
         throw CommandFailure(
           .temporary, "the first request with this Idempotency-Key is still running", reason: "running")
       }
-      // The owner must be able to look at a node that others keep busy, and to end their access.
-      guard state.calls.count < Self.callsMaximum || call.origin.caller.rights == nil else {
+      let caller = call.origin.caller
+      if isAttempt(call) && state.attempts.isBlocked(caller.identity, at: time.monotonic) {
         throw CommandFailure(
-          .temporary, "\(Self.callsMaximum) operations are running, which is the maximum",
+          .temporary, "too many changes by \(caller.name) have failed", hint: "try again in a minute",
+          reason: "too_many_requests")
+      }
+      let holders = state.calls.values.map(\.origin.caller)
+      // The owner must be able to look at a node that others keep busy, and to end their access.
+      guard caller.rights == nil || caller.hasShare(of: Self.callsMaximum, heldBy: holders) else {
+        throw CommandFailure(
+          .temporary,
+          "\(holders.count) operations are running, and \(caller.name) may start no more until one has ended",
           reason: "too_many_requests")
       }
       let job = call.route.kind == .job ? try jobs.add(call) : nil
@@ -168,7 +183,13 @@ public final class AdminAPI: Sendable {
   }
 
   private func key(of call: RunningCall) -> [String]? {
-    call.route.method == .get ? nil : call.origin.idempotencyKey.map { [call.origin.caller.name, $0] }
+    call.route.method == .get ? nil : call.origin.idempotencyKey.map { [$0] + call.origin.caller.identity }
+  }
+
+  /// True if a call is audited before it is known whether the caller has the right, so that its failures could fill the audit.
+  private func isAttempt(_ call: RunningCall) -> Bool {
+    call.route.scope == .checkedByWork && call.route.audit != .never
+      && call.origin.caller.rights?.principal?.isOperator == false
   }
 
   private func run(_ call: RunningCall, _ work: BoundOperation.Work) async -> Result<
@@ -188,7 +209,7 @@ public final class AdminAPI: Sendable {
     }
     do {
       let response = try await withThrowingTaskGroup(of: Void.self) { group in
-        if call.route.kind == .writesLines {
+        if call.route.kind == .writesLines || call.route.kind == .readsLines {
           group.addTask { [time] in
             while true {
               try await time.sleep(for: Self.tickInterval)
@@ -219,6 +240,9 @@ public final class AdminAPI: Sendable {
   private func finish(_ call: RunningCall, job: String?, _ result: Result<OperationOutcome, Problem>) {
     state.withLock { state in
       state.calls[ObjectIdentifier(call)] = nil
+      if case .failure = result, isAttempt(call) {
+        state.attempts.recordFailure(call.origin.caller.identity, at: time.monotonic)
+      }
       guard job == nil, let key = key(of: call) else { return }
       // A request that has failed may be tried again with its key.
       if case .success(let outcome) = result {
@@ -283,10 +307,14 @@ struct LineBuffer {
   static let lineBytesMaximum = 256 << 20
 
   private let lineBytesMaximum: Int
+  private let memory: RequestMemory?
   private var pending = ByteBuffer()
   private(set) var hasEnded = false
 
-  init(lineBytesMaximum: Int = Self.lineBytesMaximum) { self.lineBytesMaximum = lineBytesMaximum }
+  init(lineBytesMaximum: Int = Self.lineBytesMaximum, memory: RequestMemory? = nil) {
+    self.lineBytesMaximum = lineBytesMaximum
+    self.memory = memory
+  }
 
   /// Returns the lines that a piece completes. At the end, which nil stands for, it returns the rest.
   mutating func add(_ piece: ByteBuffer?) throws -> ByteBuffer? {
@@ -294,6 +322,8 @@ struct LineBuffer {
       hasEnded = true
       return pending.isEmpty ? nil : pending.split(pending.count)
     }
+    // The lines that this returns stay counted until the next piece. A line that is too long has its own error.
+    try memory?.resize(to: min(pending.count + piece.count, lineBytesMaximum))
     if pending.isEmpty { pending = piece } else { pending.append(piece) }
     if let last = piece.withReadableBytes({ $0.lastIndex(of: UInt8(ascii: "\n")) }) {
       return pending.split(pending.count - piece.count + last + 1)

@@ -1,4 +1,5 @@
 import CommandLine
+import Crypto
 public import Log
 
 /// The right that an operation needs.
@@ -43,6 +44,19 @@ public struct Caller: Sendable {
   public static func owner(at address: String) -> Caller { Caller(nil, address: address) }
 
   public var name: String { rights.map { $0.name ?? "" } ?? OperationRight.owner.rawValue }
+
+  /// Distinguishes principals. The name is not enough, since another principal can have it after a revocation.
+  var identity: [String] {
+    guard let principal = rights?.principal else { return [name] }
+    return [name, principal.digest?.description ?? "", permissionName] + (principal.topics ?? ["*"])
+  }
+
+  /// True if the caller may take one more of `maximum` places. A principal may only while it holds fewer than are free, so that it
+  /// cannot lock the others out.
+  func hasShare(of maximum: Int, heldBy holders: [Caller]) -> Bool {
+    let held = rights == nil ? 0 : holders.count { $0.rights != nil && $0.name == name }
+    return held < maximum - holders.count
+  }
 
   /// The caller's permission, for the audit.
   var permissionName: String {

@@ -84,7 +84,9 @@ public final class JobTable: Sendable {
 
     /// A job shows as much as its operation, so it is for those who could have started it.
     func isVisible(to caller: Caller) -> Bool {
-      if call.route.scope == .checkedByWork && caller.rights != nil && caller.name != job.actor {
+      if call.route.scope == .checkedByWork && caller.rights != nil
+        && caller.identity != call.origin.caller.identity
+      {
         return false
       }
       return (try? caller.requireRight(to: call.route, topic: call.topic)) != nil
@@ -154,9 +156,11 @@ public final class JobTable: Sendable {
           hint: "`varve jobs wait \(same.id)` follows it, `varve jobs stop \(same.id)` stops it",
           reason: "running")
       }
-      guard running.count < Self.runningMaximum else {
+      let holders = entries.filter { $0.job.state == .running }.map(\.call.origin.caller)
+      guard call.origin.caller.hasShare(of: Self.runningMaximum, heldBy: holders) else {
         throw CommandFailure(
-          .temporary, "\(Self.runningMaximum) jobs are running, which is the maximum",
+          .temporary,
+          "\(running.count) jobs are running, and \(job.actor) may start no more until one has ended",
           hint: "`varve jobs list` lists them", reason: "too_many_requests")
       }
       entries.append(Entry(job: job, call: call))

@@ -27,7 +27,7 @@ public struct OperationCall<Host: Sendable>: Sendable {
       state.commands += 1
       return state.commands
     }
-    return ByteBuffer(RunningCall.digest(of: [caller.name, key, running.fingerprint, "\(number)"]))
+    return ByteBuffer(RunningCall.digest(of: caller.identity + [key, running.fingerprint, "\(number)"]))
   }
 
   /// Sends a warning, which a command prints on standard error.
@@ -45,6 +45,9 @@ public struct OperationCall<Host: Sendable>: Sendable {
     running.state.withLock { $0.step = step }
     return step
   }
+
+  /// Returns an empty reservation, for work that collects the request's lines.
+  public func reserveMemory() -> RequestMemory { running.reserveMemory() }
 
   /// Waits for more of the request's lines: one or more whole ones with their line breaks, of which the very last may be missing.
   /// Returns nil at the end, and throws if the request breaks off.
@@ -118,6 +121,7 @@ final class RunningCall: Sendable {
   /// The digest of the operation and its request, if it has an idempotency key.
   let fingerprint: String
   let jobs: JobTable
+  private let memory: MemoryBudget
   let time: any TimeSource
   let state = LockedValue(State())
   let events: AsyncStream<Event>
@@ -128,7 +132,7 @@ final class RunningCall: Sendable {
 
   init(
     _ route: OperationRoute, _ request: JSONValue, _ origin: RequestOrigin, jobs: JobTable,
-    time: any TimeSource
+    memory: MemoryBudget, time: any TimeSource
   ) {
     self.route = route
     self.origin = origin
@@ -137,6 +141,7 @@ final class RunningCall: Sendable {
     topic = request["topic"]?.string
     fingerprint = origin.idempotencyKey == nil ? "" : Self.digest(of: [route.name, request.text()])
     self.jobs = jobs
+    self.memory = memory
     self.time = time
     // The work waits for the reply to each event, so only ticks can pile up.
     (events, sink) = AsyncStream.makeStream(of: Event.self)
@@ -146,20 +151,29 @@ final class RunningCall: Sendable {
     "\(SHA256.hash(ByteBuffer(JSONValue.array(parts.map { .string($0) }).text())))"
   }
 
+  func reserveMemory() -> RequestMemory { RequestMemory(memory, for: origin.caller) }
+
   // MARK: For the work
 
   fileprivate func exchange(_ event: Event) async throws -> ByteBuffer? {
     await mutex.lock()
     defer { mutex.unlock() }
-    cancelIfRevoked()
+    try checkGoesOn()
     sink.yield(event)
     guard let reply = await replies.receive() else { throw CancellationError() }
+    // A client can delay its lines for as long as it likes.
+    try checkGoesOn()
     return reply
   }
 
   func tick() {
     cancelIfRevoked()
-    sink.yield(.tick)
+    if route.kind == .writesLines { sink.yield(.tick) }
+  }
+
+  private func checkGoesOn() throws {
+    cancelIfRevoked()
+    if let cancellation { throw cancellation }
   }
 
   private func cancelIfRevoked() {
