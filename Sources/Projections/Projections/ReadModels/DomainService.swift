@@ -8,7 +8,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   private struct State: ~Copyable {
     var processors: [CommandProcessor<Decider>] = []
     var tasks: [Task<Void, Never>] = []
-    /// Callers waiting for the end of a swap; nil if there is none.
+    /// Callers waiting for the end of a swap or a pause; nil if there is none.
     var waiting: [Waiter<Void>]?
     var isClosed = false
   }
@@ -22,7 +22,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   let tables: ActiveReadModel
   private let makeProcessors: @Sendable () -> [CommandProcessor<Decider>]
   private let state = LockedValue(State())
-  /// Serializes swaps and the shutdown.
+  /// Serializes swaps, pauses and the shutdown.
   private let mutex = AsyncMutex()
 
   /// - Parameter makeProcessors: creates a command processor per partition, on the current tables.
@@ -103,6 +103,21 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   /// Waits until the events of all accepted commands are durable: for domains whose replies don't wait for that.
   public func sync() async throws(LogError) {
     for processor in state.withLock({ $0.processors }) { try await processor.overlapping?.partition.sync() }
+  }
+
+  /// Runs `body`, which appends events to the domain's topic itself, and then applies them. Commands wait meanwhile, and queries
+  /// go on. `body` must leave no append unfinished, even if it throws.
+  public func withCommandsPaused<Output: Sendable>(_ body: () async throws -> Output) async throws -> Output {
+    await mutex.lock()
+    defer { mutex.unlock() }
+    if state.withLock({ $0.isClosed }) { throw EngineError.closed }
+    state.withLock { $0.waiting = [] }
+    await endProcessors()
+    let result = await Result<Output, any Error> { try await body() }
+    await tables.loop.runUncancelled { [self] in await start() }
+    let output = try result.get()
+    if let refusal { throw refusal }
+    return output
   }
 
   // MARK: Queries
