@@ -98,7 +98,9 @@ def step(choices, number, paths):
             (os.rename, file, f"{directory}/f{number}"),
         ]
     )
-    user = 0 if call is os.chown else user
+    # When an owner outside the group removes an ACL, tmpfs clears the set-group-ID bit, while ext4 and Varve keep it.
+    if call is os.chown or (call is os.removexattr and os.lstat(path).st_mode & stat.S_ISGID):
+        user = 0
     result = outcome(user, call, target, *arguments)
     if result == "ok" and call is os.rename:
         paths.remove(target)
