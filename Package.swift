@@ -324,10 +324,10 @@ let programs: [Target] = [
   library(
     "Commands", .off,
     [
-      "AdminGateway", "Bangumi", "Capture", "Chunks", "Cluster", "CommandLine", "Configuration", "Core",
-      "Crypto", "Database", "Disk", "DomainLogs", "FileService", "FilesProtocol", "GRPC", "HTTP",
-      "HTTPClient", "JSON", "KafkaBridge", "Log", "LogClient", "Mount", "MySQL", "MySQLCapture", "Namespace",
-      "Node", "Observability", "Projections", "Protobuf", "RecordStreams", "Runtime", "TLS", "Volumes",
+      "AdminGateway", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database",
+      "Disk", "DomainLogs", "FileService", "FilesProtocol", "GRPC", "HTTP", "HTTPClient", "JSON",
+      "KafkaBridge", "Log", "LogClient", "Mount", "Namespace", "Node", "Observability", "Projections",
+      "Protobuf", "RecordStreams", "Runtime", "TLS", "Volumes",
     ]),
   // A release build contains Swift's runtime, so that it runs without the toolchain.
   .executableTarget(

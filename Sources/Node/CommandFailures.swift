@@ -7,6 +7,7 @@ import Disk
 import KafkaBridge
 import KafkaClient
 import Log
+import MySQLCapture
 import Projections
 import Runtime
 import Sync
@@ -18,6 +19,11 @@ extension CommandFailure {
     switch error {
     case let error as LogError: self.init(error)
     case let error as ExportError: self.init(.data, error.description, hint: Self.hint(for: error))
+    case DumpImportError.interrupted:
+      self.init(
+        .temporary, DumpImportError.interrupted.description,
+        hint: "keep the users of the following nodes away, and repeat the import")
+    case let error as DumpImportError: self.init(.data, error.description)
     case let error as BridgeError: self.init(error)
     case let error as KafkaClientError: self.init(BridgeError.kafka(error))
     case let error as FileError: self.init(LogError.file(error))

@@ -8,21 +8,23 @@ import Runtime
 struct StatusCommand: DataCommand {
   static let about = CommandDescription(
     "status", "Show the running node: its services, their addresses, and what needs attention.",
-    purpose:
-      "It also works while the node starts or stops. A service that is off is shown with the key that turns it on.",
+    purpose: """
+      It also works while the node starts or stops. A service that is off is shown with the key that turns it on. The exit code is \
+      4 if stripes of the file system cannot be read, and 3 after any other error that it shows. Warnings do not change it.
+      """,
     examples: [
       CommandExample("varve status", "Show the node that runs on ./data."),
       CommandExample(
         "varve status --node https://lake.example:7070 --token-file token", "Show a node on another machine."),
     ],
-    exitCodes: ExitCodes.runningNode)
+    exitCodes: [.found, .lost] + ExitCodes.runningNode)
 
   var options = ReportOptions()
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    try await options.report(NodeOperations.overview, Nothing(), console) { node in
+    let node = try await options.report(NodeOperations.overview, Nothing(), console) { node in
       func size(_ bytes: UInt64) -> String { ByteSize(bytes: Int(clamping: bytes)).approximate }
       var services = TextTable(.text("SERVICE"), .text("STATE"), .text("ADDRESS"))
       for service in node.services {
@@ -43,6 +45,11 @@ struct StatusCommand: DataCommand {
         + services.text(hasColor: console.outputTraits.hasColor)
         + tail.map(TerminalText.sanitized).joined(separator: "\n")
     }
+    let errors = node.attention.filter { $0.severity == .error }
+    if errors.isEmpty { return }
+    throw CommandFailure(
+      node.lostStripes ?? 0 > 0 ? .lost : .found,
+      TerminalText.sanitized("attention is needed: \(errors.map(\.subject).joined(separator: ", "))"))
   }
 }
 

@@ -133,12 +133,14 @@ struct ReportOptions: ArgumentGroup {
   /// Runs an operation and prints its response.
   ///
   /// - Parameter text: the lines for people, without the last line break.
+  @discardableResult
   func report<Request, Response>(
     _ operation: NodeOperation<Request, Response>, _ request: Request, _ console: Console,
     text: (Response) throws -> String
-  ) async throws {
+  ) async throws -> Response {
     let response = try await node.call(operation, request, console)
     if isJSON { try console.printJSON(response) } else { try console.print(try text(response)) }
+    return response
   }
 
   /// Prints all items of a list.
@@ -158,6 +160,18 @@ struct ReportOptions: ArgumentGroup {
 extension Console {
   /// Prints a value on a line of its own, as the admin API writes it.
   func printJSON(_ value: some Encodable) throws { try print(try JSONValue(encoding: value).text()) }
+
+  /// Prints a table, cut to the width of the terminal.
+  func print(_ table: TextTable) throws(CommandLineError) {
+    try write(
+      table.text(
+        width: outputTraits.isTerminal ? outputTraits.width : nil, hasColor: outputTraits.hasColor))
+  }
+}
+
+extension JSONValue {
+  /// The value for a table: a string without its quotes.
+  var plainText: String { string ?? text() }
 }
 
 extension Timestamp {

@@ -33,6 +33,8 @@ final class NodeSession {
   private var socket: CommandSocket?
   private var isStayingLocal = false
   private var loaded: NodeConfiguration?
+  /// The warnings of responses so far, which each page of a list would repeat.
+  private var warned: Set<String> = []
 
   init(_ options: NodeOptions, _ console: Console, on group: EventLoopGroup) {
     self.options = options
@@ -190,7 +192,7 @@ final class NodeSession {
     if way == nil, let url = options.url { way = .remote(try options.client(of: url, console, on: group)) }
     var (deadline, isWaiting) = (time.monotonic.advanced(by: Self.lockGap), false)
     while true {
-      if let client = try client() {
+      if let client = try client(for: route) {
         do {
           let outcome = try await client.perform(route, members, input: input, output: output)
           way = .remote(client)
@@ -215,12 +217,15 @@ final class NodeSession {
     }
   }
 
-  private func client() throws -> AdminClient? {
+  private func client(for route: OperationRoute) throws -> AdminClient? {
     if case .remote(let client) = way { return client }
-    let socket = CommandSocket(in: try dataPath())
+    var sockets = [CommandSocket(in: try dataPath())]
+    if route.name == VolumeOperations.forget.route.name {
+      sockets.append(CommandSocket(in: try dataPath(), ofVolumeMap: true))
+    }
     // If the directory cannot be searched, the work reports that.
-    guard (try? LocalFileSystem().exists(socket.path)) == true else { return nil }
-    self.socket = socket
+    socket = sockets.first { (try? LocalFileSystem().exists($0.path)) == true }
+    guard let socket else { return nil }
     return AdminClient(try HTTPClientURL("http://localhost"), socket: socket.address, on: group)
   }
 
@@ -232,7 +237,7 @@ final class NodeSession {
   }
 
   private func response(_ outcome: OperationOutcome) throws -> JSONValue {
-    for warning in outcome.warnings { try warn(warning) }
+    for warning in outcome.warnings where warned.insert(warning).inserted { try warn(warning) }
     return outcome.response
   }
 

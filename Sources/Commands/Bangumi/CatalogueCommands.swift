@@ -1,14 +1,9 @@
-import Bangumi
-import Capture
+import AdminGateway
 import CommandLine
 import Configuration
 import Core
-import Disk
 import Log
-import MySQL
-import MySQLCapture
 import Node
-import Projections
 import RecordStreams
 import Runtime
 
@@ -16,8 +11,9 @@ struct CatalogueImportCommand: DataCommand {
   static let about = CommandDescription(
     "import", "Import tables from SQL dumps.",
     purpose: """
-      Reads what mysqldump and mariadb-dump write. The tables replace existing ones of the same names, all at once, so the \
-      node must be stopped.
+      Reads what mysqldump and mariadb-dump write. The tables replace existing ones of the same names, all at once. A running \
+      node goes on serving the former tables meanwhile, and changes through its API wait. The data directory needs space for a \
+      temporary copy of the dumps.
       """,
     examples: [
       CommandExample(
@@ -27,11 +23,11 @@ struct CatalogueImportCommand: DataCommand {
         "varve bangumi import bangumi.sql && varve serve --set bangumi.http.listen='[\"127.0.0.1:3000\"]'",
         "Serve the API on a dump."),
     ],
-    exitCodes: ExitCodes.writingLog)
+    exitCodes: ExitCodes.projections)
 
-  var options = ConfigurationOptions()
+  var options = NodeOptions()
   var files: [String] = []
-  var database = "bangumi"
+  var database = CatalogueOperations.defaultDatabase
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
@@ -48,73 +44,57 @@ struct CatalogueImportCommand: DataCommand {
       throw CommandFailure(
         .usage, "no file is given", hint: "for example `varve bangumi import bangumi.sql`")
     }
-    let configuration = try options.load(console).value
-    if configuration.eventLog.engine == .kafka {
-      throw CommandFailure(
-        .configuration, "the catalogue does not work with event_log.engine: kafka",
-        hint: "import into the data directory of a node with event_log.engine: segments")
-    }
-    let domain = try BangumiDomain()
-    // Opening the tables first refuses a log that has lost events, whose offsets the import would take.
-    try await WritableDomain.with(domain, configuration) { _ in }
-    let progress = ProgressReporter(
-      ProgressState("import", unit: .items("rows"), total: nil), console: console)
-    let summary: DumpImport.Summary
-    do {
-      summary = try await WritableLog.with(
-        LogDirectories(data: FilePath(configuration.data)), mayCreate: true
-      ) { log in
-        let partition = try log.topic(domain.topic).partitions[0]
-        return try await TemporaryEventLoop.with { [files, database] loop in
-          try await loop.run { try await Self.read(files, database, into: partition, on: loop, progress) }
+    var unread = try files.map { try InputFile(path: $0) }[...]
+    var current: InputFile?
+    let progress = ProgressReporter(ProgressState("reading", unit: .bytes, total: nil), console: console)
+    defer { progress.stop() }
+    let imported = try await options.with(console) { node in
+      try await node.send(CatalogueOperations.importDumps, CatalogueOperations.Import(database: database)) {
+        var block = ByteBuffer()
+        if let current, try current.read(into: &block) {
+          progress.advance(by: block.count)
+          return SQLLine.sql(block).encoded
         }
+        current = unread.popFirst()
+        if current == nil { progress.stop() }
+        return current.map { SQLLine.file($0.name).encoded }
       }
-    } catch {
-      progress.stop()
-      throw error
     }
-    progress.stop()
-    // Computes the tables, so that a node starts at once.
-    let missing = try await WritableDomain.with(domain, configuration) { domain in
-      domain.service.domain.missingTables
-    }
-    if !missing.isEmpty {
-      try console.note("varve: warning: the API also needs the tables \(missing.joined(separator: ", "))")
-    }
-    try console.print("\(summary.rows) rows of \(summary.tables) tables imported")
+    try console.print("\(imported.rows) rows of \(imported.tables) tables imported")
+  }
+}
+
+struct CatalogueExportCommand: DataCommand {
+  static let about = CommandDescription(
+    "export", "Export the tables as SQL for a MySQL server.",
+    purpose: """
+      Writes statements that replace the rows of the API's tables. The server must have the tables, and nobody should use them \
+      meanwhile: some of Bangumi's tables have no transactions. It exports one state of all tables, and updates those that are \
+      behind the log first. Entries of the timeline are added to chii_timeline, unless it has them already. \
+      The server stops with an error at a value that does not fit its column: widen the column, and export again.
+      """,
+    examples: [
+      CommandExample("varve bangumi export --data data | mysql bangumi", "Move back to a MySQL server.")
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = NodeOptions()
+  var tables: [String] = []
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.arguments("TABLE", \.tables, .string(bytes: 1...64), "Tables to export; default: all.")
   }
 
-  private static func read(
-    _ files: [String], _ database: String, into partition: Partition, on loop: EventLoop,
-    _ progress: ProgressReporter
-  ) async throws -> DumpImport.Summary {
-    let time = SystemTime()
-    let dumpImport = try await DumpImport(to: partition, on: loop, time: time)
-    let now = time.wall.description.prefix(19).replacing("T", with: " ")
-    var reader = DumpReader(database: database, now: String(now))
-    for name in files {
-      let file = try InputFile(path: name)
-      var frame = DumpFrame()
-      reader.begin {
-        var block = ByteBuffer()
-        guard try file.read(into: &block) else { return nil }
-        frame.add(block)
-        return block
-      }
-      do {
-        while let item = try reader.next() {
-          try await dumpImport.append(item)
-          progress.advance(to: dumpImport.summary.rows)
+  func execute(_ console: Console) async throws {
+    try await options.with(console) { node in
+      try await node.receive(CatalogueOperations.exportTables, CatalogueOperations.Export(tables: tables)) {
+        var (lines, sql) = ($0, ByteBuffer())
+        while let line = lines.takeLine() {
+          if case .sql(let bytes) = try SQLLine(parsing: line) { sql.append(bytes) }
         }
-      } catch let error as DumpError {
-        throw CommandFailure(.data, "\(file.name), \(error)", hint: "nothing was imported")
-      }
-      if frame.isOpen {
-        throw CommandFailure(
-          .data, "\(file.name) is cut off: it begins as mysqldump does, but lacks the closing lines",
-          hint: "nothing was imported; dump the database again")
+        try console.write(sql.readable)
       }
     }
-    return try await dumpImport.finish()
   }
 }

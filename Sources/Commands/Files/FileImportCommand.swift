@@ -5,7 +5,6 @@ import Core
 import Disk
 import FilesProtocol
 import GRPC
-import JSON
 import Node
 import Runtime
 
@@ -64,18 +63,19 @@ struct FileImportCommand: DataCommand {
     }
   }
 
+  private struct ImportedFile: Encodable {
+    let outcome, folder: String
+    let fileID, path: String?
+    let size: UInt64
+    let note: String?
+  }
+
   private func print(_ report: FolderImport.Report, _ folder: String, _ console: Console) throws {
     if options.isJSON {
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("outcome", report.outcome.rawValue)
-        writer.member("folder", folder)
-        writer.member("file_id", report.fileID?.description)
-        writer.member("path", report.path)
-        writer.member("size", report.bytes)
-        writer.member("note", report.note)
-        writer.endObject()
-      }
+      try console.printJSON(
+        ImportedFile(
+          outcome: report.outcome.rawValue, folder: folder, fileID: report.fileID?.description,
+          path: report.path, size: report.bytes, note: report.note))
     } else if let note = report.note {
       let name = report.path.map { "\($0) (\(folder))" } ?? folder
       try console.print(TerminalText.sanitized("\(report.outcome.rawValue): \(name): \(note)"))

@@ -6,7 +6,6 @@ import Database
 import Disk
 import FilesProtocol
 import GRPC
-import JSON
 import Log
 import Namespace
 import Node
@@ -106,19 +105,20 @@ struct FileListCommand: DataCommand {
     return cells.joined(separator: " ")
   }
 
+  private struct ListedFile: Encodable {
+    let fileID, path: String
+    let size: UInt64
+    let stripes, chunks: Int
+    let created: Int64
+  }
+
   private func print(_ file: Wormfs_FileInfo, _ console: Console) throws {
     let id = UUID(bytes: file.fileID.readable)?.description ?? ""
     if options.isJSON {
-      return try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("file_id", id)
-        writer.member("path", file.path)
-        writer.member("size", file.size)
-        writer.member("stripes", file.stripeCount)
-        writer.member("chunks", file.chunkCount)
-        writer.member("created", file.created.sec)
-        writer.endObject()
-      }
+      return try console.printJSON(
+        ListedFile(
+          fileID: id, path: file.path, size: file.size, stripes: Int(clamping: file.stripeCount),
+          chunks: Int(clamping: file.chunkCount), created: file.created.sec))
     }
     try console.print(
       Self.row(

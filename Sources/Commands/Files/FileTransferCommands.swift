@@ -4,7 +4,6 @@ import Core
 import Disk
 import FilesProtocol
 import GRPC
-import JSON
 import Runtime
 
 struct FileStoreCommand: DataCommand {
@@ -64,16 +63,15 @@ struct FileStoreCommand: DataCommand {
     try file.close()
     let id = UUID(bytes: stored.fileID.readable)?.description ?? ""
     if options.isJSON {
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("file_id", id)
-        writer.member("path", path)
-        writer.member("size", stored.size)
-        writer.endObject()
-      }
+      try console.printJSON(StoredFile(fileID: id, path: path, size: stored.size))
     } else {
       try console.print("\(path) stored with the id \(id)")
     }
+  }
+
+  private struct StoredFile: Encodable {
+    let fileID, path: String
+    let size: UInt64
   }
 
   private static func read(_ file: File, at offset: Int, of bytes: Int) throws(GRPCStatus) -> ByteBuffer {

@@ -2,7 +2,6 @@ import AdminGateway
 import CommandLine
 import Configuration
 import Core
-import JSON
 import Log
 import Node
 import RecordStreams
@@ -92,21 +91,20 @@ struct VerifyCommand: DataCommand {
         + (omitted == 0 ? "" : ", and \(omitted) issues not shown"))
   }
 
+  private struct Acknowledgements: Encodable {
+    let acknowledged: Int
+    let missing: [Int64]
+    let topic: String
+    let partition: Int
+  }
+
   private func show(
     _ count: Int, _ missing: [Int64], _ partition: PartitionID, _ console: Console
   ) throws {
     if isJSON {
-      return try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("acknowledged", count)
-        writer.key("missing")
-        writer.beginArray()
-        for offset in missing { writer.integer(offset) }
-        writer.endArray()
-        writer.member("topic", partition.topic.text)
-        writer.member("partition", partition.index)
-        writer.endObject()
-      }
+      return try console.printJSON(
+        Acknowledgements(
+          acknowledged: count, missing: missing, topic: partition.topic.text, partition: partition.index))
     }
     let shown = missing.prefix(10).map { String($0) }.joined(separator: ", ")
     try console.print(

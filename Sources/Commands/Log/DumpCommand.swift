@@ -13,7 +13,7 @@ struct DumpCommand: DataCommand {
     purpose: """
       Prints each batch header, each index entry and each line of the other files with its position, valid \
       or not. For analysing damage: it needs no lock and continues after errors where possible. docs/reference/formats \
-      describes the files.
+      describes the files. It reads them itself, on the node's machine, whether the node runs or not.
       """,
     examples: [
       CommandExample("varve log dump jobs -p 0", "Dump all files of a partition."),
@@ -245,5 +245,23 @@ struct DumpFormatter {
     for (name, value) in numbers {
       writer.member(name, value)
     }
+  }
+}
+
+/// A dump has too many rows for `Encodable`, and their members depend on the kind of file.
+extension JSONWriter {
+  fileprivate mutating func member(_ name: String, _ value: String?) {
+    key(name)
+    if let value { string(value) } else { null() }
+  }
+
+  fileprivate mutating func member(_ name: String, _ value: (some FixedWidthInteger)?) {
+    key(name)
+    if let value { integer(value) } else { null() }
+  }
+
+  fileprivate mutating func member(_ name: String, _ value: Bool) {
+    key(name)
+    bool(value)
   }
 }

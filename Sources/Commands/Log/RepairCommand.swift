@@ -1,6 +1,5 @@
 import CommandLine
 import Disk
-import JSON
 import Log
 import Node
 import Runtime
@@ -109,14 +108,8 @@ struct RepairCommand: DataCommand {
             + (creates ? "created" : "would create") + " an empty one, whose offsets begin at 0")
         continue
       }
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("topic", topic.text)
-        writer.member("partition", partition.index)
-        writer.member("missing", true)
-        writer.member("done", creates)
-        writer.endObject()
-      }
+      try console.printJSON(
+        RepairReport.Missing(topic: topic.text, partition: partition.index, done: creates))
     }
     return creates
   }
@@ -141,16 +134,11 @@ struct RepairCommand: DataCommand {
         }
         continue
       }
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("restored_topic", topic.name.text)
-        writer.member("partitions", topic.partitionCount)
-        writer.member("has_settings", restoration.hasSettings)
-        writer.member("held", restoration.isHeld)
-        writer.member("dropped_positions", restoration.droppedPositions.count)
-        writer.member("done", plan.isExecuted)
-        writer.endObject()
-      }
+      try console.printJSON(
+        RepairReport.Restored(
+          restoredTopic: topic.name.text, partitions: topic.partitionCount,
+          hasSettings: restoration.hasSettings, held: restoration.isHeld,
+          droppedPositions: restoration.droppedPositions.count, done: plan.isExecuted))
     }
     if !plan.lost.isEmpty && !isJSON {
       try console.print("the lost records may be positions of consumers: see `varve log consumers list`")
@@ -198,37 +186,51 @@ struct RepairCommand: DataCommand {
       try console.printJSON(LogAPI.Issue(finding, in: plan.partition))
     }
     for step in plan.steps {
-      try console.printJSON { writer in
-        writer.beginObject()
-        writer.member("step", step.action.rawValue)
-        writer.member("file", step.file.string)
-        writer.member("reason", step.reason)
-        writer.endObject()
-      }
+      try console.printJSON(
+        RepairReport.Step(step: step.action.rawValue, file: step.file.string, reason: step.reason))
     }
-    try console.printJSON { writer in
-      writer.beginObject()
-      writer.member("topic", plan.partition.topic.text)
-      writer.member("partition", plan.partition.index)
-      writer.member("done", plan.isExecuted)
-      writer.member("steps", plan.steps.count)
-      writer.member("first_offset", plan.extent.first.value)
-      writer.member("end_offset", plan.extent.end.value)
-      writer.key("lost")
-      writer.beginArray()
-      for lost in plan.lost {
-        writer.beginObject()
-        writer.member("first_offset", lost.first.value)
-        writer.member("end_offset", lost.end.value)
-        writer.endObject()
-      }
-      writer.endArray()
-      writer.key("doubts")
-      writer.beginArray()
-      for doubt in plan.doubts { writer.string(doubt) }
-      writer.endArray()
-      writer.member("aside", plan.aside?.string)
-      writer.endObject()
-    }
+    try console.printJSON(
+      RepairReport.Summary(
+        topic: plan.partition.topic.text, partition: plan.partition.index, done: plan.isExecuted,
+        steps: plan.steps.count, firstOffset: plan.extent.first.value, endOffset: plan.extent.end.value,
+        lost: plan.lost.map { RepairReport.Lost(firstOffset: $0.first.value, endOffset: $0.end.value) },
+        doubts: plan.doubts, aside: plan.aside?.string))
+  }
+}
+
+/// The lines of `--json`.
+private enum RepairReport {
+  struct Missing: Encodable {
+    let topic: String
+    let partition: Int
+    let missing = true
+    let done: Bool
+  }
+
+  struct Restored: Encodable {
+    let restoredTopic: String
+    let partitions: Int
+    let hasSettings, held: Bool
+    let droppedPositions: Int
+    let done: Bool
+  }
+
+  struct Step: Encodable {
+    let step, file, reason: String
+  }
+
+  struct Lost: Encodable {
+    let firstOffset, endOffset: Int64
+  }
+
+  struct Summary: Encodable {
+    let topic: String
+    let partition: Int
+    let done: Bool
+    let steps: Int
+    let firstOffset, endOffset: Int64
+    let lost: [Lost]
+    let doubts: [String]
+    let aside: String?
   }
 }

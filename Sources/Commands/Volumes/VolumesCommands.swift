@@ -1,8 +1,7 @@
+import AdminGateway
 import CommandLine
 import Configuration
-import Database
 import Node
-import Projections
 import Volumes
 
 /// The commands under `varve volumes`, which read the volume map. `varve volume` runs a volume server.
@@ -11,8 +10,8 @@ enum VolumesCommands {
     "volumes", "Show the volumes of a volume server from its volume map.",
     purpose: """
       The volume map is built from the events that `varve volume -eventLog=DIRECTORY` records: name that \
-      directory with --data. Sizes are those of the last event. Commands that only read work beside the \
-      running server.
+      directory with --data. Sizes are those of the last event. The commands work beside the \
+      running server, on its machine. --node is for a map that was imported into a node.
       """,
     [
       .command(VolumesListCommand.self), .command(VolumesShowCommand.self),
@@ -20,23 +19,14 @@ enum VolumesCommands {
     ])
 }
 
-/// Access to the volume map.
-private enum VolumeMap {
-  static func access() throws -> DomainAccess<VolumesDomain> {
-    let creation = "`varve volume -eventLog=DIRECTORY` creates a volume map in it"
-    return DomainAccess(
-      domain: try VolumesDomain(), name: "the read models of the volume map", creation: creation,
-      updater: "the volume server at start, or `varve replay`,",
-      missing: CommandFailure(.data, "the log has no volume map", hint: creation))
-  }
-
-  static func query<Output: Sendable>(
-    _ options: ConfigurationOptions, _ console: Console,
-    _ body: @escaping @Sendable (VolumeMapQueries) async throws(DatabaseError) -> Output
-  ) async throws -> Output {
-    try await access().open(options.load(console).value) { model, warning in
-      if let warning { try console.note("varve: warning: \(warning)") }
-      return try await model.read { tables throws(DatabaseError) in try await body(VolumeMapQueries(tables)) }
+extension NodeOptions {
+  fileprivate func map(_ selection: VolumeOperations.Selection, _ console: Console) async throws -> (
+    volumes: [VolumeOperations.Volume], shards: [VolumeOperations.Shards]
+  ) {
+    try await with(console) { node in
+      let volumes = try await node.list(VolumeOperations.listVolumes, selection)
+      let shards = try await node.list(VolumeOperations.listShards, selection)
+      return (volumes, shards)
     }
   }
 }
@@ -45,7 +35,7 @@ struct VolumesListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List the volumes of all servers.",
     purpose: """
-      Works beside a running server. Sizes and counts are those of the last event of a volume. Erasure-coded \
+      Sizes and counts are those of the last event of a volume. Erasure-coded \
       volumes are listed in a second table, with their shards per directory.
       """,
     examples: [
@@ -56,7 +46,7 @@ struct VolumesListCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ConfigurationOptions()
+  var options = NodeOptions()
   var server: String?
   var isJSON = false
 
@@ -67,19 +57,14 @@ struct VolumesListCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let server = server
-    let (volumes, shards) = try await VolumeMap.query(options, console) { map throws(DatabaseError) in
-      let volumes = if let server { try await map.volumes(of: server) } else { try await map.volumes() }
-      let shards = if let server { try await map.shards(of: server) } else { try await map.shards() }
-      return (volumes, shards)
-    }
+    let (volumes, shards) = try await options.map(VolumeOperations.Selection(server: server), console)
     if isJSON {
-      for volume in volumes { try console.printJSON { volume.write(to: &$0) } }
-      for shards in shards { try console.printJSON { shards.write(to: &$0) } }
+      for volume in volumes { try console.printJSON(volume) }
+      for shards in shards { try console.printJSON(shards) }
     } else {
-      if !volumes.isEmpty || shards.isEmpty { try console.print(MappedVolume.table(volumes)) }
+      if !volumes.isEmpty || shards.isEmpty { try console.print(VolumeOperations.Volume.table(volumes)) }
       if !volumes.isEmpty && !shards.isEmpty { try console.print("") }
-      if !shards.isEmpty { try console.print(MappedShards.table(shards)) }
+      if !shards.isEmpty { try console.print(VolumeOperations.Shards.table(shards)) }
     }
   }
 }
@@ -87,11 +72,10 @@ struct VolumesListCommand: DataCommand {
 struct VolumesShowCommand: DataCommand {
   static let about = CommandDescription(
     "show", "Show all copies and shards of a volume.",
-    purpose: "Works beside a running server.",
     examples: [CommandExample("varve volumes show 7 --data /srv/events", "Show volume 7 on all servers.")],
     exitCodes: ExitCodes.projections)
 
-  var options = ConfigurationOptions()
+  var options = NodeOptions()
   var isJSON = false
   var volume = 0
 
@@ -102,19 +86,14 @@ struct VolumesShowCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    let id = VolumeNumber(rawValue: UInt32(volume))
-    let (copies, shards) = try await VolumeMap.query(options, console) { map throws(DatabaseError) in
-      let copies = try await map.copies(of: id)
-      let shards = try await map.shards(of: id)
-      return (copies, shards)
-    }
+    let (copies, shards) = try await options.map(VolumeOperations.Selection(volume: UInt32(volume)), console)
     if copies.isEmpty && shards.isEmpty {
       throw CommandFailure(
-        .data, "no server has volume \(id)", hint: "`varve volumes list` lists the volumes")
+        .data, "no server has volume \(volume)", hint: "`varve volumes list` lists the volumes")
     }
     if isJSON {
-      for copy in copies { try console.printJSON { copy.write(to: &$0) } }
-      for shards in shards { try console.printJSON { shards.write(to: &$0) } }
+      for copy in copies { try console.printJSON(copy) }
+      for shards in shards { try console.printJSON(shards) }
     } else {
       try console.write((copies.map(\.text) + shards.map(\.text)).joined(separator: "\n"))
     }
@@ -126,8 +105,7 @@ struct VolumesForgetCommand: DataCommand {
     "forget", "Remove a decommissioned server and its volumes from the volume map.",
     purpose: """
       Also for a server whose name or address has changed: its volumes are listed under both until the old \
-      one is removed. A server that still runs is added again at its next start. The volume server that \
-      keeps the map must be stopped.
+      one is removed. A server that still runs is added again with its next report.
       """,
     examples: [
       CommandExample(
@@ -135,7 +113,7 @@ struct VolumesForgetCommand: DataCommand {
     ],
     exitCodes: ExitCodes.projections)
 
-  var options = ConfigurationOptions()
+  var options = NodeOptions()
   var server = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -144,9 +122,7 @@ struct VolumesForgetCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    try await VolumeMap.access().write(options.load(console).value) { map in
-      _ = try await map.submit(.forget(server: server))
-    }
+    try await options.call(VolumeOperations.forget, VolumeOperations.Server(server: server), console)
     try console.print("server \(server) removed from the volume map")
   }
 }

@@ -41,7 +41,8 @@ struct AdminFeature: NodeFeature {
         Features.all.flatMap { $0.operations }.map { $0.bound(to: node) }
       }
     }
-    openSocket(scope, handler: responder(.owner))
+    let closeSocket = CommandSocket(in: scope.data).serve(responder(.owner), scope)
+    scope.onStop { [time = scope.time] in await closeSocket(min(.seconds(1), $0.since(time.monotonic) / 2)) }
     try scope.serveStatusPages(
       http, as: Self.listener, share: 0.9,
       api: responder(.tokens { try await features.running(AccessFeature.self).rules(for: $0) }),
@@ -49,35 +50,6 @@ struct AdminFeature: NodeFeature {
     // After a start that has failed, commands are still waiting for it.
     scope.onStop { _ in await api.close() }
     return api
-  }
-
-  private func openSocket(_ scope: FeatureScope, handler: APIResponder) {
-    let socket = CommandSocket(in: scope.data)
-    var http = HTTPServer.Configuration(name: "admin-socket", address: socket.address)
-    http.socketMode = 0o600
-    http.connections.isAdmin = true
-    http.http2 = nil
-    http.limits.bodyBytesMaximum = 1 << 60
-    // A command is as slow as the programs in its pipeline, of which one may be a pager.
-    (http.timeouts.body, http.timeouts.response) = (.seconds(365 * 86_400), .seconds(365 * 86_400))
-    do {
-      let server = try HTTPServer(
-        http, on: scope.loops, time: scope.time, metrics: MetricRegistry(), logger: scope.logger,
-        handler: handler)
-      scope.onStop { [time = scope.time] deadline in
-        await server.drain(within: min(.seconds(1), deadline.since(time.monotonic) / 2))
-        // The next start replaces a file that is left.
-        try? LocalFileSystem().remove(socket.path)
-      }
-    } catch {
-      // Some file systems have no sockets, and a full one has no space for it. The node's data is served all the same.
-      scope.logger.warning(
-        "opening command socket failed",
-        [
-          "path": .string(socket.path.string), "cause": .error(error),
-          "hint": .string("commands that change something need --node, or the node stopped"),
-        ])
-    }
   }
 }
 

@@ -2,6 +2,7 @@ import AdminGateway
 import CommandLine
 import Core
 import Disk
+import FileService
 import Log
 import Observability
 import Projections
@@ -50,6 +51,8 @@ package struct NodeOverview: Codable, Sendable {
   package let tables: String?
   package let lagMaximum: Int64?
   package let runningJobs: Int
+  /// The stripes of the file system that cannot be read; nil while it is not open.
+  package let lostStripes: Int?
   package let services: [Service]
   package private(set) var attention: [Finding] = []
 
@@ -64,6 +67,7 @@ package struct NodeOverview: Codable, Sendable {
     tables = engine?.readModels.location
     lagMaximum = engine.map { $0.statuses.map { Int64($0.backlog) }.max() ?? 0 }
     runningJobs = call.jobs.all(for: .owner(at: "")).count { $0.state == .running }
+    lostStripes = features.started(FilesFeature.self).map { RedundancyMonitor($0.service).lostStripes }
     services = Self.services(of: features, report, node.configuration)
     attention = findings(
       certificates: context.provided(ListenerTLS.self).flatMap(\.report), at: context.time.wall)
@@ -97,6 +101,13 @@ package struct NodeOverview: Codable, Sendable {
     var findings: [Finding] = []
     func add(_ severity: Finding.Severity, _ subject: String, _ text: String, remedy: String) {
       findings.append(Finding(severity: severity, subject: subject, text: text, remedy: remedy))
+    }
+    if let lostStripes, lostStripes > 0 {
+      add(
+        .error, "file system", "\(lostStripes) \(lostStripes == 1 ? "stripe" : "stripes") cannot be read",
+        remedy:
+          "bring back the disks that `varve files disk list` shows as offline; `varve files verify` names the files"
+      )
     }
     for service in services {
       guard let reason = service.reason else { continue }

@@ -57,7 +57,8 @@ package enum BangumiProgram: Sendable {
         [try TimelineWorkerFeature(configuration, context), try TimelineRPCFeature(configuration, context)]
       }
     if !configuration.admin.addresses.isEmpty {
-      features.append(AdminFeature(try context.server(configuration.admin, key: "admin")))
+      // It opens first and closes last, so that probes get a response during a slow start or stop.
+      features.insert(AdminFeature(try context.server(configuration.admin, key: "admin")), at: 0)
     }
     try context.node(Features(features, in: context).services, stopWithin: configuration.shutdown.deadline)
       .runAndExit()

@@ -18,6 +18,7 @@ import S3
 struct CatalogueTablesFeature: NodeFeature {
   static let name = "catalogue-tables"
   static var projections: [any Projection] { get throws { [try BangumiDomain()] } }
+  static var operations: [AnyNodeOperation] { CatalogueOperations.all }
 
   static func keyToEnable(in configuration: NodeConfiguration) -> String? {
     if let key = CatalogueFeature.keyToEnable(in: configuration) { return key }

@@ -37,7 +37,7 @@ package enum ClusterAPI {
   package struct NodeFilter: PageRequest {
     package var all: Bool
     package var limit: Int?
-    package var cursor: String?
+    package var cursor, filter, order: String?
 
     package init(all: Bool = false) {
       self.all = all
@@ -118,7 +118,7 @@ package enum ClusterAPI {
     package var node: String?
     package var all: Bool
     package var limit: Int?
-    package var cursor: String?
+    package var cursor, filter, order: String?
 
     package init(node: String? = nil, all: Bool = false) {
       (self.node, self.all) = (node, all)

@@ -44,7 +44,7 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     case let service as DomainService<Decider>: return try await service.read(atLeast: own, query)
     case let replica as ReplicaService<Decider>: return try await replica.read(atLeast: own, query)
     default:
-      return try await open(call.node.configuration) { model, warning in
+      return try await open(call.node) { model, warning in
         if let warning { call.warn(warning) }
         return try await model.read(query)
       }
@@ -81,7 +81,21 @@ package struct DomainAccess<Decider: Domain>: Sendable {
       if !exists { throw missing }
     }
     _ = try await node.log(mayCreate: true)
-    return try await node.running(ProjectionsFeature.self).open(domain)
+    // A running node may have followers or a capture that append to the topic, although none of its features needs the tables.
+    return try await node.running(ProjectionsFeature.self).open(domain, isShared: node.serving != nil)
+  }
+
+  /// Runs a long query that may block its thread, on a connection and threads of its own. Tables that nobody keeps up to date are
+  /// updated first.
+  package func export<Output: Sendable>(
+    _ call: NodeCall, _ query: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
+  ) async throws -> Output {
+    if opened(in: call.node) == nil, try await open(call.node, { _, warning in warning != nil }) {
+      try call.node.configuration.requireOwnEvents(hint: "start this node, or run the command there")
+      call.warn("\(name) were behind the log, and have been updated")
+      try await service(call)
+    }
+    return try await open(call.node) { model, _ in try await model.read(query) }
   }
 
   /// The service of the domain, if this process has opened it.
@@ -91,21 +105,11 @@ package struct DomainAccess<Decider: Domain>: Sendable {
 
   // MARK: Tables that this process has not opened
 
-  /// Locks the log, opens the domain, runs `body`, and closes everything. It is for directories on which no node runs, such as that
-  /// of a volume server.
-  package func write<Result: Sendable>(
-    _ configuration: NodeConfiguration, _ body: (DomainService<Decider>) async throws -> Result
-  ) async throws -> Result {
-    if configuration.logPlace == .ownLog { try configuration.logDirectories.requireLog(hint: hint) }
-    return try await WritableDomain.with(domain, configuration, missing: missing) {
-      try await body($0.service)
-    }
-  }
-
   /// Runs `body` with the read models, and with a warning if they are behind the log. Takes no lock and changes nothing.
-  package func open<Result: Sendable>(
-    _ configuration: NodeConfiguration, _ body: (ReadOnlyModel, _ warning: String?) async throws -> Result
+  private func open<Result: Sendable>(
+    _ node: OperatedNode, _ body: (ReadOnlyModel, _ warning: String?) async throws -> Result
   ) async throws -> Result {
+    let configuration = node.configuration
     let models = try ReadModelStorage(configuration)
     return try await TemporaryEventLoop.with { loop in
       try await DomainEvents.read(configuration, on: loop, hint: hint) { source in
@@ -115,7 +119,7 @@ package struct DomainAccess<Decider: Domain>: Sendable {
             throw CommandFailure(.data, "\(name) do not exist yet", hint: "\(updater) creates them")
           }
           return try await withCleanup {
-            try await body(model, warning(lag: lag(of: model, behind: source, configuration)))
+            try await body(model, warning(lag: lag(of: model, behind: source, in: node)))
           } cleanup: {
             try await model.close()
           }
@@ -124,14 +128,14 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     }
   }
 
-  /// The number of missing events; 0 if a running process is about to apply them. In a Kafka cluster nobody knows how many offsets
+  /// The number of missing events; 0 if another process is about to apply them. In a Kafka cluster nobody knows how many offsets
   /// are events.
-  private func lag(
-    of model: ReadOnlyModel, behind source: any EventSource, _ configuration: NodeConfiguration
-  ) async throws -> Int {
-    guard configuration.eventLog.engine == .segments,
-      try LogDirectories(data: FilePath(configuration.data)).openForReading().holder() == nil
-    else { return 0 }
+  private func lag(of model: ReadOnlyModel, behind source: any EventSource, in node: OperatedNode)
+    async throws
+    -> Int
+  {
+    guard node.configuration.eventLog.engine == .segments else { return 0 }
+    if node.presentFeatures == nil, try node.logDirectory().holder() != nil { return 0 }
     let partition = PartitionID(domain.topic, 0)
     let end = try await source.extent(of: partition).end.value
     return Int(end - (try await model.position(in: partition)).value)

@@ -135,7 +135,7 @@ package enum ProjectionAPI {
     let projection: String
     let table: String
     package var limit: Int?
-    package var cursor: String?
+    package var cursor, filter, order: String?
 
     package init(projection: String, table: String) { (self.projection, self.table) = (projection, table) }
   }

@@ -61,8 +61,8 @@ package enum ProjectionOperations {
     guard let skipped = Int(try request.lastKey() ?? "0"), (0..<1 << 48).contains(skipped) else {
       throw CommandFailure(.usage, "cursor is not the member next of an earlier page")
     }
-    let page = try await read(request.projection, call) {
-      reader, shapes throws(DatabaseError) -> Page<JSONValue>? in
+    let part = try await read(request.projection, call) {
+      reader, shapes throws(DatabaseError) -> (rows: [JSONValue], total: Int, columns: [String])? in
       guard let shape = shapes.first(where: { $0.name == request.table }) else { return nil }
       let total = try await reader.count(of: shape)
       let order = (shape.key.isEmpty ? shape.columns : shape.key).map(DynamicSQL.quoted).joined(
@@ -74,14 +74,16 @@ package enum ProjectionOperations {
         JSONValue.object(
           JSONObject(zip(found.columns.names, row).map { JSONObject.Member(key: $0, value: $1.json) }))
       }
-      return Page(items: items, lastKey: skipped + limit < total ? "\(skipped + limit)" : nil, total: total)
+      return (items, total, shape.columns)
     }
-    guard let page else {
+    guard let part else {
       throw CommandFailure.notFound(
         "\(request.projection) has no such table",
         hint: "`varve projections show \(request.projection)` lists its tables")
     }
-    return page
+    return try Page(
+      part: part.rows, request, lastKey: skipped + limit < part.total ? "\(skipped + limit)" : nil,
+      total: part.total, members: part.columns)
   }
 
   private static func read<Output: Sendable>(

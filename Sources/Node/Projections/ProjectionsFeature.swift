@@ -10,7 +10,7 @@ import Runtime
 /// itself: each feature opens its own.
 package struct ProjectionsFeature: NodeFeature {
   package static let name = "projections"
-  package static var operations: [AnyNodeOperation] { ProjectionOperations.all }
+  package static var operations: [AnyNodeOperation] { ProjectionOperations.all + VolumeOperations.all }
   private static let maintenanceInterval = Duration.seconds(1)
 
   private let configuration: NodeConfiguration

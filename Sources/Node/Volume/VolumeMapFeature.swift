@@ -1,3 +1,4 @@
+import AdminGateway
 import Disk
 import DomainLogs
 import Log
@@ -63,7 +64,7 @@ private final class VolumeMapRecorder: Sendable {
   func start(_ server: VolumeServer, on loop: EventLoop) {
     let ticks = loop.spawn { [self] in await tick() }
     loop.spawn { [self] in
-      while !isStopping && !Task.isCancelled { await runUntilError(server) }
+      while !isStopping && !Task.isCancelled { await runUntilError(server, on: loop) }
       ticks.cancel()
       end.finish()
     }
@@ -100,20 +101,15 @@ private final class VolumeMapRecorder: Sendable {
   // MARK: Reporting
 
   /// Updates the map until the server stops or an error occurs, and then waits for the next retry.
-  private func runUntilError(_ server: VolumeServer) async {
+  private func runUntilError(_ server: VolumeServer, on loop: EventLoop) async {
     do {
       try KafkaEngineMarker(data: directory).requireAbsent(advice: "run the volume server without -eventLog")
-      try await WritableLog.with(LogDirectories(anyEngineIn: directory), mayCreate: true, logger: logger) {
-        log in
-        let models = ReadModelStorage.directory(directory / ReadModelStorage.directoryName)
-        try await TemporaryEventLoop.with { loop in
-          try await WritableDomain.with(try VolumesDomain(), of: log, in: models, on: loop, logger: logger) {
-            map in
-            logger.info("volume map opened", ["directory": .string(directory.string)])
-            try await report(server, to: map)
-          }
-        }
-      }
+      // The directory is used as a command would use it, for as long as the server runs.
+      var configuration = NodeConfiguration()
+      configuration.data = directory.string
+      (configuration.runtime.loops, configuration.runtime.blockingThreads) = (1, 2)
+      let node = OperatedNode(configuration, on: loop)
+      try await withCleanup({ try await record(server, in: node) }, cleanup: { try await node.close() })
     } catch {
       reportFailure("\(error)")
       let retry = time.monotonic.advanced(by: Self.interval)
@@ -121,13 +117,35 @@ private final class VolumeMapRecorder: Sendable {
     }
   }
 
-  private func report(_ server: VolumeServer, to map: WritableDomain<VolumesDomain>) async throws {
+  /// Opens the map, and keeps it up to date. Meanwhile `varve volumes forget` reaches it through a socket.
+  private func record(_ server: VolumeServer, in node: OperatedNode) async throws {
+    _ = try await node.log(mayCreate: true)
+    let projections = try await node.running(ProjectionsFeature.self)
+    let map = try await projections.open(try VolumesDomain())
+    let api = AdminAPI(for: node, logger: logger)
+    api.open()
+    let responder = APIResponder(api, .owner, time: time, logger: logger) {
+      VolumeOperations.all.map { $0.bound(to: node) }
+    }
+    let closeSocket = CommandSocket(in: directory, ofVolumeMap: true).serve(responder, scope)
+    logger.info("volume map opened", ["directory": .string(directory.string)])
+    try await withCleanup {
+      try await report(server, to: map, in: projections.engine)
+    } cleanup: {
+      await api.close()
+      await closeSocket(.seconds(1))
+    }
+  }
+
+  private func report(
+    _ server: VolumeServer, to map: DomainService<VolumesDomain>, in engine: ProjectionEngine
+  ) async throws {
     var turns = reporter.turns.makeAsyncIterator()
     while true {
       // Read before the report, so that the last report contains all changes before the stop.
       let isLast = isStopping
-      try await map.adoptCurrentTables()
-      let events = try await reporter.report(server.store, server.shards, to: map.service)
+      try await engine.adoptCurrentTables()
+      let events = try await reporter.report(server.store, server.shards, to: map)
       if events > 0 { logger.debug("volumes reported", ["events": .int(events)]) }
       if lastError.withLock({ $0.take() }) != nil { logger.info("volume map recovered") }
       if isLast { return }

@@ -10,7 +10,7 @@ import Runtime
 import TLS
 import VolumeGateway
 
-/// A volume server. Its features start in the order master, volumes, gRPC, HTTP, so that clients find it ready.
+/// A volume server. Its features start in the order metrics, volumes, gRPC, HTTP, master, so that clients find it ready.
 package struct VolumeNode: Sendable {
   /// The time for open requests at shutdown, after `-preStopSeconds`.
   private static let drainTimeout = Duration.seconds(30)
@@ -64,7 +64,8 @@ package struct VolumeNode: Sendable {
     features.append(VolumeGRPCFeature(options: options, tls: grpcTLS, fetcher: fetcher))
     features.append(VolumeHTTPFeature(options: options, tls: httpTLS, peers: peers, scheme: scheme))
     if let address = options.metrics {
-      features.append(VolumeMetricsFeature(address: address))
+      // It opens first and closes last, so that probes get a response while volumes are loaded or closed.
+      features.insert(VolumeMetricsFeature(address: address), at: 0)
     }
     heartbeat = HeartbeatFeature(master: master, stopDelay: options.stopDelay)
     self.features = Features(features + [heartbeat], in: context)

@@ -63,6 +63,9 @@ public struct RedundancyMonitor: Sendable {
     }
   }
 
+  /// The number of stripes that cannot be read, as far as the last `refresh` and the last check have shown.
+  public var lostStripes: Int { redundancy.lostStripes }
+
   var groups: [Group] { state.withLock { $0.groups } }
 
   var stripes: Int { state.withLock { $0.stripes } }

@@ -233,6 +233,11 @@ final class ChangeWriter {
     while !appends.isEmpty { try await finishFirst() }
   }
 
+  /// Waits for the end of the appends in progress, whatever their outcome.
+  func abandon() async {
+    for append in exchange(&appends, with: []) { _ = await append.task.value }
+  }
+
   private func finishFirst() async throws(CaptureError) {
     let (task, next) = appends.removeFirst()
     switch await task.value {

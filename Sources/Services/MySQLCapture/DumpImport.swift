@@ -42,6 +42,25 @@ public final class DumpImport {
     try writer.append(began, at: time.wall.milliseconds)
   }
 
+  /// Imports the items that `body` appends. Even after an error, no append is still in progress.
+  public static func run(
+    to partition: Partition, on loop: EventLoop, time: any TimeSource,
+    _ body: (DumpImport) async throws -> Void
+  ) async throws -> Summary {
+    let target = try await DumpImport(to: partition, on: loop, time: time)
+    do {
+      try await body(target)
+      return try await target.finish()
+    } catch {
+      await target.writer.abandon()
+      switch error as? CaptureError {
+      case .log(let cause): throw cause
+      case .interrupted: throw DumpImportError.interrupted
+      default: throw error
+      }
+    }
+  }
+
   public func append(_ item: DumpReader.Item) async throws {
     switch item {
     case .table(let table): try begin(table)
@@ -95,11 +114,14 @@ public final class DumpImport {
 public enum DumpImportError: Error, Equatable, Sendable, CustomStringConvertible {
   /// The tables follow a server.
   case captured(server: String)
+  /// Another writer has appended to the topic, so the import may be incomplete.
+  case interrupted
 
   public var description: String {
     switch self {
     case .captured(let server):
       "the tables of this log are captured from \(server), which a dump must not change"
+    case .interrupted: "another node has changed the tables during the import"
     }
   }
 }

@@ -30,8 +30,8 @@ import Testing
     _ fixture: KafkaLogFixture, data: String,
     _ body: @escaping @Sendable (DomainService<Accounts>) async throws -> Void
   ) async throws {
-    try await WritableDomain.with(fixture.domain, try configuration(fixture, data: data)) {
-      try await body($0.service)
+    try await Features.with(try configuration(fixture, data: data)) { features in
+      try await body(try await features.running(ProjectionsFeature.self).open(fixture.domain))
     }
   }
 

@@ -47,8 +47,6 @@ import Testing
       return phrases.contains { texts.joined(separator: " ").lowercased().contains($0) }
     }
     #expect(
-      found.map(\.0).sorted() == [
-        "bangumi import", "files recover", "log import", "log migrate", "log repair", "volumes forget",
-      ])
+      found.map(\.0).sorted() == ["files recover", "log import", "log migrate", "log repair"])
   }
 }

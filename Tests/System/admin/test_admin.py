@@ -172,7 +172,7 @@ def test_a_full_disk_does_not_lock_the_operator_out(folder):
         with open(node.data / "filler", "wb", buffering=0) as filler, pytest.raises(OSError):
             while True:
                 filler.write(bytes(4096))
-        assert "error: data directory" in node.run("status").stdout
+        assert "error: data directory" in node.run("status", code=3).stdout
 
         def change():
             return send(node.admin_port, "POST", f"{PREFIX}/cluster", "ops", {"name": "lake"})

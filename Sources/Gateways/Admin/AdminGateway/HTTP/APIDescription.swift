@@ -38,6 +38,18 @@ extension Routes {
 }
 
 extension BoundOperation {
+  private static let listParameters = [
+    "limit": "The maximum number of items: 100 unless it is set, and at most 1000.",
+    "cursor": "The member `next` of the page before, which had the same filter and order.",
+    "filter": """
+    Up to \(ListSelection.conditionsMaximum) conditions that must all hold, separated by commas. Each is a member of the items, one of \
+    `=`, `!=`, `<`, `<=`, `>`, `>=` and `~` (contains), and a value.
+    """,
+    "order": """
+    The member by which the items are sorted, after `-` for the largest first. The audit and the rows of a table take none.
+    """,
+  ]
+
   /// Adds the members of the request, each in its place and with its example.
   fileprivate func describingRequest(_ operation: Operation) throws -> Operation {
     var (operation, body, bodyExample) = (operation, [TypeSchema.Member](), JSONObject())
@@ -54,7 +66,9 @@ extension BoundOperation {
         body.append(member)
         bodyExample[member.name] = value
       } else {
-        operation = operation.parameter(member.name, in: .query, schema, isRequired: member.isRequired)
+        operation = operation.parameter(
+          member.name, in: .query, schema, isRequired: member.isRequired,
+          requestType is any PageRequest.Type ? Self.listParameters[member.name] : nil)
       }
     }
     if !body.isEmpty {

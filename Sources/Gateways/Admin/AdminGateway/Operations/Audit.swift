@@ -69,8 +69,8 @@ public enum AuditTopic {
           hint: "`varve log cat \(text)` prints the records as they are")
       }
     }
-    return Page(
-      items: entries.reversed(), lastKey: start > first ? "\(start)" : nil,
+    return try Page(
+      part: entries.reversed(), request, lastKey: start > first ? "\(start)" : nil,
       total: Int(extent.end.value - first))
   }
 }

@@ -1,0 +1,135 @@
+import CommandLine
+import Core
+import JSON
+
+/// The `filter` and the `order` of a list. Both name members of its items, and only compare them: nothing is executed.
+struct ListSelection {
+  static let filterBytesMaximum = 1024
+  static let conditionsMaximum = 8
+  /// Texts are ordered by their beginnings, because the last one of a page becomes part of the cursor.
+  private static let orderedCharactersMaximum = 200
+
+  private enum Comparison: String, CaseIterable {
+    case unequal = "!="
+    case atMost = "<="
+    case atLeast = ">="
+    case equal = "="
+    case less = "<"
+    case greater = ">"
+    case containing = "~"
+  }
+
+  /// The place of an item in a list: the value by which the list is ordered, and the item's unique key.
+  struct Place {
+    let value: JSONValue
+    let key: String
+  }
+
+  private var conditions: [(member: String, comparison: Comparison, operand: String)] = []
+  private var order: (member: String, isDescending: Bool)?
+
+  /// - Parameter members: returns the names of the members of an item.
+  init(_ request: some PageRequest, members: () -> [String]) throws {
+    func checked(_ name: Substring) throws -> String {
+      if members().contains(String(name)) { return String(name) }
+      throw CommandFailure(
+        .usage, "the items of this list have no member \(Quoting.quoted(name.prefix(64)))",
+        hint: "they have \(members().joined(separator: ", "))")
+    }
+    let filter = request.filter ?? ""
+    let texts = filter.split(separator: ",")
+    guard filter.utf8.count <= Self.filterBytesMaximum, texts.count <= Self.conditionsMaximum else {
+      throw CommandFailure(
+        .usage, "filter has at most \(Self.conditionsMaximum) conditions and \(Self.filterBytesMaximum) bytes"
+      )
+    }
+    for text in texts {
+      let name = text.prefix { !"!<>=~".contains($0) }
+      let rest = text[name.endIndex...]
+      guard let comparison = Comparison.allCases.first(where: { rest.hasPrefix($0.rawValue) }) else {
+        throw CommandFailure(
+          .usage, "the condition \(Quoting.quoted(text.prefix(64))) of filter compares nothing",
+          hint: "write a member, one of = != < <= > >= ~, and a value, such as state=failed")
+      }
+      conditions.append((try checked(name), comparison, String(rest.dropFirst(comparison.rawValue.count))))
+    }
+    if let text = request.order, !text.isEmpty {
+      order = (try checked(text.dropFirst(text.hasPrefix("-") ? 1 : 0)), text.hasPrefix("-"))
+    }
+  }
+
+  var isOrdered: Bool { order != nil }
+  var isFiltered: Bool { !conditions.isEmpty }
+
+  /// Returns the place of an item; nil if the filter leaves it out.
+  func place(of item: some Encodable, key: String) throws -> Place? {
+    guard isFiltered || isOrdered else { return Place(value: .null, key: key) }
+    let members = try JSONValue(encoding: item)
+    for condition in conditions
+    where !Self.holds(members[condition.member] ?? .null, condition.comparison, condition.operand) {
+      return nil
+    }
+    guard let order, let value = members[order.member], value != .null else {
+      return Place(value: .null, key: key)
+    }
+    let text = String(Self.text(of: value).prefix(Self.orderedCharactersMaximum))
+    return Place(value: value.number == nil ? .string(text) : value, key: key)
+  }
+
+  func precedes(_ left: Place, _ right: Place) -> Bool {
+    let sign = Self.compare(left.value, right.value)
+    return sign == 0 ? left.key < right.key : (sign > 0) == order?.isDescending
+  }
+
+  // MARK: Cursors
+
+  func cursor(after place: Place) -> String {
+    isOrdered ? JSONValue.array([place.value, .string(place.key)]).text() : place.key
+  }
+
+  func place(ofCursor text: String) throws -> Place {
+    guard isOrdered else { return Place(value: .null, key: text) }
+    guard let parts = try? JSONValue(parsing: text), let value = parts[0], let key = parts[1]?.string else {
+      throw CommandFailure(.usage, "cursor is not the member next of an earlier page with this order")
+    }
+    return Place(value: value, key: key)
+  }
+
+  // MARK: Values
+
+  private static func text(of value: JSONValue) -> String { value.string ?? value.text() }
+
+  private static func holds(_ value: JSONValue, _ comparison: Comparison, _ operand: String) -> Bool {
+    let number = value.number == nil ? nil : JSONNumber(operand)
+    let sign =
+      number.map { compare(value, .number($0)) } ?? compare(.string(text(of: value)), .string(operand))
+    return switch comparison {
+    case .equal: sign == 0
+    case .unequal: sign != 0
+    case _ where value == .null: false
+    case .less: sign < 0
+    case .atMost: sign <= 0
+    case .greater: sign > 0
+    case .atLeast: sign >= 0
+    case .containing: text(of: value).contains(operand)
+    }
+  }
+
+  /// Returns -1, 0 or 1. Null comes before numbers, and these before texts.
+  private static func compare(_ left: JSONValue, _ right: JSONValue) -> Int {
+    func sign<Value: Comparable>(_ left: Value, _ right: Value) -> Int {
+      left < right ? -1 : left > right ? 1 : 0
+    }
+    switch (left, right) {
+    case (.null, .null): return 0
+    case (.number(let left), .number(let right)):
+      if let left = Int128(left.text), let right = Int128(right.text) { return sign(left, right) }
+      return sign(Double(left.text) ?? 0, Double(right.text) ?? 0)
+    case (.null, _): return -1
+    case (_, .null): return 1
+    case (.number, _): return -1
+    case (_, .number): return 1
+    default: return sign(text(of: left), text(of: right))
+    }
+  }
+}

@@ -1,0 +1,296 @@
+package import AdminGateway
+import Bangumi
+import Capture
+import CommandLine
+package import Core
+import Database
+import Disk
+import HTTP
+import JSON
+import Log
+import MySQL
+import MySQLCapture
+import Projections
+import RecordStreams
+import Runtime
+
+/// The operations that move Bangumi's tables to the log and back. Both need the right `node`, because the tables have the passwords
+/// and access tokens of the site's users.
+package enum CatalogueOperations {
+  static let all: [AnyNodeOperation] = [importDumps, exportTables]
+
+  // MARK: Import
+
+  package struct Import: Codable, Sendable {
+    /// The name of the database, for dumps that do not select one.
+    let database: String?
+
+    package init(database: String?) { self.database = database }
+  }
+
+  package struct Imported: Codable, Sendable {
+    package let tables, rows: Int
+  }
+
+  package static let defaultDatabase = "bangumi"
+
+  package static let importDumps = NodeOperation(
+    "bangumi import", .post, "/bangumi/import", right: .node, "Replace tables with those of SQL dumps.",
+    example: Import(database: defaultDatabase), kind: .readsLines, subject: ["database"]
+  ) { (request, call) -> Imported in
+    let (node, database) = (call.node, request.database ?? defaultDatabase)
+    guard (1...64).contains(database.utf8.count) else {
+      throw CommandFailure(.usage, "database must have 1 to 64 bytes")
+    }
+    try requireImportable(node)
+    guard let lines = try await call.read() else { throw CommandFailure(.usage, "the request has no dump") }
+    let service = try await catalogue().service(call, mayCreate: true)
+    // If the log has lost events that the tables have, the import would take their offsets.
+    if let refusal = service.refusal { throw refusal }
+    let partition = try await node.log().topic(service.domain.topic).partitions[0]
+    // The dumps arrive before the API's changes are paused, so that those do not wait for a slow client.
+    let dumps = try await ReceivedDumps(beginningWith: lines, call)
+    let summary = try await withCleanup {
+      try await service.withCommandsPaused { try await dumps.append(to: partition, database: database) }
+    } cleanup: {
+      try await node.blocking { try dumps.spool.close() }
+    }
+    let missing = service.domain.missingTables
+    if !missing.isEmpty { call.warn("the API also needs the tables \(missing.joined(separator: ", "))") }
+    return Imported(tables: summary.tables, rows: summary.rows)
+  }
+
+  private static func requireImportable(_ node: OperatedNode) throws {
+    try node.configuration.requireOwnEvents()
+    if node.configuration.logPlace == .kafka {
+      throw CommandFailure(
+        .configuration, "the catalogue does not work with event_log.engine: kafka",
+        hint: "import into the data directory of a node with event_log.engine: segments")
+    }
+    if node.serving != nil && node.configuration.capturesBangumi {
+      throw CommandFailure(
+        .configuration, "this node captures a database into the topic canal, which a dump must not change")
+    }
+  }
+
+  // MARK: Export
+
+  package struct Export: Codable, Sendable {
+    /// Empty for all.
+    let tables: [String]
+
+    package init(tables: [String]) { self.tables = tables }
+  }
+
+  package static let exportTables = NodeOperation(
+    "bangumi export", .get, "/bangumi/export", right: .node, "Export the tables as SQL for a MySQL server.",
+    example: Export(tables: ["chii_subjects"]), kind: .writesLines
+  ) { (request, call) -> Nothing in
+    let (tables, output) = (request.tables, SQLOutput(call))
+    let others = tables.filter { $0 != TimelineExport.table }
+    if tables.isEmpty, let leader = call.node.configuration.follow.node {
+      // A stream carries only the warnings from before its first line.
+      call.warn("the timeline is left out, because only \(leader) can export it")
+    }
+    do {
+      if tables.isEmpty || !others.isEmpty { try await exportCatalogue(others, to: output, call) }
+      if tables.isEmpty ? call.node.configuration.follow.node == nil : others != tables {
+        try await exportTimeline(isRequired: !tables.isEmpty, to: output, call)
+      }
+    } catch {
+      throw output.failure.withLock { $0 } ?? error
+    }
+    try await output.flush()
+    return Nothing()
+  }
+
+  private static let creation = "`varve bangumi import` creates the tables"
+  private static let noTables = CommandFailure(.data, "the log has no tables", hint: creation)
+
+  private static func catalogue() throws -> DomainAccess<BangumiDomain> {
+    DomainAccess(
+      domain: try BangumiDomain(), name: "the tables of the API", creation: creation,
+      updater: "a node at start", missing: noTables)
+  }
+
+  private static func exportCatalogue(_ tables: [String], to output: SQLOutput, _ call: NodeCall) async throws
+  {
+    let names = try await catalogue().export(call) { reader throws(DatabaseError) in
+      try await TableExport(reader: reader, selected: Set(tables), write: output.write).run()
+    }
+    if let missing = tables.first(where: { !names.contains($0) }) {
+      throw CommandFailure(.data, "the API has no table \(missing) on this log")
+    }
+    if names.isEmpty { throw noTables }
+  }
+
+  private static func exportTimeline(isRequired: Bool, to output: SQLOutput, _ call: NodeCall) async throws {
+    struct NoTimeline: Error {}
+    try call.node.configuration.requireOwnEvents()
+    let creation = "a node with bangumi.timeline keeps it"
+    let timeline = DomainAccess(
+      domain: try TimelineDomain(), name: "the tables of the timeline", creation: creation,
+      updater: "a node with bangumi.timeline", missing: NoTimeline())
+    do {
+      try await timeline.export(call) { reader throws(DatabaseError) in
+        try await TimelineExport.run(reading: reader, write: output.write)
+      }
+    } catch is NoTimeline {
+      if isRequired { throw CommandFailure(.data, "the log has no timeline", hint: creation) }
+    }
+  }
+}
+
+/// A line of an import or an export: `{"sql_base64": …}` continues the SQL, and `{"file": …}` begins the next dump.
+package enum SQLLine {
+  case file(String)
+  case sql(ByteBuffer)
+
+  /// Receivers search each block backwards for the end of its last line, so lines should be far shorter than blocks.
+  private static let pieceBytes = 6 << 10
+
+  package init(parsing line: ByteBuffer) throws {
+    let json = try? JSONValue(parsing: line.readable)
+    if let name = json?["file"]?.string, json?["sql_base64"] == nil {
+      self = .file(String(name.prefix(200)))
+    } else if let text = json?["sql_base64"]?.string, json?["file"] == nil,
+      let bytes = try? Base64.standard.decode(text)
+    {
+      self = .sql(bytes)
+    } else {
+      throw CommandFailure(.data, "a line must be a JSON object with either file or sql_base64")
+    }
+  }
+
+  /// One or more lines, with their line breaks.
+  package var encoded: ByteBuffer {
+    switch self {
+    case .file(let name): return ByteBuffer((["file": .string(name)] as JSONValue).text() + "\n")
+    case .sql(var bytes):
+      var lines = ByteBuffer()
+      while !bytes.isEmpty {
+        let piece = bytes.split(min(bytes.count, Self.pieceBytes))
+        lines.append("{\"sql_base64\":\"")
+        Base64.standard.encode(piece.readable, into: &lines)
+        lines.append("\"}\n")
+      }
+      return lines
+    }
+  }
+}
+
+/// The dumps of a request, one after the other in a file without a name in the data directory.
+private struct ReceivedDumps: Sendable {
+  private static let filesMaximum = 10_000
+  private static let blockBytes = 256 << 10
+
+  let spool: File
+  private var dumps: [(name: String, start: Int, end: Int)] = []
+
+  /// Receives the rest of the request. Throws if a dump is cut off.
+  init(beginningWith first: ByteBuffer, _ call: NodeCall) async throws {
+    let spool = try await call.node.blocking { [data = call.node.dataPath] in
+      let (file, path) = try LocalFileSystem().createTemporaryFile(in: data, for: "dump")
+      try LocalFileSystem().remove(path)
+      return file
+    }
+    self.spool = spool
+    var (next, frame, end) = (Optional(first), DumpFrame(), 0)
+    while var lines = next {
+      var block = ByteBuffer()
+      while let line = lines.takeLine() {
+        switch try SQLLine(parsing: line) {
+        case .file(let name):
+          try requireClosed(frame)
+          guard dumps.count < Self.filesMaximum else {
+            throw CommandFailure(.usage, "an import has at most \(Self.filesMaximum) files")
+          }
+          dumps.append((name, end, end))
+          frame = DumpFrame()
+        case .sql(let bytes):
+          if dumps.isEmpty { dumps.append(("the dump", end, end)) }
+          frame.add(bytes)
+          block.append(bytes)
+          end += bytes.count
+          dumps[dumps.count - 1].end = end
+        }
+      }
+      try await call.node.blocking { [block, end] in try spool.write(block, at: end - block.count) }
+      next = try await call.read()
+    }
+    try requireClosed(frame)
+  }
+
+  private func requireClosed(_ frame: DumpFrame) throws {
+    guard frame.isOpen, let name = dumps.last?.name else { return }
+    throw CommandFailure(
+      .data, "\(name) is cut off: it begins as mysqldump does, but lacks the closing lines",
+      hint: "nothing was imported; dump the database again")
+  }
+
+  func append(to partition: Partition, database: String) async throws -> DumpImport.Summary {
+    // Reading and parsing block the thread.
+    try await TemporaryEventLoop.with { loop in
+      try await loop.run {
+        try await DumpImport.run(to: partition, on: loop, time: SystemTime()) {
+          try await read(database, into: $0)
+        }
+      }
+    }
+  }
+
+  private func read(_ database: String, into target: DumpImport) async throws {
+    let now = SystemTime().wall.description.prefix(19).replacing("T", with: " ")
+    var reader = DumpReader(database: database, now: String(now))
+    for dump in dumps {
+      var offset = dump.start
+      reader.begin {
+        try Task.checkCancellation()
+        if offset == dump.end { return nil }
+        var block = ByteBuffer()
+        try spool.read(exactly: min(Self.blockBytes, dump.end - offset), into: &block, at: offset)
+        offset += block.count
+        return block
+      }
+      do {
+        while let item = try reader.next() { try await target.append(item) }
+      } catch let error as DumpError {
+        throw CommandFailure(.data, "\(dump.name), \(error)", hint: "nothing was imported")
+      }
+    }
+  }
+}
+
+/// Sends the statements of an export, which come from the callbacks of a query.
+private final class SQLOutput: Sendable {
+  private static let blockBytes = 256 << 10
+
+  /// The reason why `write` has ended the query.
+  let failure = LockedValue<(any Error)?>(nil)
+  private let pending = LockedValue(ByteBuffer())
+  private let call: NodeCall
+
+  init(_ call: NodeCall) { self.call = call }
+
+  /// Blocks the query's thread while the client is slow.
+  func write(_ text: String) throws(DatabaseError) {
+    let isFull = pending.withLock { pending in
+      pending.append(text)
+      return pending.count >= Self.blockBytes
+    }
+    guard isFull else { return }
+    let (lines, sent) = (takeLines(), ThreadSemaphore())
+    call.node.loop.spawn { [self] in
+      do { try await call.write(lines) } catch { failure.withLock { $0 = error } }
+      sent.signal()
+    }
+    sent.wait()
+    if failure.withLock({ $0 != nil }) { throw .cancelled }
+  }
+
+  func flush() async throws { try await call.write(takeLines()) }
+
+  private func takeLines() -> ByteBuffer {
+    SQLLine.sql(pending.withLock { exchange(&$0, with: ByteBuffer()) }).encoded
+  }
+}

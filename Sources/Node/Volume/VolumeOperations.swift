@@ -1,0 +1,127 @@
+package import AdminGateway
+import CommandLine
+import Database
+import HTTP
+import Projections
+import Volumes
+
+/// The operations on a volume map: that in the directory of a volume server, or one that was imported into a node.
+package enum VolumeOperations {
+  static let all: [AnyNodeOperation] = [listVolumes, listShards, forget]
+
+  package struct Selection: PageRequest {
+    let server: String?
+    let volume: UInt32?
+    package var limit: Int?
+    package var cursor, filter, order: String?
+
+    package init(server: String? = nil, volume: UInt32? = nil) {
+      (self.server, self.volume) = (server, volume)
+    }
+  }
+
+  /// A volume on a server.
+  package struct Volume: Codable, Sendable {
+    package let server: String
+    package let volume: UInt32
+    package let state: String
+    /// The reasons why it is read-only.
+    package let seals: [String]
+    package let collection, replication, ttl, disk, directory, source: String
+    package let version, dataBytes, needles, deletedNeedles, deletedBytes, vacuums: Int
+    /// Null until it has been scrubbed.
+    package let faults: Int?
+    /// In milliseconds since 1970.
+    package let cameAt, changedAt: Int64
+
+    fileprivate init(_ mapped: MappedVolume) {
+      let (about, condition) = (mapped.description, mapped.condition)
+      (server, volume, state) = (mapped.server, mapped.id.rawValue, mapped.state.rawValue)
+      (seals, collection, replication) = (condition.seals.words, about.collection, about.replication)
+      (ttl, disk) = (about.ttl, about.diskType.isEmpty ? "hdd" : about.diskType)
+      (directory, source, version) = (about.directory, mapped.source, about.needleVersion)
+      (dataBytes, needles, vacuums) = (condition.dataBytes, condition.needles, condition.vacuums)
+      (deletedNeedles, deletedBytes) = (condition.deletedNeedles, condition.deletedBytes)
+      (faults, cameAt, changedAt) = (mapped.faults, mapped.firstSeen, mapped.changed)
+    }
+  }
+
+  /// The shards of a volume in a directory of a server.
+  package struct Shards: Codable, Sendable {
+    package let server: String
+    package let volume: UInt32
+    /// Always `shards`, which tells them from volumes in the output of a command.
+    let state: String
+    package let shards, unmountedShards: [Int]
+    package let collection, disk, directory, source: String
+    package let dataShards, parityShards, cutAtNs: Int
+    /// In milliseconds since 1970.
+    package let cameAt, changedAt: Int64
+
+    fileprivate init(_ mapped: MappedShards) {
+      let about = mapped.description
+      (server, volume, state) = (mapped.server, about.id.rawValue, "shards")
+      (shards, unmountedShards) = (about.mounted.numbers, about.unmounted.numbers)
+      (collection, disk) = (about.collection, about.diskType.isEmpty ? "hdd" : about.diskType)
+      (directory, source) = (about.directory, mapped.source)
+      (dataShards, parityShards, cutAtNs) = (about.dataShards, about.parityShards, about.cutAt)
+      (cameAt, changedAt) = (mapped.firstSeen, mapped.changed)
+    }
+  }
+
+  package struct Server: Codable, Sendable {
+    let server: String
+
+    package init(server: String) { self.server = server }
+  }
+
+  package static let listVolumes = NodeOperation(
+    "volumes list", .get, "/volumes", right: .describe, "List the volumes of the volume map.",
+    example: Selection()
+  ) { (request, call) -> Page<Volume> in
+    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedVolume] in
+      let map = VolumeMapQueries(tables)
+      if let volume = request.volume { return try await map.copies(of: VolumeNumber(rawValue: volume)) }
+      if let server = request.server { return try await map.volumes(of: server) }
+      return try await map.volumes()
+    }
+    return try Page(found.filter { request.server ?? $0.server == $0.server }.map(Volume.init), request) {
+      key($0.server, $0.volume, $0.directory)
+    }
+  }
+
+  package static let listShards = NodeOperation(
+    "volumes list shards", .get, "/shards", right: .describe,
+    "List the shards of erasure-coded volumes, by directory.", example: Selection()
+  ) { (request, call) -> Page<Shards> in
+    let found = try await map().read(call) { tables throws(DatabaseError) -> [MappedShards] in
+      let map = VolumeMapQueries(tables)
+      if let volume = request.volume { return try await map.shards(of: VolumeNumber(rawValue: volume)) }
+      if let server = request.server { return try await map.shards(of: server) }
+      return try await map.shards()
+    }
+    return try Page(found.filter { request.server ?? $0.server == $0.server }.map(Shards.init), request) {
+      key($0.server, $0.volume, $0.directory)
+    }
+  }
+
+  package static let forget = NodeOperation(
+    "volumes forget", .delete, "/volume-servers/{server}", right: .manage,
+    "Remove a server and its volumes from the volume map.", example: Server(server: "10.0.0.7:8080")
+  ) { (request, call) -> Nothing in
+    try await map().submit(.forget(server: request.server), call)
+    return Nothing()
+  }
+
+  private static func key(_ server: String, _ volume: UInt32, _ directory: String) -> String {
+    "\(server) \(10_000_000_000 + Int(volume)) \(directory)"
+  }
+
+  private static func map() throws -> DomainAccess<VolumesDomain> {
+    let creation = "`varve volume -eventLog=DIRECTORY` creates a volume map in it"
+    return DomainAccess(
+      domain: try VolumesDomain(), name: "the read models of the volume map", creation: creation,
+      updater: "the volume server at start, or `varve replay`,",
+      missing: CommandFailure(.data, "the log has no volume map", hint: creation))
+  }
+}
