@@ -166,7 +166,7 @@ static void resolve(char *text) {
   *port = 0;
   address.sin_family = AF_INET;
   address.sin_port = htons(atoi(port + 1));
-  if (inet_pton(AF_INET, text, &address.sin_addr) != 1) fail("the host is no IPv4 address");
+  if (inet_pton(AF_INET, text, &address.sin_addr) != 1) fail("the host is not an IPv4 address");
 }
 
 static int dial(void) {

@@ -89,7 +89,8 @@ extension CommandFailure {
       .conflict, .producerFenced, .sequenceGap, .sequenceTooOld, .offsetOutOfRange, .damaged,
       .record, .malformedFile, .keyRequired:
       .data
-    case .file(.locked), .remote, .overloaded, .cancelled, .notRun, .thread: .temporary
+    case .remote: .unavailable
+    case .file(.locked), .overloaded, .cancelled, .notRun, .thread: .temporary
     case .file(let error) where error.number == .accessDenied || error.number == .notPermitted: .permission
     case .notAllowed: .permission
     case .file, .stopped: .inputOutput

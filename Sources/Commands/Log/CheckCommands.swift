@@ -12,7 +12,7 @@ struct VerifyCommand: DataCommand {
     purpose: """
       Checks all durable records. Missing or unreadable records are damage and exit \
       with code 65. Indexes that can be rebuilt, leftover files and the incomplete end of a log that was not \
-      closed are reported but are no error. --acks also checks all records that `varve log append --acks` \
+      closed are reported but are not an error. --acks also checks all records that `varve log append --acks` \
       acknowledged.
       """,
     examples: [

@@ -101,6 +101,6 @@ public struct InvalidFolderHash: Error, Hashable, Sendable, CustomStringConverti
   public let text: String
 
   public var description: String {
-    "'\(text)' is no folder hash: it needs \(FolderHash.digits) digits or small letters"
+    "'\(text)' is not a valid folder hash: it needs \(FolderHash.digits) digits or small letters"
   }
 }

@@ -86,7 +86,7 @@ public struct WormFSDirectory: Sendable {
             of: root / folder.name / name.text, bytesMaximum: Self.chunkBytesMaximum))
         let header = chunk.header
         guard header.chunkIndex == name.chunk, header.format == .version1 else {
-          cause = "\(name.text) is no chunk of WormFS"
+          cause = "\(name.text) is not a valid chunk of WormFS"
           continue
         }
         let shape = Shape(

@@ -117,8 +117,7 @@ extension LogError: CustomStringConvertible {
     case .file(let error): error.description
     case .malformedFile(let path, let reason): "\(path) \(reason)"
     case .notRun(let error): "not started: \(error)"
-    case .thread(.cannotStart(let name, let number)):
-      "starting thread \(name) failed (error \(number)): too many threads or out of memory"
+    case .thread(let error): error.description
     }
   }
 

@@ -15,7 +15,7 @@ package struct ServiceURL: Hashable, Sendable {
   package init(parsing text: String, defaultPort: UInt16) throws(ValueFormatError) {
     let parts = text.split(separator: "/", maxSplits: 3, omittingEmptySubsequences: false)
     guard parts.count >= 3, parts[0].hasSuffix(":"), parts[0].count > 1, parts[1].isEmpty else {
-      throw .malformed("is no URL like \(#"scheme://user:password@host:port/path"#)")
+      throw .malformed("is not a URL like \(#"scheme://user:password@host:port/path"#)")
     }
     scheme = parts[0].dropLast().lowercased()
     var authority = parts[2]

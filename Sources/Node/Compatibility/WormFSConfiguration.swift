@@ -122,7 +122,7 @@ package struct WormFSConfiguration: ConfigurationSection {
     let id = ValueFormat<String>(
       name: "UUID", accepted: "a UUID", placeholder: "UUID",
       read: { text throws(ValueFormatError) in
-        guard let id = UUID(text) else { throw .malformed("is no UUID") }
+        guard let id = UUID(text) else { throw .malformed("is not a valid UUID") }
         return id.description
       }, write: { $0 })
     section.key("node_id", \.node, id, "files.node")

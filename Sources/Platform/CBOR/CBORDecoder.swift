@@ -102,13 +102,13 @@ struct CBORItem {
     // JavaScript peers send whole floats as integers.
     case .unsigned, .negative:
       guard let magnitude = Double(exactly: node.argument) else {
-        throw corrupted("the integer is no exact Double", key)
+        throw corrupted("the integer has no exact floating-point value", key)
       }
       if node.kind == .unsigned { return magnitude }
       let value = -1 - magnitude
       // -1 - n, where n is exact and n + 1 may not be.
       if -(value + 1) == magnitude { return value }
-      throw corrupted("the integer is no exact Double", key)
+      throw corrupted("the integer has no exact floating-point value", key)
     default: throw mismatch(Double.self, key)
     }
   }

@@ -99,12 +99,38 @@ extension HTTPClientError: CustomStringConvertible {
     case .reset(let code): "the server reset the stream: \(code)"
     case .respondedEarly: "the server responded before the request body was sent"
     case .malformedResponse(let reason): "malformed response: \(reason)"
-    case .limitExceeded(let limit, let value): "over the limit of \(value): \(limit.rawValue)"
+    case .limitExceeded(let limit, let value): "over the limit of \(value): \(limit)"
     case .bodyFailed(let cause): "sending the request body failed: \(cause)"
     case .malformedURL(let text): "malformed URL: \(text)"
     case .redirectRefused(let target): "redirect refused: \(target)"
     case .shutDown: "the client was shut down"
     case .cancelled: "cancelled"
+    }
+  }
+}
+
+extension HTTPClientError.Limit: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .informationalResponses: "informational responses"
+    case .responseFields: "header fields of the response"
+    case .responseTrailers: "trailers of the response"
+    case .responseBody: "body of the response"
+    case .requestFields: "header fields of the request"
+    case .waitingRequests: "requests that wait for a connection"
+    case .redirects: "redirects"
+    }
+  }
+}
+
+extension HTTPClientError.DisconnectReason: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .network(let error): "network error (\(error))"
+    case .violation(let error): "the server violated HTTP/2 (\(error))"
+    case .goAway(let code): "the server sent GOAWAY with \(code)"
+    case .keepaliveTimeout: "the server did not acknowledge a ping"
+    case .aborted: "this side closed it"
     }
   }
 }

@@ -109,6 +109,15 @@ public enum HTTPBodyError: Error, Hashable, Sendable {
   case wroteTooLittle(bytesMissing: Int)
 }
 
+extension HTTPBodyError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .wroteTooMuch: "the body is longer than announced"
+    case .wroteTooLittle(let bytes): "the body is \(bytes) bytes shorter than announced"
+    }
+  }
+}
+
 /// The destination for a request body that is written incrementally, with flow control.
 ///
 /// `@unchecked Sendable`: confined to its event loop, which each call checks.

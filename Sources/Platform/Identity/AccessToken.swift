@@ -16,6 +16,18 @@ public enum AccessTokenError: Error, Equatable, Sendable {
   public var isTemporary: Bool { self == .expired || self == .unavailable }
 }
 
+extension AccessTokenError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .missing: "there is no token"
+    case .invalid: "the token is invalid"
+    case .expired: "the token has expired"
+    case .untrusted: "the issuer of the token is not trusted"
+    case .unavailable: "the keys of the token's issuer cannot be fetched"
+    }
+  }
+}
+
 /// An access token: a JWT (RFC 7519) of an identity provider.
 ///
 /// It is decoded first, so that the keys of its issuer can be fetched. Its claims are unverified until

@@ -453,3 +453,21 @@ public enum ProtobufError: Error, Equatable, Sendable {
   /// The whole message is larger than the limit; when encoding, larger than 2 GiB.
   case messageTooLarge(bytes: Int, limit: Int)
 }
+
+extension ProtobufError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .truncated(let position): "the message is truncated at \(position)"
+    case .varintOverflow(let position): "a varint is too large at \(position)"
+    case .fieldNumberZero(let position): "a tag has the field number 0 at \(position)"
+    case .wireType(let type, let position): "unknown wire type \(type) at \(position)"
+    case .endGroup(let position): "a group ends without having begun at \(position)"
+    case .notUTF8(let position): "a string is not valid UTF-8 at \(position)"
+    case .tooDeep(let position, let limit): "messages are nested more than \(limit) deep at \(position)"
+    case .tooManyElements(let position, let limit): "more than \(limit) elements at \(position)"
+    case .fieldTooLong(let position, let bytes, let limit):
+      "a field of \(bytes) bytes exceeds the limit of \(limit) at \(position)"
+    case .messageTooLarge(let bytes, let limit): "a message of \(bytes) bytes exceeds the limit of \(limit)"
+    }
+  }
+}

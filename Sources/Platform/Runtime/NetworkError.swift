@@ -63,6 +63,29 @@ public enum NetworkError: Error, Hashable, Sendable {
   case system(SystemError)
 }
 
+extension NetworkError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .closed: "the connection was closed"
+    case .timedOut: "timed out"
+    case .cancelled: "cancelled"
+    case .draining: "the server is shutting down"
+    case .inputLimit(let bytes): "the connection has reached its limit of \(bytes) unread bytes"
+    case .fileTruncated(let bytes): "the file being sent ended \(bytes) bytes early"
+    case .unreachable(let address, let cause): "\(address) cannot be reached: \(cause.text)"
+    case .forbidden(let address): "connections to \(address) are not allowed"
+    case .addressInUse(let address): "the address \(address) is already in use"
+    case .cannotListen(let address, let cause): "cannot listen on \(address): \(cause.text)"
+    case .malformedAddress(let text): "\"\(text)\" is not a valid address"
+    case .unknownHost(let host, let reason): "the host name \(host) cannot be resolved: \(reason)"
+    case .pool(let cause): cause.description
+    case .thread(let cause): cause.description
+    case .tls(let cause): cause.description
+    case .system(let cause): cause.description
+    }
+  }
+}
+
 /// A TLS alert (RFC 8446, section 6).
 public struct TLSAlert: Hashable, Sendable {
   public let code: UInt8

@@ -38,6 +38,24 @@ public enum WebSocketError: Error, Hashable, Sendable {
   }
 }
 
+extension WebSocketError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .violation(let violation): "protocol error: \(violation.rawValue)"
+    case .invalidText: "a text is not valid UTF-8"
+    case .frameTooLarge(let maximum): "a frame exceeds the limit of \(maximum) bytes"
+    case .messageTooLarge(let maximum): "a message exceeds the limit of \(maximum) bytes"
+    case .tooManyFragments(let maximum): "a message has more than \(maximum) fragments"
+    case .undecodable: "a message cannot be decompressed"
+    case .compressorUnavailable: "there is not enough memory for compression"
+    case .closed: "the connection is closed"
+    case .unresponsive: "the peer does not respond"
+    case .network(let error): error.description
+    case .handshake(let error): "the WebSocket handshake failed: \(error)"
+    }
+  }
+}
+
 /// A violation of the framing rules of RFC 6455. The raw value is the reason in the close frame.
 public enum WebSocketProtocolError: String, Hashable, Sendable {
   /// RSV2 or RSV3 is set, or RSV1 without a negotiated extension.
@@ -103,6 +121,25 @@ public enum WebSocketHandshakeError: Hashable, Sendable {
     case .version, .notAnUpgrade:
       [("Upgrade", "websocket"), ("Connection", "Upgrade"), ("Sec-WebSocket-Version", "13")]
     default: []
+    }
+  }
+}
+
+extension WebSocketHandshakeError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .method: "the method is not GET"
+    case .notAnUpgrade: "the request does not ask for an upgrade to WebSocket"
+    case .key: "Sec-WebSocket-Key is missing or malformed"
+    case .version: "the version is not 13"
+    case .origin: "the origin is not allowed"
+    case .malformed(let field): "the field \(field) is malformed"
+    case .subprotocol: "the client offers no supported subprotocol"
+    case .malformedResponse(let reason): "malformed response: \(reason)"
+    case .refused(let status): "the server responded with status \(status)"
+    case .accept: "Sec-WebSocket-Accept does not match the key"
+    case .unexpectedExtension: "the server chose an extension that was not offered"
+    case .unexpectedSubprotocol: "the server chose a subprotocol that was not offered"
     }
   }
 }

@@ -37,6 +37,15 @@ public enum StoredValueError: Error, Equatable, Sendable {
   case json(String)
 }
 
+extension StoredValueError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .php(let error): error.description
+    case .json(let reason): reason
+    }
+  }
+}
+
 /// The escapes of HTML, in which the database has names and texts.
 ///
 /// Both directions work on Unicode scalars. A `Character` may join `<` or `"` with a mark next to it, which a browser does not.

@@ -79,7 +79,7 @@ final class ChangeWriter {
       throw .mysql(.malformed("\(error)"))
     }
     guard let headers = Self.headers[Event.protoMessageName] else {
-      preconditionFailure("\(Event.protoMessageName) is no event of this topic")
+      preconditionFailure("\(Event.protoMessageName) is not an event of this topic")
     }
     headers.withReadableBytes { headers in
       value.withReadableBytes { value in

@@ -48,6 +48,10 @@ extension StoredRecord {
 }
 
 extension Partition {
+  /// Checks an encoded batch and appends it.
+  @discardableResult
+  func append(_ batch: RecordBatch) async throws(LogError) -> AppendReceipt { try await append(admit(batch)) }
+
   /// All records from `start`.
   func contents(from start: ReadStart = .beginning) throws -> [StoredRecord] {
     var reader = try reader(from: start)

@@ -151,12 +151,16 @@ import Testing
       "ended without an answer", Frame.reset(1, 0), false, "the server reset the stream: NO_ERROR", false
     ),
     ("left before it", Frame.goAway(0), false, "the server reset the stream: REFUSED_STREAM", true),
-    ("left with it and then for good", Frame.goAway(1), true, "the connection was lost: network(", false),
     (
-      "left for a reason", Frame.goAway(1, 11), true, "the connection was lost: goAway(ENHANCE_YOUR_CALM)",
+      "left with it and then for good", Frame.goAway(1), true, "the connection was lost: network error (",
       false
     ),
-    ("closed", [], true, "the connection was lost: network(", false),
+    (
+      "left for a reason", Frame.goAway(1, 11), true,
+      "the connection was lost: the server sent GOAWAY with ENHANCE_YOUR_CALM",
+      false
+    ),
+    ("closed", [], true, "the connection was lost: network error (", false),
     (
       "a body longer than it says",
       Frame.head(1, [0x88] + Frame.field("content-length", "3")) + Frame.data(1, "four"),
@@ -178,20 +182,20 @@ import Testing
     (
       "1xx for ever", Array((0..<40).map { _ in Frame.head(1, Frame.field(":status", "102")) }.joined()),
       false,
-      "over the limit of 32: informationalResponses", false
+      "over the limit of 32: informational responses", false
     ),
     (
       "larger fields than are taken",
       Frame.head(1, [0x88] + (0..<110).flatMap { _ in Frame.field("x-y", "z") }), false,
-      "over the limit of 32768: responseFields", false
+      "over the limit of 32768: header fields of the response", false
     ),
     (
       "a frame for a stream that is not", Frame.data(7, "x"), false,
-      "the connection was lost: violation(http2_protocol_error)", false
+      "the connection was lost: the server violated HTTP/2 (http2_protocol_error)", false
     ),
     (
       "an answer of HTTP/1.1", Array("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n".utf8), false,
-      "the connection was lost: violation(http2_", false
+      "the connection was lost: the server violated HTTP/2 (http2_", false
     ),
   ]
 

@@ -47,7 +47,7 @@ import Testing
   static let lengths = "HTTP/1.1 200 OK\r\nContent-Length: "
   static let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
   static let malformed = "malformed response: "
-  static let lost = "the connection was lost: network("
+  static let lost = "the connection was lost: network error ("
 
   static let cases: [Case] = [
     // Valid responses.
@@ -123,28 +123,30 @@ import Testing
     // Responses over a limit.
     Case(
       name: "1xx for ever", response: String(repeating: "HTTP/1.1 100 C\r\n\r\n", count: 40),
-      outcome: "over the limit of 32: informationalResponses"),
+      outcome: "over the limit of 32: informational responses"),
     Case(
       name: "a long line", response: "HTTP/1.1 200 " + String(repeating: "x", count: 9000) + "\r\n\r\n",
-      outcome: "over the limit of 8192: responseFields"),
+      outcome: "over the limit of 8192: header fields of the response"),
     Case(
       name: "long fields",
       response: "HTTP/1.1 200 OK\r\n"
         + String(repeating: "X: \(String(repeating: "y", count: 1000))\r\n", count: 40)
-        + "\r\n", outcome: "over the limit of 32768: responseFields"),
+        + "\r\n", outcome: "over the limit of 32768: header fields of the response"),
     Case(
       name: "many fields",
       response: "HTTP/1.1 200 OK\r\n" + String(repeating: "X: y\r\n", count: 101) + "\r\n",
-      outcome: "over the limit of 100: responseFields"),
+      outcome: "over the limit of 100: header fields of the response"),
     Case(
-      name: "a long body", response: lengths + "1001\r\n\r\n", outcome: "over the limit of 1000: responseBody"
+      name: "a long body", response: lengths + "1001\r\n\r\n",
+      outcome: "over the limit of 1000: body of the response"
     ),
     Case(
-      name: "a long chunk", response: chunked + "3e9\r\n", outcome: "over the limit of 1000: responseBody"),
+      name: "a long chunk", response: chunked + "3e9\r\n",
+      outcome: "over the limit of 1000: body of the response"),
     Case(
       name: "a long body until the end",
       response: "HTTP/1.1 200 OK\r\n\r\n" + String(repeating: "x", count: 1001),
-      outcome: "over the limit of 1000: responseBody", stays: false),
+      outcome: "over the limit of 1000: body of the response", stays: false),
   ]
 
   @Test func responsesHaveExpectedResult() async throws {

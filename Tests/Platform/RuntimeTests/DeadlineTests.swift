@@ -156,10 +156,10 @@ import Testing
       // The reader's timer is set first and has to move forward for the writer.
       try await waitUntil { loop.statistics.timers == 1 }
       try await time.advance(by: .seconds(3), settling: [loop])
-      #expect(order.withLock { $0 } == ["write timedOut"])
+      #expect(order.withLock { $0 } == ["write timed out"])
       time.advance(by: .seconds(9))
       await task.value
-      #expect(order.withLock { $0 } == ["write timedOut", "read timedOut"])
+      #expect(order.withLock { $0 } == ["write timed out", "read timed out"])
     }
   }
 

@@ -88,9 +88,9 @@ import Testing
     #expect(try varve(bench, ["log", "topic", "list"] + node, token: "another").code == 77)
     #expect(try varve(bench, ["log", "topic", "list"] + node, token: nil).code == 77)
     // Both ends have to be told what they speak.
-    #expect(try varve(bench, ["log", "topic", "list", "--tls"] + node).code == 75)
+    #expect(try varve(bench, ["log", "topic", "list", "--tls"] + node).code == 69)
     #expect(try varve(bench, ["log", "topic", "list", "--data", bench.data] + node).code == 64)
-    #expect(try varve(bench, ["log", "topic", "list", "--node", "127.0.0.1:1"]).code == 75)
+    #expect(try varve(bench, ["log", "topic", "list", "--node", "127.0.0.1:1"]).code == 69)
   }
 
   /// The variable with a token is no key of the configuration, and no mistake beside it.
@@ -127,8 +127,8 @@ import Testing
       bench, ["log", "topic", "list", "--tls-ca", certificates.path("authority.pem")] + node)
     #expect(trusting.code == 0 && trusting.output.contains("cluster"))
     let distrusting = try varve(bench, ["log", "topic", "list", "--tls"] + node)
-    #expect(distrusting.code == 75)
-    #expect(try varve(bench, ["log", "topic", "list"] + node).code == 75)
+    #expect(distrusting.code == 69)
+    #expect(try varve(bench, ["log", "topic", "list"] + node).code == 69)
   }
 
   /// The position that a node's metrics give for the cluster's tables.

@@ -167,67 +167,48 @@ private struct CorruptionReporter: Sendable {
   }
 }
 
+/// A partition takes two things: records, which it encodes, and batches that a client has encoded.
 extension Partition {
+  // MARK: Appending records
+
   /// Appends records atomically as one batch, and returns their offsets once they are as durable as
   /// requested.
   ///
-  /// - Parameter records: at least one; together they must not exceed the topic's maximum batch size.
+  /// - Parameters:
+  ///   - records: at least one; together they must not exceed the topic's maximum batch size.
+  ///   - waitsForSync: false to end a durable append once the records are in the file. They are synced within the
+  ///     flush interval.
+  ///   - onWritten: tells a durable append early that its records are in the file, where they survive a crash of the
+  ///     process but not of the machine. The writer thread calls it before this returns, unless the write fails.
   @discardableResult
   public func append(
-    _ records: [Record], _ options: AppendOptions = .durable
+    _ records: [Record], _ options: AppendOptions = .durable, waitsForSync: Bool = true,
+    onWritten: (@Sendable () -> Void)? = nil
   ) async throws(LogError) -> AppendReceipt {
     while true {
       let outcome: AppendOutcome
       switch options.durability {
       case .durable:
         outcome = await suspend { (waiter: Waiter<AppendOutcome>) in
-          let result = records.withUnsafeBufferPointer { self.attempt($0, options, waiter: .task(waiter)) }
+          let result = records.withUnsafeBufferPointer {
+            self.attempt($0, options, waiter: .task(waiter), waitsForSync: waitsForSync, onWritten: onWritten)
+          }
           if let immediate = resolve(result) { waiter.resume(returning: immediate) }
         }
       case .written:
+        assert(onWritten == nil, "only an append that waits for its write is told of it")
         let result = records.withUnsafeBufferPointer { self.attempt($0, options, waiter: nil) }
         outcome = resolve(result) ?? .capacityAvailable
       }
-      if let receipt = try await receipt(of: outcome, options) { return receipt }
-    }
-  }
-
-  /// The receipt of an attempt; nil if the caller should retry, after waiting for capacity.
-  private func receipt(
-    of outcome: AppendOutcome, _ options: AppendOptions
-  ) async throws(LogError) -> AppendReceipt? {
-    switch outcome {
-    case .appended(let receipt): return receipt
-    case .failed(let error): throw error
-    case .capacityAvailable: try await awaitCapacity(options)
-    }
-    return nil
-  }
-
-  /// Appends records durably as one batch and reports earlier that they are written. From then on they
-  /// survive a crash of the process, but not of the machine.
-  ///
-  /// - Parameters:
-  ///   - waitsForSync: false to return once the records are written. They are synced within the flush interval.
-  ///   - onWritten: called by the writer thread before this returns, unless the write fails.
-  @discardableResult
-  public func append(
-    _ records: [Record], expectedNext: LogOffset?, waitsForSync: Bool = true,
-    onWritten: @escaping @Sendable () -> Void
-  ) async throws(LogError) -> AppendReceipt {
-    let options = AppendOptions(expectedNext: expectedNext)
-    while true {
-      let outcome: AppendOutcome = await suspend { (waiter: Waiter<AppendOutcome>) in
-        let result = records.withUnsafeBufferPointer {
-          self.attempt(
-            $0, options, waiter: .task(waiter), waitsForSync: waitsForSync, onWritten: onWritten)
-        }
-        if let immediate = resolve(result) { waiter.resume(returning: immediate) }
+      switch outcome {
+      case .appended(let receipt): return receipt
+      case .failed(let error): throw error
+      case .capacityAvailable: try await awaitCapacity(options)
       }
-      if let receipt = try await receipt(of: outcome, options) { return receipt }
     }
   }
 
+  /// The same for one record. An append that does not wait allocates no array.
   @discardableResult
   public func append(
     _ record: Record, _ options: AppendOptions = .durable
@@ -241,19 +222,26 @@ extension Partition {
     return try await append([record], options)
   }
 
-  /// Appends records with `Durability.written`, without ever waiting.
-  ///
-  /// - Returns: their offsets; nil if the queue is full.
-  public func appendWritten(_ records: [Record]) throws(LogError) -> AppendReceipt? {
-    let result = records.withUnsafeBufferPointer { self.attempt($0, .written, waiter: nil) }
-    switch resolve(result) {
-    case .appended(let receipt): return receipt
-    case .failed(let error): throw error
-    case .capacityAvailable, nil: return nil
+  // MARK: Appending encoded batches
+
+  /// Appends a batch that `admit` has checked, and waits until it is durable. It is stored as it is, except for its
+  /// offset and its leader epoch.
+  @discardableResult
+  public func append(_ batch: AdmittedBatch) async throws(LogError) -> AppendReceipt {
+    while true {
+      let result: Result<AppendReceipt, LogError>? = await suspend { waiter in
+        switch enqueue(batch, completion: { waiter.resume(returning: $0) }) {
+        case .queued: break
+        case .noCapacity: waiter.resume(returning: nil)
+        case .refused(let error): waiter.resume(returning: .failure(error))
+        }
+      }
+      if let result { return try result.get() }
+      try await awaitCapacity()
     }
   }
 
-  /// The outcome of an attempt to append an encoded batch.
+  /// The outcome of `enqueue`.
   public enum BatchAttempt: Sendable {
     /// The completion is called once the batch is durable.
     case queued
@@ -262,10 +250,11 @@ extension Partition {
     case refused(LogError)
   }
 
-  /// Appends a batch that a client has encoded. It is stored as it is, except for its offset and its leader epoch.
+  /// The first half of appending a batch, which never waits: for callers that keep several batches in flight, in their
+  /// order, or that hold a lock.
   ///
   /// - Parameter completion: called on any thread.
-  public func append(
+  public func enqueue(
     _ batch: AdmittedBatch, completion: @escaping @Sendable (Result<AppendReceipt, LogError>) -> Void
   ) -> BatchAttempt {
     let now = shared.time.monotonic
@@ -282,28 +271,6 @@ extension Partition {
       return .queued
     case .noCapacity: return .noCapacity
     case .refused(let error): return .refused(error)
-    }
-  }
-
-  /// Checks and appends an encoded batch, and waits until it is durable.
-  @discardableResult
-  public func append(_ batch: RecordBatch) async throws(LogError) -> AppendReceipt {
-    try await append(admit(batch))
-  }
-
-  /// Appends an encoded batch and waits until it is durable.
-  @discardableResult
-  public func append(_ batch: AdmittedBatch) async throws(LogError) -> AppendReceipt {
-    while true {
-      let result: Result<AppendReceipt, LogError>? = await suspend { waiter in
-        switch append(batch, completion: { waiter.resume(returning: $0) }) {
-        case .queued: break
-        case .noCapacity: waiter.resume(returning: nil)
-        case .refused(let error): waiter.resume(returning: .failure(error))
-        }
-      }
-      if let result { return try result.get() }
-      try await awaitCapacity()
     }
   }
 

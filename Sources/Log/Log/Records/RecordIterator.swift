@@ -50,7 +50,7 @@ public struct RecordIterator: ~Escapable {
     at += 1  // attributes: no bit has a meaning yet
     guard let timestampDelta = Varint.read64(&at, before: recordEnd),
       let offsetDelta = Varint.read32(&at, before: recordEnd)
-    else { throw malformed("its timestamp or offset delta is no varint") }
+    else { throw malformed("its timestamp or offset delta is not a valid varint") }
     guard offsetDelta > previousDelta, offsetDelta <= lastOffsetDelta else {
       throw malformed("offset delta \(offsetDelta) after \(previousDelta), of at most \(lastOffsetDelta)")
     }

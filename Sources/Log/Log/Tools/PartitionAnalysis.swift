@@ -338,7 +338,8 @@ extension PartitionAnalysis {
         issues.append(
           VerificationIssue(
             .damage, segment.path, at: range.lowerBound, expected: "a batch with offset \(offset) or after",
-            found: "\(error.description); \(range.count) bytes up to \(range.upperBound) are no batch"))
+            found:
+              "\(error.description); \(range.count) bytes up to \(range.upperBound) are not a valid batch"))
       case .zeros(let range):
         if !segment.isActive {
           issues.append(

@@ -73,7 +73,7 @@ public struct PartitionDump {
   private func transactions(_ bytes: ByteBuffer, _ show: (DumpRow) throws -> Void) throws {
     guard let entries = AbortedTransactionFiles.parse(bytes) else {
       return try show(
-        .unreadable(position: 0, count: bytes.count, reason: "is no list of aborted transactions"))
+        .unreadable(position: 0, count: bytes.count, reason: "is not a valid list of aborted transactions"))
     }
     for entry in entries {
       let text =

@@ -5,6 +5,15 @@ public enum ByteReaderError: Error, Equatable, Sendable {
   case varintOverflow
 }
 
+extension ByteReaderError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .truncated: "the data is truncated"
+    case .varintOverflow: "a varint does not fit in 64 bits"
+    }
+  }
+}
+
 /// A cursor over borrowed bytes, for parsers: one bounds check per read, then an unchecked load. It cannot
 /// outlive the bytes (`~Escapable`), so parsing never copies them.
 public struct ByteReader: ~Escapable {

@@ -47,3 +47,15 @@ public enum TextError: Error, Equatable, Sendable {
   /// More bytes or characters than the limit.
   case tooLong(count: Int, maximum: Int)
 }
+
+extension TextError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .invalidCharacter(let position): "invalid character at position \(position)"
+    case .invalidLength(let position): "invalid length at position \(position)"
+    case .invalidPadding(let position): "invalid padding at position \(position)"
+    case .looseBits(let position): "the unused bits of the character at position \(position) are not zero"
+    case .tooLong(let count, let maximum): "a length of \(count) exceeds the maximum of \(maximum)"
+    }
+  }
+}

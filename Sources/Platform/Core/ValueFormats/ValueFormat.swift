@@ -82,6 +82,10 @@ public enum ValueFormatError: Error, Hashable, Sendable {
   }
 }
 
+extension ValueFormatError: CustomStringConvertible {
+  public var description: String { "the value \(phrase)" }
+}
+
 extension ValueFormat where Value == Bool {
   /// `true` or `false`. `yes` and `on` are refused by name, because other programs take them.
   public static var bool: ValueFormat {

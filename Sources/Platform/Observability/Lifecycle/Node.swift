@@ -139,6 +139,16 @@ public enum LifecycleError: Error, Equatable, Sendable {
   case cannotHandleFatalSignals(errno: Int32)
 }
 
+extension LifecycleError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .cannotWaitForSignals(let number): "waiting for signals failed (error \(number))"
+    case .cannotHandleFatalSignals(let number):
+      "installing the handlers for fatal signals failed (error \(number))"
+    }
+  }
+}
+
 /// A component of the process with a life cycle.
 ///
 /// The node calls `start` once; when it returns, the service is ready and the next one starts. Then the node

@@ -222,6 +222,17 @@ public enum ProtobufJSONError: Error, Equatable, Sendable {
   case notRepresentable(type: String, reason: String)
 }
 
+extension ProtobufJSONError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .json(let error): error.description
+    case .unknownType(let name): "the type '\(name)' is unknown"
+    case .any(let error): "the content of an Any is malformed: \(error)"
+    case .notRepresentable(let type, let reason): "\(type): \(reason)"
+    }
+  }
+}
+
 /// The path from the outermost message to the current field. Steps are pushed on the way down and popped on the way
 /// up, so an error leaves the path in place; it is formatted only then.
 struct DynamicPath {
@@ -292,7 +303,7 @@ extension ProtobufDescriptorError: CustomStringConvertible {
     case .duplicateField(let name, let message): "descriptor set: two fields of \(message) are named \(name)"
     case .duplicateNumber(let number, let message):
       "descriptor set: two fields of \(message) have number \(number)"
-    case .name(let name, let scope): "descriptor set: '\(name)' in \(scope) is no name"
+    case .name(let name, let scope): "descriptor set: '\(name)' in \(scope) is not a valid name"
     case .nameTooLong(let name, let limit): "descriptor set: longer than \(limit) bytes: \(name)"
     case .tooDeep(let name, let limit): "descriptor set: more than \(limit) messages around: \(name)"
     case .number(let number, let field): "descriptor set: \(field) has number \(number)"
@@ -301,7 +312,7 @@ extension ProtobufDescriptorError: CustomStringConvertible {
     case .unresolvedType(let type, let field):
       "descriptor set: \(field) is of type '\(type)', which no file of the set declares"
     case .oneof(let index, let field): "descriptor set: \(field) is in oneof \(index), which does not exist"
-    case .mapEntry(let message): "descriptor set: \(message) is no map entry"
+    case .mapEntry(let message): "descriptor set: \(message) is not a valid map entry"
     case .syntax(let syntax, let file): "descriptor set: '\(file)' has syntax '\(syntax)'"
     }
   }

@@ -279,6 +279,16 @@ public enum PoolError: Error, Hashable, Sendable {
   case shutDown
 }
 
+extension PoolError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .saturated(let queued): "all threads are busy, and \(queued) operations are queued"
+    case .cancelled: "cancelled"
+    case .shutDown: "shutting down"
+    }
+  }
+}
+
 /// A job in a `PoolQueue`, which links the items themselves.
 ///
 /// `@unchecked Sendable`: the pool's lock protects the links and flags.

@@ -76,6 +76,15 @@ public enum ThreadError: Error, Hashable, Sendable {
   case cannotStart(name: String, errno: Int32)
 }
 
+extension ThreadError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .cannotStart(let name, let number):
+      "starting thread \(name) failed (error \(number)): too many threads or out of memory"
+    }
+  }
+}
+
 /// A value protected by a mutex, for critical sections of some nanoseconds. Do no I/O under the lock.
 ///
 /// `@unchecked Sendable`: every access to `value` happens between lock and unlock of `mutex`. Unlike

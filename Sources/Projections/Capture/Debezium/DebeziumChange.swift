@@ -150,12 +150,17 @@ public struct DebeziumChange: Sendable {
     for column in columns {
       let json = members[column.name] ?? .null
       guard let value = ColumnValue(json, column) else {
-        throw Failure(reason: "the value of \(column.name) is no \(column.type): \(json.text().prefix(100))")
+        throw Failure(
+          reason: "the value of \(column.name) is not a valid \(column.type): \(json.text().prefix(100))")
       }
       values.append(value)
     }
     return RowImage.encode(values)
   }
+}
+
+extension DebeziumChange.Failure: CustomStringConvertible {
+  public var description: String { reason }
 }
 
 extension Varve_Canal_V1_Column {

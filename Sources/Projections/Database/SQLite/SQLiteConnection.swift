@@ -202,7 +202,7 @@ final class SQLiteConnection: @unchecked Sendable {
   /// Returns the integer of a query with one row and one column.
   func integer(_ sql: String) throws(DatabaseError) -> Int64 {
     guard case .integer(let value) = try first(sql) else {
-      throw .statement(sql: DatabaseError.quoted(sql), reason: "the result is no integer")
+      throw .statement(sql: DatabaseError.quoted(sql), reason: "the result is not an integer")
     }
     return value
   }
@@ -210,7 +210,7 @@ final class SQLiteConnection: @unchecked Sendable {
   /// Returns the text of a query with one row and one column.
   private func text(_ sql: String) throws(DatabaseError) -> String {
     guard case .text(let value) = try first(sql) else {
-      throw .statement(sql: DatabaseError.quoted(sql), reason: "the result is no text")
+      throw .statement(sql: DatabaseError.quoted(sql), reason: "the result is not a string")
     }
     return value
   }

@@ -303,7 +303,8 @@ extension CommandProcessor {
         try Decider.Reply(serializedBytes: earlier.reply), next: earlier.nextOffset, isRepeated: true)
     } catch {
       throw .inconsistent(
-        reason: "the stored reply of an earlier command is no \(Decider.Reply.protoMessageName): \(error)")
+        reason:
+          "the stored reply of an earlier command is not a valid \(Decider.Reply.protoMessageName): \(error)")
     }
   }
 

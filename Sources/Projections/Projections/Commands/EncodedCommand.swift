@@ -70,7 +70,7 @@ enum EventTypeNames {
       cache.withLock { $0[id] = text }
       return text
     } catch {
-      preconditionFailure("\(type.protoMessageName) is no event: \(error)")
+      preconditionFailure("\(type.protoMessageName) is not an event: \(error)")
     }
   }
 

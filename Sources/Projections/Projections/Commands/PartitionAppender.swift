@@ -38,7 +38,7 @@ struct LocalPartitionAppender: PartitionAppender {
     _ events: [Record], at first: LogOffset, waitsForSync: Bool, onWritten: @escaping @Sendable () -> Void
   ) async throws(LogError) {
     try await partition.append(
-      events, expectedNext: first, waitsForSync: waitsForSync, onWritten: onWritten)
+      events, AppendOptions(expectedNext: first), waitsForSync: waitsForSync, onWritten: onWritten)
   }
 
   func yieldAppendTurn() async throws(LogError) {

@@ -127,7 +127,9 @@ public struct ProjectionName: Hashable, Comparable, Sendable, CustomStringConver
 
 extension ProjectionName: ExpressibleByStringLiteral {
   public init(stringLiteral text: String) {
-    guard let name = ProjectionName(text) else { preconditionFailure("\(text) is no projection's name") }
+    guard let name = ProjectionName(text) else {
+      preconditionFailure("\(text) is not a valid projection name")
+    }
     self = name
   }
 }

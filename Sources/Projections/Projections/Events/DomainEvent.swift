@@ -37,7 +37,7 @@ public struct EventTypes<Event: Sendable>: Sendable {
       do throws(EventTypeNameError) {
         name = try EventTypeName(messageName: message).description
       } catch {
-        preconditionFailure("\(message) is no event: \(error)")
+        preconditionFailure("\(message) is not an event: \(error)")
       }
       self.read = read
     }

@@ -1,7 +1,7 @@
 public import Database
 public import Log
 import Observability
-import Runtime
+public import Runtime
 
 /// The status of a projection, read from its tables by another process.
 public struct ProjectionStatus: Sendable {
@@ -59,6 +59,21 @@ public struct ProjectionStatus: Sendable {
     } catch .lost(_, let found) {
       loss = found
     }
+  }
+}
+
+extension ReadModels {
+  /// Compares a generation of tables with the log.
+  public func status(
+    of projection: some Projection, _ generation: Generation, log: any EventSource, on loop: EventLoop
+  ) async throws -> ProjectionStatus {
+    let store = try await openForReading(generation, on: loop, allowsLongQueries: false)
+    let status = await Result<ProjectionStatus, any Error> {
+      try await ProjectionStatus(of: projection, generation, in: store, of: self, log: log)
+    }
+    // A failed query says more than a failure to close.
+    let closed = await Result<Void, any Error> { try await store.close() }
+    return try status.flatMap { status in closed.map { status } }.get()
   }
 }
 

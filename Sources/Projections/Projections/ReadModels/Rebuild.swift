@@ -23,6 +23,25 @@ public enum RebuildStart: Sendable {
 }
 
 extension ReadModels {
+  /// Rebuilds the tables of a topic that was created again, if it has got back as many events as they had applied.
+  public func followRestoredTopic(of projection: some Projection, in log: EventLog, on loop: EventLoop)
+    async throws
+  {
+    let source = LocalEventSource(log)
+    let status: ProjectionStatus
+    do {
+      guard let generation = try await current(of: projection.name) else { return }
+      status = try await self.status(of: projection, generation, log: source, on: loop)
+    } catch {
+      // Opening the projection rebuilds tables that cannot be read, or reports them.
+      return
+    }
+    guard case .replaced = status.loss,
+      try status.parts.allSatisfy({ try $0.position <= log.partition($0.partition).extent().end })
+    else { return }
+    _ = try await rebuild(projection, from: source, on: loop, start: .beginningAcceptingLoss)
+  }
+
   /// Rebuilds a projection's tables next to the current ones, and makes them current once they are complete. An
   /// interrupted rebuild resumes.
   ///

@@ -225,7 +225,7 @@ private final class BatchAppender: Sendable {
       // After a failed write, the partition would give the batch the offsets of those that it has lost.
       let (expected, next) = (LogOffset(batch.header.baseOffset), partition.nextOffset)
       guard next == expected else { throw .conflict(partition.id, expectedNext: expected, next: next) }
-      let attempt = partition.append(admitted) { [self] result in
+      let attempt = partition.enqueue(admitted) { [self] result in
         if case .failure(let error) = result { failure.withLock { $0 = $0 ?? error } }
       }
       switch attempt {

@@ -69,7 +69,7 @@ struct FaultSweepTests {
       }
       #expect(cause.number == .inputOutput)
       #expect("\(cause)".contains("/log/events-0/00000000000000000000.log"))
-      #expect(throws: LogError.self) { try partition.appendWritten([Record("fourth")]) }
+      await #expect(throws: LogError.self) { try await partition.append([Record("fourth")], .written) }
       await #expect(throws: LogError.self) { try await partition.sync() }
       #expect(try partition.contents().map(\.text) == ["first"])
       partition.updateWriterRequests { $0.reopen = true }

@@ -65,7 +65,7 @@ import Testing
   @Test func recordsAreDurableBeforeTheirFileIsClosed() async throws {
     try await withTopic { _, partitions in
       for partition in partitions {
-        try await partition.append([Record("unsynced")], expectedNext: nil, waitsForSync: false) {}
+        try await partition.append([Record("unsynced")], waitsForSync: false)
       }
       try await LogFixture(files.afterCrash(.nothing)).withLog { survivor in
         // The last two have their files open, and the one before may be closing them.
@@ -79,7 +79,7 @@ import Testing
 
   @Test func failedSyncBeforeClosingStopsOnlyThatPartition() async throws {
     try await withTopic { _, partitions in
-      try await partitions[0].append([Record("unsynced")], expectedNext: nil, waitsForSync: false) {}
+      try await partitions[0].append([Record("unsynced")], waitsForSync: false)
       files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncData], of: .inside("/log/events-0")))
       for partition in partitions.dropFirst() { try await partition.append(Record("synced")) }
       #expect(partitions.filter { $0.status != .open }.map(\.id.index) == [0])

@@ -143,9 +143,11 @@ import Testing
     (1, "80", 0, "its length is missing"),
     (1, "ffffffff7f 00 00 00 01 01 00", 0, "its length is missing"),
     (1, "80808080808080808080 00 00", 0, "its length is missing"),
-    (1, "0c 00 80 80 80 80 80", 0, "its timestamp or offset delta is no varint"),
-    (1, "1e 00 ffffffffffffffffff02 00 01 01 00 00", 0, "its timestamp or offset delta is no varint"),
-    (1, "16 00 00 8080808010 01 01 00 00", 0, "its timestamp or offset delta is no varint"),
+    (1, "0c 00 80 80 80 80 80", 0, "its timestamp or offset delta is not a valid varint"),
+    (
+      1, "1e 00 ffffffffffffffffff02 00 01 01 00 00", 0, "its timestamp or offset delta is not a valid varint"
+    ),
+    (1, "16 00 00 8080808010 01 01 00 00", 0, "its timestamp or offset delta is not a valid varint"),
     (1, "0c 00 00 01 01 01 00", 0, "offset delta -1 after -1"),
     (1, "0c 00 00 02 01 01 00", 0, "offset delta 1 after -1, of at most 0"),
     (2, "0c 00 00 00 01 01 00 0c 00 00 00 01 01 00", 1, "offset delta 0 after 0"),

@@ -136,7 +136,9 @@ struct MaintenanceTests {
           await #expect(throws: LogError.keyRequired(partition.id)) {
             try await partition.append([Record("3", key: "a"), Record("4")])
           }
-          #expect(throws: LogError.keyRequired(partition.id)) { try partition.appendWritten([Record("5")]) }
+          await #expect(throws: LogError.keyRequired(partition.id)) {
+            try await partition.append([Record("5")], .written)
+          }
         }
         #expect(try partition.contents().count == (cleanup == .delete ? 3 : 2))
       }

@@ -85,7 +85,7 @@ struct ConditionTests {
       let partition = try await log.createTopic(TopicName(Self.name), smallSegments()).partitions[0]
       let ends = LockedValue<[LogOffset]>([])
       func append(at offset: LogOffset) async throws(LogError) -> AppendReceipt {
-        try await partition.append([Record("v")], expectedNext: offset) {
+        try await partition.append([Record("v")], AppendOptions(expectedNext: offset)) {
           ends.withLock { $0.append(partition.extent(.written).end) }
         }
       }

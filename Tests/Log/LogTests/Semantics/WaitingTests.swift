@@ -50,7 +50,10 @@ struct WaitingTests {
         $0.operation == .syncData && $0.path.string.contains("/events-0/")
       }
     }
-    while try partition.appendWritten([Record(String(repeating: "f", count: 500))]) != nil {}
+    let refusing = AppendOptions(durability: .written, whenFull: .refuse)
+    await #expect(throws: LogError.overloaded(partition.id, queuedBytesMaximum: 4096)) {
+      while true { try await partition.append(Record(String(repeating: "f", count: 500)), refusing) }
+    }
     return held
   }
 

@@ -220,7 +220,7 @@ extension KafkaBroker {
     case .append(let value), .subtract(let value): element = value
     }
     guard let config = TopicConfig.byName[name], config.kind == .list else {
-      throw CallFailure(.invalidConfig, "\(name) is no list")
+      throw CallFailure(.invalidConfig, "\(name) is not a list")
     }
     var elements = config.value(in: settings).split(separator: ",").map(String.init)
     let changed = element.split(separator: ",").map(String.init)

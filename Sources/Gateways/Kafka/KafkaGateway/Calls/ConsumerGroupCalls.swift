@@ -48,7 +48,7 @@ extension KafkaBroker {
           } else {
             // Clients then ask for a group with the classic protocol.
             $0.errorCode = .groupIDNotFound
-            $0.errorMessage = "\(id) is no group with the consumer protocol"
+            $0.errorMessage = "\(id) is not a group with the consumer protocol"
           }
         }
       }

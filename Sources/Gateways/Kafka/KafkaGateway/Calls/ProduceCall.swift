@@ -61,8 +61,8 @@ extension KafkaBroker {
     }
     let loop = session.loop
     while true {
-      let append = {
-        partition.append(admitted) { result in
+      let enqueue = {
+        partition.enqueue(admitted) { result in
           loop.post { _ in
             produce.complete(position, result, logStart: partition.extent().first, appendTime: appendTime)
           }
@@ -73,13 +73,13 @@ extension KafkaBroker {
         let target = TopicPartition(topic: partition.id.topic.text, partition: Int32(partition.id.index))
         let result = transactions.append(
           to: target, of: transactionalID ?? "", producerID: header.producerID,
-          epoch: header.producerEpoch, append)
+          epoch: header.producerEpoch, enqueue)
         switch result {
         case .success(let made): attempt = made
         case .failure(let failure): return produce.refuse(position, failure)
         }
       } else {
-        attempt = append()
+        attempt = enqueue()
       }
       switch attempt {
       case .queued: return

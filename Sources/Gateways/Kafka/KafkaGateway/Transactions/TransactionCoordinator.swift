@@ -227,7 +227,7 @@ final class TransactionCoordinator: Sendable {
       while true {
         let result: Result<AppendReceipt, CallFailure>? = await suspend { waiter in
           let attempt = append(to: target, of: id, producerID: producerID, epoch: epoch) {
-            partition.append(admitted) { waiter.resume(returning: $0.mapError { CallFailure($0) }) }
+            partition.enqueue(admitted) { waiter.resume(returning: $0.mapError { CallFailure($0) }) }
           }
           switch attempt {
           case .success(.queued): break
@@ -308,7 +308,7 @@ final class TransactionCoordinator: Sendable {
         ending: committing ? .commit : .abort, producerID: producerID, producerEpoch: epoch,
         coordinatorEpoch: 0,
         timestamp: time.wall.milliseconds)
-      try await target.append(marker)
+      try await target.append(target.admit(marker))
       if partition.topic == GroupStorage.topicName {
         groups.endTransaction(producerID, committing: committing)
       }

@@ -146,7 +146,7 @@ public struct DIDKey: Hashable, Sendable {
     do throws(TextError) {
       bytes = try Base58.decode(String(text.dropFirst(prefix.count)), bytesMaximum: byteCount)
     } catch {
-      throw malformed("what follows \(prefix) is no base58 of \(byteCount) bytes")
+      throw malformed("what follows \(prefix) is not \(byteCount) bytes in base58")
     }
     guard bytes.count == byteCount, let point = FixedBytes<33>(bytes.slice(from: 2, count: 33).readable)
     else {

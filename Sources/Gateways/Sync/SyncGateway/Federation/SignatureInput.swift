@@ -36,7 +36,9 @@ public struct SignatureInput: Equatable, Sendable {
       case "keyid": keyID = value
       case "alg": algorithm = value
       case "created":
-        guard let seconds = Int64(value), seconds >= 0 else { throw .malformedInput("created is no time") }
+        guard let seconds = Int64(value), seconds >= 0 else {
+          throw .malformedInput("created is not a valid time")
+        }
         created = seconds
       default: continue
       }

@@ -28,7 +28,9 @@ extension VolumeService {
     }
     guard request.offset >= 0, request.size >= 0, request.size <= Self.fetchedBytesMaximum,
       !request.offset.addingReportingOverflow(request.size).overflow
-    else { throw GRPCStatus(.invalidArgument, "\(request.size) bytes at \(request.offset) are no needle") }
+    else {
+      throw GRPCStatus(.invalidArgument, "\(request.size) bytes at \(request.offset) are not a valid needle")
+    }
     let data = try await fetch(request)
     for replica in request.replicas { try await check(volumeServer: replica.url, "reject replica target") }
     let now = UInt64(max(0, call.loop.time.wall.seconds))
