@@ -16,7 +16,8 @@ struct OfferedCalls: Sendable {
     /// The range that clients see, if it is larger.
     let announced: ClosedRange<Int16>
     let operations: CallOperations
-    let respond: Responder
+    /// Nil for Produce, which `KafkaConnection` hands to the broker itself, to keep several requests in flight.
+    let respond: Responder?
   }
 
   private var offers: [Int16: Offer] = [:]
@@ -25,9 +26,9 @@ struct OfferedCalls: Sendable {
 
   private init() {
     // librdkafka before 2.11.1 compresses only for brokers that announce Produce from version 0 on.
-    offer(3...11, announced: 0...11, .init(topic: .append, transactionalID: .append)) {
-      (_, _: ProduceRequest, _) in ProduceResponse()
-    }
+    offers[ProduceRequest.call.key] = Offer(
+      call: ProduceRequest.call, versions: 3...11, announced: 0...11,
+      operations: .init(topic: .append, transactionalID: .append), respond: nil)
     offer(4...18, .init(topic: .read)) { (broker, request: FetchRequest, context) in
       await broker.fetch(request, context)
     }
@@ -162,11 +163,11 @@ struct OfferedCalls: Sendable {
   }
 
   private mutating func offer<Request: KafkaRequest>(
-    _ versions: ClosedRange<Int16>, announced: ClosedRange<Int16>? = nil, _ operations: CallOperations,
+    _ versions: ClosedRange<Int16>, _ operations: CallOperations,
     _ respond: @escaping @Sendable (KafkaBroker, Request, CallContext) async -> Request.Response
   ) {
     offers[Request.call.key] = Offer(
-      call: Request.call, versions: versions, announced: announced ?? versions, operations: operations
+      call: Request.call, versions: versions, announced: versions, operations: operations
     ) { broker, frame, context in
       let request: Request
       do throws(MessageCodingError) { request = try frame.message() } catch { return .failure(error) }
@@ -200,8 +201,8 @@ struct OfferedCalls: Sendable {
   func respond(
     to frame: RequestFrame, _ broker: KafkaBroker, _ session: ClientSession
   ) async -> Result<[ByteBuffer], MessageCodingError>? {
-    guard let offer = offers[frame.key] else { return nil }
-    if let context = context(of: frame, session) { return await offer.respond(broker, frame, context) }
+    guard let offer = offers[frame.key], let respond = offer.respond else { return nil }
+    if let context = context(of: frame, session) { return await respond(broker, frame, context) }
     guard frame.key == ApiVersionsRequest.call.key else { return nil }
     // The client knows only the layout of version 0 for sure, and tries again with a version of this range.
     let response = ApiVersionsResponse {

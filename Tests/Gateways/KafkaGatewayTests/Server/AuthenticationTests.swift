@@ -70,6 +70,31 @@ import Testing
     }
   }
 
+  @Test(arguments: [false, true]) func aTokenAppendsOnlyUntilItExpires(hasExpired: Bool) async throws {
+    try await KafkaNode.with {
+      var principal = Principal(.append, name: "carol")
+      principal.subject = "carol"
+      $0.access = LogAccess()
+      $0.access.add(principal)
+      $0.verifyToken = { _ in .init(subject: "carol", expires: hasExpired ? 1 : 1 << 40) }
+    } _: { node in
+      try await node.createTopic("t")
+      try await node.connect { client in
+        _ = try await client.call(Self.handshake("OAUTHBEARER"), 1)
+        let response = try await client.call(Self.authenticate("n,,\u{1}auth=Bearer x\u{1}\u{1}"), 1)
+        #expect(response.errorCode == KafkaError.none)
+        let request = ProduceRequest("t", encodedBatch([Record(value: ByteBuffer("a"))]))
+        if hasExpired {
+          try await client.send(request, 7)
+          #expect(try await client.receiveToEnd().isEmpty)
+        } else {
+          #expect(try await client.call(request, 7).result.errorCode == KafkaError.none)
+        }
+      }
+      #expect(try node.values("t") == (hasExpired ? [] : ["a"]))
+    }
+  }
+
   @Test(
     "A client is refused",
     arguments: [

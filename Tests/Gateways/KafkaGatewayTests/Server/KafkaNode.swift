@@ -15,6 +15,7 @@ struct KafkaNode: Sendable {
     var broker = KafkaBroker.Configuration()
     var server = KafkaServer.Configuration(addresses: [.ip(.loopbackV4, port: 0)])
     var access = LogAccess()
+    var verifyToken: KafkaAuthenticator.TokenVerifier?
     /// The clock of the timeouts of connections.
     var time: any TimeSource = SystemTime()
 
@@ -39,7 +40,8 @@ struct KafkaNode: Sendable {
       log = try await EventLog.open(
         EventLog.Configuration(path: FilePath(folder)), files: LocalFileSystem(), pool: group.pool)
       broker = try await KafkaBroker(
-        settings.broker, log: log, authenticator: KafkaAuthenticator(settings.access),
+        settings.broker, log: log,
+        authenticator: KafkaAuthenticator(settings.access, verifyToken: settings.verifyToken),
         on: group, time: SystemTime(), logger: logger)
       server = try KafkaServer(
         settings.server, broker, on: group, metrics: MetricRegistry(), logger: logger)

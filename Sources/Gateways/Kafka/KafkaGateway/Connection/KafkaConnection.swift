@@ -151,7 +151,7 @@ struct KafkaConnection {
       }
       if let entry = requests.first {
         if session.authentication.isComplete { activity.markBusy() }
-        if entry.frame.key == ProduceRequest.call.key && session.authentication.isAdmitted {
+        if entry.frame.key == ProduceRequest.call.key && isAdmitted {
           if produces.count < shared.configuration.pendingProducesMaximum {
             requests.removeFirst()
             guard let produce = await beginProduce(entry) else { return }
@@ -228,14 +228,19 @@ struct KafkaConnection {
     }
   }
 
+  /// False until the client has authenticated, and again once its principal is revoked or its token has expired.
+  private var isAdmitted: Bool {
+    if let expires = session.authentication.expires, expires < shared.broker.time.wall.seconds {
+      return false
+    }
+    return session.authentication.isAdmitted
+  }
+
   /// The response to a request; nil if the connection must be closed.
   private func handle(_ frame: RequestFrame) async -> [ByteBuffer]? {
     let start = session.loop.now
     if let clientID = frame.clientID { session.clientID = clientID }
-    let hasExpired = session.authentication.expires.map { $0 < shared.broker.time.wall.seconds } ?? false
-    guard
-      (session.authentication.isAdmitted && !hasExpired) || OfferedCalls.all.authenticates(frame)
-    else {
+    guard isAdmitted || OfferedCalls.all.authenticates(frame) else {
       var found: LoggingFields = ["client": .string(session.clientID)]
       if let certificate = session.authentication.certificate {
         found.append("certificate", .string(certificate))
