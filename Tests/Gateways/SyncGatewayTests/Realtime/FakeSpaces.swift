@@ -92,9 +92,7 @@ final class FakeSpaces: ClientCalls, PeerCalls {
   private func push(_ call: PushCall, _ connection: SyncConnection) throws(RPCError) -> PushResult {
     let space = try SpaceID(parameter: call.space)
     if let change = call.changes.first, change.expectedCursor.value > cursors.withLock({ $0[space] ?? 0 }) {
-      let refusal = PushResult { $0.error = .conflict }
-      connection.pushed(call, refusal)
-      return refusal
+      return PushResult { $0.error = .conflict }
     }
     // The notification is sent under the lock, so that subscribers receive cursors in order.
     let cursor = cursors.withLock { cursors in
@@ -109,9 +107,7 @@ final class FakeSpaces: ClientCalls, PeerCalls {
       hub.broadcast(notification, in: space, except: connection.id)
       return cursor
     }
-    let result = PushResult { ($0.isOK, $0.cursor) = (true, cursor) }
-    connection.pushed(call, result)
-    return result
+    return PushResult { ($0.isOK, $0.cursor) = (true, cursor) }
   }
 
   /// Returns `since` records of a kilobyte each.

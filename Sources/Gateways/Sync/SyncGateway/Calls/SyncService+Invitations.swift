@@ -32,7 +32,7 @@ extension SyncService {
     let found = try await view { view throws(DatabaseError) in
       try await view.invitations(in: mailbox, after: previous, limit: limit, at: now)
     }
-    hub.mailboxes.withLock { $0.listedInvitations(connection, of: mailbox) }
+    connection.workarounds.listedInvitations(of: mailbox)
     var result = ListInvitationsCall.Result()
     // A page ends with the frame. Otherwise anyone could make a mailbox unreadable with long invitations.
     var bytes = 0

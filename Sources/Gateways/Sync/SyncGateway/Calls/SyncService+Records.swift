@@ -20,18 +20,11 @@ extension SyncService {
         if case .otherServer(let server) = error { return try await push(call, at: server) }
         throw RPCError(error)
       }
-      do throws(RPCError) {
-        result.cursor = try await push(call, to: space, by: caller)
-      } catch {
-        if error.code == .conflict { connection.noteConflicts(of: call, in: space, areSolved: false) }
-        throw error
-      }
-      connection.noteConflicts(of: call, in: space, areSolved: true)
+      result.cursor = try await push(call, to: space, by: caller)
       result.isOK = true
     } catch {
       result.error = error.code
     }
-    connection.pushed(call, result)
     return result
   }
 
@@ -155,12 +148,12 @@ extension SyncService {
     _ chunks: inout ChunkWriter, completesRewrap: (StoredSpace) -> Bool = { _ in true }
   ) async throws(RPCError) {
     let cursor = PullCursor(
-      space, since: since, repeating: connection.repetition(of: space, since: since), in: spaces,
+      space, since: since, repeating: connection.workarounds.repetition(of: space, since: since), in: spaces,
       on: connection.loop, frames: chunks.recordFrames(in: name))
     let pages = cursor.begin()
     defer {
       pages.end()
-      connection.pulls.ended(space, records: Int(chunks.count), now: connection.loop.now)
+      connection.workarounds.pullEnded(space, records: Int(chunks.count))
     }
     var commit: PullCommit?
     while let page = await pages.receive() {
@@ -176,9 +169,7 @@ extension SyncService {
         if let epoch = state.rewrapEpoch, completesRewrap(state) {
           begin.rewrapEpoch = Int32(clamping: epoch)
         }
-        if connection.isBetterbaseClient {
-          connection.pulls.began(space, since: since, upTo: state.cursor, now: connection.loop.now)
-        }
+        connection.workarounds.pullBegan(space, since: since, upTo: state.cursor)
         try await chunks.send(begin)
         var end = PullCommit()
         (end.space, end.previous, end.cursor) = (name, since, state.cursor)

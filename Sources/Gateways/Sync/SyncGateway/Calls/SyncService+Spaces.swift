@@ -30,7 +30,7 @@ extension SyncService {
     let change = SpaceChange.beginEpoch(Int(call.epoch), raisesMinimum: call.setsMinimum == true)
     do throws(CommandError<SyncError>) {
       try await spaces.submit(.change(space, change, by: caller))
-      connection.beginKeyChange(of: space)
+      connection.workarounds.keyChangeBegan(of: space)
       var result = BeginEpochCall.Result()
       result.epoch = call.epoch
       return result
@@ -57,7 +57,7 @@ extension SyncService {
       default: nil
       }
     }
-    connection.endKeyChange(of: space)
+    connection.workarounds.keyChangeEnded(of: space)
     return EmptyResult()
   }
 }

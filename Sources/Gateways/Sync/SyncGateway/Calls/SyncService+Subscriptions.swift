@@ -23,7 +23,7 @@ extension SyncService {
         refusals.append(SubscribeResult.Refusal(entry.id, error.code))
       }
     }
-    connection.hasSubscribed = true
+    connection.workarounds.subscribeBegan()
     // Before the states are read, so that no change is missed in between.
     try connection.subscribe(to: authorized.map(\.id))
     for space in authorized where !space.tokens.isEmpty { connection.setUCANs(space.tokens, for: space.id) }
@@ -40,12 +40,7 @@ extension SyncService {
         continue
       }
       state.id = name
-      if connection.isBetterbaseClient {
-        // It will pull next.
-        let now = connection.loop.now
-        connection.pulls.began(space.id, since: state.cursor, upTo: state.cursor, now: now)
-        connection.pulls.ended(space.id, records: 0, now: now)
-      }
+      connection.workarounds.subscribed(to: space.id, at: state.cursor)
       state.peers = peers[space.id]
       result.spaces.append(state)
     }

@@ -39,7 +39,7 @@ public struct ChangeNotifier: Sendable {
 
   /// Has clients pull, which tells them of the new key. Otherwise their next push would be refused.
   private func notifyOfNewKey(_ event: Varve_Sync_V1_EpochCompleted) async {
-    guard hub.uses(.newKeys) else { return }
+    guard hub.workarounds.uses(.newKeys) else { return }
     guard let id = SpaceID(bytes: event.spaceID), hub.hasSubscribers(of: id) else { return }
     do throws(QueryError) {
       let space = try await spaces.read { tables throws(DatabaseError) in

@@ -92,7 +92,7 @@ extension SyncConnection {
   /// Handles a call and sends the response.
   func respond(to id: String, _ method: String, _ parameters: ByteBuffer?) async {
     let began = loop.time.monotonic
-    recognizeClient(by: id)
+    workarounds.callBegan(id: id)
     var chunks = ChunkWriter(call: id, on: socket, memory: responseMemory)
     defer { responseMemory?.resize(to: 0) }
     var response: ByteBuffer
@@ -125,7 +125,9 @@ extension SyncConnection {
     case .client(let calls):
       let call = try ClientCall(method: method, parameters: parameters)
       if case .refreshToken(let call) = call { return await refresh(call.token, calls) }
-      return try await calls.respond(to: call, from: self, &chunks)
+      let result = try await calls.respond(to: call, from: self, &chunks)
+      workarounds.callEnded(call, with: result)
+      return result
     case .peer(_, let calls):
       let call = try PeerCall(method: method, parameters: parameters)
       return try await calls.respond(to: call, from: self, &chunks)

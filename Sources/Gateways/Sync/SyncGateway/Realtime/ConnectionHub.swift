@@ -44,16 +44,13 @@ public final class ConnectionHub: Sendable {
   let sendBudget: MemoryBudget
   let broker: NotificationBroker
   let mailboxes: LockedValue<MailboxTable<SyncConnection>>
-  let sessions = LockedValue(ClientSessions<SyncConnection>())
   let presence: LockedValue<PresenceState>
   let quotas: LockedValue<PeerQuotas>
-  let retries = LockedValue(PushRetries())
-  let missedChanges = LockedValue(MissedChanges())
+  let workarounds: ClientWorkarounds.Shared
   let metrics: SyncMetrics
   let logger: Logger
   let names: PresencePseudonyms
   let random: any RandomSource
-  private let disabledWorkarounds: [Workaround]
   private let loop: EventLoop
 
   /// - Parameter group: the loops of the connections, whose clock is used.
@@ -64,7 +61,7 @@ public final class ConnectionHub: Sendable {
     limits = configuration.connection
     random = configuration.random
     names = configuration.names
-    disabledWorkarounds = configuration.disabledWorkarounds
+    workarounds = ClientWorkarounds.Shared(disabled: configuration.disabledWorkarounds)
     self.logger = logger
     let metrics = SyncMetrics(metrics)
     self.metrics = metrics
@@ -77,8 +74,6 @@ public final class ConnectionHub: Sendable {
     sendBudget = MemoryBudget(bytesMaximum: configuration.unsentBytes)
     loop = group.loops[0]
   }
-
-  func uses(_ workaround: Workaround) -> Bool { !disabledWorkarounds.contains(workaround) }
 
   // MARK: Notifications
 
@@ -154,29 +149,6 @@ public final class ConnectionHub: Sendable {
           connection.socket.offer(Self.invitation)
         }
       }
-    }
-  }
-
-  /// Closes the connections of a mailbox that their clients no longer use, if it has suspiciously many.
-  func closeUnusedConnections(of mailbox: String, on loop: EventLoop) {
-    let count = UnusedConnections.normalCount
-    guard mailboxes.withLock({ $0.beginExamination(of: mailbox, above: count) }) else { return }
-    loop.spawn { [self] in
-      do throws(CancellationError) {
-        try await UnusedConnections(hub: self, mailbox: mailbox, loop: loop).run()
-      } catch {
-        logger.debug("examination of connections cancelled")
-      }
-      mailboxes.withLock { $0.endExamination(of: mailbox) }
-    }
-  }
-
-  /// Has a client connect again that has forgotten its connections because another one was refused.
-  func renewConnection(of session: Int, on loop: EventLoop) {
-    guard sessions.withLock({ $0.beginRenewal(of: session) }) else { return }
-    loop.spawn { [self] in
-      do throws(CancellationError) { try await loop.sleep(for: .seconds(2)) } catch { return }
-      sessions.withLock { $0.endRenewal(of: session) }?.close(.replacesUnused)
     }
   }
 

@@ -66,7 +66,7 @@ final class LoopSubscribers: @unchecked Sendable {
     var closing: [SyncConnection] = []
     index.forEachMember(of: broadcast.space) { member in
       if member.id == broadcast.except { return }
-      guard let message = member.message(for: broadcast) else { return }
+      guard let message = member.workarounds.message(for: broadcast) else { return }
       if member.socket.offer(message) {
         delivered += 1
       } else {

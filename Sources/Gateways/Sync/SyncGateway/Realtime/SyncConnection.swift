@@ -35,19 +35,10 @@ public final class SyncConnection: @unchecked Sendable {
   var authenticatedIdentity: Identity?
   /// The UCANs that the subscriptions depend on.
   var ucans: [SpaceID: [UCANIdentifier]] = [:]
-  /// Spaces whose key the client is changing.
-  private var keyChanges: [SpaceID: KeyChange] = [:]
-  /// True for the client of betterbase-sync, which needs help that others do not expect.
-  private(set) var isBetterbaseClient = false
-  var pulls = CollectionPulls()
-  /// False while an app starts: it pulls before it subscribes. When it connects again, it subscribes first.
-  var hasSubscribed = false
-  /// Records whose push was refused, and will be repeated.
-  var refusedRecords: Set<UUID> = []
+  /// Belongs to `workarounds`.
+  var workaroundState = ClientWorkarounds.State()
   /// The mailbox that the connection is counted under.
   var mailbox: String?
-  /// The hash of the access token with which the client connected.
-  private var session: Int?
   /// Set when the connection is removed from everything that the hub shares.
   private(set) var isDetached = false
   private var worker: Task<Void, Never>?
@@ -219,59 +210,6 @@ public final class SyncConnection: @unchecked Sendable {
     perform(step)
   }
 
-  // MARK: Help for the client of betterbase-sync
-
-  /// Recognizes the client by its ids: `rpc-`, a number, and the time in milliseconds to the base 36.
-  func recognizeClient(by id: String) {
-    if isBetterbaseClient || !remote.isClient || !id.hasPrefix("rpc-") { return }
-    let parts = id.split(separator: "-", omittingEmptySubsequences: false)
-    guard parts.count == 3, Int(parts[1]) != nil, parts[2].utf8.count == 8 else { return }
-    isBetterbaseClient = true
-    guard let mailbox, let session, !isDetached else { return }
-    if hub.uses(.connectionsPerToken), !hub.sessions.withLock({ $0.add(self, to: session) }) {
-      perform(machine.end(.unused))
-      return hub.renewConnection(of: session, on: loop)
-    }
-    if hub.uses(.unusedConnections) { hub.closeUnusedConnections(of: mailbox, on: loop) }
-  }
-
-  private struct KeyChange {
-    let end: MonotonicInstant
-    /// The last notification that was not sent.
-    var postponed: Broadcast?
-  }
-
-  /// Time after which notifications are sent although the client has not completed the change.
-  private static let keyChangeTimeout = Duration.seconds(60)
-
-  /// Postpones notifications of changed records while the client rewraps the keys of a space. They could make it pull, and
-  /// clients that learn of their own new key in this way lose the old one before they have rewrapped everything.
-  func beginKeyChange(of space: SpaceID) {
-    if isDetached || !hub.uses(.keyChanges) { return }
-    let end = loop.now.advanced(by: Self.keyChangeTimeout)
-    keyChanges[space] = KeyChange(end: end)
-    loop.spawn { [self] in
-      do throws(CancellationError) { try await loop.sleep(until: end) } catch { return }
-      if keyChanges[space]?.end == end { endKeyChange(of: space) }
-    }
-  }
-
-  func endKeyChange(of space: SpaceID) {
-    // It does not follow the last one that the client has, so the client pulls.
-    if let last = keyChanges.removeValue(forKey: space)?.postponed { socket.offer(last.message) }
-  }
-
-  /// The message for this client; nil for none.
-  func message(for broadcast: Broadcast) -> PreparedMessage? {
-    guard let cursor = broadcast.cursor else { return broadcast.message }
-    if keyChanges[broadcast.space] != nil {
-      keyChanges[broadcast.space]?.postponed = broadcast
-      return nil
-    }
-    guard hub.uses(.collectionPulls) else { return broadcast.message }
-    return pulls.message(for: broadcast, at: cursor, now: loop.now)
-  }
-
   // MARK: Closing
 
   /// Removes the connection from everything that the hub shares. The caller closes the socket.
@@ -279,12 +217,11 @@ public final class SyncConnection: @unchecked Sendable {
     precondition(loop.isCurrent, "a connection is used on its loop")
     if isDetached { return }
     isDetached = true
-    noteInterruptedPulls()
+    workarounds.detached()
     hub.clearPresence(of: self)
     let subscriptions = hub.broker.subscriptions(of: self)
     hub.broker.remove(self)
     if let mailbox { hub.mailboxes.withLock { _ = $0.remove(self, from: mailbox) } }
-    if isBetterbaseClient, let session { hub.sessions.withLock { $0.remove(self, from: session) } }
     if case .peer(let domain, _) = remote, authenticatedIdentity != nil {
       hub.quotas.withLock { $0.disconnect(domain, spaces: subscriptions) }
     }
@@ -311,7 +248,7 @@ extension SyncConnection {
       if isDetached { return }
       guard identity.scopes.contains(.sync) else { return perform(machine.end(.scopeRequired)) }
       guard register(as: identity) else { return perform(machine.end(.tooManyConnections)) }
-      session = token.hashValue
+      workarounds.authenticated(by: token)
       machine.opened(until: end(of: identity), lifetime: hub.newLifetime(), now: loop.now)
     } catch {
       perform(machine.end(CloseReason(error.isTemporary ? .goingAway : .authenticationFailed, error.text)))

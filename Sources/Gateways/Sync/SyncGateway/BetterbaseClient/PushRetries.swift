@@ -28,35 +28,35 @@ struct PushRetries {
   mutating func accepted(_ record: UUID) { refusals[record] = nil }
 }
 
-extension SyncConnection {
+extension ClientWorkarounds {
   private static let retriesMaximum = 16
 
   /// Has the client repeat a push if it was refused.
-  func pushed(_ call: PushCall, _ result: PushResult) {
+  func repeatIfRefused(_ call: PushCall, _ result: PushResult) {
     // A repeated push has the same records, so one of them is enough to recognize it.
     guard let record = call.changes.first.flatMap({ UUID($0.id) }) else { return }
     if let error = result.error { return repeatPush(of: record, after: error) }
-    refusedRecords.remove(record)
+    state.refusedRecords.remove(record)
     // The refusal was usually on the connection before this one.
-    hub.retries.withLock { $0.accepted(record) }
+    shared.retries.withLock { $0.accepted(record) }
   }
 
   private func repeatPush(of record: UUID, after error: ErrorCode) {
-    guard hub.uses(.refusedPushes) else { return }
+    guard shared.uses(.refusedPushes) else { return }
     // Other clients resolve conflicts themselves.
-    guard isBetterbaseClient || (remote.isClient && error == .keyGenerationStale),
-      refusedRecords.count < Self.retriesMaximum, !refusedRecords.contains(record),
-      let delay = hub.retries.withLock({ $0.delay(after: error, of: record) })
+    guard state.isBetterbaseClient || error == .keyGenerationStale,
+      state.refusedRecords.count < Self.retriesMaximum, !state.refusedRecords.contains(record),
+      let delay = shared.retries.withLock({ $0.delay(after: error, of: record) })
     else { return }
-    refusedRecords.insert(record)
+    state.refusedRecords.insert(record)
     loop.spawn { [self] in
       do throws(CancellationError) {
         try await loop.sleep(for: delay)
-        while machine.isWorking { try await loop.sleep(for: .milliseconds(100)) }
+        while connection.machine.isWorking { try await loop.sleep(for: .milliseconds(100)) }
       } catch {
         return  // the server stops
       }
-      if refusedRecords.contains(record) { perform(machine.end(.pushRefused)) }
+      if state.refusedRecords.contains(record) { connection.perform(connection.machine.end(.pushRefused)) }
     }
   }
 }

@@ -29,7 +29,7 @@ public final class InterruptedPullFile: Sendable {
   public func load() async {
     do {
       let document = try await files.contents(of: path, bytesMaximum: MissedChanges.documentBytesMaximum)
-      let restored = try hub.missedChanges.withLock { changes in
+      let restored = try hub.workarounds.missedChanges.withLock { changes in
         try changes.restore(document.readable)
         return changes.revision
       }
@@ -51,7 +51,7 @@ public final class InterruptedPullFile: Sendable {
     await mutex.lock()
     defer { mutex.unlock() }
     let stored = revision.withLock { $0 }
-    let (current, document) = hub.missedChanges.withLock { changes in
+    let (current, document) = hub.workarounds.missedChanges.withLock { changes in
       (changes.revision, changes.revision == stored ? nil : changes.document)
     }
     guard let document else { return }

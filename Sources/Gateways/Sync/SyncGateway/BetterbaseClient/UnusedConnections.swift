@@ -145,7 +145,44 @@ struct ClientSessions<Connection: AnyObject> {
   }
 }
 
+extension ClientWorkarounds {
+  /// Counts the connection of a client that has just been recognized.
+  func limitConnections() {
+    guard let mailbox = connection.mailbox, let session = state.session, !connection.isDetached else {
+      return
+    }
+    if shared.uses(.connectionsPerToken), !shared.sessions.withLock({ $0.add(connection, to: session) }) {
+      connection.perform(connection.machine.end(.unused))
+      return renewConnection(of: session)
+    }
+    if shared.uses(.unusedConnections) { closeUnusedConnections(of: mailbox) }
+  }
+
+  /// Closes the connections of a mailbox that their clients no longer use, if it has suspiciously many.
+  private func closeUnusedConnections(of mailbox: String) {
+    let (hub, count) = (connection.hub, UnusedConnections.normalCount)
+    guard hub.mailboxes.withLock({ $0.beginExamination(of: mailbox, above: count) }) else { return }
+    loop.spawn { [loop] in
+      do throws(CancellationError) {
+        try await UnusedConnections(hub: hub, mailbox: mailbox, loop: loop).run()
+      } catch {
+        hub.logger.debug("examination of connections cancelled")
+      }
+      hub.mailboxes.withLock { $0.endExamination(of: mailbox) }
+    }
+  }
+
+  /// Has a client connect again that has forgotten its connections because another one was refused.
+  private func renewConnection(of session: Int) {
+    guard shared.sessions.withLock({ $0.beginRenewal(of: session) }) else { return }
+    loop.spawn { [loop, shared] in
+      do throws(CancellationError) { try await loop.sleep(for: .seconds(2)) } catch { return }
+      shared.sessions.withLock { $0.endRenewal(of: session) }?.close(.replacesUnused)
+    }
+  }
+}
+
 extension SyncConnection {
   /// Closes the connection, from any thread.
-  func close(_ reason: CloseReason) { loop.post { _ in self.perform(self.machine.end(reason)) } }
+  fileprivate func close(_ reason: CloseReason) { loop.post { _ in self.perform(self.machine.end(reason)) } }
 }

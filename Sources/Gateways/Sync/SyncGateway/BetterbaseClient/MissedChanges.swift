@@ -71,32 +71,29 @@ struct MissedChanges {
   }
 }
 
-extension SyncConnection {
-  private func missedChangesKey(_ space: SpaceID) -> MissedChanges.Key? {
-    guard isBetterbaseClient, let mailbox else { return nil }
+extension ClientWorkarounds {
+  /// Nil for other clients.
+  func missedChangesKey(_ space: SpaceID) -> MissedChanges.Key? {
+    guard state.isBetterbaseClient, let mailbox = connection.mailbox else { return nil }
     return MissedChanges.Key(mailbox: mailbox, space: space)
   }
 
-  /// The changes that a pull of the client has to repeat.
-  func repetition(of space: SpaceID, since: SpaceCursor) -> MissedChanges.Repetition {
-    guard let key = missedChangesKey(space) else { return MissedChanges.Repetition(since: since) }
-    let appStarts = !hasSubscribed && hub.uses(.interruptedPulls)
-    return hub.missedChanges.withLock { $0.repetition(for: key, since: since, appStarts: appStarts) }
-  }
-
-  func noteConflicts(of call: PushCall, in space: SpaceID, areSolved: Bool) {
-    guard hub.uses(.conflictingRecords), let key = missedChangesKey(space) else { return }
+  func noteConflicts(of call: PushCall, _ result: PushResult) {
+    guard state.isBetterbaseClient, shared.uses(.conflictingRecords),
+      result.isOK || result.error == .conflict,
+      let key = SpaceID(named: call.space).flatMap(missedChangesKey)
+    else { return }
     let records = call.changes.lazy.compactMap { UUID($0.id) }
-    hub.missedChanges.withLock { changes in
-      if areSolved { changes.accepted(records, key) } else { changes.conflicted(records, key) }
+    shared.missedChanges.withLock { changes in
+      if result.isOK { changes.accepted(records, key) } else { changes.conflicted(records, key) }
     }
   }
 
   /// Notes the pulls whose records the client has perhaps not applied yet.
   func noteInterruptedPulls() {
-    for (space, pull) in pulls.unapplied(at: loop.now) {
+    for (space, pull) in state.pulls.unapplied(at: loop.now) {
       guard let key = missedChangesKey(space) else { return }
-      hub.missedChanges.withLock { $0.interrupted(since: pull.since, upTo: pull.cursor, key) }
+      shared.missedChanges.withLock { $0.interrupted(since: pull.since, upTo: pull.cursor, key) }
     }
   }
 }

@@ -1,0 +1,144 @@
+import Core
+import Runtime
+import Sync
+import SyncProtocol
+import WebSocket
+
+/// The one way from a connection and its calls to the workarounds for the client of betterbase-sync.
+///
+/// The rest of the gateway reports what happens, and asks two questions: what a pull repeats, and which message a broadcast
+/// becomes. It does not know who needs help, nor which. Used on the connection's loop.
+struct ClientWorkarounds {
+  /// The state of the workarounds for one connection.
+  struct State {
+    var isBetterbaseClient = false
+    /// The hash of the access token with which the client connected.
+    var session: Int?
+    /// False while an app starts: it pulls before it subscribes. When it connects again, it subscribes first.
+    var hasSubscribed = false
+    var pulls = CollectionPulls()
+    /// Records whose push was refused, and will be repeated.
+    var refusedRecords: Set<UUID> = []
+    /// Spaces whose key the client is changing.
+    var keyChanges: [SpaceID: KeyChange] = [:]
+  }
+
+  /// Their state across connections.
+  final class Shared: Sendable {
+    let sessions = LockedValue(ClientSessions<SyncConnection>())
+    let retries = LockedValue(PushRetries())
+    let missedChanges = LockedValue(MissedChanges())
+    private let disabled: [Workaround]
+
+    init(disabled: [Workaround]) { self.disabled = disabled }
+
+    func uses(_ workaround: Workaround) -> Bool { !disabled.contains(workaround) }
+  }
+
+  let connection: SyncConnection
+
+  var shared: Shared { connection.hub.workarounds }
+  var loop: EventLoop { connection.loop }
+  var state: State {
+    _read { yield connection.workaroundState }
+    nonmutating _modify { yield &connection.workaroundState }
+  }
+
+  // MARK: The connection
+
+  func authenticated(by token: String) { state.session = token.hashValue }
+
+  /// Recognizes the client by the ids of its calls: `rpc-`, a number, and the time in milliseconds to the base 36.
+  func callBegan(id: String) {
+    if state.isBetterbaseClient || !connection.remote.isClient || !id.hasPrefix("rpc-") { return }
+    let parts = id.split(separator: "-", omittingEmptySubsequences: false)
+    guard parts.count == 3, Int(parts[1]) != nil, parts[2].utf8.count == 8 else { return }
+    state.isBetterbaseClient = true
+    limitConnections()
+  }
+
+  func callEnded(_ call: ClientCall, with result: any SyncMessage) {
+    guard case .push(let push) = call, let result = result as? PushResult else { return }
+    noteConflicts(of: push, result)
+    repeatIfRefused(push, result)
+  }
+
+  func listedInvitations(of mailbox: String) {
+    connection.hub.mailboxes.withLock { $0.listedInvitations(connection, of: mailbox) }
+  }
+
+  func detached() {
+    noteInterruptedPulls()
+    if state.isBetterbaseClient, let session = state.session {
+      shared.sessions.withLock { $0.remove(connection, from: session) }
+    }
+  }
+
+  // MARK: Subscriptions and pulls
+
+  func subscribeBegan() { state.hasSubscribed = true }
+
+  /// The client will pull next, so this counts as the first of its pulls.
+  func subscribed(to space: SpaceID, at cursor: SpaceCursor) {
+    pullBegan(space, since: cursor, upTo: cursor)
+    pullEnded(space, records: 0)
+  }
+
+  /// The changes that a pull has to repeat.
+  func repetition(of space: SpaceID, since: SpaceCursor) -> MissedChanges.Repetition {
+    guard let key = missedChangesKey(space) else { return MissedChanges.Repetition(since: since) }
+    let appStarts = !state.hasSubscribed && shared.uses(.interruptedPulls)
+    return shared.missedChanges.withLock { $0.repetition(for: key, since: since, appStarts: appStarts) }
+  }
+
+  func pullBegan(_ space: SpaceID, since: SpaceCursor, upTo cursor: SpaceCursor) {
+    if state.isBetterbaseClient { state.pulls.began(space, since: since, upTo: cursor, now: loop.now) }
+  }
+
+  func pullEnded(_ space: SpaceID, records: Int) { state.pulls.ended(space, records: records, now: loop.now) }
+
+  /// The message for this client; nil for none.
+  func message(for broadcast: Broadcast) -> PreparedMessage? {
+    guard let cursor = broadcast.cursor else { return broadcast.message }
+    if state.keyChanges[broadcast.space] != nil {
+      state.keyChanges[broadcast.space]?.postponed = broadcast
+      return nil
+    }
+    guard shared.uses(.collectionPulls) else { return broadcast.message }
+    return state.pulls.message(for: broadcast, at: cursor, now: loop.now)
+  }
+
+  // MARK: Changes of keys
+
+  struct KeyChange {
+    /// Time after which notifications are sent although the client has not completed the change.
+    static let timeout = Duration.seconds(60)
+
+    let end: MonotonicInstant
+    /// The last notification that was not sent.
+    var postponed: Broadcast?
+  }
+
+  /// Postpones notifications of changed records while the client rewraps the keys of a space. They could make it pull, and
+  /// clients that learn of their own new key in this way lose the old one before they have rewrapped everything.
+  func keyChangeBegan(of space: SpaceID) {
+    if connection.isDetached || !shared.uses(.keyChanges) { return }
+    let end = loop.now.advanced(by: KeyChange.timeout)
+    state.keyChanges[space] = KeyChange(end: end)
+    loop.spawn { [self] in
+      do throws(CancellationError) { try await loop.sleep(until: end) } catch { return }
+      if state.keyChanges[space]?.end == end { keyChangeEnded(of: space) }
+    }
+  }
+
+  func keyChangeEnded(of space: SpaceID) {
+    // It does not follow the last one that the client has, so the client pulls.
+    if let last = state.keyChanges.removeValue(forKey: space)?.postponed {
+      connection.socket.offer(last.message)
+    }
+  }
+}
+
+extension SyncConnection {
+  var workarounds: ClientWorkarounds { ClientWorkarounds(connection: self) }
+}
