@@ -38,13 +38,9 @@ struct CatalogueRequest: CallContext, Sendable {
   /// Responds from the tables.
   func read<Output: Sendable>(
     _ body: @escaping @Sendable (Call) async throws -> Output
-  ) async throws(HTTPError) -> Output {
-    do {
-      return try await backend.store.read(by: viewer.id, on: loop) { tables in
-        try await body(Call(request: self, tables: tables))
-      }
-    } catch {
-      throw .response(toStore: error)
+  ) async throws -> Output {
+    try await backend.store.read(by: viewer.id, on: loop) { tables in
+      try await body(Call(request: self, tables: tables))
     }
   }
 
@@ -56,19 +52,15 @@ struct CatalogueRequest: CallContext, Sendable {
       return try await read(body)
     }
     let key = DetailCache.Key(kind: kind, id: id, allowsNSFW: allowsNSFW)
-    return try await details.response(for: key) { () throws(HTTPError) in try await read(body) }
+    return try await details.response(for: key) { try await read(body) }
   }
 
   /// Executes a command. Responses that it makes outdated have left the cache on return.
   @discardableResult
   func submit(_ command: BangumiCommand) async throws -> BangumiReply {
-    do throws(StoreError) {
-      let reply = try await backend.store.submit(command, on: loop)
-      backend.cache?.details.remove(changedBy: reply)
-      return reply
-    } catch {
-      throw HTTPError.response(toStore: error)
-    }
+    let reply = try await backend.store.submit(command, on: loop)
+    backend.cache?.details.remove(changedBy: reply)
+    return reply
   }
 }
 

@@ -1,5 +1,4 @@
 import Bangumi
-import BangumiStore
 import HTTP
 import HTTPServer
 import Runtime
@@ -128,30 +127,5 @@ struct RouteTable {
   private static func isJSON(_ type: String?) -> Bool {
     let text = (type ?? "").lowercased().filter { !$0.isWhitespace }
     return text == "application/json" || text == "application/json;charset=utf-8"
-  }
-}
-
-extension HTTPError {
-  /// The response to an error of the store, or of a handler that ran in it.
-  static func response(toStore error: any Error) -> HTTPError {
-    switch error as? StoreError {
-    case nil: .response(to: error)
-    case .refused(let refusal): HTTPError(refusal)
-    case .readOnly: .unavailable("this server only reads, because another one has the database")
-    case .overloaded: .unavailable("too many requests are waiting for the database")
-    case .unavailable(let cause): .unavailable("the database is not available", cause: cause)
-    case .failed(let cause): .internalFailure(cause)
-    }
-  }
-
-  init(_ refusal: BangumiError) {
-    switch refusal {
-    case .notFound, .notCollected, .subjectLocked: self = .missing(refusal.description)
-    case .userBanned: self.init(403, code: "banned", refusal.description)
-    case .notCreatorOfIndex: self.init(401, code: "creator", refusal.description)
-    case .episodesNeedCollection, .noEpisodes, .foreignEpisode, .progressNeedsBook, .nothingToChange,
-      .outOfRange, .tooManyTags, .tagTooShort, .invalidTag, .commentTooLong, .unprintable, .invalidValue:
-      self = .badRequest(refusal.description)
-    }
   }
 }

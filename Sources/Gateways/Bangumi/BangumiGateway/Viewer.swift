@@ -77,7 +77,7 @@ struct AccessTokenMiddleware: Middleware {
     let date = Timestamp(nanoseconds: now * 1_000_000_000).description.prefix(19).replacing("T", with: " ")
     let found: Viewer?
     do { found = try await find(token, validAt: String(date), on: loop) } catch {
-      throw .response(toStore: error)
+      throw (error as? StoreError)?.asHTTPError ?? .response(to: error)
     }
     guard let viewer = found, viewer.id > 0 else {
       throw refused("the access token is unknown or has expired")

@@ -1,6 +1,5 @@
 import Bangumi
 public import BangumiStore
-public import HTTP
 public import Observability
 public import Runtime
 
@@ -39,9 +38,9 @@ public final class EmbeddedSearch: SearchEngine {
     ).run()
   }
 
-  public func search(_ search: CatalogueSearch) async throws(HTTPError) -> (ids: [Int64], total: Int64) {
+  public func search(_ search: CatalogueSearch) async throws -> (ids: [Int64], total: Int64) {
     guard let index = indexes.first(where: { $0.name == search.index }), index.isBuilt.withLock({ $0 }) else {
-      throw .unavailable("the search index is being built")
+      throw SearchError.indexNotBuilt
     }
     var query = DocumentIndex.Query(search.keyword)
     query.conditions = search.filter.conditions.map { $0.map(\.condition) }
@@ -51,7 +50,7 @@ public final class EmbeddedSearch: SearchEngine {
       let result = try await searching.run { [query] in index.documents.read { $0.search(query) } }
       return (result.ids, Int64(result.total))
     } catch {
-      throw .unavailable("too many searches", cause: error)
+      throw SearchError.overloaded
     }
   }
 }

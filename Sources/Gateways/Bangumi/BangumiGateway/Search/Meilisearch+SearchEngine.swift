@@ -1,11 +1,10 @@
 import Bangumi
 public import BangumiWorkers
 import Core
-public import HTTP
 import JSON
 
 extension Meilisearch: SearchEngine {
-  public func search(_ search: CatalogueSearch) async throws(HTTPError) -> (ids: [Int64], total: Int64) {
+  public func search(_ search: CatalogueSearch) async throws -> (ids: [Int64], total: Int64) {
     var writer = JSONWriter()
     writer.beginObject()
     writer.member("q", search.keyword)
@@ -24,12 +23,7 @@ extension Meilisearch: SearchEngine {
     writer.member("offset", Int64(search.page.offset))
     writer.member("attributesToRetrieve", ["id"])
     writer.endObject()
-    let request = writer.finish()
-    do {
-      let (ids, total) = try await self.search(search.index, request)
-      return (Array(ids.prefix(search.page.limit)), total)
-    } catch {
-      throw .response(to: error)
-    }
+    let (ids, total) = try await self.search(search.index, writer.finish())
+    return (Array(ids.prefix(search.page.limit)), total)
   }
 }

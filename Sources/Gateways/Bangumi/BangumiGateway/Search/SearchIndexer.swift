@@ -1,6 +1,5 @@
 import Bangumi
 import BangumiStore
-import HTTP
 import Observability
 import Projections
 import Runtime
@@ -119,7 +118,7 @@ final class SearchIndexer {
     let (name, key) = (index.name, index.name.key)
     let page = try await rows(of: name, where: "\(key) > \(lastID) ORDER BY \(key) LIMIT \(Self.pageRows)")
     guard let next = page.last?.number(name.key) else { return try await finishScan(of: index) }
-    guard next > lastID else { throw HTTPError.unavailable("the database has returned rows out of order") }
+    guard next > lastID else { throw SearchError.rowsOutOfOrder }
     try await update(index, from: page, expecting: [])
     scan?.lastID = next
   }

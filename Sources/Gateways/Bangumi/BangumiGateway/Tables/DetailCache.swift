@@ -20,7 +20,7 @@ final class DetailCache: Sendable {
   }
 
   /// A response, or the error for an entity that does not exist.
-  private typealias Outcome = Result<HTTPResponse, HTTPError>
+  private typealias Outcome = Result<HTTPResponse, any Error>
 
   private struct Entry {
     let key: Key
@@ -103,14 +103,12 @@ final class DetailCache: Sendable {
   private func part(of id: Int64) -> LockedValue<Part> { parts[Int(id & Int64(Self.partsCount - 1))] }
 
   /// Returns the kept response, or the one that `make` creates.
-  func response(
-    for key: Key, _ make: () async throws(HTTPError) -> HTTPResponse
-  ) async throws(HTTPError) -> HTTPResponse {
+  func response(for key: Key, _ make: () async throws -> HTTPResponse) async throws -> HTTPResponse {
     let part = part(of: key.id)
     let (kept, changes) = part.withLock { part in (part.use(key), part.changes) }
     if let kept { return try kept.get() }
-    let outcome = await Result { () async throws(HTTPError) in try await make() }
-    if case .failure(let error) = outcome, error.status != 404 { throw error }
+    let outcome = await Outcome { try await make() }
+    if case .failure(let error) = outcome, (error as? HTTPError)?.status != 404 { throw error }
     part.withLock { part in
       if part.changes == changes { part.add(outcome, for: key, bytesMaximum: bytesMaximum) }
     }
