@@ -159,7 +159,7 @@ final class KernelCache: Sendable {
   /// Starts the thread, if the kernel can make everything invalid at once.
   ///
   /// - Returns: false if it cannot. Then only short timeouts are safe.
-  func start(_ session: OpaquePointer, _ openFiles: OpenFileTable) throws(ThreadError) -> Bool {
+  func start(_ session: OpaquePointer, _ openFiles: KernelFileTable) throws(ThreadError) -> Bool {
     let thread = ThreadConfined(session)
     // Without it, missed changes would stay unnoticed for long.
     guard invalidateNames(session) else { return false }
@@ -190,7 +190,7 @@ final class KernelCache: Sendable {
     return hasStopped.wait(for: Self.stopTimeout)
   }
 
-  private func apply(_ change: FileSystemChange, _ session: OpaquePointer, _ openFiles: OpenFileTable) {
+  private func apply(_ change: FileSystemChange, _ session: OpaquePointer, _ openFiles: KernelFileTable) {
     switch change {
     // The kernel reports ENOENT for what it does not have.
     case .inode(let inode): fuse_lowlevel_notify_inval_inode(session, inode.rawValue, 0, 0)

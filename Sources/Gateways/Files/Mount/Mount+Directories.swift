@@ -14,7 +14,7 @@ extension Mount {
       information.keep_cache = information.cache_readdir
       // Libfuse does not pass the flags with the requests that list the directory.
       if MountRequest(request).mount.keepsAccessTime(information.flags) {
-        information.fh = OpenFile.directoryKeepingAccessTime
+        information.fh = KernelFile.directoryKeepingAccessTime
       }
       fuse_reply_open(request, &information)
     }
@@ -124,7 +124,7 @@ extension MountRequest {
     _ directory: fuse_ino_t, _ information: UnsafePointer<fuse_file_info>?, _ size: Int, after offset: off_t,
     withAttributes: Bool
   ) {
-    let keepsAccessTime = information?.pointee.fh == OpenFile.directoryKeepingAccessTime
+    let keepsAccessTime = information?.pointee.fh == KernelFile.directoryKeepingAccessTime
     execute { request, mount throws(FileOperationError) in
       let cache = mount.cache.begin()
       var page = DirectoryPage(request, size, withAttributes: withAttributes)

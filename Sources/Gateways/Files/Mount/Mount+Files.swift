@@ -43,14 +43,14 @@ extension Mount {
       }
     }
     callbacks.read = { request, _, count, offset, information in
-      guard let file = OpenFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
+      guard let file = KernelFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         request.reply(try await mount.operations.read(file.handle, at: UInt64(offset), count: count))
       }
     }
     callbacks.write = { request, _, bytes, count, offset, information in
       let request = MountRequest(request)
-      guard let information, let file = OpenFile.of(information), let bytes else {
+      guard let information, let file = KernelFile.of(information), let bytes else {
         return request.fail(.badDescriptor)
       }
       guard let written = MountChannel.current(of: request.mount)?.written(bytes, count) else {
@@ -66,7 +66,9 @@ extension Mount {
     }
     callbacks.flush = { request, inode, information in
       let request = MountRequest(request)
-      guard let information, let file = OpenFile.of(information) else { return request.fail(.badDescriptor) }
+      guard let information, let file = KernelFile.of(information) else {
+        return request.fail(.badDescriptor)
+      }
       let mount = request.mount
       let owner = LockOwner(client: mount.client, number: information.pointee.lock_owner, isWholeFile: false)
       let isLocked = mount.locks.remove(owner, of: file.inode)
@@ -81,7 +83,9 @@ extension Mount {
     }
     callbacks.release = { request, _, information in
       let request = MountRequest(request)
-      guard let information, let file = OpenFile.of(information) else { return request.fail(.badDescriptor) }
+      guard let information, let file = KernelFile.of(information) else {
+        return request.fail(.badDescriptor)
+      }
       request.execute { request, mount throws(FileOperationError) in
         mount.openFiles.remove(file)
         await mount.releaseLocks(of: file)
@@ -90,14 +94,14 @@ extension Mount {
       }
     }
     callbacks.fsync = { request, _, _, information in
-      guard let file = OpenFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
+      guard let file = KernelFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         for handle in file.handles { try await mount.operations.sync(handle) }
         request.succeed()
       }
     }
     callbacks.fallocate = { request, _, mode, offset, length, information in
-      guard let file = OpenFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
+      guard let file = KernelFile.of(information) else { return MountRequest(request).fail(.badDescriptor) }
       let range = UInt64(offset)..<UInt64(offset) + UInt64(length)
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         try await mount.operations.allocate(range, mode: mode, of: file.handle)
@@ -105,7 +109,7 @@ extension Mount {
       }
     }
     callbacks.copy_file_range = { request, _, source, sourceFile, _, target, targetFile, count, _ in
-      guard let from = OpenFile.of(sourceFile), let to = OpenFile.of(targetFile) else {
+      guard let from = KernelFile.of(sourceFile), let to = KernelFile.of(targetFile) else {
         return MountRequest(request).fail(.badDescriptor)
       }
       MountRequest(request).execute { request, mount throws(FileOperationError) in
@@ -150,7 +154,7 @@ extension Mount {
     await close(file)
   }
 
-  func close(_ file: OpenFile) async {
+  func close(_ file: KernelFile) async {
     for handle in file.handles {
       await logFailure { () throws(FileOperationError) in try await operations.close(handle) }
     }

@@ -10,7 +10,7 @@ extension Mount {
   static func addLocks(to callbacks: inout fuse_lowlevel_ops) {
     callbacks.getlk = { request, _, information, lock in
       let request = MountRequest(request)
-      guard let information, let file = OpenFile.of(information), let lock = lock?.pointee else {
+      guard let information, let file = KernelFile.of(information), let lock = lock?.pointee else {
         return request.fail(.badDescriptor)
       }
       let wanted = RangeLock(lock, of: request.mount.client, information.pointee.lock_owner)
@@ -22,7 +22,7 @@ extension Mount {
     }
     callbacks.setlk = { request, _, information, lock, waits in
       let request = MountRequest(request)
-      guard let information, let file = OpenFile.of(information), let lock = lock?.pointee else {
+      guard let information, let file = KernelFile.of(information), let lock = lock?.pointee else {
         return request.fail(.badDescriptor)
       }
       let wanted = RangeLock(lock, of: request.mount.client, information.pointee.lock_owner)
@@ -34,7 +34,9 @@ extension Mount {
     }
     callbacks.flock = { request, _, information, operation in
       let request = MountRequest(request)
-      guard let information, let file = OpenFile.of(information) else { return request.fail(.badDescriptor) }
+      guard let information, let file = KernelFile.of(information) else {
+        return request.fail(.badDescriptor)
+      }
       // The kernel's number is the address of its open file, which the next one may get before this one is released here.
       let owner = LockOwner(client: request.mount.client, number: file.handle.rawValue, isWholeFile: true)
       let wanted = RangeLock(
@@ -50,7 +52,8 @@ extension Mount {
 }
 
 extension Mount {
-  fileprivate func acquire(_ lock: RangeLock, of file: OpenFile, waits: Bool) async throws(FileOperationError)
+  fileprivate func acquire(_ lock: RangeLock, of file: KernelFile, waits: Bool)
+    async throws(FileOperationError)
   {
     // The owner may be a closed file, whose number the kernel has given to this one.
     if locks.hasLocked(lock.owner, throughOtherThan: file) { await awaitReleases() }
@@ -79,7 +82,7 @@ extension Mount {
   }
 
   /// Releases the locks of a closed file: that of flock(2), and those of fcntl(2) that belong to the open file (F_OFD_SETLK).
-  func releaseLocks(of file: OpenFile) async {
+  func releaseLocks(of file: KernelFile) async {
     if locks.owners(of: file).isEmpty { return }
     await locks.releasing.lock()
     defer { locks.releasing.unlock() }
@@ -93,7 +96,7 @@ extension Mount {
 
   /// Makes the kernel drop what it has cached of a file that was changed since the last lock: programs that share a file
   /// through several mounts rely on locks, as on NFS.
-  fileprivate func revalidate(_ file: OpenFile) async throws(FileOperationError) {
+  fileprivate func revalidate(_ file: KernelFile) async throws(FileOperationError) {
     guard options.usesCache, file.observe(try await operations.attributes(of: file.inode)) else { return }
     do throws(MountError) {
       // It waits for reads, which need the loops.
@@ -105,14 +108,14 @@ extension Mount {
 }
 
 extension MountRequest {
-  fileprivate func unlock(_ lock: RangeLock, of file: OpenFile) {
+  fileprivate func unlock(_ lock: RangeLock, of file: KernelFile) {
     execute { request, mount throws(FileOperationError) in
       try await mount.operations.unlock(lock.range, of: lock.owner, of: file.handle)
       request.succeed()
     }
   }
 
-  fileprivate func lock(_ lock: RangeLock, of file: OpenFile, waits: Bool) {
+  fileprivate func lock(_ lock: RangeLock, of file: KernelFile, waits: Bool) {
     let work: Work = { request, mount throws(FileOperationError) in
       try await mount.acquire(lock, of: file, waits: waits)
       // The lock is held now, so the rest is a task that a signal does not cancel.
@@ -165,20 +168,20 @@ final class MountLocks: Sendable {
 
   init(waitsMaximum: Int) { self.waitsMaximum = waitsMaximum }
 
-  func add(_ owner: LockOwner, of file: OpenFile) {
+  func add(_ owner: LockOwner, of file: KernelFile) {
     state.withLock { $0.owners[file.inode, default: [:]][owner] = file.handle }
   }
 
-  func owners(of file: OpenFile) -> [LockOwner] {
+  func owners(of file: KernelFile) -> [LockOwner] {
     state.withLock { $0.owners[file.inode]?.filter { $0.value == file.handle }.map(\.key) ?? [] }
   }
 
-  func hasLocked(_ owner: LockOwner, throughOtherThan file: OpenFile) -> Bool {
+  func hasLocked(_ owner: LockOwner, throughOtherThan file: KernelFile) -> Bool {
     state.withLock { $0.owners[file.inode]?[owner] ?? file.handle } != file.handle
   }
 
   /// True if another open file of the inode has set locks, which its program may have closed already.
-  func mayBeLocked(throughOtherThan file: OpenFile) -> Bool {
+  func mayBeLocked(throughOtherThan file: KernelFile) -> Bool {
     state.withLock { $0.owners[file.inode]?.values.contains { $0 != file.handle } ?? false }
   }
 

@@ -65,7 +65,7 @@ extension Mount {
     callbacks.setattr = { request, inode, attributes, valid, file in
       guard let attributes else { return MountRequest(request).fail(.invalid) }
       let change = AttributeChange(attributes.pointee, valid: valid)
-      let file = OpenFile.of(file)
+      let file = KernelFile.of(file)
       MountRequest(request).execute { request, mount throws(FileOperationError) in
         let cache = mount.cache.begin()
         let attributes = try await mount.operations.setAttributes(

@@ -21,7 +21,7 @@ public final class Mount: @unchecked Sendable {
   let logger: Logger
   /// Names this mount as the owner of locks.
   let client: UUID
-  let openFiles = OpenFileTable()
+  let openFiles = KernelFileTable()
   let cache: KernelCache
   let locks: MountLocks
   private(set) var session: OpaquePointer!

@@ -6,8 +6,8 @@ import Namespace
 import Runtime
 import Synchronization
 
-/// An open file of the kernel, which names it by its address.
-final class OpenFile: Sendable {
+/// A file as the kernel has opened it, with one handle of `FileOperations`. The kernel names it by its address.
+final class KernelFile: Sendable {
   let handle: FileHandle
   let inode: InodeNumber
   let mode: OpenMode
@@ -32,14 +32,14 @@ final class OpenFile: Sendable {
   static let directoryKeepingAccessTime: UInt64 = 1
 
   /// The file of a request; nil for a directory.
-  static func of(_ information: UnsafePointer<fuse_file_info>?) -> OpenFile? {
+  static func of(_ information: UnsafePointer<fuse_file_info>?) -> KernelFile? {
     guard let information, information.pointee.fh != directoryKeepingAccessTime,
       let file = UnsafeRawPointer(bitPattern: UInt(information.pointee.fh))
     else {
       return nil
     }
-    // Safe: `OpenFileTable` keeps the object until the kernel releases the file, which it does once and last.
-    return Unmanaged<OpenFile>.fromOpaque(file).takeUnretainedValue()
+    // Safe: `KernelFileTable` keeps the object until the kernel releases the file, which it does once and last.
+    return Unmanaged<KernelFile>.fromOpaque(file).takeUnretainedValue()
   }
 
   func write(
@@ -77,7 +77,7 @@ final class OpenFile: Sendable {
     if appends == mode.contains(.append) { return handle }
     if let existing = counterpart.withLock({ $0 }) { return existing }
     let mode = mode.symmetricDifference(.append).subtracting([.truncate, .exclusive])
-    // The user decides whether writes clear the set-user-id bit.
+    // Opened as the same user, since writes clear the set-user-id bit unless that user is root.
     let caller = Caller(user: opener.user, group: opener.group, needsCheck: false)
     let opened = try await operations.open(inode, mode, as: caller).handle
     let used = counterpart.withLock { counterpart in
@@ -110,9 +110,9 @@ extension OpenMode {
 }
 
 /// The open files of a mount.
-final class OpenFileTable: Sendable {
+final class KernelFileTable: Sendable {
   private struct State {
-    var files: [UInt64: OpenFile] = [:]
+    var files: [UInt64: KernelFile] = [:]
     /// Files that were created by their open handle and have no extended attributes yet.
     var new: Set<InodeNumber> = []
     /// The generations of files whose content the kernel may have cached. Uncommitted changes only move the time.
@@ -126,9 +126,9 @@ final class OpenFileTable: Sendable {
 
   /// Adds a file and sets what the kernel needs to know of it.
   func add(_ opened: OpenedFile, _ mode: OpenMode, by caller: Caller, _ information: inout fuse_file_info)
-    -> OpenFile
+    -> KernelFile
   {
-    let file = OpenFile(opened, mode, by: caller)
+    let file = KernelFile(opened, mode, by: caller)
     information.fh = UInt64(UInt(bitPattern: Unmanaged.passUnretained(file).toOpaque()))
     let (address, generation) = (information.fh, (opened.attributes.generation, opened.attributes.modified))
     let isUnchanged = state.withLock { state in
@@ -143,7 +143,7 @@ final class OpenFileTable: Sendable {
     return file
   }
 
-  func remove(_ file: OpenFile) {
+  func remove(_ file: KernelFile) {
     let address = UInt64(UInt(bitPattern: Unmanaged.passUnretained(file).toOpaque()))
     state.withLock { state in
       state.files[address] = nil
@@ -159,7 +159,7 @@ final class OpenFileTable: Sendable {
     }
   }
 
-  func removeAll() -> [OpenFile] {
+  func removeAll() -> [KernelFile] {
     state.withLock { state in
       defer { state.files = [:] }
       return Array(state.files.values)
