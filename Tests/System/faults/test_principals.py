@@ -17,7 +17,7 @@ from google.protobuf import message_factory
 
 from ..files.client import Client
 from ..files.files_node import FilesNode
-from ..harness import PATIENCE, Node, free_port, wait
+from ..harness import PATIENCE, Node, free_port, run, wait
 from ..kafka.broker import Broker
 from .sweep_grpc import Log
 from .sweep_kafka import CALLS, Coder, Kafka
@@ -100,6 +100,19 @@ def node(module_folder):
     node.log_client("operator").call("CreateTopic", name="jobs")
     node.files("chown", "1000:1000", "/")
     return node
+
+
+@pytest.mark.parametrize("mechanism", ["SCRAM-SHA-256", "SCRAM-SHA-512"])
+def test_scram_works_with_the_librdkafka_of_debian(node, mechanism):
+    """Release 2.0.2, which kcat and the node's bridges use, repeats its nonce in its second message."""
+    settings = [
+        "security.protocol=SASL_PLAINTEXT",
+        f"sasl.mechanism={mechanism}",
+        "sasl.username=operator",
+        f"sasl.password={TOKEN}",
+    ]
+    listing = run(["kcat", "-b", f"127.0.0.1:{node.ports['kafka']}", "-L", *(f"-X{setting}" for setting in settings)])
+    assert 'topic "jobs"' in listing.stdout
 
 
 def test_one_secret_opens_every_port_until_it_is_revoked(node):

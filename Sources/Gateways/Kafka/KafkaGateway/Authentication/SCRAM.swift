@@ -47,6 +47,7 @@ enum SCRAM {
   struct Exchange<Function: HashFunction>: Sendable {
     let user: String
     private let credentials: Credentials<Function>
+    private let clientNonce: Substring
     private let nonce: String
     private let clientFirst: String
     let serverFirst: String
@@ -66,7 +67,8 @@ enum SCRAM {
       else { throw .refused }
       guard parts[1].isEmpty || parts[1] == "a=\(attributes[0].dropFirst(2))" else { throw .refused }
       self.user = user
-      let nonce = String(attributes[1].dropFirst(2)) + serverNonce
+      clientNonce = attributes[1].dropFirst(2)
+      let nonce = String(clientNonce) + serverNonce
       let credentials = find(user)
       let salt: String = Base64.standard.encode(credentials.salt.readable)
       self.nonce = nonce
@@ -83,7 +85,8 @@ enum SCRAM {
       let attributes = withoutProof.split(separator: ",", omittingEmptySubsequences: false)
       // "biws" is the Base64 form of "n,,", and "eSws" of "y,,".
       guard attributes.count == 2, attributes[0] == "c=biws" || attributes[0] == "c=eSws",
-        attributes[1] == "r=\(nonce)"
+        // librdkafka before 2.6.1 puts its own nonce before the combined one. The proof covers both.
+        attributes[1] == "r=\(nonce)" || attributes[1] == "r=\(clientNonce)\(nonce)"
       else { throw .refused }
       var proof: ByteBuffer
       do throws(TextError) {
