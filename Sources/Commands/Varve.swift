@@ -36,7 +36,7 @@ package enum Varve {
       Changes of metadata are events in a log, and every table can be rebuilt from it. The contents of files, \
       secret keys and a few local files are kept beside the log, so back them up with it.
       """,
-    environmentPrefix: NodeConfiguration.schema.environmentPrefix,
+    environmentPrefix: NodeConfiguration.environmentPrefix,
     commands: commands)
 
   static let commands: [CommandNode] =

@@ -25,7 +25,7 @@ package enum BangumiProgram: Sendable {
     preset["shutdown.deadline"] = self == .server ? "10s" : "9s"
     var environment = environment
     for (key, value) in preset {
-      let variable = NodeConfiguration.schema.environmentPrefix + key.uppercased().replacing(".", with: "_")
+      let variable = NodeConfiguration.environmentPrefix + key.uppercased().replacing(".", with: "_")
       if environment[variable] == nil && environment[variable + "_FILE"] == nil {
         environment[variable] = value
       }

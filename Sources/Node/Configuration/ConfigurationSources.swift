@@ -24,7 +24,7 @@ package struct ConfigurationSources: Codable, Sendable {
     (filePath, fileBytes) = (file?.path, file?.bytes ?? [])
     // The node's token for other nodes is no part of its configuration.
     self.environment = environment.filter {
-      $0.key.hasPrefix(NodeConfiguration.schema.environmentPrefix)
+      $0.key.hasPrefix(NodeConfiguration.environmentPrefix)
         && $0.key != ConfigurationOptions.tokenVariable
     }
     self.flags = flags.compactMap { flag in

@@ -8,9 +8,11 @@ package import Observability
 package struct NodeConfiguration: ConfigurationSection {
   package static let topicsMaximum = 1000
   package static let defaultData = "data"
+  /// Known without the schema, which takes longer to build than most commands take to run.
+  package static let environmentPrefix = "VARVE_"
 
   package static let schema = ConfigurationSchema(
-    NodeConfiguration.self,
+    NodeConfiguration.self, environmentPrefix: environmentPrefix,
     reservedEnvironment: [ConfigurationOptions.fileVariable, ConfigurationOptions.tokenVariable])
 
   package var data = defaultData
@@ -214,7 +216,8 @@ package struct ConfigurationOptions: ArgumentGroup {
   package func hasSettings(_ environment: [String: String]) -> Bool {
     file != nil || !settings.isEmpty
       || environment.keys.contains {
-        $0.hasPrefix("VARVE_") && $0 != Self.dataVariable && $0 != Self.tokenVariable
+        $0.hasPrefix(NodeConfiguration.environmentPrefix) && $0 != Self.dataVariable
+          && $0 != Self.tokenVariable
       }
   }
 
