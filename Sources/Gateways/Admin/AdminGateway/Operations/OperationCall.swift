@@ -136,7 +136,8 @@ final class RunningCall: Sendable {
   ) {
     self.route = route
     self.origin = origin
-    let names = route.subject.compactMap { request[$0] }.filter { $0 != .null }.map { $0.string ?? $0.text() }
+    let values = route.subject.compactMap { request[$0] }.flatMap { $0.array ?? [$0] }
+    let names = values.filter { $0 != .null }.map { $0.string ?? $0.text() }
     subject = String(decoding: names.joined(separator: " ").utf8.prefix(512), as: UTF8.self)
     topic = request["topic"]?.string
     fingerprint = origin.idempotencyKey == nil ? "" : Self.digest(of: [route.name, request.text()])
