@@ -21,7 +21,11 @@ package struct FilesRecovery {
   package static func with<Result: Sendable>(
     _ configuration: NodeConfiguration, isForced: Bool, _ body: (FilesRecovery) async throws -> Result
   ) async throws -> Result {
-    try configuration.files.requireEnabled()
+    guard configuration.files.isEnabled else {
+      throw CommandFailure(
+        .configuration, "the configuration names no disks to recover from",
+        hint: "stop the node, and pass its configuration with --config; files.disks must list all disks")
+    }
     var configuration = configuration
     configuration.files.adoptsDisks = true
     let (paths, storage) = (try configuration.files.fileDisks().paths, try ReadModelStorage(configuration))
