@@ -8,7 +8,8 @@ struct SyncTryCommand: Command {
     "try", "Run a sync server with trial accounts, for developing apps.",
     purpose: """
       Users log in with a name only, so the server accepts connections from this computer only. It is a node with \
-      its event log, the users and their keys in the data directory. VARVE_… variables apply as for `varve serve`.
+      its event log, the users and their keys in the data directory. Its admin port is any free one. VARVE_… \
+      variables apply as for `varve serve`.
       """,
     examples: [
       CommandExample("varve sync try", "Run a server on port 5379 with its data in ./data."),
@@ -32,6 +33,10 @@ struct SyncTryCommand: Command {
       ConfigurationFlag("--listen", key: "sync.http.listen", value: "['\(address)']"),
       ConfigurationFlag("varve sync try", key: "sync.trial_accounts", value: "true"),
     ]
+    if console.environment["VARVE_ADMIN_LISTEN"] == nil {
+      // With a fixed port it could not run beside another node.
+      options.defaults.append(ConfigurationFlag("varve sync try", key: "admin.listen", value: "127.0.0.1:0"))
+    }
     let started = try options.loadWithSources(console)
     let notice = { @Sendable (console: Console, addresses: [SocketAddress]) in
       Self.notice(console, addresses, data: started.value.data)
