@@ -99,12 +99,8 @@ def load_dump(server, path):
 # Measuring
 
 
-def show(what, text, ratio=None, verdict=""):
-    print(f"{what:24} {text}{'' if ratio is None else f': {ratio:.2f}x'}{verdict}", flush=True)
-
-
-def goal(text, is_met):
-    return f" (goal {text}: {'met' if is_met else 'missed'})"
+def show(what, text, ratio=None):
+    print(f"{what:24} {text}{'' if ratio is None else f': {ratio:.2f}x'}", flush=True)
 
 
 def cpu_nanoseconds(processes):
@@ -283,7 +279,6 @@ def measure_subjects(options, varve, database, subjects, lines, scratch):
         "",
         f"nginx, files {middle(theirs, 'per_cpu_second'):,.0f}, p99 {middle(theirs, 'p99'):.1f} ms",
         ratio,
-        goal("0.5x", ratio >= 0.5),
     )
 
     port = free_port()
@@ -309,7 +304,7 @@ def measure_latency(options, varve, lines):
     loads = [Load(options, [varve.process], varve.port, "subject", lines, 256) for _ in range(options.turns)]
     p99 = middle(loads, "p99")
     text = f"256 connections: p50 {middle(loads, 'p50'):.1f} ms, p99 {p99:.1f} ms at {middle(loads, 'per_second'):,.0f}/s"
-    show("latency", text, None, goal("5 ms", p99 < 5))
+    show("latency", text)
     loads = [Load(options, [varve.process], varve.port, "subject", lines, 256, pause=50) for _ in range(options.turns)]
     show(
         "",
@@ -369,12 +364,7 @@ def measure_search(options, varve, names, scratch):
         loads = [Load(options, [varve.process], varve.port, "search", lines, 1) for _ in range(options.turns)]
         p50 = middle(loads, "p50")
         text = f"p50 {p50:.2f} ms, p99 {middle(loads, 'p99'):.1f} ms"
-        show(
-            what if what == "search" else "",
-            text if what == "search" else f"{what}: {text}",
-            None,
-            goal("5 ms", p50 < 5) if what == "search" else "",
-        )
+        show(what if what == "search" else "", text if what == "search" else f"{what}: {text}")
 
 
 def measure_writes(options, folder, lines, scratch):
@@ -406,7 +396,6 @@ def measure_writes(options, folder, lines, scratch):
             f"the same on MySQL {middle(theirs, 'per_second'):,.0f}/s, p50 {middle(theirs, 'p50'):.1f} ms, "
             f"p99 {middle(theirs, 'p99'):.1f} ms",
             ratio,
-            goal("5x", ratio >= 5),
         )
     finally:
         for server in servers:
@@ -452,7 +441,7 @@ def main():
             measure_search(options, varve, requested["names"], scratch)
         if servers:
             used = varve.resident_bytes() / 1e6
-            show("memory", f"{used:,.0f} MB with {options.subjects:,} subjects", None, goal("400 MB", used < 400))
+            show("memory", f"{used:,.0f} MB with {options.subjects:,} subjects")
         while servers:
             servers.pop().stop()
         if database:

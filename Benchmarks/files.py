@@ -38,19 +38,13 @@ ROWS = {
     "million": "listing 1,000,000 empty files; only when it is named",
 }
 
-# figure: unit, peer to compare with, the ratio of speeds that is aimed for
-GOALS = [
-    ("write", "ext4", 0.7),
-    ("read", "passthrough", 0.8),
-    ("create", "weed", 3),
-    ("list", "weed", 3),
-    ("delete", "weed", 3),
-    ("create", "juicefs", 1),
-    ("list", "juicefs", 1),
-    ("delete", "juicefs", 1),
-    ("stat", "passthrough", 0.9),
+# The figures whose ratio is printed, each with its peer.
+RATIOS = [
+    ("write", "ext4"),
+    ("read", "passthrough"),
+    *((name, peer) for peer in ("weed", "juicefs") for name in ("create", "list", "delete")),
+    ("stat", "passthrough"),
 ]
-MEMORY_GOAL = 512
 
 
 def fail(text):
@@ -264,10 +258,9 @@ class Bench:
     def show_head(self):
         print(f"{'':26}" + "".join(f"{mount.name:>13}" for mount in self.mounts), flush=True)
 
-    def show(self, name, unit, figures, is_goal=True):
+    def show(self, name, unit, figures):
         """Prints a line of the table. `figures` has one for each mount, by its name."""
-        if is_goal:
-            self.medians[name] = figures
+        self.medians[name] = figures
         cells = (
             f"{'-':>13}"
             if figures[mount.name] is None
@@ -376,14 +369,12 @@ class Bench:
         for index, (name, unit) in enumerate([("million", "MiB more"), ("  speed", "names/s"), ("  first name", "ms")]):
             self.show(name, unit, {mount: values[index] for mount, values in figures.items()})
 
-    def show_goals(self):
-        for name, peer, goal in GOALS:
+    def show_ratios(self):
+        for name, peer in RATIOS:
             figures = self.medians.get(name, {})
             if "varve" in figures and peer in figures:
                 ratio = figures["varve"] / figures[peer]
-                print(f"{name:8} {ratio:.2f}x the speed of {peer} (goal {goal}x: {'met' if ratio >= goal else 'missed'})")
-        if memory := self.medians.get("memory", {}).get("varve"):
-            print(f"{'memory':8} {memory:,.0f} MiB (goal {MEMORY_GOAL} MiB: {'met' if memory < MEMORY_GOAL else 'missed'})")
+                print(f"{name:8} {ratio:.2f}x the speed of {peer}")
 
 
 def drop_caches(kinds):
@@ -437,7 +428,7 @@ def main():
         bench.show_head()
         for row in options.rows or [row for row in ROWS if row != "million"]:
             getattr(bench, f"measure_{row}")()
-        bench.show_goals()
+        bench.show_ratios()
     finally:
         bench.stop()
         shutil.rmtree(scratch, ignore_errors=True)

@@ -44,9 +44,8 @@ class Broker:
         return int(re.search(r"VmRSS:\s+(\d+)", status)[1]) * 1024
 
 
-def show(what, text, ratio=None, goal=None):
-    verdict = "" if goal is None else f" (goal {goal}x: {'met' if ratio >= goal else 'missed'})"
-    print(f"{what:34} {text}{'' if ratio is None else f': {ratio:.2f}x'}{verdict}", flush=True)
+def show(what, text, ratio=None):
+    print(f"{what:34} {text}{'' if ratio is None else f': {ratio:.2f}x'}", flush=True)
 
 
 def main():
@@ -120,7 +119,7 @@ def main():
                 what = f"produce {size} B, {connections} connections"
                 show(what, f"{rate:,.0f}/s, p50 {p50 / 1000:.2f} ms, p99 {p99 / 1000:.2f} ms")
                 if size == 1024:
-                    show("", f"the log itself {rates[connections]:,.0f}/s", rate / rates[connections], 0.8)
+                    show("", f"the log itself {rates[connections]:,.0f}/s", rate / rates[connections])
                 other = statistics.median(turn[0] for turn in turns[noida])
                 show("", f"noida-db, in memory {other:,.0f}/s", rate / other)
 
@@ -136,13 +135,12 @@ def main():
         ]
         ours, copied, other = (statistics.median(column) for column in zip(*turns))
         show("consume", f"{ours / 1e6:,.0f} MB/s")
-        show("", f"read() and send() {copied / 1e6:,.0f} MB/s", ours / copied, 0.8)
-        show("", f"noida-db {other / 1e6:,.0f} MB/s", ours / other, 3)
+        show("", f"read() and send() {copied / 1e6:,.0f} MB/s", ours / copied)
+        show("", f"noida-db {other / 1e6:,.0f} MB/s", ours / other)
 
         _, p50, p99 = load("delay", varve.address, varve.topic("delay"), 1000)
         _, other50, other99 = load("delay", noida.address, noida.topic("delay"), 1000)
-        goal = "met" if p50 < 2000 and p99 < 10000 else "missed"
-        show("delay from producer to consumer", f"p50 {p50 / 1000:.2f} ms, p99 {p99 / 1000:.2f} ms (goal 2 and 10 ms: {goal})")
+        show("delay from producer to consumer", f"p50 {p50 / 1000:.2f} ms, p99 {p99 / 1000:.2f} ms")
         show("", f"noida-db, without syncs: p50 {other50 / 1000:.2f} ms, p99 {other99 / 1000:.2f} ms")
 
         count = 10_000
@@ -154,15 +152,10 @@ def main():
         time.sleep(1)
         each = (varve.resident_bytes() - before) / count
         consumers.communicate(b"\n")
-        show(
-            f"memory of {count:,} waiting consumers",
-            f"{each / 1024:.1f} KiB each (goal 32: {'met' if each < 32768 else 'missed'})",
-        )
+        show(f"memory of {count:,} waiting consumers", f"{each / 1024:.1f} KiB each")
 
         seconds = statistics.median(load("join", varve.address, f"group-{turn}", 1000)[0] for turn in range(options.turns))
-        show(
-            "group of 1,000 members", f"{seconds:.2f} s until all have partitions (goal 3: {'met' if seconds < 3 else 'missed'})"
-        )
+        show("group of 1,000 members", f"{seconds:.2f} s until all have partitions")
         varve.process.stop()
         noida.process.kill()
 

@@ -61,13 +61,12 @@ def run(varve):
 
 def main():
     figures = [run(sys.argv[1]) for _ in range(RUNS)]
-    for name, unit, goal, values in zip(
+    for name, unit, values in zip(
         ("ready after", "resident when idle", "ended after SIGTERM"),
         ("ms", "MiB", "ms"),
-        ("under 100", "under 25", "none"),
         zip(*figures),
     ):
-        print(f"{name:34} {statistics.median(values):6.1f} {unit}  [{min(values):.1f} .. {max(values):.1f}]   goal: {goal}")
+        print(f"{name:34} {statistics.median(values):6.1f} {unit}  [{min(values):.1f} .. {max(values):.1f}]")
 
 
 main()

@@ -196,19 +196,19 @@ class Load:
 
 
 ROWS = [
-    # name, what is done, bytes of a needle, how many there are to begin with, CPU goal beside weed
-    ("write-1k", "write", 1 << 10, 0, 0.27),
-    ("write-1k-durable", "durable", 1 << 10, 0, 0.333),
-    ("read-1k", "read", 1 << 10, 10_000, 0.22),
-    ("read-64k", "read", 64 << 10, 2_000, 0.222),
-    ("read-1m", "read", 1 << 20, 100, 0.222),
-    ("range-4k", "range", 1 << 20, 100, 0.222),
-    ("mixed-1k", "mixed", 1 << 10, 20_000, 0.222),
-    ("delete-1k", "delete", 1 << 10, 100_000, 0.333),
+    # name, what is done, bytes of a needle, how many there are to begin with
+    ("write-1k", "write", 1 << 10, 0),
+    ("write-1k-durable", "durable", 1 << 10, 0),
+    ("read-1k", "read", 1 << 10, 10_000),
+    ("read-64k", "read", 64 << 10, 2_000),
+    ("read-1m", "read", 1 << 20, 100),
+    ("range-4k", "range", 1 << 20, 100),
+    ("mixed-1k", "mixed", 1 << 10, 20_000),
+    ("delete-1k", "delete", 1 << 10, 100_000),
 ]
 
 
-REPLICATED = ("write-1k-replicated", "write", 1 << 10, 0, 1)
+REPLICATED = ("write-1k-replicated", "write", 1 << 10, 0)
 
 
 class Side:
@@ -267,18 +267,18 @@ class Files:
 
 
 def measure_row(row, sides, files, options):
-    name, kind, size, count, goal = row
+    name, kind, size, count = row
     if kind in ("read", "range"):
         sides = [*sides, files]
     if kind == "delete":
         count = count * options.seconds
     firsts = {side: side.fill(count, size) if count and kind != "delete" else 0 for side in sides}
     for connections in map(int, options.connections.split(",")):
-        measure((name, kind, size, count, goal), sides, firsts, connections, options)
+        measure((name, kind, size, count), sides, firsts, connections, options)
 
 
 def measure(row, sides, firsts, connections, options):
-    name, kind, size, count, goal = row
+    name, kind, size, count = row
     turns = {side: [] for side in sides}
     for _ in range(options.turns):
         for side in sides:
@@ -300,15 +300,14 @@ def measure(row, sides, firsts, connections, options):
     cpu, p99 = (lambda load: load.nanoseconds / 1000), (lambda load: load.p99 / 1000)
     print(
         f"{name:19} {connections:3} connections: {middle(ours, cpu):7.1f} µs vs {middle(theirs, cpu):7.1f} µs of CPU: "
-        f"{ratio:.2f}x (goal {goal}x: {'met' if ratio <= goal else 'missed'}); "
-        f"p99 {middle(ours, p99):.1f} ms vs {middle(theirs, p99):.1f} ms",
+        f"{ratio:.2f}x; p99 {middle(ours, p99):.1f} ms vs {middle(theirs, p99):.1f} ms",
         flush=True,
     )
     for loads in others:
         ratio = ratio_to(loads)
         print(
-            f"{'':18} {connections:3} connections: nginx {middle(loads, cpu):.1f} µs of CPU: {ratio:.2f}x "
-            f"(goal 1x: {'met' if ratio <= 1 else 'missed'}); p99 {middle(loads, p99):.1f} ms",
+            f"{'':18} {connections:3} connections: nginx {middle(loads, cpu):.1f} µs of CPU: {ratio:.2f}x; "
+            f"p99 {middle(loads, p99):.1f} ms",
             flush=True,
         )
 
@@ -384,9 +383,9 @@ def measure_start(options, master, scratch):
             full.stop()
         figures[name] = statistics.median(starts), statistics.median(bytes_each)
     (our_start, our_bytes), (their_start, their_bytes) = figures["varve"], figures["weed"]
-    print(f"start              {our_start:.2f} s vs {their_start:.2f} s: {our_start / their_start:.2f}x (goal 0.333x)")
+    print(f"start              {our_start:.2f} s vs {their_start:.2f} s: {our_start / their_start:.2f}x")
     print(
-        f"memory             {our_bytes:.1f} bytes a needle vs {their_bytes:.1f}: {our_bytes / their_bytes:.2f}x (goal 0.6x)",
+        f"memory             {our_bytes:.1f} bytes a needle vs {their_bytes:.1f}: {our_bytes / their_bytes:.2f}x",
         flush=True,
     )
 
@@ -463,7 +462,7 @@ def measure_shards(options, scratch):
                 ratio = statistics.median(a.nanoseconds / b.nanoseconds for a, b in zip(*turns.values()))
                 print(
                     f"{name + ('-four-lost' if missing else ''):20} {connections:3} connections: "
-                    f"{cpu[0]:7.1f} µs vs {cpu[1]:7.1f} µs of CPU: {ratio:.2f}x (goal 0.4x); "
+                    f"{cpu[0]:7.1f} µs vs {cpu[1]:7.1f} µs of CPU: {ratio:.2f}x; "
                     f"p99 {p99[0]:.1f} ms vs {p99[1]:.1f} ms",
                     flush=True,
                 )
@@ -533,13 +532,13 @@ def measure_cutting(options, scratch):
     # SeaweedFS leaves the shards to the kernel; we wait until they are on the disk.
     print(f"cutting            {ours:.2f} s, with shards synced, vs {theirs:.2f} s without, for {count} MiB")
     ours, theirs = both(work)
-    print(f"                   {ours:.2f} s vs {theirs:.2f} s of CPU: {ours / theirs:.2f}x (goal 0.333x)")
+    print(f"                   {ours:.2f} s vs {theirs:.2f} s of CPU: {ours / theirs:.2f}x")
     ours, theirs = both(rebuilds)
     print(f"rebuilding         {ours:.2f} s vs {theirs:.2f} s, while files are read")
     for name in cuts:
         before, during = statistics.median(calm[name]), statistics.median(busy[name])
         print(
-            f"reading meanwhile  {name}: p99 {during:.1f} ms, {before:.1f} ms before: {during / before:.1f}x (goal 2x)",
+            f"reading meanwhile  {name}: p99 {during:.1f} ms, {before:.1f} ms before: {during / before:.1f}x",
             flush=True,
         )
 
@@ -579,13 +578,13 @@ def measure_benchmark(options, scratch):
     for master, server in clusters:
         server.stop()
         master.stop()
-    for kind, goal in (("write", 0.333), ("read", 0.222)):
+    for kind in ("write", "read"):
         ours, theirs = turns[kind, "varve"], turns[kind, "weed"]
         ratio = statistics.median(a[0] / b[0] for a, b in zip(ours, theirs))
         (cpu, speed), (their_cpu, their_speed) = (map(statistics.median, zip(*figures)) for figures in (ours, theirs))
         print(
-            f"{'benchmark-' + kind:18}  16 connections: {cpu:7.1f} µs vs {their_cpu:7.1f} µs of CPU: {ratio:.2f}x "
-            f"(goal {goal}x: {'met' if ratio <= goal else 'missed'}); {speed:,.0f} a second vs {their_speed:,.0f}",
+            f"{'benchmark-' + kind:18}  16 connections: {cpu:7.1f} µs vs {their_cpu:7.1f} µs of CPU: {ratio:.2f}x; "
+            f"{speed:,.0f} a second vs {their_speed:,.0f}",
             flush=True,
         )
 

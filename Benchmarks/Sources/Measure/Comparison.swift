@@ -56,12 +56,9 @@ public struct Comparison: Sendable {
     return Double(threadCPUNanoseconds() - before) / Double(operations)
   }
 
-  /// Prints the row with its goal.
-  public func report(peerName: String, goal: String) {
+  public func report(peerName: String) {
     let speed = "\(digits(ours)) ns  vs  \(digits(peer)) ns (\(peerName))"
-    print(
-      "\(pad(name, 34)) \(pad(speed, 52)) time \(digits(ratio))x, speed \(digits(1 / ratio))x   goal: \(goal)"
-    )
+    print("\(pad(name, 34)) \(pad(speed, 52)) time \(digits(ratio))x, speed \(digits(1 / ratio))x")
   }
 }
 
@@ -100,6 +97,3 @@ public func rounded(_ value: Double) -> String {
 }
 
 public func times(_ value: Double) -> String { rounded(value) + "x" }
-
-/// The goal with its result.
-public func verdict(_ goal: String, _ isMet: Bool) -> String { "\(goal): \(isMet ? "met" : "missed")" }

@@ -32,17 +32,15 @@ import Protobuf
     let peer = { loadAndFree(message) }
     var lenient = CBORReadingOptions(duplicateKeys: .allowed)
     lenient.byteStrings = .shared
-    let comparisons: [(String, String, () -> Void)] = [
-      (
-        "decode to struct, streaming", "speed 1.0", { repeated { try stream(message, CBORReadingOptions()) } }
-      ),
-      ("decode to struct, keys unchecked", "-", { repeated { try stream(message, lenient) } }),
-      ("decode to CBORValue", "speed 1.0", { repeated { keep(try CBORValue(decoding: message)) } }),
-      ("decode to struct, Codable", "-", { repeated { try decodable(message) } }),
+    let comparisons: [(String, () -> Void)] = [
+      ("decode to struct, streaming", { repeated { try stream(message, CBORReadingOptions()) } }),
+      ("decode to struct, keys unchecked", { repeated { try stream(message, lenient) } }),
+      ("decode to CBORValue", { repeated { keep(try CBORValue(decoding: message)) } }),
+      ("decode to struct, Codable", { repeated { try decodable(message) } }),
     ]
-    for (name, goal, ours) in comparisons where isWanted(name) {
+    for (name, ours) in comparisons where isWanted(name) {
       Comparison(name, operations: operations, ours: ours, peer: peer)
-        .report(peerName: "cbor_load, free", goal: goal)
+        .report(peerName: "cbor_load, free")
     }
   }
 
@@ -101,7 +99,7 @@ import Protobuf
     ]
     for (name, ours) in comparisons where isWanted(name) {
       Comparison(name, operations: operations, ours: ours, peer: peer)
-        .report(peerName: "cbor_serialize_alloc", goal: "-")
+        .report(peerName: "cbor_serialize_alloc")
     }
     cbor_decref(&item)
   }

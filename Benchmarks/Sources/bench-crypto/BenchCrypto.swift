@@ -24,7 +24,7 @@ enum BenchCrypto {
       "SHA-256 one-shot, \(size) B", operations: rounds,
       ours: { for _ in 0..<rounds { keep(SHA256.hash(bytes.span.bytes)) } },
       peer: { peer_sha256(bytes, size, Int32(rounds)) }
-    ).report(peerName: "EVP_Digest", goal: "no slower")
+    ).report(peerName: "EVP_Digest")
   }
 
   private static func authenticating(_ size: Int) {
@@ -36,12 +36,12 @@ enum BenchCrypto {
       "HMAC-SHA-256, new key, \(size) B", operations: rounds,
       ours: { for _ in 0..<rounds { keep(HMAC<SHA256>.code(of: bytes.span.bytes, key: key.span.bytes)) } },
       peer: { peer_hmac_sha256(bytes, size, Int32(rounds)) }
-    ).report(peerName: "EVP_MAC", goal: "no slower")
+    ).report(peerName: "EVP_MAC")
     Comparison(
       "HMAC-SHA-256, kept key, \(size) B", operations: rounds,
       ours: { for _ in 0..<rounds { keep(keyed.code(of: bytes.span.bytes)) } },
       peer: { peer_hmac_sha256(bytes, size, Int32(rounds)) }
-    ).report(peerName: "EVP_MAC", goal: "no slower")
+    ).report(peerName: "EVP_MAC")
   }
 
   private static func sealing(_ size: Int, _ algorithm: AEADAlgorithm) throws {
@@ -65,7 +65,7 @@ enum BenchCrypto {
         }
       },
       peer: { peer_seal(bytes, size, Int32(rounds), algorithm == .aes256GCM ? 0 : 1) }
-    ).report(peerName: "EVP_CIPHER", goal: "within 15 %")
+    ).report(peerName: "EVP_CIPHER")
   }
 
   private static func verifying() throws {
@@ -81,7 +81,7 @@ enum BenchCrypto {
         }
       },
       peer: { peer_verify(message, message.count, Int32(rounds), 0) }
-    ).report(peerName: "EVP_DigestVerify", goal: "within 5 %")
+    ).report(peerName: "EVP_DigestVerify")
     let p256 = try P256.PrivateKey()
     let signature = try p256.sign(message.span.bytes)
     Comparison(
@@ -90,6 +90,6 @@ enum BenchCrypto {
         for _ in 0..<rounds { precondition(p256.publicKey.isValid(signature, of: message.span.bytes)) }
       },
       peer: { peer_verify(message, message.count, Int32(rounds), 1) }
-    ).report(peerName: "EVP_DigestVerify", goal: "within 5 %")
+    ).report(peerName: "EVP_DigestVerify")
   }
 }

@@ -27,7 +27,7 @@ enum BenchEncodings {
           peer: {
             for _ in 0..<operations { keep(direct(bytes)) }
           }
-        ).report(peerName: "crc32_iscsi called directly", goal: "time at most 1.05x")
+        ).report(peerName: "crc32_iscsi called directly")
       }
       bytes.withReadableBytes { bytes in
         Comparison(
@@ -39,7 +39,7 @@ enum BenchEncodings {
             let start = bytes.baseAddress?.assumingMemoryBound(to: UInt8.self)
             for _ in 0..<operations / 4 { keep(crc32_gzip_refl(0, start, UInt64(bytes.count))) }
           }
-        ).report(peerName: "crc32_gzip_refl called directly", goal: "to know")
+        ).report(peerName: "crc32_gzip_refl called directly")
       }
     }
   }
@@ -66,7 +66,7 @@ enum BenchEncodings {
           }
         },
         peer: { for _ in 0..<operations { foundation.encodeBase64() } }
-      ).report(peerName: "Data.base64EncodedData", goal: "to know")
+      ).report(peerName: "Data.base64EncodedData")
       var text = ByteBuffer()
       Base64.standard.encode(bytes.readable, into: &text)
       Comparison(
@@ -78,7 +78,7 @@ enum BenchEncodings {
           }
         },
         peer: { for _ in 0..<operations { foundation.decodeBase64() } }
-      ).report(peerName: "Data(base64Encoded:)", goal: "to know")
+      ).report(peerName: "Data(base64Encoded:)")
     }
   }
 }

@@ -34,7 +34,7 @@ func compareJSON() throws {
       }
     },
     peer: { attempt { for _ in 0..<operations { keep(try encoder.encode(sample)) } } }
-  ).report(peerName: "JSONEncoder", goal: "at least 15x")
+  ).report(peerName: "JSONEncoder")
 
   let read = {
     attempt {
@@ -47,7 +47,7 @@ func compareJSON() throws {
   Comparison(
     "JSON read into structs", operations: operations, ours: read,
     peer: { attempt { for _ in 0..<operations { keep(try decoder.decode(Subject.self, from: data)) } } }
-  ).report(peerName: "JSONDecoder", goal: "to know")
+  ).report(peerName: "JSONDecoder")
 
   Comparison(
     "JSON read into a tree", operations: operations,
@@ -61,7 +61,7 @@ func compareJSON() throws {
         for _ in 0..<operations { keep(try JSONSerialization.jsonObject(with: data) as? [String: Any]) }
       }
     }
-  ).report(peerName: "JSONSerialization", goal: "to know")
+  ).report(peerName: "JSONSerialization")
 
   Comparison(
     "JSON skip (check only)", operations: operations,
@@ -74,7 +74,7 @@ func compareJSON() throws {
         }
       }
     }, peer: read
-  ).report(peerName: "our read into structs", goal: "to know")
+  ).report(peerName: "our read into structs")
 
   Comparison(
     "the same, repeated keys refused", operations: operations,
@@ -87,7 +87,7 @@ func compareJSON() throws {
         }
       }
     }, peer: read
-  ).report(peerName: "our read into structs", goal: "to know")
+  ).report(peerName: "our read into structs")
   try compareNumbers()
   if let failure { throw failure }
 }
@@ -113,7 +113,7 @@ private func compareNumbers() throws {
       }
     },
     peer: { for _ in 0..<5 { do { keep(try encoder.encode(values)) } catch { failure = error } } }
-  ).report(peerName: "JSONEncoder", goal: "to know")
+  ).report(peerName: "JSONEncoder")
   let decoder = JSONDecoder()
   let data = Data([UInt8](target))
   Comparison(
@@ -132,7 +132,7 @@ private func compareNumbers() throws {
     peer: {
       for _ in 0..<5 { do { keep(try decoder.decode([Double].self, from: data)) } catch { failure = error } }
     }
-  ).report(peerName: "JSONDecoder", goal: "to know")
+  ).report(peerName: "JSONDecoder")
   if let failure { throw failure }
 }
 

@@ -109,7 +109,6 @@ struct CodeSpeed {
     let bytes = Double(codingPlan.sources * length)
     print(
       "\(name): \(rounded(bytes / comparison.ours)) GB/s of data, ISA-L from C "
-        + "\(rounded(bytes / comparison.peer)) GB/s, speed \(times(1 / comparison.ratio))  "
-        + verdict("goal 0.95x", 1 / comparison.ratio >= 0.95))
+        + "\(rounded(bytes / comparison.peer)) GB/s, speed \(times(1 / comparison.ratio))")
   }
 }

@@ -41,7 +41,7 @@ enum FilesBenchmark {
     check(fsync(raw) == 0)
 
     let small = 1024
-    compare("pwrite 1 KiB (CPU)", 20_000, wall: false, goal: "time <= 1.05x") {
+    compare("pwrite 1 KiB (CPU)", 20_000, wall: false) {
       try megabyte.withBytes {
         let bytes = UnsafeRawBufferPointer(rebasing: $0[..<small])
         for index in 0..<20_000 { try file.write(bytes, at: (index & 0xfff) * small) }
@@ -54,7 +54,7 @@ enum FilesBenchmark {
       }
     }
     var target = AlignedBuffer(bytes: 1 << 20)
-    compare("pread 1 KiB, cached (CPU)", 20_000, wall: false, goal: "time <= 1.10x") {
+    compare("pread 1 KiB, cached (CPU)", 20_000, wall: false) {
       try target.withMutableBytes {
         let bytes = UnsafeMutableRawBufferPointer(rebasing: $0[..<small])
         for index in 0..<20_000 { keep(try file.read(into: bytes, at: (index & 0xfff) * small)) }
@@ -69,7 +69,7 @@ enum FilesBenchmark {
     // preadv2 with RWF_NOWAIT (8), which Swift's Glibc module does not import.
     typealias ReadNoWait = @convention(c) (Int32, UnsafePointer<iovec>, Int32, Int, Int32) -> Int
     let readNoWait = unsafeBitCast(dlsym(nil, "preadv2"), to: ReadNoWait.self)
-    compare("readCached 1 KiB (CPU)", 20_000, wall: false, goal: "time <= 1.10x") {
+    compare("readCached 1 KiB (CPU)", 20_000, wall: false) {
       try target.withMutableBytes {
         let bytes = UnsafeMutableRawBufferPointer(rebasing: $0[..<small])
         for index in 0..<20_000 { keep(try file.readCached(into: bytes, at: (index & 0xfff) * small)) }
@@ -82,7 +82,7 @@ enum FilesBenchmark {
         }
       }
     }
-    compare("pwrite 1 KiB + fdatasync (wall)", 400, wall: true, goal: "time <= 1.05x") {
+    compare("pwrite 1 KiB + fdatasync (wall)", 400, wall: true) {
       try megabyte.withBytes {
         let bytes = UnsafeRawBufferPointer(rebasing: $0[..<small])
         for index in 0..<400 {
@@ -97,14 +97,14 @@ enum FilesBenchmark {
         }
       }
     }
-    compare("write 64 x 1 MiB, cached (wall)", 64, wall: true, goal: "time <= 1.02x") {
+    compare("write 64 x 1 MiB, cached (wall)", 64, wall: true) {
       for index in 0..<64 { try megabyte.withBytes { try file.write($0, at: index << 20) } }
     } peer: {
       for index in 0..<64 {
         check(megabyte.withBytes { pwrite(raw, $0.baseAddress, $0.count, index << 20) } == 1 << 20)
       }
     }
-    compare("read 64 x 1 MiB, cached (wall)", 64, wall: true, goal: "time <= 1.02x") {
+    compare("read 64 x 1 MiB, cached (wall)", 64, wall: true) {
       for index in 0..<64 { keep(try target.withMutableBytes { try file.read(into: $0, at: index << 20) }) }
     } peer: {
       for index in 0..<64 {
@@ -116,7 +116,7 @@ enum FilesBenchmark {
 
   /// Alternates between both and prints the row; `wall` selects wall time instead of CPU time.
   private static func compare(
-    _ name: String, _ operations: Int, wall: Bool, goal: String, ours: () throws -> Void,
+    _ name: String, _ operations: Int, wall: Bool, ours: () throws -> Void,
     peer: () throws -> Void
   ) {
     func time(_ body: () throws -> Void) -> Double {
@@ -135,7 +135,7 @@ enum FilesBenchmark {
       mine.append(time(ours))
       theirs.append(time(peer))
     }
-    Comparison(name, ours: mine, peer: theirs).report(peerName: "libc", goal: goal)
+    Comparison(name, ours: mine, peer: theirs).report(peerName: "libc")
   }
 
   private static func wallNanoseconds() -> UInt64 {

@@ -15,16 +15,15 @@ struct CachedAppends {
     let recordBytes: Int
     let batch: Int
     let records: Int
-    let goal: Double?
   }
 
   private var cases: [Case] {
     let scale = options.isShort ? 4 : 1
     return [
-      Case(recordBytes: 100, batch: 100, records: 4_000_000 / scale, goal: 5e6),
-      Case(recordBytes: 100, batch: 1, records: 2_000_000 / scale, goal: 2e6),
-      Case(recordBytes: 1024, batch: 100, records: 400_000 / scale, goal: nil),
-      Case(recordBytes: 1024, batch: 1, records: 400_000 / scale, goal: nil),
+      Case(recordBytes: 100, batch: 100, records: 4_000_000 / scale),
+      Case(recordBytes: 100, batch: 1, records: 2_000_000 / scale),
+      Case(recordBytes: 1024, batch: 100, records: 400_000 / scale),
+      Case(recordBytes: 1024, batch: 1, records: 400_000 / scale),
     ]
   }
 
@@ -38,7 +37,7 @@ struct CachedAppends {
       "\nCached appends, no sync, medians of \(options.runs) runs, in turns; records a second of CPU time.")
     var table = TextTable(
       .text(""), .number("varve"), .number("elapsed"), .number("C memcpy + pwrite of 64 KiB"),
-      .number("beside it"), .text("goal"))
+      .number("beside it"))
     for item in cases {
       var (ours, elapsed, raw): ([Double], [Double], [Double]) = ([], [], [])
       for _ in 0..<options.runs {
@@ -50,8 +49,7 @@ struct CachedAppends {
       table.append(
         "\(item.recordBytes) B, \(item.batch == 1 ? "one by one" : "batches of \(item.batch)")",
         "\(grouped(median(ours)))/s", "\(grouped(median(elapsed)))/s", "\(grouped(median(raw)))/s",
-        times(median(zip(ours, raw).map { $0 / $1 })),
-        item.goal.map { verdict("\(grouped($0))/s", median(ours) >= $0) } ?? "")
+        times(median(zip(ours, raw).map { $0 / $1 })))
     }
     print(table.text(), terminator: "")
   }

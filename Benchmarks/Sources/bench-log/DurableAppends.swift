@@ -17,8 +17,6 @@ struct DurableAppends {
   /// The size of the file that the raw loop overwrites: that of a segment.
   private static let fileBytes = 256 << 20
   private static let warmUpSeconds = 0.1
-  private static let goalOfRaw = 0.95
-  private static let goalOfPeers = 3.0
 
   init(_ options: Options, _ directory: FilePath) {
     self.options = options
@@ -87,27 +85,19 @@ struct DurableAppends {
     print("\n\(producers) producer\(producers == 1 ? "" : "s")")
     var table = TextTable(
       .text(""), .number("appends/s"), .number("p50 us"), .number("p99 us"), .number("per flush"),
-      .number("ours beside it"), .text("goal"))
-    func add(_ series: AppendSeries, _ beside: String, _ goal: String) {
+      .number("ours beside it"))
+    func add(_ series: AppendSeries, _ beside: String) {
       table.append(
         series.name, grouped(series.rate), rounded(series.p50), rounded(series.p99),
-        series.perFlush.map(rounded) ?? "-", beside, goal)
+        series.perFlush.map(rounded) ?? "-", beside)
     }
     func ratio(_ peer: AppendSeries) -> Double {
       median(zip(ours.runs, peer.runs).map { $0.rate / $1.rate })
     }
-    add(ours, "", "")
+    add(ours, "")
     let tail = median(zip(ours.runs, raw.runs).map { $0.latency.p99 / $1.latency.p99 })
-    add(
-      raw, "\(times(ratio(raw))), p99 \(times(tail))",
-      verdict("\(Self.goalOfRaw)x", ratio(raw) >= Self.goalOfRaw) + ", "
-        + verdict("p99 1x", tail <= 1))
-    let best = theirs.max { $0.rate < $1.rate }
-    for series in theirs {
-      let isMeasure = producers == 64 && series.name == best?.name
-      let goal = isMeasure ? verdict("\(Self.goalOfPeers)x", ratio(series) >= Self.goalOfPeers) : ""
-      add(series, times(ratio(series)), goal)
-    }
+    add(raw, "\(times(ratio(raw))), p99 \(times(tail))")
+    for series in theirs { add(series, times(ratio(series))) }
     print(table.text(), terminator: "")
   }
 }

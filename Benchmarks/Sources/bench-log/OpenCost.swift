@@ -8,8 +8,6 @@ struct OpenCost {
   private let options: Options
   private let directory: FilePath
 
-  private static let millisecondsMaximum = 20.0
-  private static let mebibytesMaximum = 10.0
   /// Disk space for the log's directory besides the records.
   private static let spareBytes = 2 << 30
 
@@ -40,11 +38,9 @@ struct OpenCost {
     }
     try files.removeTree(path)
     print("\nOpening a log of \(size) that was closed cleanly, medians of \(options.runs) processes.")
-    var table = TextTable(.text(""), .number(""), .text("goal"))
-    let (time, memory) = (median(milliseconds), median(mebibytes))
-    table.append("time to open", "\(rounded(time)) ms", verdict("20 ms", time < Self.millisecondsMaximum))
-    table.append(
-      "memory kept", "\(rounded(memory)) MiB", verdict("10 MiB", memory < Self.mebibytesMaximum))
+    var table = TextTable(.text(""), .number(""))
+    table.append("time to open", "\(rounded(median(milliseconds))) ms")
+    table.append("memory kept", "\(rounded(median(mebibytes))) MiB")
     print(table.text(), terminator: "")
   }
 

@@ -10,7 +10,6 @@ struct SequentialReads {
   private let directory: FilePath
 
   private static let bufferBytes = 256 << 10
-  private static let goal = 0.9
 
   init(_ options: Options, _ directory: FilePath) {
     self.options = options
@@ -40,11 +39,9 @@ struct SequentialReads {
     print(
       "\nReading \(rounded(Double(options.readBytes) / Double(1 << 30))) GiB from the page cache, "
         + "medians of \(options.runs) runs, in turns.")
-    var table = TextTable(.text(""), .number("GB/s"), .number("ours beside it"), .text("goal"))
-    table.append("varve, checksums computed", rounded(median(ours)), "", "")
-    table.append(
-      "C read(2) of 256 KiB", rounded(median(raw)), times(ratio), verdict("\(Self.goal)x", ratio >= Self.goal)
-    )
+    var table = TextTable(.text(""), .number("GB/s"), .number("ours beside it"))
+    table.append("varve, checksums computed", rounded(median(ours)), "")
+    table.append("C read(2) of 256 KiB", rounded(median(raw)), times(ratio))
     print(table.text(), terminator: "")
   }
 

@@ -10,13 +10,12 @@ import WebSocket
 struct EchoRow {
   let name: String
   let peerName: String
-  let goal: String
   /// A Python program that echoes messages on the port in its arguments.
   let peerScript: String
 
   static let all = [
     EchoRow(
-      name: "websocket-echo-websockets", peerName: "Python's websockets on uvloop", goal: "time 0.5x",
+      name: "websocket-echo-websockets", peerName: "Python's websockets on uvloop",
       peerScript: """
         import asyncio, logging, sys, uvloop
         from websockets.asyncio.server import serve
@@ -34,7 +33,7 @@ struct EchoRow {
         uvloop.run(main())
         """),
     EchoRow(
-      name: "websocket-echo-picows", peerName: "Python's picows on uvloop", goal: "time 1.0x",
+      name: "websocket-echo-picows", peerName: "Python's picows on uvloop",
       peerScript: """
         import asyncio, logging, sys, uvloop
         from picows import WSListener, WSMsgType, ws_create_server
@@ -61,7 +60,7 @@ struct EchoRow {
       mine.append(try cost(ours, seconds: seconds))
       theirs.append(try cost(peer, seconds: seconds))
     }
-    Comparison(name, ours: mine, peer: theirs).report(peerName: peerName, goal: goal)
+    Comparison(name, ours: mine, peer: theirs).report(peerName: peerName)
   }
 
   /// CPU nanoseconds of `server` per message with a thousand busy connections.

@@ -7,7 +7,6 @@ import TestKit
 struct GRPCRow {
   let name: String
   let peerName: String
-  let goal: String
   /// A program that serves varve.testing.v1.Echo; its arguments are the directory of echo_pb2.py and a port.
   let peerScript: String
 
@@ -17,7 +16,7 @@ struct GRPCRow {
 
   static let all = [
     GRPCRow(
-      name: "grpc-unary-grpcio", peerName: "grpcio with threads", goal: "time 0.333x",
+      name: "grpc-unary-grpcio", peerName: "grpcio with threads",
       peerScript: """
         import sys
         from concurrent import futures
@@ -34,7 +33,7 @@ struct GRPCRow {
         server.wait_for_termination()
         """),
     GRPCRow(
-      name: "grpc-unary-grpcio-aio", peerName: "grpcio with asyncio", goal: "time 0.333x",
+      name: "grpc-unary-grpcio-aio", peerName: "grpcio with asyncio",
       peerScript: """
         import asyncio, sys, uvloop
         sys.path.insert(0, sys.argv[1])
@@ -67,7 +66,7 @@ struct GRPCRow {
       mine.append(try cost(ours, body, seconds: seconds))
       theirs.append(try cost(peer, body, seconds: seconds))
     }
-    Comparison(name, ours: mine, peer: theirs).report(peerName: peerName, goal: goal)
+    Comparison(name, ours: mine, peer: theirs).report(peerName: peerName)
   }
 
   /// A framed message with a payload. The response has identical bytes, because the field has the same number there.

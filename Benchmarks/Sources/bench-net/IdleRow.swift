@@ -7,12 +7,11 @@ struct IdleRow {
   let name: String
   let manner: IdleClientProtocol
   let connections: Int
-  let goal: String
 
   static let all = [
-    IdleRow(name: "idle-plain", manner: .plain, connections: 10_000, goal: "8192 bytes"),
-    IdleRow(name: "idle-tls", manner: .tls, connections: 4_000, goal: "32768 bytes"),
-    IdleRow(name: "idle-http2", manner: .http2, connections: 10_000, goal: "none"),
+    IdleRow(name: "idle-plain", manner: .plain, connections: 10_000),
+    IdleRow(name: "idle-tls", manner: .tls, connections: 4_000),
+    IdleRow(name: "idle-http2", manner: .http2, connections: 10_000),
   ]
 
   func measure(_ servers: Servers) throws {
@@ -21,7 +20,7 @@ struct IdleRow {
     let mine = try bytes(try servers.ours(), servers)
     let theirs = try bytes(try servers.nginx(), servers)
     servers.stop()
-    print("\(name): \(mine) bytes a connection  vs  \(theirs) bytes (nginx)   goal: \(goal)")
+    print("\(name): \(mine) bytes a connection  vs  \(theirs) bytes (nginx)")
   }
 
   private func bytes(_ server: ServerProcess, _ servers: Servers) throws -> Int {

@@ -16,32 +16,25 @@ struct Row {
   let connections: Int
   var manner = Manner.plain
   var isBesideNghttpd = false
-  let goal: String
 
   static let all = [
-    Row(name: "http1-1k-memory", ourPath: "/memory/1k", peerPath: "/1k", connections: 64, goal: "time 0.8x"),
-    Row(name: "http1-1k-file", ourPath: "/1k", peerPath: "/1k", connections: 64, goal: "time 0.8x"),
-    Row(name: "http1-64k-file", ourPath: "/64k", peerPath: "/64k", connections: 64, goal: "time 0.9x"),
-    Row(name: "http1-1m-file", ourPath: "/1m", peerPath: "/1m", connections: 16, goal: "time 1.0x"),
-    Row(
-      name: "tls-1k-memory", ourPath: "/memory/1k", peerPath: "/1k", connections: 64, manner: .tls,
-      goal: "time 1.0x"),
-    Row(
-      name: "tls-1k-file", ourPath: "/1k", peerPath: "/1k", connections: 64, manner: .tls, goal: "time 1.0x"),
-    Row(
-      name: "tls-64k-file", ourPath: "/64k", peerPath: "/64k", connections: 64, manner: .tls,
-      goal: "time 1.0x"),
-    Row(
-      name: "tls-1m-file", ourPath: "/1m", peerPath: "/1m", connections: 16, manner: .tls, goal: "time 1.0x"),
+    Row(name: "http1-1k-memory", ourPath: "/memory/1k", peerPath: "/1k", connections: 64),
+    Row(name: "http1-1k-file", ourPath: "/1k", peerPath: "/1k", connections: 64),
+    Row(name: "http1-64k-file", ourPath: "/64k", peerPath: "/64k", connections: 64),
+    Row(name: "http1-1m-file", ourPath: "/1m", peerPath: "/1m", connections: 16),
+    Row(name: "tls-1k-memory", ourPath: "/memory/1k", peerPath: "/1k", connections: 64, manner: .tls),
+    Row(name: "tls-1k-file", ourPath: "/1k", peerPath: "/1k", connections: 64, manner: .tls),
+    Row(name: "tls-64k-file", ourPath: "/64k", peerPath: "/64k", connections: 64, manner: .tls),
+    Row(name: "tls-1m-file", ourPath: "/1m", peerPath: "/1m", connections: 16, manner: .tls),
     Row(
       name: "http2-1k-memory-nginx", ourPath: "/memory/1k", peerPath: "/1k", connections: 4,
-      manner: .http2(streams: 100), goal: "time 1.0x"),
+      manner: .http2(streams: 100)),
     Row(
       name: "http2-1k-file-nginx", ourPath: "/1k", peerPath: "/1k", connections: 4,
-      manner: .http2(streams: 100), goal: "time 1.0x"),
+      manner: .http2(streams: 100)),
     Row(
       name: "http2-1k-file-nghttpd", ourPath: "/1k", peerPath: "/1k", connections: 4,
-      manner: .http2(streams: 100), isBesideNghttpd: true, goal: "time 1.5x"),
+      manner: .http2(streams: 100), isBesideNghttpd: true),
   ]
 
   /// Results of one run of the load generator.
@@ -68,7 +61,7 @@ struct Row {
       theirs.append(try cost(peer, peerPath, seconds: seconds))
     }
     Comparison(name, ours: mine.map(\.nanoseconds), peer: theirs.map(\.nanoseconds))
-      .report(peerName: isBesideNghttpd ? "nghttpd" : "nginx", goal: goal)
+      .report(peerName: isBesideNghttpd ? "nghttpd" : "nginx")
     var line =
       "  \(mine.reduce(0) { $0 + $1.requests }) requests, \(allocations) allocations, connecting included"
     let (our99, their99) = (mine.compactMap(\.p99), theirs.compactMap(\.p99))

@@ -18,7 +18,6 @@ struct Commands {
   /// More callers than one batch holds, which shows the throughput of the write path without idle time.
   private static let manyCallers = 1024
   private static let rowsPerTransaction = 1000
-  private static let goal = 0.5
 
   init(_ options: Options, _ directory: FilePath) {
     self.options = options
@@ -106,19 +105,14 @@ struct Commands {
   }
 
   private func show(_ commands: [Double], _ many: [Double], _ appends: [Double], _ rows: [Double]) {
-    var table = TextTable(.text(""), .number("a second"), .number("ours beside it"), .text("goal"))
-    table.append("varve: commands, 64 callers", grouped(median(commands)), "", "")
-    table.append("varve: commands, 1,024 callers", grouped(median(many)), "", "")
-    let bound = zip(appends, rows).map { min($0, $1) }
-    let ratio = median(zip(commands, bound).map { $0 / $1 })
-    let logBinds = median(appends) < median(rows)
-    func add(_ name: String, _ rates: [Double], binds: Bool) {
-      table.append(
-        name, grouped(median(rates)), times(median(zip(commands, rates).map { $0 / $1 })),
-        binds ? verdict("\(Self.goal)x", ratio >= Self.goal) : "")
+    var table = TextTable(.text(""), .number("a second"), .number("ours beside it"))
+    table.append("varve: commands, 64 callers", grouped(median(commands)), "")
+    table.append("varve: commands, 1,024 callers", grouped(median(many)), "")
+    func add(_ name: String, _ rates: [Double]) {
+      table.append(name, grouped(median(rates)), times(median(zip(commands, rates).map { $0 / $1 })))
     }
-    add("the log's durable appends, 64 callers", appends, binds: logBinds)
-    add("C: SQLite rows, 1,000 a transaction", rows, binds: !logBinds)
+    add("the log's durable appends, 64 callers", appends)
+    add("C: SQLite rows, 1,000 a transaction", rows)
     print(table.text(), terminator: "")
   }
 }

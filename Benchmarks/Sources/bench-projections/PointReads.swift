@@ -11,7 +11,6 @@ struct PointReads {
   let options: Options
   let directory: FilePath
 
-  private static let goal = 2.0
   /// About 6,000 commands per second: the writer is always busy, and leaves one core to the reader.
   private static let pause = Duration.milliseconds(10)
   private static let entries = 100_000
@@ -40,15 +39,14 @@ struct PointReads {
       full.append(try await read(service, on: reader, besideCallersOf: tested, pause: nil))
     }
     var table = TextTable(
-      .text(""), .number("p50 us"), .number("p99 us"), .number("beside idle"), .text("goal"))
-    func add(_ name: String, _ tails: [Tail], hasGoal: Bool = false) {
+      .text(""), .number("p50 us"), .number("p99 us"), .number("beside idle"))
+    func add(_ name: String, _ tails: [Tail]) {
       let ratio = median(zip(tails, idle).map { $0.p99 / $1.p99 })
       table.append(
-        name, rounded(median(tails.map(\.p50))), rounded(median(tails.map(\.p99))), times(ratio),
-        hasGoal ? verdict("p99 at most \(Self.goal)x", ratio <= Self.goal) : "")
+        name, rounded(median(tails.map(\.p50))), rounded(median(tails.map(\.p99))), times(ratio))
     }
     add("nobody writes", idle)
-    add("64 callers write, 10 ms after each answer", paced, hasGoal: true)
+    add("64 callers write, 10 ms after each answer", paced)
     add("64 callers write as fast as they can, on the same cores", full)
     print(table.text(), terminator: "")
     await reader.shutdown()

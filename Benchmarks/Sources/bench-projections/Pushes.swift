@@ -19,7 +19,6 @@ struct Pushes {
 
   private static let contentBytes = 1024
   private static let spaces = 64
-  private static let goal = 2.0
 
   init(_ options: Options, _ directory: FilePath) {
     self.options = options
@@ -91,17 +90,15 @@ struct Pushes {
   }
 
   private func show(_ few: [Double], _ many: [Double], _ alone: [Double], _ together: [Double]) {
-    var table = TextTable(.text(""), .number("a second"), .number("ours beside it"), .text("goal"))
-    table.append("varve: pushes, 64 callers", grouped(median(few)), "", "")
-    table.append("varve: pushes, 1,024 callers", grouped(median(many)), "", "")
-    for (name, rates, isGoal) in [
-      ("C: libpq pipeline, each row durable by itself", alone, true),
-      ("C: libpq pipeline, 64 rows a transaction", together, false),
+    var table = TextTable(.text(""), .number("a second"), .number("ours beside it"))
+    table.append("varve: pushes, 64 callers", grouped(median(few)), "")
+    table.append("varve: pushes, 1,024 callers", grouped(median(many)), "")
+    for (name, rates) in [
+      ("C: libpq pipeline, each row durable by itself", alone),
+      ("C: libpq pipeline, 64 rows a transaction", together),
     ] {
       let ratio = median(zip(few, rates).map { $0 / $1 })
-      table.append(
-        name, grouped(median(rates)), times(ratio), isGoal ? verdict("\(Self.goal)x", ratio >= Self.goal) : ""
-      )
+      table.append(name, grouped(median(rates)), times(ratio))
     }
     print(table.text(), terminator: "")
   }

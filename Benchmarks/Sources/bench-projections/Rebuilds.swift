@@ -42,14 +42,13 @@ struct RowSeries {
     median(zip(ours.loads, peer.loads).map { $1.seconds / $0.seconds })
   }
 
-  static func show(_ rows: Int, _ ours: RowSeries, _ peer: RowSeries, goal: Double) {
+  static func show(_ rows: Int, _ ours: RowSeries, _ peer: RowSeries) {
     var table = TextTable(
-      .text(""), .number("rows/s"), .number("CPU ns a row"), .number("ours beside it"), .text("goal"))
-    table.append(ours.name, grouped(ours.rate(rows)), grouped(ours.processorNanoseconds(rows)), "", "")
+      .text(""), .number("rows/s"), .number("CPU ns a row"), .number("ours beside it"))
+    table.append(ours.name, grouped(ours.rate(rows)), grouped(ours.processorNanoseconds(rows)), "")
     let ratio = ratio(ours, peer)
     table.append(
-      peer.name, grouped(peer.rate(rows)), grouped(peer.processorNanoseconds(rows)), times(ratio),
-      verdict("\(goal)x", ratio >= goal))
+      peer.name, grouped(peer.rate(rows)), grouped(peer.processorNanoseconds(rows)), times(ratio))
     print(table.text(), terminator: "")
   }
 }
@@ -62,7 +61,6 @@ struct Rebuilds {
 
   /// The engine's batch size.
   static let rowsPerTransaction = 16_384
-  private static let goal = 0.85
 
   init(_ options: Options, _ directory: FilePath) {
     self.options = options
@@ -91,7 +89,7 @@ struct Rebuilds {
       try LocalFileSystem().removeTree(models.path)
       try LocalFileSystem().remove(file)
     }
-    RowSeries.show(options.events, ours, peer, goal: Self.goal)
+    RowSeries.show(options.events, ours, peer)
     try await tested.close()
     try LocalFileSystem().removeTree(path)
   }
@@ -116,7 +114,6 @@ struct PostgresRebuilds {
   let options: Options
   let directory: FilePath
 
-  private static let goal = 0.8
   private static let insert = """
     INSERT INTO peer_entries (partition, at_offset, account, cents, memo, time) VALUES ($1, $2, $3, $4, $5, $6)
     """
@@ -163,7 +160,7 @@ struct PostgresRebuilds {
       guard outcome == 0 else { throw BenchmarkFailure(String(cString: projection_peer_error())) }
       peer.loads.append(RowLoad(load))
     }
-    RowSeries.show(rows, ours, peer, goal: Self.goal)
+    RowSeries.show(rows, ours, peer)
     await loop.shutdown()
     try await tested.close()
     try LocalFileSystem().removeTree(path)
@@ -175,9 +172,6 @@ struct PostgresRebuilds {
 struct RebuildMemory {
   let options: Options
   let directory: FilePath
-
-  /// The maximum growth between a tenth of the rebuild and its end, in bytes.
-  private static let growthMaximum = 8 << 20
 
   init(_ options: Options, _ directory: FilePath) {
     self.options = options
@@ -202,9 +196,7 @@ struct RebuildMemory {
     for share in [0.1, 0.25, 0.5, 0.75, 1.0] {
       print("  at \(Int(share * 100)) %: \(grouped(Double(resident(after: share) >> 10))) KiB")
     }
-    print(
-      "  grown by \(grouped(Double((late - early) >> 10))) KiB,",
-      verdict("at most \(Self.growthMaximum >> 10) KiB", late - early <= Self.growthMaximum))
+    print("  grown by \(grouped(Double((late - early) >> 10))) KiB")
     try await tested.close()
     try LocalFileSystem().removeTree(path)
     try LocalFileSystem().removeTree(models.path)

@@ -59,15 +59,15 @@ struct BenchProtobuf {
       Comparison(
         "decode \(size)", operations: turns, ours: decode,
         peer: { check(protobuf_peer_decode(address, raw.count, UInt64(turns)), turns) }
-      ).report(peerName: "C++, heap", goal: "time <= 1.0x")
+      ).report(peerName: "C++, heap")
       Comparison(
         "decode \(size)", operations: turns, ours: decode,
         peer: { check(protobuf_peer_decode_arena(address, raw.count, UInt64(turns)), turns) }
-      ).report(peerName: "C++, fresh arena", goal: "none")
+      ).report(peerName: "C++, fresh arena")
       Comparison(
         "encode \(size)", operations: turns, ours: { encodeAll(record, turns: turns) },
         peer: { check(protobuf_peer_encode(address, raw.count, UInt64(turns)), turns * raw.count) }
-      ).report(peerName: "C++", goal: "none")
+      ).report(peerName: "C++")
     }
   }
 

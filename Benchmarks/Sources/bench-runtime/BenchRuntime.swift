@@ -61,7 +61,7 @@ struct BenchRuntime {
     }
     let allocations = echo_allocations() - allocationsBefore
     Comparison("echo 1 KiB, 64 connections, CPU", ours: ours, peer: theirs)
-      .report(peerName: "C epoll loop", goal: "time 1.1x")
+      .report(peerName: "C epoll loop")
     let each = Double(allocations) / Double(requests * runs)
     print("  allocations of the whole process: \(allocations), \(each) a request (connecting included)")
     print("  loop: \(loop.statistics)")
@@ -80,7 +80,7 @@ struct BenchRuntime {
         allocations = result.allocations
       }
       print(
-        "\(name): \(median(figures)) ns, \(allocations) allocations in \(tasks * rounds)   goal: 250 ns, 0")
+        "\(name): \(median(figures)) ns, \(allocations) allocations in \(tasks * rounds)")
     }
   }
 
@@ -165,7 +165,7 @@ struct BenchRuntime {
     while server.statistics.open < count { usleep(1000) }
     usleep(100_000)
     let each = (echo_heap_bytes() - before) / UInt64(count)
-    print("idle connection: \(each) bytes of heap   goal: about 1 KiB")
+    print("idle connection: \(each) bytes of heap")
     for client in clients { close(client) }
   }
 

@@ -41,14 +41,12 @@ struct BenchSync {
     // Warm up: the first connections allocate shared state.
     for path in ["/sync", "/bare"] { try connectClients(100, at: path, server).end() }
     var clients: [IdleClientsProcess] = []
-    for (path, name, goal) in [
-      ("/sync", "subscribed connection", "24,576 bytes"), ("/bare", "bare WebSocket", "none"),
-    ] {
+    for (path, name) in [("/sync", "subscribed connection"), ("/bare", "bare WebSocket")] {
       let before = try IdleClientsProcess.residentBytes(of: getpid())
       clients.append(try connectClients(subscribers, at: path, server))
       await server.settle()
       let each = (try IdleClientsProcess.residentBytes(of: getpid()) - before) / subscribers
-      print("a \(name) at rest: \(grouped(Double(each))) bytes   goal: \(goal)")
+      print("a \(name) at rest: \(grouped(Double(each))) bytes")
     }
     for bytes in [100, 10_000] {
       var (ours, theirs): ([Double], [Double]) = ([], [])
@@ -61,7 +59,7 @@ struct BenchSync {
         "\(subscribers) subscribers, \(bytes) bytes", ours: Array(ours.dropFirst()),
         peer: Array(theirs.dropFirst())
       )
-      .report(peerName: "bare WebSockets", goal: "speed 0.7x")
+      .report(peerName: "bare WebSockets")
     }
     for process in clients { process.end() }
     await server.stop()

@@ -44,7 +44,7 @@ struct ServedPushes {
         theirs.append(load.seconds * 1e9 / Double(rows))
       }
       Comparison("a record, \(batch) in a push", ours: ours, peer: theirs)
-        .report(peerName: "libpq pipeline, durable", goal: "speed 2x")
+        .report(peerName: "libpq pipeline, durable")
     }
     withExtendedLifetime(server) {}
   }
@@ -145,7 +145,7 @@ struct ServedPushes {
       theirs.append(load.seconds * 1e9 / Double(rows))
     }
     Comparison("a record pulled", ours: ours, peer: theirs).report(
-      peerName: "SQLite alone", goal: "speed 0.5x")
+      peerName: "SQLite alone")
     print("memory of the server: \(before >> 20) MiB before, \(most >> 20) MiB at the most")
   }
 }

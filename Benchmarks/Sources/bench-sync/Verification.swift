@@ -27,7 +27,7 @@ enum Verification {
       }
     } peer: {
       verify(signatures: 1)
-    }.report(peerName: "OpenSSL, one signature", goal: "speed 0.8x")
+    }.report(peerName: "OpenSSL, one signature")
 
     let holders = try (0..<6).map { _ in try Holder() }
     var chain = ""
@@ -57,7 +57,7 @@ enum Verification {
       }
     } peer: {
       verify(signatures: 5)
-    }.report(peerName: "OpenSSL, five signatures", goal: "speed 0.7x")
+    }.report(peerName: "OpenSSL, five signatures")
   }
 
   private static func verify(signatures: Int) {

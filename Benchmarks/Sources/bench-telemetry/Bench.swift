@@ -20,13 +20,13 @@ struct Bench {
       "counter increment", operations: operations,
       ours: { for _ in 0..<operations { counter.increment() } },
       peer: { peer_increment(UInt64(operations)) }
-    ).report(peerName: "C relaxed atomic add", goal: "1.0x")
+    ).report(peerName: "C relaxed atomic add")
     let histogram = Histogram(buckets: .seconds)
     Comparison(
       "histogram observe", operations: operations,
       ours: { for i in 0..<UInt64(operations) { histogram.observe((i & 1023) &* 1000) } },
       peer: { peer_observe(UInt64(operations)) }
-    ).report(peerName: "C search + 2 atomic adds", goal: "1.0x")
+    ).report(peerName: "C search + 2 atomic adds")
   }
 
   static func logs() async throws {
@@ -42,7 +42,7 @@ struct Bench {
         }
       },
       peer: { peer_disabled(UInt64(disabled)) }
-    ).report(peerName: "C relaxed load + branch", goal: "1-2 ns")
+    ).report(peerName: "C relaxed load + branch")
 
     // Measures the calling thread only; the writer has its own. Batches fit the queue, and are flushed between
     // measurements.
@@ -59,7 +59,7 @@ struct Bench {
           keep(pipeline.flush(within: .seconds(5)))
           peer_log(UInt64(batch))
         }
-      ).report(peerName: "C snprintf + stdio", goal: "1.0x")
+      ).report(peerName: "C snprintf + stdio")
     }
     lines("line to a null sink", log)
     let ids = RequestIDSource()
@@ -71,7 +71,7 @@ struct Bench {
       "attach an id to a logger", operations: requests,
       ours: { for _ in 0..<requests { keep(log.with(requestID: ids.next())) } },
       peer: { for _ in 0..<requests { keep(ids.next()) } }
-    ).report(peerName: "making the id alone", goal: "")
+    ).report(peerName: "making the id alone")
     let id = ids.next()
     var context: [Double] = []
     for _ in 0..<9 {

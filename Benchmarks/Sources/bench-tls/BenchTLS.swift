@@ -77,7 +77,7 @@ struct BenchTLS {
     let allocations = Double(echo_allocations() - allocationsBefore) / Double(requests * runs)
     for _ in 0..<runs { theirs.append(measure(tls_peer_port(peer), tls_peer_clock(peer))) }
     Comparison("a file of \(bytes >> 10) KiB by TLS 1.3, CPU", ours: ours, peer: theirs)
-      .report(peerName: "OpenSSL on a blocking socket", goal: "time 1.0x")
+      .report(peerName: "OpenSSL on a blocking socket")
     print("  \(allocations) allocations an answer, those of the client included")
   }
 
@@ -123,7 +123,7 @@ struct BenchTLS {
     let after = heap(holding: count)
     while server.statistics.open > 0 { usleep(1000) }
     let each = Int(after.heap - before.heap) / (count - 100)
-    print("idle TLS connection: \(each) bytes of heap   goal: 32 KiB")
+    print("idle TLS connection: \(each) bytes of heap")
     print("  resident: \((Int(after.resident) - Int(before.resident)) / (count - 100)) bytes")
   }
 
