@@ -1,4 +1,4 @@
-"""Logs in to the trial accounts of `varve sync try`, and prints an access token: sync-login.py HOST:PORT USER"""
+"""Logs in to the trial accounts of `make run` or `varve sync try`, and prints an access token: sync-login.py HOST:PORT USER"""
 
 import base64
 import hashlib

@@ -1,7 +1,8 @@
 """The YAML blocks of README.md and docs/ are loaded, and their shell blocks are run as a reader would paste them.
 
 The blocks of a page run in order in one shell. It has network, process and mount namespaces of its own, so the addresses in the
-blocks are free, and nothing that they start outlives the test.
+blocks are free, and nothing that they start outlives the test. The tour, the guides and the pages for operators run beside
+the node of `make run`, which they must not stop.
 """
 
 import re
@@ -20,18 +21,20 @@ PRELUDE = f"""
 ip link set lo up
 ip address add 10.0.0.1/32 dev lo
 ip address add 10.0.0.7/32 dev lo
-echo '127.0.0.1 localhost db1 files.example' > hosts
-mount --bind hosts /etc/hosts
 PATH={PROGRAMS}:{ROOT}/.venv/bin:{ROOT}/.peers/bin:{CLIENT_PROGRAMS}:$PATH
 # The program has been built, and the tests are running already.
 swift() {{ echo {PROGRAMS}; }}
 make() {{ command make --dry-run --directory {ROOT} "$@"; }}
 export PYTEST_ADDOPTS=--collect-only
 await() {{ until "$@" >/dev/null 2>&1; do sleep 0.1; done; }}
-ready() {{ await curl -f http://127.0.0.1:7070/readyz; }}
+ready() {{ await curl -f http://127.0.0.1:${{1:-7070}}/readyz; }}
 stop() {{ kill $node; wait $node; }}
 master() {{ weed master -ip=$1 -mdir=. -peers=none -telemetry=false 2>master.log & await curl -f $1:9333/dir/status; }}
 set -ex
+"""
+BESIDE_MAKE_RUN = """scripts/run varve data & make_run=$!; disown; ready; await mountpoint data/mnt
+{}
+kill -0 $make_run; ready
 """
 FILE_SYSTEM = """varve serve --set 'files.disks={a: {path: a}, b: {path: b}, c: {path: c}}' --set files.data_chunks=2 \\
   --set files.parity_chunks=1 & node=$!; ready"""
@@ -40,67 +43,42 @@ IN_BACKGROUND = "{} & node=$!; ready"
 
 # The steps that a page describes in prose. Each text is replaced once, and `{}` in the replacement stands for it.
 STEPS = {
-    "README.md": {"PATH=": "scripts/run varve data & node=$!; ready; await mountpoint data/mnt\n{}"},
     "docs/start/install.md": {"varve config show": "cp block-0.yaml varve.yaml\n{}", "varve serve -c varve.yaml": IN_BACKGROUND},
     "docs/guides/capture.md": {
-        "varve serve -c varve.yaml --data data": f"{MYSQL}\ncp block-0.yaml varve.yaml\n{IN_BACKGROUND}",
+        "varve serve -c varve.yaml": f"{MYSQL}\ncp block-0.yaml varve.yaml\n{IN_BACKGROUND} 7071",
         "curl -s http://127.0.0.1:7700": """stop; meilisearch --no-analytics 2>meilisearch.log &
-            varve serve -c block-1.yaml --data search & node=$!; ready
+            varve serve -c block-1.yaml & ready 7072
             await curl -f http://127.0.0.1:7700/indexes/subjects/documents/1; {}""",
     },
     "docs/guides/bangumi/api.md": {
         "mysqldump": f"{MYSQL}\n{{}}",
-        "--set bangumi.http.listen=127.0.0.1:3000": IN_BACKGROUND,
-        "MYSQL_DSN": "stop; {}",
-        "varve bangumi serve": "{} & node=$!; await curl -fA test/1 http://127.0.0.1:3000/v0/subjects/1; stop",
+        "varve bangumi serve": "{} & node=$!; await curl -fA test/1 http://127.0.0.1:3001/v0/subjects/1; stop",
+        "curl -A": "curl -f -A",
     },
-    "docs/guides/bangumi/workers.md": {"--set bangumi.timeline=true": IN_BACKGROUND},
+    "docs/guides/bangumi/workers.md": {"curl -s": "curl -f"},
     "docs/internals/fault-testing.md": {"scripts/crash-test": "test -x scripts/crash-test # {}"},
-    "docs/guides/files/overview.md": {"cp -r docs": "scripts/run varve data & node=$!; ready; await mountpoint data/mnt\n{}"},
     "docs/reference/protocols/files-grpc.md": {"(umask 077": f"{FILE_SYSTEM}\n{{}}"},
     "docs/guides/files/from-wormfs.md": {
-        "export VARVE_CONFIG": "mkdir config; cp docs/examples/storage_node.yaml config; touch data/metadata.db\n{}",
-        "varve serve": IN_BACKGROUND,
+        "export VARVE_CONFIG": "mkdir config; cp ../../docs/examples/storage_node.yaml config; touch data/metadata.db\n{}",
+        "varve serve": "{} --set admin.listen=127.0.0.1:7071 --set files.listen=127.0.0.1:4003 & ready 7071",
         # WormFS itself is not among the peers.
         "wormfs store": "# {}",
     },
     "docs/operating/log.md": {
-        "export VARVE_TOKEN": "varve serve -c block-0.yaml --data db1 & node=$!; await curl -f --cacert ca.pem https://db1:7070/readyz\n{}",
-        "--follow --node https://db1:7070 --tls-ca ca.pem": "{} >followed & await test -s followed; kill $!",
-        "varve log topic create jobs\n": "stop; unset VARVE_TOKEN; rm -r data\n{}",
+        "--follow --node http://127.0.0.1:7070": "{} >followed & await test -s followed; kill $!",
         "kill -9 $writer; wait $writer;": "set +e; {} set -e;",
-    },
-    "docs/guides/files/mount.md": {
-        "apt-get install": f"""{FILE_SYSTEM}; mkdir srv/files local
-            (umask 077; (openssl rand -hex 32; echo role=admin) | tee alice.psk >data/identities/alice.psk)
-            await varve files list --node 127.0.0.1:4002 --user alice --key-file alice.psk
-            {{}} --simulate""",
-        "umount": "await mountpoint srv/files; mkdir srv/files/test; {}",
-        "python3 Tests/System/mount/posix.py /tmp/local": """wait $!
-            varve mount files.example:4002 srv/files --user alice --key-file alice.psk & await mountpoint srv/files
-            python3 Tests/System/mount/posix.py $PWD/local""",
     },
     "docs/operating/projections.md": {
         # No projection has stopped, so the command is refused, but not for its arguments.
-        "'written by a test' --data tour": "{} 2>refused || test $? != 64",
-        "kill %1 %2": "kill $(jobs -p)",
+        "'written by a test'": "{} 2>refused || test $? != 64",
     },
-    "docs/guides/sync/server.md": {"varve sync try": IN_BACKGROUND + "; stop"},
-    "docs/operating/tls.md": {
-        "install -m 600": """cp node.key new.key; cp node.pem new.pem; mkdir etc/varve/tls; cp node.key node.pem etc/varve/tls
-            varve serve --set admin.tls.certificate_file=etc/varve/tls/node.pem --set admin.tls.key_file=etc/varve/tls/node.key &
-            await curl -f --cacert ca.pem https://127.0.0.1:7070/readyz; {}"""
-    },
+    "docs/guides/sync/server.md": {"127.0.0.1:5400": "{} & node=$!; ready 5400; stop"},
     "docs/guides/volume-server/server.md": {
         "varve volume": "master 10.0.0.1; mkdir srv/a srv/b; {}",
         "10.0.0.2:9333": """{} -minFreeSpace=0 &
             await curl -f 10.0.0.7:8080/healthz
             grpcurl -plaintext -d '{"volume_id": 3, "version": 3}' 10.0.0.7:18080 volume_server_pb.VolumeServer/AllocateVolume
             await curl -f -T <(echo '{"name": "a", "score": 11}') 10.0.0.7:8080/3,01637037d6""",
-    },
-    "docs/guides/volume-server/volume-map.md": {
-        "varve volume ": "master 127.0.0.1; mkdir srv/volumes; {}",
-        "curl -s": "await sh -c 'curl 127.0.0.1:9333/dir/status | grep 8080'; {}",
     },
 }
 LONG = ["docs/guides/capture.md", "docs/guides/bangumi/api.md", "docs/guides/files/overview.md", "docs/guides/files/mount.md"]
@@ -138,8 +116,7 @@ def desk(folder):
     (folder / "srv").mkdir()
     (folder / "etc/varve").mkdir(parents=True)
     request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=db1"]
-    names = ["-addext", "subjectAltName=DNS:db1,IP:127.0.0.1"]
-    run(["openssl", *request, *names, "-keyout", "node.key", "-out", "node.pem"], cwd=folder)
+    run(["openssl", *request, "-keyout", "node.key", "-out", "node.pem"], cwd=folder)
     shutil.copy(folder / "node.pem", folder / "ca.pem")
     return folder
 
@@ -178,8 +155,8 @@ def start_peers(page, folder):
         mysql.sql(*filter(str.strip, blocks("docs/guides/capture.md", "sql")[0][1].split(";\n")))
         mysql.sql("CREATE USER user@'%' IDENTIFIED BY 'password'", "GRANT ALL ON bangumi.* TO user@'%', varve@'%'")
     if page == "docs/guides/files/from-wormfs.md":
-        wormfs_directory.create(folder / "data/chunks")
-        wormfs_directory.store(folder / "data/chunks", "/videos/new.mp4", b"a video")
+        wormfs_directory.create(folder / "srv/wormfs/data/chunks")
+        wormfs_directory.store(folder / "srv/wormfs/data/chunks", "/videos/new.mp4", b"a video")
 
 
 @pytest.mark.needs("root", "fuse")
@@ -192,6 +169,8 @@ def test_commands_succeed(page, desk):
     for text, replacement in STEPS.get(page, {}).items():
         assert text in script, f"{page} has changed: STEPS names {text!r}"
         script = script.replace(text, replacement.replace("{}", text), 1)
+    if page.startswith(("README.md", "docs/guides/", "docs/operating/")):
+        script = BESIDE_MAKE_RUN.format(script)
     (desk / "page.sh").write_text(PRELUDE + relocated(script, desk))
     write_configurations(page, desk)
     start_peers(page, desk)
