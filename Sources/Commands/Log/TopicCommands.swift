@@ -87,7 +87,7 @@ struct TopicDeleteCommand: DataCommand {
     "delete", "Delete a topic with all its records.",
     purpose: """
       Also removes the positions of the topic's consumers. A topic in the configuration of the node is \
-      created again, empty, at the next start.
+      created again, empty, at the next start. A topic that only the node writes needs the node stopped.
       """,
     examples: [CommandExample("varve log topic delete jobs --yes", "Delete a topic.")],
     exitCodes: ExitCodes.writingLog)

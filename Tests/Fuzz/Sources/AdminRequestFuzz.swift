@@ -15,5 +15,14 @@ let adminRequestFuzz = FuzzTarget(name: "admin-request") { bytes in
   check(Page<AuditEntry>.self)
   check(Problem.self)
   check([String: [UInt16]].self)
-  if let request = try? json.decoded(as: ListRequest.self) { _ = try? Page(["a", "b"], request) { $0 } }
+  if let request = try? json.decoded(as: ListRequest.self) {
+    let items = [ListedItem(name: "a", size: 1), ListedItem(name: "b", size: nil)]
+    guard let page = try? Page(items, request, sortedBy: \.name) else { return }
+    law(page.items.count <= page.total && page.total <= items.count, "a page has more items than its list")
+  }
+}
+
+private struct ListedItem: Codable {
+  let name: String
+  let size: Int?
 }

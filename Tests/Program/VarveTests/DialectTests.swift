@@ -47,6 +47,8 @@ import Testing
       return phrases.contains { texts.joined(separator: " ").lowercased().contains($0) }
     }
     #expect(
-      found.map(\.0).sorted() == ["files recover", "log import", "log migrate", "log repair"])
+      found.map(\.0).sorted() == [
+        "files recover", "log import", "log migrate", "log repair", "log topic delete",
+      ])
   }
 }

@@ -5,6 +5,7 @@ the services are down for a while (--seconds); afterwards all effects must have 
 """
 
 import json
+import re
 import shutil
 import signal
 import sqlite3
@@ -96,7 +97,10 @@ class Site:
             "GRPC_PORT": self.grpc_port,
         }
         worker = Process([VARVE, "worker", name], self.folder / "worker.log", env=env, cwd=self.folder)
-        worker.wait_until("the worker to start", lambda: get(port, "/metrics"), ignoring=OSError)
+        worker.wait_until("the worker to start", lambda: "node ready" in worker.output())
+        assert get(port, "/metrics")
+        first = re.search(r"service (?:ready|not ready yet).*?service\W+(?!loops)([a-z-]+)", worker.output())
+        assert first[1] == "admin", "the admin port opens first"
         return worker
 
 

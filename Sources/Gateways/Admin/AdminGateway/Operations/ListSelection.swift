@@ -31,7 +31,7 @@ struct ListSelection {
   /// - Parameter members: returns the names of the members of an item.
   init(_ request: some PageRequest, members: () -> [String]) throws {
     func checked(_ name: Substring) throws -> String {
-      if members().contains(String(name)) { return String(name) }
+      if members().contains(where: { name == $0 || name.hasPrefix("\($0).") }) { return String(name) }
       throw CommandFailure(
         .usage, "the items of this list have no member \(Quoting.quoted(name.prefix(64)))",
         hint: "they have \(members().joined(separator: ", "))")
@@ -66,10 +66,10 @@ struct ListSelection {
     guard isFiltered || isOrdered else { return Place(value: .null, key: key) }
     let members = try JSONValue(encoding: item)
     for condition in conditions
-    where !Self.holds(members[condition.member] ?? .null, condition.comparison, condition.operand) {
+    where !Self.holds(Self.member(condition.member, of: members), condition.comparison, condition.operand) {
       return nil
     }
-    guard let order, let value = members[order.member], value != .null else {
+    guard let value = order.map({ Self.member($0.member, of: members) }), value != .null else {
       return Place(value: .null, key: key)
     }
     let text = String(Self.text(of: value).prefix(Self.orderedCharactersMaximum))
@@ -96,6 +96,11 @@ struct ListSelection {
   }
 
   // MARK: Values
+
+  /// A name with dots, such as `settings.partitions`, leads into objects. A member that they lack is null.
+  private static func member(_ name: String, of item: JSONValue) -> JSONValue {
+    item[name] ?? name.split(separator: ".").reduce(item) { $0[String($1)] ?? .null }
+  }
 
   private static func text(of value: JSONValue) -> String { value.string ?? value.text() }
 
