@@ -25,6 +25,7 @@ public final class Consumer<Element: Sendable>: Sendable {
     /// The channel on which the consumer waits while it has no messages in hand.
     var awaited: Channel?
     var failure: (action: String, cause: String)?
+    var obstacle: String?
     var backoff = Consumer.restartBackoff
   }
 
@@ -43,7 +44,7 @@ public final class Consumer<Element: Sendable>: Sendable {
   ///   - deadLetters: takes the messages that can never be processed. Without it, such a message holds the consumer up.
   ///   - processed: counts the messages before the stored position, dead letters included.
   ///   - rejected: counts the dead letters.
-  ///   - health: is degraded while the consumer fails.
+  ///   - health: is degraded while the consumer fails, or its source holds messages back.
   public init(
     _ action: String, reading source: any ConsumerSource<Element>, deadLetters: (any DeadLetterStore)? = nil,
     processed: Counter = Counter(), rejected: Counter = Counter(), health: HealthComponent? = nil,
@@ -140,6 +141,7 @@ public final class Consumer<Element: Sendable>: Sendable {
     /// cancelled.
     public func next() async throws -> [Element]? {
       guard let batch = try await consumer.receive(from: channel) else { return nil }
+      consumer.record(obstacle: batch.obstacle)
       try await consumer.reject(batch.malformed)
       progress.withLock { progress in
         progress.store = batch.commit
@@ -239,7 +241,20 @@ public final class Consumer<Element: Sendable>: Sendable {
 
   private func recordSuccess(of action: String) {
     guard state.withLock({ $0.failure?.action == action ? $0.failure.take() : nil }) != nil else { return }
-    health?.state = .ready
+    showObstacle()
     logger.info("\(action) works again")
+  }
+
+  private func record(obstacle: String?) {
+    let (previous, isFailing) = state.withLock { (exchange(&$0.obstacle, with: obstacle), $0.failure != nil) }
+    if obstacle == previous { return }
+    if !isFailing { showObstacle() }
+    guard let obstacle else { return logger.info("\(action) is no longer held up") }
+    logger.warning("\(action) is held up", ["cause": .string(obstacle)])
+  }
+
+  private func showObstacle() {
+    health?.state =
+      state.withLock { $0.obstacle }.map { .degraded(reason: "\(action) is held up: \($0)") } ?? .ready
   }
 }

@@ -19,6 +19,8 @@ public struct ConsumerBatch<Element: Sendable>: Sendable {
   public let malformed: [DeadLetter]
   /// Stores the position after these messages.
   public let commit: @Sendable () async throws -> Void
+  /// The reason why the source has been holding back further messages for a while.
+  var obstacle: String?
 
   public init(
     _ elements: [Element], malformed: [DeadLetter] = [], commit: @escaping @Sendable () async throws -> Void
@@ -54,7 +56,9 @@ private struct DecodingSource<Source: ConsumerSource, Element: Sendable>: Consum
           malformed.append(letter)
         }
       }
-      try await send(ConsumerBatch(elements, malformed: malformed, commit: batch.commit))
+      var decoded = ConsumerBatch(elements, malformed: malformed, commit: batch.commit)
+      decoded.obstacle = batch.obstacle
+      try await send(decoded)
     }
   }
 }
@@ -81,6 +85,8 @@ public struct TopicSource: ConsumerSource {
   private static let bytesMaximum = 4 << 20
   /// The longest time for which a new partition goes unnoticed.
   private static let lookupInterval = Duration.seconds(1)
+  /// The time for which an open transaction may hold back a partition before that is reported.
+  private static let transactionPatience = Duration.seconds(15)
 
   public let consumer: ConsumerName
   private let log: EventLog
@@ -97,6 +103,7 @@ public struct TopicSource: ConsumerSource {
   public func read(_ send: (ConsumerBatch<ConsumedRecord>) async throws -> Void) async throws {
     let id = try await log.topic(topic, creating: TopicSettings()).id
     var positions: [LogOffset] = []
+    var holds: [PartitionID: Hold] = [:]
     while true {
       let partitions = try partitions(of: id)
       for partition in partitions.dropFirst(positions.count) {
@@ -104,16 +111,44 @@ public struct TopicSource: ConsumerSource {
       }
       // Taken before the reading, so that the wait notices every record and every end of a transaction after it.
       let ends = partitions.map { $0.extent().end }
+      let obstacle = obstacle(in: partitions, before: ends, &holds)
+      func pass(_ batch: ConsumerBatch<ConsumedRecord>) async throws {
+        var batch = batch
+        batch.obstacle = obstacle
+        try await send(batch)
+      }
       var isIdle = true
       for (index, partition) in partitions.enumerated() where positions[index] < partition.lastStableOffset {
         isIdle = false
-        try await send(try await read(partition, of: id, from: &positions[index]))
+        try await pass(try await read(partition, of: id, from: &positions[index]))
       }
       if isIdle {
-        try await send(.idle)
+        try await pass(.idle)
         try await wait(for: partitions, after: ends)
       }
     }
+  }
+
+  /// The offset of a partition's first open transaction, and the time at which it was noticed.
+  private typealias Hold = (offset: LogOffset, since: MonotonicInstant)
+
+  /// Describes the first transaction that has been open for long.
+  private func obstacle(
+    in partitions: [Partition], before ends: [LogOffset], _ holds: inout [PartitionID: Hold]
+  ) -> String? {
+    var obstacle: String?
+    for (partition, end) in zip(partitions, ends) {
+      let stable = partition.lastStableOffset
+      guard stable < end else { continue }
+      guard let hold = holds[partition.id], hold.offset == stable else {
+        holds[partition.id] = (stable, time.monotonic)
+        continue
+      }
+      guard obstacle == nil, time.monotonic.since(hold.since) >= Self.transactionPatience else { continue }
+      obstacle =
+        "an open transaction holds back \(partition.id) from offset \(stable) on, until its producer ends it or it times out"
+    }
+    return obstacle
   }
 
   /// Throws if the topic was deleted, because positions do not apply to another topic of the same name.

@@ -138,11 +138,16 @@ private struct Refusal: ConsumerError, CustomStringConvertible {
       try await jobs.run {
         try await jobs.wait { jobs.position != nil }
         #expect(jobs.position == 1 && jobs.seen.withLock { $0 } == ["before"])
+        let reason = "billing is held up: an open transaction holds back jobs-0 from offset 1 on"
+        try await jobs.wait {
+          if case .degraded(let text) = jobs.health.state { text.hasPrefix(reason) } else { false }
+        }
         try await jobs.partition().append(
           RecordBatch(
             ending: commits ? .commit : .abort, producerID: 7, producerEpoch: 0, coordinatorEpoch: 0,
             timestamp: 1))
         try await jobs.waitUntilSeen(expected)
+        try await jobs.wait { jobs.health.state == .ready }
       }
       #expect(jobs.position == 4)
     }
