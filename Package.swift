@@ -349,8 +349,8 @@ let suites: [Target] = [
   tests(
     "CaptureTests", in: "Projections",
     [
-      "Capture", "CBOR", "Core", "Database", "DomainTestKit", "JSON", "Log", "Observability", "Projections",
-      "Protobuf", "Runtime",
+      "Capture", "Core", "Database", "DomainTestKit", "Log", "Observability", "Projections", "Protobuf",
+      "Runtime", "TestKit",
     ]),
   tests(
     "BangumiTests", in: "Projections",

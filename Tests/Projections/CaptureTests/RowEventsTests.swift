@@ -7,6 +7,7 @@ import Observability
 import Projections
 import Protobuf
 import Runtime
+import TestKit
 import Testing
 
 /// A domain whose commands are the changes themselves.
@@ -195,6 +196,30 @@ private struct ShopDomain: Domain {
           key: "varve_canal_offset", value: ByteBuffer(round == 0 ? "999999999" : "0"))
         try await partition.append(Record(key: Self.user, value: nil, headers: [header]))
         #expect(values == (0...round).flatMap { round in (0..<5).map { "\(round) \($0)" } })
+      }
+    }
+  }
+
+  @Test("The queue's position follows other producers, so that it holds back no retention")
+  func positionInTarget() async throws {
+    let fixture = try DomainFixture(try Self.domain())
+    try await Self.describe(fixture)
+    let name = try ConsumerName("canal:messages")
+    for round in 1...2 {
+      try await fixture.withDomain { domain, log in
+        let partition = try await log.partition(of: "timeline", for: Self.user)
+        if round == 1 {
+          try await log.commit(name, partition.id, position: .zero)
+          _ = try await submit(domain, message: "own") { $0.insert("items", id: "id", ["kind": 1]) }
+        }
+        let queue = try QueuedMessages(of: domain, in: log, logger: .disabled, time: SystemTime())
+        let task = Task { await queue.run() }
+        try await waitUntil { partition.extent().end.value >= round }
+        try await partition.append(Record(key: Self.user, value: ByteBuffer("foreign")))
+        try await waitUntil { log.position(of: name, in: partition.id)?.position == partition.extent().end }
+        task.cancel()
+        await task.value
+        #expect(partition.extent().end.value == round + 1)
       }
     }
   }

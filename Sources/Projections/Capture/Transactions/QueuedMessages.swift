@@ -10,6 +10,10 @@ public struct QueuedMessages: Sendable {
 
   private let log: EventLog
   private let name: ConsumerName
+  /// The partition of the domain's events.
+  private let source: PartitionID
+  private let logger: Logger
+  private let time: any TimeSource
   private let consumer: Consumer<FeedEvent<CaptureEvent>>
 
   /// - Parameters:
@@ -20,6 +24,9 @@ public struct QueuedMessages: Sendable {
     time: any TimeSource
   ) throws where Decider.Event == CaptureEvent {
     self.log = log
+    self.logger = logger
+    self.time = time
+    source = domain.positions[0].partition
     name = try ConsumerName("canal:messages")
     consumer = Consumer(
       "appending queued messages", reading: TableEventSource(domain, in: log, consumer: name), health: health,
@@ -28,27 +35,82 @@ public struct QueuedMessages: Sendable {
   }
 
   /// Appends messages until the task is cancelled.
-  public func run() async { await consumer.runAttempts { try await append($0) } }
+  public func run() async {
+    await consumer.runAttempts { attempt in
+      let progress = Progress(at: position(in: source))
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        group.addTask { try await keepUp(with: progress) }
+        defer { group.cancelAll() }
+        try await append(attempt, progress)
+      }
+    }
+  }
 
-  private func append(_ attempt: Consumer<FeedEvent<CaptureEvent>>.Attempt) async throws {
+  private final class Progress: Sendable {
+    /// The offset after the events whose messages are in their topics.
+    let next: LockedValue<LogOffset>
+    /// Held while positions are stored, because those in the targets must match that in the source.
+    let mutex = AsyncMutex()
+
+    init(at offset: LogOffset) { next = LockedValue(offset) }
+  }
+
+  private func position(in partition: PartitionID) -> LogOffset {
+    log.position(of: name, in: partition)?.position ?? .zero
+  }
+
+  private func append(_ attempt: Consumer<FeedEvent<CaptureEvent>>.Attempt, _ progress: Progress) async throws
+  {
     var targets: [PartitionID: MessageTarget] = [:]
     while let events = try await attempt.next() {
       for event in events {
         guard case .messageQueued(let message) = event.event else { continue }
         let partition = try await log.partition(of: message.topic, for: message.key)
         if targets[partition.id] == nil {
-          let start = log.position(of: name, in: partition.id)?.position
-          targets[partition.id] = try await MessageTarget(partition, resumingAt: start ?? .zero)
+          targets[partition.id] = try await MessageTarget(partition, resumingAt: position(in: partition.id))
         }
         let record = Record(key: message.key, value: message.value, timestamp: event.eventPosition.time)
         try await targets[partition.id]?.add(record, of: event.eventPosition.offset)
       }
       for id in targets.keys { try await targets[id]?.output.append() }
+      await progress.mutex.lock()
+      defer { progress.mutex.unlock() }
+      if let last = events.last { progress.next.withLock { $0 = last.position.next } }
       guard try await attempt.commit(atMostEvery: Self.storingInterval) else { continue }
       // The targets come last: after a crash in between, a search that begins too early finds the same.
       for target in targets.values {
         try await log.commit(name, target.output.id, position: target.resumeOffset, durability: .written)
       }
+    }
+  }
+
+  /// Moves the positions past the records of other producers while no event is waiting, so that they do not hold back retention.
+  private func keepUp(with progress: Progress) async throws {
+    var isFailing = false
+    while true {
+      try await time.sleep(for: Self.storingInterval)
+      await progress.mutex.lock()
+      defer { progress.mutex.unlock() }
+      do {
+        try await storeEnds(ifAllEventsAreBefore: progress.next.withLock { $0 })
+        isFailing = false
+      } catch {
+        try Task.checkCancellation()
+        if !isFailing { logger.warning("storing a consumer's position failed", ["cause": .error(error)]) }
+        isFailing = true
+      }
+    }
+  }
+
+  private func storeEnds(ifAllEventsAreBefore next: LogOffset) async throws {
+    // The targets are looked at first: the message of an event that does not exist yet will come after these ends.
+    let ends = try log.consumers.filter { $0.name == name && $0.partition != source }.map {
+      (partition: $0.partition, offset: try log.partition($0.partition).extent().end)
+    }
+    guard try log.partition(source).extent(.written).end <= next else { return }
+    for (partition, offset) in [(partition: source, offset: next)] + ends
+    where position(in: partition) < offset {
+      try await log.commit(name, partition, position: offset, durability: .written)
     }
   }
 }
