@@ -70,6 +70,7 @@ struct ConsumerCommitCommand: DataCommand {
   var position = ReadBound.end
   var partition = 0
   var kind = ConsumerKind.consumer
+  var isForced = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.target)
@@ -78,11 +79,14 @@ struct ConsumerCommitCommand: DataCommand {
     arguments.argument("POSITION", \.position, .readBound, "New position.")
     arguments.option("partition", short: "p", \.partition, .partition, "Partition.")
     arguments.option("kind", \.kind, .choice, "Kind of the consumer.")
+    arguments.flag(
+      "force", \.isForced, "Move a position of the node itself, which may repeat or skip its work.")
   }
 
   func execute(_ console: Console) async throws {
-    let request = LogAPI.Commit(
+    var request = LogAPI.Commit(
       consumer: name, topic: topic, partition: partition, position: position, kind: kind)
+    request.force = isForced
     let committed = try await target.call(TopicOperations.commit, request, .change(), console)
     try console.print(
       "position of \(kind.rawValue) \(name) in \(topic)-\(partition) set to \(committed.position)")
@@ -103,6 +107,7 @@ struct ConsumerRemoveCommand: DataCommand {
   var name = ""
   var topic: String?
   var partition: Int?
+  var isForced = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.target)
@@ -110,11 +115,13 @@ struct ConsumerRemoveCommand: DataCommand {
     arguments.option("topic", \.topic, .topic, "Remove positions in this topic only.")
     arguments.option(
       "partition", short: "p", \.partition, .partition, "Remove the position in this partition only.")
+    arguments.flag("force", \.isForced, "Remove positions of the node itself, which may repeat its work.")
     arguments.rule("--partition needs --topic") { $0.partition == nil || $0.topic != nil }
   }
 
   func execute(_ console: Console) async throws {
-    let request = LogAPI.ConsumerRemoval(consumer: name, topic: topic, partition: partition)
+    var request = LogAPI.ConsumerRemoval(consumer: name, topic: topic, partition: partition)
+    request.force = isForced
     let count = try await target.call(TopicOperations.removeConsumer, request, .change(), console).partitions
     try console.print("\(name) removed from \(count) \(count == 1 ? "partition" : "partitions")")
   }

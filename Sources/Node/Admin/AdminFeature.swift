@@ -35,7 +35,7 @@ struct AdminFeature: NodeFeature {
       return nil
     }
     let node = OperatedNode(configuration, on: scope.loops.loops[0], serving: features)
-    let api = AdminAPI(for: node, logger: scope.logger)
+    let api = AdminAPI(for: node, logger: scope.logger, health: scope.health)
     func responder(_ authentication: APIResponder.Authentication) -> APIResponder {
       APIResponder(api, authentication, time: scope.time, logger: scope.logger) {
         Features.all.flatMap { $0.operations }.map { $0.bound(to: node) }

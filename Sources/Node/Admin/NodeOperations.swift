@@ -151,10 +151,15 @@ package enum NodeOperations {
     example: ListRequest(limit: 20)
   ) { request, call in
     let node = call.node
+    // The subject of an operation on private data may be private too, such as the path of a file.
+    let routes =
+      call.caller.seesPrivateData
+      ? [] : Features.all.flatMap { $0.operations }.map { $0.bound(to: node).route }
+    let hidden = Set(routes.filter { $0.right == .node }.map(\.name))
     return try await node.blocking {
       do {
         let partition = try node.logDirectory().partition(AuditTopic.partition)
-        return try AuditTopic.page(request, of: partition.extent()) {
+        return try AuditTopic.page(request, of: partition.extent(), hidingSubjectsOf: hidden) {
           try partition.reader(from: .offset($0))
         }
       } catch LogError.unknownTopic {

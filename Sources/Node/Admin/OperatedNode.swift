@@ -117,8 +117,8 @@ package final class OperatedNode: Sendable {
 }
 
 extension AdminAPI {
-  package convenience init(for node: OperatedNode, logger: Logger) {
-    self.init(on: node.loop, time: SystemTime(), logger: logger) { entry in
+  package convenience init(for node: OperatedNode, logger: Logger, health: HealthComponent? = nil) {
+    self.init(on: node.loop, time: SystemTime(), logger: logger, health: health) { entry in
       try await node.audit(entry)
     } describe: { error in
       CommandFailure(describing: error)

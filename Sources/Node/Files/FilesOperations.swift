@@ -102,8 +102,9 @@ package enum FilesOperations {
 
   // MARK: Checks
 
+  // The findings have the paths of files, so both checks need the right for private data.
   package static let verify = NodeOperation(
-    "files verify", .post, "/files/verification", right: .manage, "Check the stored chunks.",
+    "files verify", .post, "/files/verification", right: .node, "Check the stored chunks.",
     example: FilesAPI.Check(), kind: .job, audit: .never, subject: ["file"]
   ) { (request, call) -> FilesAPI.CheckResult in
     if request.removesOrphans { throw CommandFailure(.usage, "only a repair removes orphans") }
@@ -111,7 +112,7 @@ package enum FilesOperations {
   }
 
   package static let repair = NodeOperation(
-    "files repair", .post, "/files/repair", right: .manage, "Write missing and damaged chunks again.",
+    "files repair", .post, "/files/repair", right: .node, "Write missing and damaged chunks again.",
     example: FilesAPI.Check(), kind: .job, audit: .attempted, subject: ["file"]
   ) { request, call in try await check(request, repairs: true, call) }
 

@@ -116,6 +116,8 @@ package enum LogAPI {
     let partition: Int?
     let position: String
     let isSnapshot: Bool
+    /// Also moves a position of the node itself.
+    package var force = false
 
     package init(consumer: String, topic: String, partition: Int, position: ReadBound, kind: ConsumerKind) {
       (self.consumer, self.topic, self.partition) = (consumer, topic, partition)
@@ -131,6 +133,8 @@ package enum LogAPI {
     let consumer: String
     let topic: String?
     let partition: Int?
+    /// Also removes positions of the node itself.
+    package var force = false
 
     package init(consumer: String, topic: String?, partition: Int?) {
       (self.consumer, self.topic, self.partition) = (consumer, topic, partition)

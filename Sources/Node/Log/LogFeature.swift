@@ -71,6 +71,7 @@ package struct LogFeature: NodeFeature {
   private func apply(
     _ change: TopicChange, to name: TopicName, in log: EventLog, _ logger: Logger
   ) async throws {
+    try change.requireWritableAudit(ifAppliedTo: name)
     if log.topics.contains(where: { $0.name == name }) {
       try await log.alterTopic(name) { change.apply(to: &$0) }
       return

@@ -1,5 +1,6 @@
 package import AdminGateway
 import CommandLine
+import Configuration
 import HTTP
 import KafkaGateway
 import Log
@@ -24,6 +25,7 @@ package enum TopicOperations {
     example: LogAPI.TopicSettingsRequest(topic: "jobs", TopicChange()), subject: ["topic"]
   ) { request, call in
     let (name, change) = (try TopicName(request.topic), try request.change())
+    try change.requireWritableAudit(ifAppliedTo: name)
     let log = try await call.node.logWriter(mayCreate: true)
     var settings = try await log.topicDefaults()
     if call.node.separateLog == nil {
@@ -56,6 +58,7 @@ package enum TopicOperations {
     example: LogAPI.TopicSettingsRequest(topic: "jobs", TopicChange()), audit: .attempted
   ) { request, call in
     let (name, change) = (try TopicName(request.topic), try request.change())
+    try change.requireWritableAudit(ifAppliedTo: name)
     let log = try await call.node.logWriter()
     if call.caller.rights != nil {
       var settings = TopicSettings()
@@ -125,6 +128,7 @@ package enum TopicOperations {
     let partition = try PartitionID(TopicName(request.topic), requested: request.partition ?? 0)
     let resource = LogResource.position(consumer: consumer.text, topic: partition.topic.text)
     try call.caller.require(.append, on: resource)
+    if !request.force { try requireForeign(consumer) }
     let bound = try ReadBound(request.position, member: "position")
     let log = try await call.node.logWriter()
     let offset = try await log.offset(of: bound, in: partition)
@@ -148,9 +152,25 @@ package enum TopicOperations {
         try call.caller.require(.append, on: .position(consumer: consumer.text, topic: topic.text))
       }
     }
+    if !request.force { try requireForeign(consumer) }
     let log = try await call.node.logWriter()
     return LogAPI.RemovedPositions(
       partitions: try await log.removeConsumer(consumer, topic: topic, partition: request.partition))
+  }
+
+  /// Throws if a position decides what the node does next. That of a bridge only holds back retention.
+  private static func requireForeign(_ consumer: ConsumerName) throws {
+    let consequence: String
+    if consumer.text.hasPrefix("snapshot.") {
+      consequence = "retention may delete the events that follow its snapshot"
+    } else if consumer.text.hasPrefix("canal:") || consumer.text.hasPrefix("bangumi:") {
+      consequence = "the node may repeat or skip work, such as appending past messages to their topics again"
+    } else {
+      return
+    }
+    throw CommandFailure(
+      .usage, "\(consumer) is the node's own consumer: without its position, \(consequence)",
+      hint: "if the service that it belongs to is off for good, add --force")
   }
 
   /// The consumers that the caller may see.
@@ -164,6 +184,24 @@ package enum TopicOperations {
         && topic.map { call.caller.allows(.describe, on: .topic($0)) } ?? true
     }
     return visible.map(LogAPI.Consumer.init)
+  }
+}
+
+extension TopicChange {
+  /// Throws if the topic is the audit, and would refuse entries after this change.
+  func requireWritableAudit(ifAppliedTo topic: TopicName) throws(LogError) {
+    guard topic.text == AuditTopic.text else { return }
+    if cleanup?.compacts == true {
+      throw .invalidSetting(
+        topic: topic.text, key: "cleanup", reason: "entries have no keys, so they cannot be compacted")
+    }
+    let limits = [
+      ("record_bytes_maximum", recordBytesMaximum), ("batch_bytes_maximum", batchBytesMaximum),
+      ("queue_bytes_maximum", queueBytesMaximum),
+    ]
+    for (key, limit) in limits where limit?.bytes ?? .max < 64 << 10 {
+      throw .invalidSetting(topic: topic.text, key: key, reason: "entries need at least 64 KiB")
+    }
   }
 }
 

@@ -18,6 +18,10 @@ public final class AdminAPI: Sendable {
   private static let repeatableFor = Duration.seconds(86_400)
   private static let tickInterval = Duration.seconds(2)
 
+  private static var keyReused: CommandFailure {
+    CommandFailure(.data, "the Idempotency-Key was used for another request", reason: "key_reused")
+  }
+
   private enum Phase { case starting, running, stopping }
 
   /// A change with an idempotency key.
@@ -26,6 +30,8 @@ public final class AdminAPI: Sendable {
     let began: MonotonicInstant
     /// Nil while it is at work.
     var outcome: OperationOutcome?
+    /// The digest of the request's lines, which is known with the outcome.
+    var lines = ""
   }
 
   private struct State {
@@ -42,16 +48,18 @@ public final class AdminAPI: Sendable {
   private let loop: EventLoop
   private let time: any TimeSource
   private let logger: Logger
+  private let health: HealthComponent?
   private let audit: @Sendable (AuditEntry) async throws -> Void
   private let describe: @Sendable (any Error) -> CommandFailure?
   private let state = LockedValue(State())
 
   /// - Parameters:
   ///   - loop: owns the tasks of the operations.
+  ///   - health: is degraded from an entry that could not be recorded until the next one that could.
   ///   - audit: records an entry durably.
   ///   - describe: gives the message and the exit code for an error of the work; nil if it is unexpected.
   public init(
-    on loop: EventLoop, time: any TimeSource, logger: Logger,
+    on loop: EventLoop, time: any TimeSource, logger: Logger, health: HealthComponent? = nil,
     audit: @escaping @Sendable (AuditEntry) async throws -> Void,
     describe: @escaping @Sendable (any Error) -> CommandFailure?
   ) {
@@ -59,6 +67,7 @@ public final class AdminAPI: Sendable {
     self.loop = loop
     self.time = time
     self.logger = logger
+    self.health = health
     self.audit = audit
     self.describe = describe
   }
@@ -139,16 +148,17 @@ public final class AdminAPI: Sendable {
       if state.phase != .running && !call.route.isAlwaysAvailable {
         throw state.phase == .starting ? CommandFailure.nodeIsStarting : .nodeIsStopping
       }
+      var repeated: (outcome: OperationOutcome, lines: String)?
       if let key = key(of: call), let first = state.repeatables[key],
         time.monotonic.since(first.began) < Self.repeatableFor
       {
-        guard first.fingerprint == call.fingerprint else {
+        guard first.fingerprint == call.fingerprint else { throw Self.keyReused }
+        guard let outcome = first.outcome else {
           throw CommandFailure(
-            .data, "the Idempotency-Key was used for another request", reason: "key_reused")
+            .temporary, "the first request with this Idempotency-Key is still running", reason: "running")
         }
-        if let outcome = first.outcome { return outcome }
-        throw CommandFailure(
-          .temporary, "the first request with this Idempotency-Key is still running", reason: "running")
+        if call.route.kind != .readsLines { return outcome }
+        repeated = (outcome, first.lines)
       }
       let caller = call.origin.caller
       if isAttempt(call) && state.attempts.isBlocked(caller.identity, at: time.monotonic) {
@@ -166,16 +176,19 @@ public final class AdminAPI: Sendable {
       }
       let job = call.route.kind == .job ? try jobs.add(call) : nil
       let accepted = try job.map { OperationOutcome(response: try JSONValue(encoding: $0)) }
-      if let key = key(of: call) {
+      if repeated == nil, let key = key(of: call) {
         state.repeatables[key] = Repeatable(
           fingerprint: call.fingerprint, began: time.monotonic, outcome: accepted)
       }
       state.calls[ObjectIdentifier(call)] = call
       call.state.withLock { callState in
-        callState.task = loop.spawn { [self] in
+        callState.task = loop.spawn { [self, repeated] in
           // The work is not optimized and may take long, so it must not hold up the connections of a loop.
-          let result = await withTaskExecutorPreference(globalConcurrentExecutor) { await run(call, work) }
-          finish(call, job: job?.id, result)
+          let result = await withTaskExecutorPreference(globalConcurrentExecutor) {
+            if let repeated { return await compareLines(of: call, with: repeated) }
+            return await run(call, work)
+          }
+          finish(call, job: job?.id, key: job == nil && repeated == nil ? key(of: call) : nil, result)
         }
       }
       return accepted
@@ -237,16 +250,34 @@ public final class AdminAPI: Sendable {
     }
   }
 
-  private func finish(_ call: RunningCall, job: String?, _ result: Result<OperationOutcome, Problem>) {
+  /// Responds to a repeated request with lines, which is only the same request if they are the same.
+  private func compareLines(of call: RunningCall, with first: (outcome: OperationOutcome, lines: String))
+    async
+    -> Result<OperationOutcome, Problem>
+  {
+    do {
+      try await call.skipLines()
+      guard call.linesDigest == first.lines else { throw Self.keyReused }
+      return .success(first.outcome)
+    } catch {
+      return .failure(problem(call.cancellation ?? error, of: call))
+    }
+  }
+
+  /// - Parameter key: the idempotency key under which the result is remembered.
+  private func finish(
+    _ call: RunningCall, job: String?, key: [String]?, _ result: Result<OperationOutcome, Problem>
+  ) {
     state.withLock { state in
       state.calls[ObjectIdentifier(call)] = nil
       if case .failure = result, isAttempt(call) {
         state.attempts.recordFailure(call.origin.caller.identity, at: time.monotonic)
       }
-      guard job == nil, let key = key(of: call) else { return }
+      guard let key else { return }
       // A request that has failed may be tried again with its key.
       if case .success(let outcome) = result {
         state.repeatables[key]?.outcome = outcome
+        state.repeatables[key]?.lines = call.linesDigest
       } else {
         state.repeatables[key] = nil
       }
@@ -286,8 +317,10 @@ public final class AdminAPI: Sendable {
     )
     do {
       try await loop.runUncancelled { [audit] in try await audit(entry) }
+      health?.state = .ready
       return nil
     } catch {
+      health?.state = .degraded(reason: describeAudit(error))
       logger.warning(
         "writing audit entry failed",
         [

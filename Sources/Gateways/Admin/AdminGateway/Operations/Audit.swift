@@ -20,7 +20,7 @@ public struct AuditEntry: Codable, Equatable, Sendable {
   public let right: String
   public let address: String
   public let operation: String
-  public let subject: String
+  public fileprivate(set) var subject: String
   public let outcome: Outcome
   /// The code of the problem. Its message is left out, because it may quote the request.
   public let code: String?
@@ -46,9 +46,12 @@ public enum AuditTopic {
 
   /// Reads a page of entries, the newest first. It blocks.
   ///
-  /// - Parameter reader: opens the topic's partition at an offset within `extent`.
+  /// - Parameters:
+  ///   - hidden: the operations whose subjects are left out, also for the filter.
+  ///   - reader: opens the topic's partition at an offset within `extent`.
   public static func page(
-    _ request: some PageRequest, of extent: OffsetRange, reader: (LogOffset) throws -> BatchReader
+    _ request: some PageRequest, of extent: OffsetRange, hidingSubjectsOf hidden: Set<String> = [],
+    reader: (LogOffset) throws -> BatchReader
   ) throws -> Page<AuditEntry> {
     let (first, limit) = (extent.first.value, try request.checkedLimit())
     guard let cursor = try request.lastKey().map({ Int64($0) }) ?? extent.end.value else {
@@ -62,7 +65,9 @@ public enum AuditTopic {
     while let stored = try records.next() {
       do {
         let value = stored.record.value ?? ByteBuffer()
-        entries.append(try JSONValue(parsing: value.readable).decoded(as: AuditEntry.self))
+        var entry = try JSONValue(parsing: value.readable).decoded(as: AuditEntry.self)
+        if hidden.contains(entry.operation) { entry.subject = "" }
+        entries.append(entry)
       } catch {
         throw CommandFailure(
           .data, "the record \(stored.offset) of \(text) is not an audit entry",

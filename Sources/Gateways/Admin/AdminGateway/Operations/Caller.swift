@@ -67,6 +67,12 @@ public struct Caller: Sendable {
     rights?.allows(operation, on: resource) ?? true
   }
 
+  /// True if the caller may see the private data of domains.
+  public var seesPrivateData: Bool {
+    guard let rights else { return true }
+    return rights.principal.map { $0.permission == .node && $0.isOperator } ?? false
+  }
+
   /// Throws the reason if the caller may not do this.
   public func require(_ operation: LogOperation, on resource: LogResource) throws {
     if let denial = rights?.denial(of: operation, on: resource) {
@@ -85,7 +91,11 @@ public struct Caller: Sendable {
         hint: "run it on the node's machine, with --data instead of --node")
     }
     if route.scope == .topic, let topic, let operation = route.right.logOperation {
-      return try require(operation, on: .topic(topic))
+      // No client may change a reserved topic, but those who may check the whole log may also check this part of it.
+      let isCheck = route.right == .manage && route.audit == .never
+      guard isCheck, rights.denial(of: operation, on: .topic(topic))?.reason == .reserved else {
+        return try require(operation, on: .topic(topic))
+      }
     }
     guard let principal = rights.principal, !rights.isRevoked, principal.permission >= needed else {
       throw CommandFailure(.permission, "\(name) lacks the permission \(needed.rawValue) for \(route.name)")

@@ -108,6 +108,8 @@ final class RunningCall: Sendable {
     var position: String?
     var warnings: [String] = []
     var commands = 0
+    /// Covers the lines of a request with an idempotency key, as far as they have been read.
+    var lines = SHA256()
     var step: JobStep?
     var task: Task<Void, Never>?
     /// The reason why the work was cancelled.
@@ -164,8 +166,13 @@ final class RunningCall: Sendable {
     guard let reply = await replies.receive() else { throw CancellationError() }
     // A client can delay its lines for as long as it likes.
     try checkGoesOn()
+    if let reply, origin.idempotencyKey != nil { state.withLock { $0.lines.update(reply) } }
     return reply
   }
+
+  var linesDigest: String { "\(state.withLock { $0.lines.finalize() })" }
+
+  func skipLines() async throws { while try await exchange(.needsLines) != nil {} }
 
   func tick() {
     cancelIfRevoked()
