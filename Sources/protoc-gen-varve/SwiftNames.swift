@@ -8,18 +8,9 @@ enum SwiftNames {
 
   /// `user_id` becomes `userID`, `HTTPServer` becomes `httpServer`.
   static func lowerCamel(_ name: String) -> String {
-    join(words(name), capitalizeFirst: false)
-  }
-
-  /// `user_id` becomes `UserID`.
-  static func upperCamel(_ name: String) -> String {
-    join(words(name), capitalizeFirst: true)
-  }
-
-  private static func join(_ words: [String], capitalizeFirst: Bool) -> String {
     var result = ""
-    for (index, word) in words.enumerated() {
-      if index == 0 && !capitalizeFirst {
+    for (index, word) in words(name).enumerated() {
+      if index == 0 {
         result += word
       } else if initialisms.contains(word) {
         result += word.uppercased()

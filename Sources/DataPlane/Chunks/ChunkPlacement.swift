@@ -142,27 +142,6 @@ public struct PlacementStrategy: Sendable {
   }
 }
 
-/// Figures of all placements.
-public struct PlacementStatistics: Hashable, Sendable {
-  public private(set) var total = 0
-  public private(set) var degraded = 0
-  private var qualities = 0.0
-  private var disks = 0
-
-  public init() {}
-
-  public var perfect: Int { total - degraded }
-  public var averageQuality: Double { total == 0 ? 0 : qualities / Double(total) }
-  public var averageDisks: Double { total == 0 ? 0 : Double(disks) / Double(total) }
-
-  public mutating func record(_ placement: ChunkPlacement) {
-    total += 1
-    if placement.isDegraded { degraded += 1 }
-    qualities += placement.quality
-    disks += placement.distinctDisks
-  }
-}
-
 /// The reason why there are no disks for a stripe.
 public enum PlacementError: Error, Hashable, Sendable {
   case invalidConfiguration(String)

@@ -195,7 +195,6 @@ extension ChunkStore {
         placement = try state.strategy.place(
           chunks: available, chunkBytes: fileBytes, on: disks, occupied: occupied, attempt: attempt)
       }
-      state.placements.record(placement)
       for disk in placement.disks { state.monitor.used(fileBytes, on: disk) }
       return placement
     }

@@ -32,7 +32,6 @@ public final class ChunkStore: Sendable {
     var monitor: DiskMonitor
     var disks: [DiskNumber: any ChunkDisk] = [:]
     var strategy: PlacementStrategy
-    var placements = PlacementStatistics()
     /// By the numbers of data and parity chunks.
     var codecs: [SIMD2<Int>: StripeCodec] = [:]
     /// Disks that are being checked because a chunk is missing.
@@ -94,8 +93,6 @@ public final class ChunkStore: Sendable {
   public var isBusy: Bool {
     pool.statistics.queued > 0 || state.withLock { Array($0.disks.values) }.contains { $0.isBusy }
   }
-
-  public var placementStatistics: PlacementStatistics { state.withLock { $0.placements } }
 
   func codec(dataChunks: Int, parityChunks: Int) -> StripeCodec {
     let key = SIMD2(dataChunks, parityChunks)

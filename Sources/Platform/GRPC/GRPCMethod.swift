@@ -19,7 +19,6 @@ public enum GRPCMethodKind: Hashable, Sendable {
   case bidirectional
 
   public var streamsRequests: Bool { self == .clientStreaming || self == .bidirectional }
-  public var streamsResponses: Bool { self == .serverStreaming || self == .bidirectional }
 }
 
 /// The path of a method: `/package.Service/Method`.

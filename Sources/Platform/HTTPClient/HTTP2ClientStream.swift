@@ -50,9 +50,6 @@ package final class HTTP2ClientStream: @unchecked Sendable {
   /// The body length stated by the server.
   package var contentLength: Int? { stream.contentLength }
 
-  /// True when the whole response has arrived, though some of it may not have been read.
-  package var hasResponded: Bool { stream.hasEnded }
-
   // MARK: The response
 
   /// Waits for the final response head.

@@ -39,7 +39,6 @@ final class OriginPool: @unchecked Sendable {
 
   /// Includes connections being established.
   var connectionCount: Int { http1.count + http2.count + attempts }
-  var waitingCount: Int { waiters.count }
   var isEmpty: Bool { connectionCount == 0 && waiters.isEmpty }
 
   // MARK: Acquiring connections

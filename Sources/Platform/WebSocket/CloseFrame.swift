@@ -67,7 +67,6 @@ public struct CloseCode: RawRepresentable, Hashable, Sendable {
   /// The server shuts down, or the browser leaves the page.
   public static let goingAway = CloseCode(rawValue: 1001)
   public static let protocolError = CloseCode(rawValue: 1002)
-  public static let unsupportedData = CloseCode(rawValue: 1003)
   /// Represents a close frame without a code. Never sent.
   public static let noStatus = CloseCode(rawValue: 1005)
   /// Represents a connection that ended without a close frame. Never sent.
@@ -76,15 +75,9 @@ public struct CloseCode: RawRepresentable, Hashable, Sendable {
   public static let invalidPayload = CloseCode(rawValue: 1007)
   public static let policyViolation = CloseCode(rawValue: 1008)
   public static let messageTooBig = CloseCode(rawValue: 1009)
-  /// A required extension was not negotiated.
-  public static let extensionMissing = CloseCode(rawValue: 1010)
   public static let internalError = CloseCode(rawValue: 1011)
-  public static let serviceRestart = CloseCode(rawValue: 1012)
   /// The server is overloaded.
   public static let tryAgainLater = CloseCode(rawValue: 1013)
-  public static let badGateway = CloseCode(rawValue: 1014)
-  /// Represents a failed TLS handshake. Never sent.
-  public static let tlsFailed = CloseCode(rawValue: 1015)
 
   /// Registered codes for close frames, codes of libraries (3000 to 3999) and of applications (4000 to 4999).
   public var isSendable: Bool {

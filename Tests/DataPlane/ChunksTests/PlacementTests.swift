@@ -84,15 +84,6 @@ struct PlacementTests {
     }
   }
 
-  @Test func `figures of placements`() {
-    var statistics = PlacementStatistics()
-    #expect(statistics.averageQuality == 0)
-    statistics.record(ChunkPlacement(Self.numbers(1, 2, 3, 4)))
-    statistics.record(ChunkPlacement(Self.numbers(1, 1, 2, 2)))
-    #expect(statistics.total == 2 && statistics.perfect == 1 && statistics.degraded == 1)
-    #expect(statistics.averageQuality == 0.7 && statistics.averageDisks == 3)
-  }
-
   @Test func `a placement of 3 chunks on 2 disks`() {
     let placement = ChunkPlacement(Self.numbers(1, 1, 2))
     #expect(placement.disks.count == 3 && placement.isDegraded)

@@ -69,10 +69,8 @@ public struct HTTP2ErrorCode: RawRepresentable, Hashable, Sendable {
   public static let refusedStream = HTTP2ErrorCode(rawValue: 7)
   public static let cancel = HTTP2ErrorCode(rawValue: 8)
   public static let compressionError = HTTP2ErrorCode(rawValue: 9)
-  public static let connectError = HTTP2ErrorCode(rawValue: 10)
   public static let enhanceYourCalm = HTTP2ErrorCode(rawValue: 11)
   public static let inadequateSecurity = HTTP2ErrorCode(rawValue: 12)
-  public static let http11Required = HTTP2ErrorCode(rawValue: 13)
 }
 
 extension HTTP2ErrorCode: CustomStringConvertible {

@@ -45,9 +45,6 @@ public struct MySQLConnection: ~Copyable {
 
   public var isMariaDB: Bool { serverVersion.contains("MariaDB") }
 
-  /// Aborts the connection from another task.
-  public var abortHandle: ConnectionAbortHandle { transport.breaker }
-
   // MARK: Connecting
 
   /// Connects and authenticates. Call it on `loop`.

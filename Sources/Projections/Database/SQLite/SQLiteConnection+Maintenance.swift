@@ -113,9 +113,6 @@ extension SQLiteConnection {
     return counter.pointee > 0 ? Int(counter.pointee) : nil
   }
 
-  /// Updates the query planner's statistics of tables that have changed much.
-  func optimize() throws(DatabaseError) { try statement("PRAGMA optimize").execute() }
-
   func sizes() throws(DatabaseError) -> Sizes {
     var status = stat()
     let journalBytes: Int

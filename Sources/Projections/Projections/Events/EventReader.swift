@@ -146,14 +146,6 @@ public struct EventBatch<Event: Sendable>: Sendable {
   /// Adds an engine record after the events so far.
   mutating func append(_ record: EngineRecord) { engineRecords.append((events.count, record)) }
 
-  /// Drops events and engine records from an offset on.
-  mutating func cut(at end: Int64) {
-    let keeps = index(of: end)
-    events.removeSubrange(keeps...)
-    positions.removeSubrange(keeps...)
-    engineRecords.removeAll { $0.record.position.offset >= end }
-  }
-
   /// Returns the index of the first event at or after an offset.
   func index(of offset: Int64) -> Int {
     var (low, high) = (0, positions.count)

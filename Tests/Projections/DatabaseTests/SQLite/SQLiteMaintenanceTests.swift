@@ -33,14 +33,6 @@ import Testing
     #expect(empty.pageCount == full.pageCount && empty.freePages > 0)
   }
 
-  @Test func optimizeCollectsStatistics() throws {
-    let writer = try SQLiteFixture().writer(withItems: 2000)
-    try writer.run(script: "CREATE INDEX names ON items (name); ANALYZE; DELETE FROM items WHERE id > 10")
-    _ = try writer.rows("SELECT id FROM items WHERE name = 'item 5'")
-    try writer.optimize()
-    try writer.check(.full)
-  }
-
   @Test func copyIsSnapshotDuringWrites() throws {
     let fixture = try SQLiteFixture()
     let writer = try fixture.writer()
