@@ -35,7 +35,7 @@ struct ManCommand: Command {
     try console.write(page.roff)
   }
 
-  private static func write(_ pages: [ManPage], to directory: FilePath) throws(CommandFailure) {
+  private static func write(_ pages: [ManPage], to directory: FilePath) throws {
     let files = LocalFileSystem()
     do throws(FileError) {
       try files.createDirectories(directory, mode: .userDirectory)

@@ -81,7 +81,7 @@ struct NodeRun {
     }
   }
 
-  private func openDataDirectory(_ configuration: NodeConfiguration) throws(CommandFailure) -> DataDirectory {
+  private func openDataDirectory(_ configuration: NodeConfiguration) throws -> DataDirectory {
     do throws(FileError) {
       return try DataDirectory(LocalFileSystem(), at: FilePath(configuration.data), time: SystemTime())
     } catch .locked(let path, let holder) {

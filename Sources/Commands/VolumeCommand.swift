@@ -46,7 +46,7 @@ struct VolumeCommand: Command {
         return .success
       }
       let files = LocalFileSystem()
-      let arguments = try VolumeArguments(input.arguments) { (path) throws(CommandFailure) in
+      let arguments = try VolumeArguments(input.arguments) { path in
         do throws(FileError) {
           return try files.contents(of: FilePath(path), bytesMaximum: 1 << 20)
             .withReadableBytes { String(decoding: $0, as: UTF8.self) }

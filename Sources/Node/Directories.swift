@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 import Core
 package import Disk
 import Glibc
@@ -11,7 +11,7 @@ extension Logger {
   /// New files are private, but those of other programs and earlier versions may not be. The directory is not
   /// changed, because it may be a mount point with other content, or be read by a backup under another user.
   func warnIfExposed(_ directory: FilePath, in files: any FileSystem = LocalFileSystem()) {
-    do throws(FileError) {
+    do {
       guard let entry = try files.exposedEntry(in: directory) else { return }
       warning(
         "directory readable by all users",
@@ -49,7 +49,7 @@ extension FileSystem {
 
 extension FilePath {
   /// A path from the root, without `.` and `..`.
-  package init(absolute path: String) throws(CommandFailure) {
+  package init(absolute path: String) throws {
     var text = path
     if !path.hasPrefix("/") {
       guard let current = getcwd(nil, 0) else {

@@ -103,7 +103,7 @@ private struct FolderImport {
   let client: Wormfs_WormFSServiceClient
 
   /// Throws only what would fail the other files too.
-  func run(_ name: String) async throws(GRPCStatus) -> [Report] {
+  func run(_ name: String) async throws -> [Report] {
     let folder: WormFSDirectory.Folder
     do throws(FileError) { folder = try source.folder(name) } catch { return [Report(note: "\(error)")] }
     if folder.index == nil && folder.stripes.isEmpty { return [] }

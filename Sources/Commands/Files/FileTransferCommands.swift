@@ -208,7 +208,7 @@ struct StoredFileName: ArgumentGroup {
 
 extension Wormfs_Ref {
   /// A file by its path, which begins with a slash, or its id.
-  init(naming text: String) throws(CommandFailure) {
+  init(naming text: String) throws {
     self.init()
     if text.hasPrefix("/") {
       target = .path(text)

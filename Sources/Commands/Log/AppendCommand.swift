@@ -185,7 +185,7 @@ private struct AckWriter {
   private var position = 0
 
   /// - Parameter path: a file, which is truncated, or `-` for standard output.
-  init(path: String, _ console: Console) throws(FileError) {
+  init(path: String, _ console: Console) throws {
     target =
       path == "-"
       ? .console(console)

@@ -161,7 +161,7 @@ struct AcknowledgedOffsets {
   private static let linesAtOnce = 4096
 
   /// Parses lines of `PARTITION OFFSET`. An incomplete last line is ignored: the writer may have been killed.
-  init(path: String) throws(CommandFailure) {
+  init(path: String) throws {
     var reader = try LineReader(path: path)
     var number = 0
     while let lines = try reader.next(Self.linesAtOnce) {

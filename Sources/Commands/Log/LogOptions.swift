@@ -178,7 +178,7 @@ extension LogSelection where Location == LogTargetOptions {
 
 extension TopicName {
   /// Accepts the internal topic too, which can be read but not written.
-  init(readable text: String) throws(LogError) {
+  init(readable text: String) throws {
     self = text == TopicName.metadata.text ? .metadata : try TopicName(text)
   }
 }

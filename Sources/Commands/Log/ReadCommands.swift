@@ -122,7 +122,7 @@ struct LogReader {
 
   private func run(from: (OffsetRange) -> ReadBound) throws {
     let now = SystemTime().wall
-    var readers = try partitions.map { partition throws(LogError) in
+    var readers = try partitions.map { partition in
       let extent = try partition.extent()
       var ends = options.to?.readEnd(now: now).map { [$0] } ?? []
       if !options.isFollowing { ends.append(.offset(extent.end)) }
@@ -237,7 +237,7 @@ struct RemoteLogReader {
     while batches.nextOffset < end {
       let batch = try await batches.next()
       let records: [StoredRecord]
-      do throws(RecordError) {
+      do {
         records = try batch.records()
       } catch {
         throw LogError.record(partition, LogOffset(batch.header.baseOffset), error)

@@ -63,7 +63,7 @@ struct ReadOptions: ArgumentGroup {
     guard let descriptors else { return RecordFormatter(kind, payloads: EventPayloads()) }
     let bytes = try LocalFileSystem().contents(
       of: FilePath(descriptors), bytesMaximum: Self.descriptorBytesMaximum)
-    do throws(ProtobufDescriptorError) {
+    do {
       return RecordFormatter(
         kind, payloads: EventPayloads(try ProtobufDescriptors(fileDescriptorSet: bytes.readable)))
     } catch {

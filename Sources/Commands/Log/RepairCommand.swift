@@ -84,7 +84,7 @@ struct RepairCommand: DataCommand {
     return try LocalFileSystem().exists(partition.directory.path.parent / "files-0")
   }
 
-  private func requireConfirmation() throws(CommandFailure) {
+  private func requireConfirmation() throws {
     if isDryRun { return }
     throw CommandFailure(
       .data, "records are lost, so the repair has not been made",

@@ -53,7 +53,7 @@ public struct BridgeInspection: Sendable {
   /// The positions of a bridge to Kafka.
   public func outbound(
     _ extents: [PartitionID: OffsetRange]
-  ) async throws(BridgeError) -> [Entry] {
+  ) async throws -> [Entry] {
     let stored = try await kafka { () throws(KafkaClientError) in
       try await positions.all()
     }
@@ -67,7 +67,7 @@ public struct BridgeInspection: Sendable {
   /// The positions of a bridge from Kafka.
   ///
   /// - Parameter records: of the local topic for positions; nil if there is none.
-  public func inbound(_ records: [StoredRecord]) async throws(BridgeError) -> [Entry] {
+  public func inbound(_ records: [StoredRecord]) async throws -> [Entry] {
     var stored: [String: Int64] = [:]
     for record in records {
       guard let key = record.record.key.flatMap({ String(validating: $0) }) else { continue }
@@ -89,7 +89,7 @@ public struct BridgeInspection: Sendable {
   /// The offsets of a partition in the cluster.
   public func extent(
     of partition: BridgeProgress.Partition
-  ) async throws(BridgeError) -> (first: Int64, end: Int64) {
+  ) async throws -> (first: Int64, end: Int64) {
     try await kafka { () throws(KafkaClientError) in
       try await administrator.extent(topic: partition.topic, partition: partition.index)
     }
@@ -104,7 +104,7 @@ public struct BridgeInspection: Sendable {
   /// - Returns: nil if the bridge copied nothing before that offset.
   public func targetOffset(
     of source: Int64, in partition: BridgeProgress.Partition, local: [Record]
-  ) async throws(BridgeError) -> Int64? {
+  ) async throws -> Int64? {
     let records =
       switch configuration.direction {
       case .out:
@@ -124,7 +124,7 @@ public struct BridgeInspection: Sendable {
   /// Sets the position of a bridge to Kafka. A running bridge is fenced, and continues at the new position.
   public func seek(
     _ partition: BridgeProgress.Partition, of topic: TopicDescription, to source: Int64
-  ) async throws(BridgeError) {
+  ) async throws {
     let key = key(partition)
     let target = configuration.topics.target(of: partition.topic)
     try await kafka { () throws(KafkaClientError) in

@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Configuration
 package import Log
 
@@ -67,7 +67,7 @@ package struct AccessConfiguration: ConfigurationSection {
   }
 
   /// The access rules for the gateway.
-  package func access() throws(CommandFailure) -> LogAccess {
+  package func access() throws -> LogAccess {
     var access = LogAccess()
     access.anonymous = anonymous
     if !anonymousTopics.isEmpty { access.anonymousTopics = anonymousTopics }

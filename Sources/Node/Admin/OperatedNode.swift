@@ -83,9 +83,7 @@ package final class OperatedNode: Sendable {
   package func blocking<Output: Sendable>(_ body: @escaping @Sendable () throws -> Output) async throws
     -> Output
   {
-    try await loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in
-      try body()
-    }
+    try await loop.pool.perform(body)
   }
 
   /// The absolute path of the data directory.

@@ -16,7 +16,7 @@ package struct RedisServer: Sendable {
   /// - Parameters:
   ///   - text: `redis://:password@host:6379/0`, or `rediss://…` with TLS.
   ///   - name: of the setting.
-  init(parsing text: String, name: String) throws(CommandFailure) {
+  init(parsing text: String, name: String) throws {
     let url: ServiceURL
     // The message must not contain the password.
     do throws(ValueFormatError) { url = try ServiceURL(parsing: text, defaultPort: 6379) } catch {

@@ -56,7 +56,7 @@ package struct CaptureConfiguration: ConfigurationSection {
   /// Nil if there is no source.
   ///
   /// - Parameter log: the id of the topic, from which the replication id is derived.
-  func capture(log: UUID, logger: Logger) throws(CommandFailure) -> MySQLCapture.Configuration? {
+  func capture(log: UUID, logger: Logger) throws -> MySQLCapture.Configuration? {
     let source: MySQLCapture.Source
     if !debezium.cluster.brokers.isEmpty {
       let client = debezium.cluster.client(name: "canal", logger: logger)
@@ -140,7 +140,7 @@ package struct MySQLConfiguration: ConfigurationSection {
       "Time for the response to a statement, and for each row of a table that is read.")
   }
 
-  func settings() throws(CommandFailure) -> MySQLSettings? {
+  func settings() throws -> MySQLSettings? {
     guard let address else { return nil }
     var settings = MySQLSettings(
       host: address.host, port: address.port, user: user, password: password?.reveal() ?? "")

@@ -134,7 +134,7 @@ package enum CaptureOperations {
     return captured
   }
 
-  private static func refuse(replacing captured: CapturedTables) throws(CommandFailure) {
+  private static func refuse(replacing captured: CapturedTables) throws {
     if captured.tables.isEmpty { return }
     let origin =
       captured.hasOwnRows

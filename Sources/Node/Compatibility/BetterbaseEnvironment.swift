@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Configuration
 
 /// Maps the environment variables of betterbase-sync to configuration keys, so that its containers can run this program
@@ -11,7 +11,7 @@ package struct BetterbaseEnvironment {
   package init(_ variables: [String: String]) { self.variables = variables }
 
   /// The configuration of a server.
-  package func serverFlags() throws(CommandFailure) -> [ConfigurationFlag] {
+  package func serverFlags() throws -> [ConfigurationFlag] {
     guard let issuers = text("TRUSTED_ISSUERS") else { throw Self.missing("TRUSTED_ISSUERS") }
     var flags = try databaseFlags()
     flags.append(flag("LISTEN_ADDR", "sync.http.listen", text("LISTEN_ADDR") ?? Self.defaultListenAddress))
@@ -29,7 +29,7 @@ package struct BetterbaseEnvironment {
   }
 
   /// The configuration of other commands: the location of the read models.
-  package func databaseFlags() throws(CommandFailure) -> [ConfigurationFlag] {
+  package func databaseFlags() throws -> [ConfigurationFlag] {
     guard let address = variables["DATABASE_URL"] else { return [] }
     if address.allSatisfy(\.isWhitespace) { throw Self.missing("DATABASE_URL") }
     return [
@@ -61,7 +61,7 @@ package struct BetterbaseEnvironment {
     ("FEDERATION_TRUSTED_KEYS", "sync.federation.keys", { $0.isWhitespace }),
   ]
 
-  private func files() throws(CommandFailure) -> [ConfigurationFlag] {
+  private func files() throws -> [ConfigurationFlag] {
     let name = text("FILE_STORAGE_BACKEND") == nil ? "FILE_STORAGE" : "FILE_STORAGE_BACKEND"
     switch text(name) ?? "none" {
     case "none": return [flag(name, "sync.files.store", "none")]
@@ -75,7 +75,7 @@ package struct BetterbaseEnvironment {
     }
   }
 
-  private func bucket() throws(CommandFailure) -> [ConfigurationFlag] {
+  private func bucket() throws -> [ConfigurationFlag] {
     var flags: [ConfigurationFlag] = []
     for (name, key) in [
       ("FILE_S3_ENDPOINT", "endpoint"), ("FILE_S3_BUCKET", "bucket"), ("FILE_S3_ACCESS_KEY", "access_key"),

@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 import Configuration
 package import Log
 import Projections
@@ -79,7 +79,7 @@ extension LogPlace {
 
 extension NodeConfiguration {
   /// Throws if features are on that do not work with the place of the log, and names each with its reason.
-  package func checkCombinations() throws(CommandFailure) {
+  package func checkCombinations() throws {
     var conflicts = Combination.table.compactMap { $0.conflict(in: self) }
     if logPlace == .kafka && follow.node != nil {
       conflicts.insert(

@@ -87,7 +87,7 @@ extension NodeConfiguration {
   var mayHaveFollowers: Bool { GRPCFeature.isEnabled(in: self) }
 
   /// The settings of `topic_defaults`. Throws if they contradict each other.
-  package func defaultTopicSettings() throws(CommandFailure) -> TopicSettings {
+  package func defaultTopicSettings() throws -> TopicSettings {
     var settings = TopicSettings()
     topicDefaults.apply(to: &settings)
     do throws(LogError) { try settings.validate(topic: "topic_defaults") } catch {

@@ -4,7 +4,7 @@ import Disk
 
 extension TOMLDocument {
   /// Reads the configuration file of another program.
-  init(reading path: FilePath, _ files: any FileSystem) throws(CommandFailure) {
+  init(reading path: FilePath, _ files: any FileSystem) throws {
     let text: String
     do throws(FileError) {
       text = try files.contents(of: path, bytesMaximum: ConfigurationLimits.fileBytesMaximum)

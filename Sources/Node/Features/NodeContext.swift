@@ -68,9 +68,7 @@ package struct NodeContext: Sendable {
     let node = try Node(services: [eventLoops] + services, logs: logs, health: health, limits: limits)
     for listener in provided(ListenerTLS.self) {
       node.onReload("certificates of \(listener.name)") { [pool = loops.pool] in
-        try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in
-          try listener.reload()
-        }
+        try await pool.perform { try listener.reload() }
       }
     }
     return node
@@ -88,5 +86,12 @@ package struct NodeContext: Sendable {
       throw CommandFailure(
         .cannotCreate, "opening the log file failed: \(error)", hint: "see the key log.file")
     }
+  }
+}
+
+extension BlockingPool {
+  /// Runs work whose errors nobody tells apart. Waits while the queue is full.
+  func perform<Output: Sendable>(_ work: @escaping @Sendable () throws -> Output) async throws -> Output {
+    try await perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in try work() }
   }
 }

@@ -18,7 +18,7 @@ package enum FileIdentities {
 
   /// Creates the key of the local user, if it is missing. It has the user and groups of this process, so that files which
   /// commands store belong to the same user as those in the node's mounts.
-  static func createLocal(in directory: FilePath) throws(FileError) {
+  static func createLocal(in directory: FilePath) throws {
     let files = LocalFileSystem()
     try files.createDirectories(directory)
     let path = file(of: localUser, in: directory)

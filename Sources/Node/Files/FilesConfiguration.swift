@@ -118,7 +118,7 @@ package struct FilesConfiguration: ConfigurationSection {
 
   package var isEnabled: Bool { !disks.isEmpty }
 
-  func coding() throws(InvalidStripeCoding) -> StripeCoding {
+  func coding() throws -> StripeCoding {
     try StripeCoding(dataChunks: dataChunks, parityChunks: parityChunks, stripeBytes: stripeBytes)
   }
 
@@ -140,7 +140,7 @@ package struct FilesConfiguration: ConfigurationSection {
     identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
   }
 
-  func service() throws(InvalidStripeCoding) -> FileService.Configuration {
+  func service() throws -> FileService.Configuration {
     var service = FileService.Configuration(coding: try coding())
     service.fileBytesMaximum = UInt64(fileBytesMaximum)
     service.bufferedBytesMaximum = bufferedBytesMaximum

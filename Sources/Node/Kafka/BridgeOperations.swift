@@ -1,5 +1,5 @@
 import AdminGateway
-package import CommandLine
+import CommandLine
 import Core
 import HTTP
 package import KafkaBridge
@@ -183,7 +183,7 @@ package enum BridgeOperations {
 
 extension NodeConfiguration {
   /// Returns the named bridges, or without names all. Throws if there is none.
-  package func bridges(named names: [String], logger: Logger = .disabled) throws(CommandFailure)
+  package func bridges(named names: [String], logger: Logger = .disabled) throws
     -> [KafkaBridge.Configuration]
   {
     let known = bridges.keys.sorted().map(\.text)
@@ -191,7 +191,7 @@ extension NodeConfiguration {
       throw CommandFailure(
         .configuration, "the configuration has no bridges", hint: "see the keys bridges.<bridge>.…")
     }
-    return try (names.isEmpty ? known : names).map { text throws(CommandFailure) in
+    return try (names.isEmpty ? known : names).map { text in
       guard let (name, bridge) = bridges.first(where: { $0.key.text == text }) else {
         throw CommandFailure(
           .usage, "there is no bridge \(text.prefix(64))",

@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Configuration
 package import Core
 package import Identity
@@ -66,7 +66,7 @@ package struct KafkaConfiguration: ConfigurationSection {
 }
 
 extension KafkaConfiguration {
-  package func server(tls: ListenerTLS?) throws(CommandFailure) -> KafkaServer.Configuration {
+  package func server(tls: ListenerTLS?) throws -> KafkaServer.Configuration {
     var resolved: [SocketAddress] = []
     for address in addresses { resolved.append(try SocketAddress(resolving: address, key: "kafka.listen")) }
     var server = KafkaServer.Configuration(addresses: resolved)

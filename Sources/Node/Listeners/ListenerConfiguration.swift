@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Configuration
 package import HTTP
 package import HTTPServer
@@ -82,7 +82,7 @@ extension ListenerConfiguration {
   /// - Parameters:
   ///   - name: the server's name in metrics and logs.
   ///   - health: for the health routes of a public port.
-  package func server(name: String, tls: ListenerTLS?, health: Health? = nil) throws(CommandFailure)
+  package func server(name: String, tls: ListenerTLS?, health: Health? = nil) throws
     -> HTTPServer.Configuration
   {
     var resolved: [SocketAddress] = []
@@ -120,7 +120,7 @@ extension SocketAddress {
   /// change between two starts.
   ///
   /// - Parameter key: the configuration key, for errors.
-  package init(resolving address: ListenAddress, key: String) throws(CommandFailure) {
+  package init(resolving address: ListenAddress, key: String) throws {
     switch address {
     case .unix(let path):
       self = .unix(path: path)

@@ -1,5 +1,5 @@
 package import AdminGateway
-package import CommandLine
+import CommandLine
 package import Observability
 package import Runtime
 package import TLS
@@ -23,9 +23,9 @@ package final class ListenerTLS: Sendable {
   package init?(
     _ name: String, _ configuration: ListenerTLSConfiguration, applicationProtocols: [String],
     logger: Logger, metrics: MetricRegistry, time: some TimeSource
-  ) throws(CommandFailure) {
+  ) throws {
     guard configuration.isEnabled else { return nil }
-    do throws(TLSError) {
+    do {
       var keys: TLSPreSharedKeyFile?
       if let path = configuration.preSharedKeysFile { keys = try TLSPreSharedKeyFile(path) }
       let lookup = keys.map { keys in { @Sendable identity in keys.key(of: identity) } }
@@ -45,8 +45,8 @@ package final class ListenerTLS: Sendable {
   }
 
   /// Reloads all files, or none if one is invalid. Blocks: do not call it on an event loop.
-  package func reload() throws(TLSError) {
-    do throws(TLSError) {
+  package func reload() throws {
+    do {
       if let preSharedKeys {
         try preSharedKeys.reload { () throws(TLSError) in try context.reload() }
       } else {

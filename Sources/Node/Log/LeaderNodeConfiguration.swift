@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Configuration
 package import GRPC
 package import Observability
@@ -61,11 +61,11 @@ package struct NodeAddress: Sendable {
     self.serverName = serverName
   }
 
-  package func channel(on loop: EventLoop, logger: Logger) throws(CommandFailure) -> GRPCChannel {
+  package func channel(on loop: EventLoop, logger: Logger) throws -> GRPCChannel {
     var configuration = GRPCChannel.Configuration(host: at.host, port: at.port)
     configuration.serverName = serverName
     if isEncrypted {
-      do throws(TLSError) {
+      do {
         configuration.tls = try TLSClientContext(
           TLSClientConfiguration(trust: authoritiesFile.map { .authorities(file: $0) } ?? .system))
       } catch {
@@ -73,7 +73,7 @@ package struct NodeAddress: Sendable {
       }
     }
     if let token {
-      do throws(GRPCStatus) {
+      do {
         try configuration.metadata.append("authorization", "Bearer \(token)")
       } catch {
         throw CommandFailure(.configuration, "the token for \(at) is not valid in a header: \(error.message)")

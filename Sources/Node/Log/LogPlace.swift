@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 import Configuration
 import Disk
 import DomainLogs
@@ -76,7 +76,7 @@ extension NodeConfiguration {
   }
 
   /// Throws on a node that follows another, for commands that would work on its own, unused log.
-  package func requireOwnEvents(hint: String = "run this command there") throws(CommandFailure) {
+  package func requireOwnEvents(hint: String = "run this command there") throws {
     guard let leader = follow.node else { return }
     throw CommandFailure(
       .configuration, "follow.node is set: the events are in the log of \(leader)", hint: hint)

@@ -103,24 +103,24 @@ extension PartitionID {
 
 /// The changes to a log in this process, or to one behind a gRPC port.
 protocol LogWriter: Sendable {
-  func topicDefaults() async throws(LogError) -> TopicSettings
-  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError)
-  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws(LogError)
-  func deleteTopic(_ name: TopicName) async throws(LogError)
-  func partitionCount(of topic: TopicName) async throws(LogError) -> Int
+  func topicDefaults() async throws -> TopicSettings
+  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws
+  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws
+  func deleteTopic(_ name: TopicName) async throws
+  func partitionCount(of topic: TopicName) async throws -> Int
   func append(
     _ records: [Record], to partition: PartitionID, _ options: AppendOptions
-  ) async throws(LogError) -> AppendReceipt
+  ) async throws -> AppendReceipt
   /// Makes all appended records durable.
-  func sync(_ partition: PartitionID) async throws(LogError)
-  func offset(of bound: ReadBound, in partition: PartitionID) async throws(LogError) -> LogOffset
+  func sync(_ partition: PartitionID) async throws
+  func offset(of bound: ReadBound, in partition: PartitionID) async throws -> LogOffset
   func commit(
     _ consumer: ConsumerName, _ partition: PartitionID, position: LogOffset, kind: ConsumerKind
-  ) async throws(LogError)
+  ) async throws
   /// Returns the number of removed positions.
   func removeConsumer(
     _ consumer: ConsumerName, topic: TopicName?, partition: Int?
-  ) async throws(LogError) -> Int
+  ) async throws -> Int
 }
 
 struct LocalLog: LogWriter {
@@ -129,69 +129,69 @@ struct LocalLog: LogWriter {
 
   func topicDefaults() -> TopicSettings { log.topicDefaults }
 
-  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) {
+  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws {
     try await log.createTopic(name, settings)
   }
 
-  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws(LogError) {
+  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws {
     _ = try await log.alterTopic(name) { change.apply(to: &$0) }
   }
 
-  func deleteTopic(_ name: TopicName) async throws(LogError) { try await log.deleteTopic(name) }
+  func deleteTopic(_ name: TopicName) async throws { try await log.deleteTopic(name) }
 
-  func partitionCount(of topic: TopicName) async throws(LogError) -> Int {
+  func partitionCount(of topic: TopicName) async throws -> Int {
     try log.topic(topic).partitions.count
   }
 
   func append(
     _ records: [Record], to partition: PartitionID, _ options: AppendOptions
-  ) async throws(LogError) -> AppendReceipt {
+  ) async throws -> AppendReceipt {
     try await log.partition(partition).append(records, options)
   }
 
-  func sync(_ partition: PartitionID) async throws(LogError) { try await log.partition(partition).sync() }
+  func sync(_ partition: PartitionID) async throws { try await log.partition(partition).sync() }
 
-  func offset(of bound: ReadBound, in partition: PartitionID) async throws(LogError) -> LogOffset {
+  func offset(of bound: ReadBound, in partition: PartitionID) async throws -> LogOffset {
     // A reader resolves every kind of bound to an offset.
     try log.partition(partition).reader(from: bound.start(now: SystemTime().wall)).nextOffset
   }
 
   func commit(
     _ consumer: ConsumerName, _ partition: PartitionID, position: LogOffset, kind: ConsumerKind
-  ) async throws(LogError) {
+  ) async throws {
     try await log.commit(consumer, partition, position: position, kind: kind)
   }
 
   func removeConsumer(
     _ consumer: ConsumerName, topic: TopicName?, partition: Int?
-  ) async throws(LogError) -> Int {
+  ) async throws -> Int {
     let positions = log.consumers.filter {
       $0.name == consumer && (topic == nil || $0.partition.topic == topic)
         && (partition == nil || $0.partition.index == partition)
     }
-    if positions.isEmpty { throw .unknownConsumer(consumer.text) }
+    if positions.isEmpty { throw LogError.unknownConsumer(consumer.text) }
     for position in positions { try await log.removeConsumer(consumer, position.partition) }
     return positions.count
   }
 }
 
 extension RemoteLog: LogWriter {
-  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) {
+  func createTopic(_ name: TopicName, _ settings: TopicSettings) async throws {
     let _: Topic = try await createTopic(name, settings)
   }
 
-  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws(LogError) {
+  func alterTopic(_ name: TopicName, _ change: TopicChange) async throws {
     let _: Topic = try await alterTopic(name) { change.apply(to: &$0) }
   }
 
-  func partitionCount(of topic: TopicName) async throws(LogError) -> Int {
+  func partitionCount(of topic: TopicName) async throws -> Int {
     try await self.topic(topic).partitions.count
   }
 
   /// A no-op: the node syncs appended records by itself.
-  func sync(_ partition: PartitionID) async throws(LogError) {}
+  func sync(_ partition: PartitionID) async throws {}
 
-  package func offset(of bound: ReadBound, in partition: PartitionID) async throws(LogError) -> LogOffset {
+  package func offset(of bound: ReadBound, in partition: PartitionID) async throws -> LogOffset {
     switch bound.start(now: SystemTime().wall) {
     case .beginning: try await extent(of: partition).first
     case .end: try await extent(of: partition).end
@@ -205,8 +205,8 @@ extension RemoteLog: LogWriter {
 
 /// The topics and consumers of a log, wherever it is.
 protocol LogCatalog: Sendable {
-  func topicDescriptions() async throws(LogError) -> [TopicDescription]
-  func topicState(_ name: TopicName) async throws(LogError) -> TopicState
+  func topicDescriptions() async throws -> [TopicDescription]
+  func topicState(_ name: TopicName) async throws -> TopicState
   func consumerStates() async throws -> [ConsumerState]
 }
 
@@ -221,7 +221,7 @@ extension LocalLog: LogCatalog {
     log.topics.map { TopicDescription(name: $0.name, id: $0.id, settings: $0.settings) }
   }
 
-  func topicState(_ name: TopicName) throws(LogError) -> TopicState {
+  func topicState(_ name: TopicName) throws -> TopicState {
     let topic = try log.topic(name)
     return TopicState(
       topic: TopicDescription(name: name, id: topic.id, settings: topic.settings),
@@ -232,11 +232,11 @@ extension LocalLog: LogCatalog {
 }
 
 extension LogDirectory: LogCatalog {
-  func topicDescriptions() async throws(LogError) -> [TopicDescription] { try topics() }
+  func topicDescriptions() async throws -> [TopicDescription] { try topics() }
 
-  func topicState(_ name: TopicName) async throws(LogError) -> TopicState {
+  func topicState(_ name: TopicName) async throws -> TopicState {
     let topic = try topic(name)
-    let extents = try topic.partitions.map { id throws(LogError) in
+    let extents = try topic.partitions.map { id in
       (id: id, extent: try partition(id, of: topic).extent())
     }
     return TopicState(topic: topic, extents: extents)
@@ -246,11 +246,11 @@ extension LogDirectory: LogCatalog {
 }
 
 extension RemoteLog: LogCatalog {
-  func topicDescriptions() async throws(LogError) -> [TopicDescription] {
+  func topicDescriptions() async throws -> [TopicDescription] {
     try await topics().map(\.description)
   }
 
-  func topicState(_ name: TopicName) async throws(LogError) -> TopicState {
+  func topicState(_ name: TopicName) async throws -> TopicState {
     let topic = try await topic(name)
     let extents = topic.partitions.enumerated().map {
       (id: PartitionID(name, $0.offset), extent: $0.element.extent)

@@ -268,8 +268,7 @@ package enum RecordOperations {
       var reports: [Report] = []
       for partition in try await call.node.inspectors(of: topic, partition: index) {
         try Task.checkCancellation()
-        let report = try await loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
-          () throws(any Error) in
+        let report = try await loop.pool.perform {
           var step: JobStep?
           return try body(partition) { progress in
             step =

@@ -25,7 +25,7 @@ package struct DataDirectory: ~Copyable, Sendable {
     self.path = path
   }
 
-  package consuming func release() throws(FileError) {
+  package consuming func release() throws {
     try lock.release()
   }
 
@@ -45,7 +45,7 @@ private final class HeldLock {
 
   init(_ directory: consuming DataDirectory) { self.directory = consume directory }
 
-  func release() throws(FileError) {
+  func release() throws {
     guard let directory = directory.take() else { return }
     try directory.release()
   }

@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 import Configuration
 package import Database
 package import Disk
@@ -13,7 +13,7 @@ package enum ReadModelStorage: Sendable {
   case schemas(PostgresSettings)
 
   /// Throws if the connection string is invalid.
-  package init(_ configuration: NodeConfiguration) throws(CommandFailure) {
+  package init(_ configuration: NodeConfiguration) throws {
     let projections = configuration.projections
     // The positions in read models belong to one log.
     let suffix = configuration.eventLog.engine == .kafka ? "_kafka" : ""
@@ -21,7 +21,7 @@ package enum ReadModelStorage: Sendable {
       self = .directory(FilePath(configuration.data) / (Self.directoryName + suffix))
       return
     }
-    do throws(DatabaseError) {
+    do {
       var settings = try projections.postgres.settings(for: connection)
       settings.schema = projections.postgres.schema + suffix
       self = .schemas(settings)

@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Configuration
 package import Core
 import Crypto
@@ -121,11 +121,11 @@ package struct SyncConfiguration: ConfigurationSection {
     return options
   }
 
-  package func options() throws(CommandFailure) -> SyncService.Options {
+  package func options() throws -> SyncService.Options {
     var options = SyncService.Options()
     options.epochConflictTag = epochConflictTag
     if let identityKey {
-      do throws(TextError) {
+      do {
         let bytes = try Hex.decode(identityKey.reveal())
         options.actors = ActorPseudonyms(key: SecretBytes(copying: bytes.readable))
       } catch {

@@ -100,9 +100,7 @@ struct SyncFeature: NodeFeature {
     let signer = FederationSigner(of: spaces, time: scope.time) {
       if let known { return known }
       // The file appears with the first signing key, which may be generated while the node runs.
-      return try await pool.perform(whenFull: .wait, refusal: { $0 as any Error }) { () throws(any Error) in
-        try file.load()
-      }
+      return try await pool.perform { try file.load() }
     }
     do {
       if let (id, _) = try await signer.primary() {

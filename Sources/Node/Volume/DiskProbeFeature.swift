@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 import Core
 import Disk
 package import Needles
@@ -39,7 +39,7 @@ extension SeaweedSettings {
   private static let probe = "volume.disk.io"
 
   /// The settings of disk probes in `volume.toml`; nil unless they are enabled.
-  package func diskProbe() throws(CommandFailure) -> DiskProbeSettings? {
+  package func diskProbe() throws -> DiskProbeSettings? {
     guard try parseBool("\(Self.probe).probe") else { return nil }
     var settings = DiskProbeSettings()
     try set(&settings.interval, "interval")
@@ -57,9 +57,9 @@ extension SeaweedSettings {
     return settings
   }
 
-  private func set(_ value: inout Duration, _ name: String) throws(CommandFailure) {
+  private func set(_ value: inout Duration, _ name: String) throws {
     guard let text = text("\(Self.probe).\(name)") else { return }
-    do throws(ValueFormatError) {
+    do {
       value = try DurationFormat.read(text)
     } catch {
       throw VolumeArguments.invalid("\(Self.probe).\(name)", text, accepted: "a duration such as 500ms or 1m")
@@ -71,7 +71,7 @@ extension SeaweedSettings {
 
   private func set(
     _ value: inout Double, _ name: String, _ range: ClosedRange<Double>
-  ) throws(CommandFailure) {
+  ) throws {
     guard let text = text("\(Self.probe).\(name)") else { return }
     guard let number = Double(text), range.contains(number) else {
       throw VolumeArguments.invalid(

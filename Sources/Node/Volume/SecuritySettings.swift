@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Configuration
 import Core
 package import Disk
@@ -21,7 +21,7 @@ package struct SeaweedSettings: Sendable {
   /// - Parameter path: the file's path, if it was given.
   package init(
     name: String, path: String?, directory: String?, environment: [String: String], files: any FileSystem
-  ) throws(CommandFailure) {
+  ) throws {
     self.init(
       try Self.find(name, path, directory, environment, files) ?? TOMLDocument(), environment: environment)
   }
@@ -29,14 +29,14 @@ package struct SeaweedSettings: Sendable {
   private static func find(
     _ name: String, _ path: String?, _ directory: String?, _ environment: [String: String],
     _ files: any FileSystem
-  ) throws(CommandFailure) -> TOMLDocument? {
+  ) throws -> TOMLDocument? {
     if let path { return try TOMLDocument(reading: FilePath(path), files) }
     var directories = [directory, "."].compactMap { $0 }
     if let home = environment["HOME"] { directories.append("\(home)/.seaweedfs") }
     directories += ["/usr/local/etc/seaweedfs", "/etc/seaweedfs"]
     for directory in directories {
       let path = FilePath(directory) / name
-      do throws(FileError) {
+      do {
         guard try files.exists(path) else { continue }
       } catch {
         throw CommandFailure(.configuration, "\(error)")
@@ -55,7 +55,7 @@ package struct SeaweedSettings: Sendable {
     return document[name]?.text
   }
 
-  package func parseBool(_ name: String) throws(CommandFailure) -> Bool {
+  package func parseBool(_ name: String) throws -> Bool {
     switch text(name)?.lowercased() {
     case nil, "false", "0", "f": return false
     case "true", "1", "t": return true
@@ -63,7 +63,7 @@ package struct SeaweedSettings: Sendable {
     }
   }
 
-  package func seconds(_ name: String, defaultValue: Int) throws(CommandFailure) -> Duration {
+  package func seconds(_ name: String, defaultValue: Int) throws -> Duration {
     guard let text = text(name) else { return .seconds(defaultValue) }
     let seconds: Int = try VolumeArguments.number(text, name, 0...1_000_000_000)
     return .seconds(seconds == 0 ? defaultValue : seconds)
@@ -74,7 +74,7 @@ extension SeaweedSettings {
   /// - Parameters:
   ///   - whiteList: the value of the flag, merged with the setting.
   ///   - onInvalidEntry: called for entries of the lists that are not addresses.
-  package func access(whiteList: String, onInvalidEntry: (String) -> Void) throws(CommandFailure)
+  package func access(whiteList: String, onInvalidEntry: (String) -> Void) throws
     -> VolumeServerAccess
   {
     var access = VolumeServerAccess()
@@ -87,7 +87,7 @@ extension SeaweedSettings {
     return access
   }
 
-  private func key(_ name: String, lifetime: Int) throws(CommandFailure) -> JWTSigningKey? {
+  private func key(_ name: String, lifetime: Int) throws -> JWTSigningKey? {
     guard let secret = text("\(name).key") else { return nil }
     return JWTSigningKey(
       secret: Array(secret.utf8),
@@ -97,7 +97,7 @@ extension SeaweedSettings {
   // MARK: Certificates
 
   /// TLS of the gRPC port; nil: disabled.
-  package func grpcServer() throws(CommandFailure) -> TLSServerContext? {
+  package func grpcServer() throws -> TLSServerContext? {
     guard let certificate = text("grpc.volume.cert"), let key = text("grpc.volume.key") else {
       try requireNeither("grpc.volume.cert", "grpc.volume.key")
       return nil
@@ -120,11 +120,11 @@ extension SeaweedSettings {
         return names.contains(name) || domain.map { name.hasSuffix($0) } == true
       }
     }
-    return try context("grpc.volume.cert") { () throws(TLSError) in try TLSServerContext(configuration) }
+    return try context("grpc.volume.cert") { try TLSServerContext(configuration) }
   }
 
   /// TLS for gRPC calls to other servers; nil: disabled.
-  package func grpcClient() throws(CommandFailure) -> TLSClientContext? {
+  package func grpcClient() throws -> TLSClientContext? {
     let hasOwn = text("grpc.volume.client_cert") != nil || text("grpc.volume.client_key") != nil
     let names = hasOwn ? ["client_cert", "client_key"] : ["cert", "key"]
     guard let authority = text("grpc.ca"), let certificate = text("grpc.volume.\(names[0])"),
@@ -138,12 +138,13 @@ extension SeaweedSettings {
     // A cluster has its own CA, and its servers often share one certificate.
     configuration.checksHostName = false
     if let minimum = try minimumVersion() { configuration.minimumVersion = minimum }
-    return try context("grpc.volume.\(names[0])") { () throws(TLSError) in try TLSClientContext(configuration)
+    return try context("grpc.volume.\(names[0])") {
+      try TLSClientContext(configuration)
     }
   }
 
   /// TLS of the HTTP port; nil: disabled.
-  package func httpServer() throws(CommandFailure) -> TLSServerContext? {
+  package func httpServer() throws -> TLSServerContext? {
     guard let certificate = text("https.volume.cert"), let key = text("https.volume.key") else {
       try requireNeither("https.volume.cert", "https.volume.key")
       return nil
@@ -155,11 +156,11 @@ extension SeaweedSettings {
       configuration.clientCertificates = .required(authoritiesFile: authority)
     }
     if let minimum = try minimumVersion() { configuration.minimumVersion = minimum }
-    return try context("https.volume.cert") { () throws(TLSError) in try TLSServerContext(configuration) }
+    return try context("https.volume.cert") { try TLSServerContext(configuration) }
   }
 
   /// TLS for HTTP requests to other servers; nil: disabled.
-  package func httpClient() throws(CommandFailure) -> TLSClientContext? {
+  package func httpClient() throws -> TLSClientContext? {
     guard try parseBool("https.client.enabled") else { return nil }
     var configuration = TLSClientConfiguration()
     if let authority = text("https.client.ca") { configuration.trust = .authorities(file: authority) }
@@ -172,10 +173,10 @@ extension SeaweedSettings {
       configuration.trust = .dangerouslyAcceptAnyCertificate
     }
     if let minimum = try minimumVersion() { configuration.minimumVersion = minimum }
-    return try context("https.client") { () throws(TLSError) in try TLSClientContext(configuration) }
+    return try context("https.client") { try TLSClientContext(configuration) }
   }
 
-  private func minimumVersion() throws(CommandFailure) -> TLSVersion? {
+  private func minimumVersion() throws -> TLSVersion? {
     switch text("tls.min_version") {
     // TLS 1.0 and 1.1 are not supported: 1.2 is the minimum.
     case nil, "TLS 1.0", "TLS 1.1", "TLS 1.2": nil
@@ -185,7 +186,7 @@ extension SeaweedSettings {
   }
 
   /// Throws if only one of the settings is present: TLS would be disabled silently.
-  private func requireNeither(_ first: String, _ second: String) throws(CommandFailure) {
+  private func requireNeither(_ first: String, _ second: String) throws {
     guard let name = [first, second].first(where: { text($0) != nil }) else { return }
     throw CommandFailure(
       .configuration, "\(name) is set, but its counterpart is not",
@@ -193,9 +194,9 @@ extension SeaweedSettings {
   }
 
   private func context<Context>(
-    _ name: String, _ make: () throws(TLSError) -> Context
-  ) throws(CommandFailure) -> Context {
-    do throws(TLSError) {
+    _ name: String, _ make: () throws -> Context
+  ) throws -> Context {
+    do {
       return try make()
     } catch {
       throw CommandFailure(.configuration, "\(name): \(error)")

@@ -16,7 +16,7 @@ package struct StorageCredentials: Sendable {
   }
 
   /// Returns nil when there is none. Blocks.
-  package func find() throws(FileError) -> AccessKey? {
+  package func find() throws -> AccessKey? {
     let variables = environment.map { ($0.key.lowercased(), $0.value) }
     if let key = AccessKey(settings: Dictionary(variables, uniquingKeysWith: { first, _ in first })) {
       return key

@@ -27,8 +27,8 @@ package struct VolumeArguments: Sendable {
   ///   - arguments: the arguments after the program's name.
   ///   - file: reads the file of `-options`.
   package init(
-    _ arguments: [String], file: (String) throws(CommandFailure) -> String
-  ) throws(CommandFailure) {
+    _ arguments: [String], file: (String) throws -> String
+  ) throws {
     var line = try Self.line(arguments)
     values = line.values
     if line.rest.first == "volume" {
@@ -48,7 +48,7 @@ package struct VolumeArguments: Sendable {
     }
   }
 
-  private static func line(_ arguments: [String]) throws(CommandFailure) -> GoFlags.Line {
+  private static func line(_ arguments: [String]) throws -> GoFlags.Line {
     do throws(GoFlagError) {
       return try VolumeFlag.flags.read(arguments)
     } catch {
@@ -65,7 +65,7 @@ package struct VolumeArguments: Sendable {
   }
 
   /// The entries of a list for `count` directories: one each, or one for all.
-  package func list(_ name: String, count: Int) throws(CommandFailure) -> [String] {
+  package func list(_ name: String, count: Int) throws -> [String] {
     let entries = (text(name) ?? "").split(separator: ",", omittingEmptySubsequences: false).map {
       String($0)
     }
@@ -80,13 +80,13 @@ package struct VolumeArguments: Sendable {
 
   package func number<Number: FixedWidthInteger>(
     _ name: String, _ range: ClosedRange<Number>
-  ) throws(CommandFailure) -> Number {
+  ) throws -> Number {
     try Self.number(text(name) ?? "0", "-\(name)", range)
   }
 
   package static func number<Number: FixedWidthInteger>(
     _ text: String, _ name: String, _ range: ClosedRange<Number>
-  ) throws(CommandFailure) -> Number {
+  ) throws -> Number {
     guard let number = Number(text), range.contains(number) else {
       throw invalid(name, text, accepted: "a number from \(range.lowerBound) to \(range.upperBound)")
     }
@@ -94,7 +94,7 @@ package struct VolumeArguments: Sendable {
   }
 
   /// Accepts the spellings of Go's `strconv.ParseBool`.
-  package func parseBool(_ name: String) throws(CommandFailure) -> Bool {
+  package func parseBool(_ name: String) throws -> Bool {
     switch text(name) ?? "false" {
     case "1", "t", "T", "true", "TRUE", "True": return true
     case "0", "f", "F", "false", "FALSE", "False": return false
@@ -103,7 +103,7 @@ package struct VolumeArguments: Sendable {
   }
 
   /// Parses `2s` or `1m0s`.
-  package func duration(_ name: String) throws(CommandFailure) -> Duration {
+  package func duration(_ name: String) throws -> Duration {
     let text = text(name) ?? "0"
     do throws(ValueFormatError) {
       return try DurationFormat.read(text)

@@ -76,12 +76,7 @@ package struct VolumeNode: Sendable {
     let context = features.context
     let node = try context.node(features.services, stopWithin: options.stopDelay + Self.drainTimeout)
     node.onReload("certificates") {
-      for tls in certificates {
-        try await context.loops.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
-          () throws(any Error) in
-          try tls.reload()
-        }
-      }
+      for tls in certificates { try await context.loops.pool.perform { try tls.reload() } }
     }
     node.onReload("access") {
       let security = try Self.security(options, environment, files)
@@ -103,7 +98,7 @@ package struct VolumeNode: Sendable {
 
   private static func security(
     _ options: VolumeOptions, _ environment: [String: String], _ files: any FileSystem
-  ) throws(CommandFailure) -> SeaweedSettings {
+  ) throws -> SeaweedSettings {
     try SeaweedSettings(
       name: "security.toml", path: options.securityFile, directory: options.configurationDirectory,
       environment: environment, files: files)
@@ -111,7 +106,7 @@ package struct VolumeNode: Sendable {
 
   private static func access(
     _ options: VolumeOptions, _ security: SeaweedSettings, _ logger: Logger
-  ) throws(CommandFailure) -> VolumeServerAccess {
+  ) throws -> VolumeServerAccess {
     try security.access(whiteList: options.whiteList) { entry in
       logger.warning(
         "ignoring invalid white list entry", ["entry": .string(entry)])

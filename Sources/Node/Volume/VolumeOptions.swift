@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Disk
 package import Needles
 package import Runtime
@@ -42,7 +42,7 @@ package struct VolumeOptions: Sendable {
   /// - Parameter directory: the working directory, for relative paths.
   package init(
     _ flags: VolumeArguments, directory: FilePath, machine: some HostInfoSource
-  ) throws(CommandFailure) {
+  ) throws {
     let port: UInt16 = try flags.number("port", 1...UInt16.max)
     let ip = flags.text("ip") ?? machine.address
     identity = try Self.identity(flags, ip, port)
@@ -51,7 +51,7 @@ package struct VolumeOptions: Sendable {
     masters = try Self.masters(flags)
     bindAddress = try Self.address(flags.text("ip.bind") ?? ip, "-ip.bind", machine)
     let metricsPort: UInt16 = try flags.number("metricsPort", 0...UInt16.max)
-    let metricsAddress = try flags.text("metricsIp").map { (ip) throws(CommandFailure) in
+    let metricsAddress = try flags.text("metricsIp").map { (ip) in
       try Self.address(ip, "-metricsIp", machine)
     }
     metrics = metricsPort == 0 ? nil : .ip(metricsAddress ?? bindAddress, port: metricsPort)
@@ -73,7 +73,7 @@ package struct VolumeOptions: Sendable {
 
   private static func identity(
     _ flags: VolumeArguments, _ ip: String, _ port: UInt16
-  ) throws(CommandFailure) -> VolumeServerIdentity {
+  ) throws -> VolumeServerIdentity {
     var grpcPort: UInt16 = try flags.number("port.grpc", 0...UInt16.max)
     if grpcPort == 0 {
       let (defaultPort, overflow) = port.addingReportingOverflow(ServerAddress.grpcDistance)
@@ -96,7 +96,7 @@ package struct VolumeOptions: Sendable {
     return identity
   }
 
-  private static func masters(_ flags: VolumeArguments) throws(CommandFailure) -> [ServerAddress] {
+  private static func masters(_ flags: VolumeArguments) throws -> [ServerAddress] {
     let name = flags.text("mserver") == nil ? "master" : "mserver"
     var masters: [ServerAddress] = []
     for entry in (flags.text(name) ?? "").split(separator: ",") {
@@ -111,7 +111,7 @@ package struct VolumeOptions: Sendable {
 
   private static func address(
     _ text: String, _ name: String, _ machine: some HostInfoSource
-  ) throws(CommandFailure) -> IPAddress {
+  ) throws -> IPAddress {
     guard let address = IPAddress(text) ?? machine.address(of: text) else {
       throw CommandFailure(.usage, "\(name): cannot resolve \(Quoting.quoted(text))", hint: "set -ip.bind")
     }
@@ -120,7 +120,7 @@ package struct VolumeOptions: Sendable {
 
   private static func locations(
     _ flags: VolumeArguments, _ directory: FilePath
-  ) throws(CommandFailure) -> [DiskLocationSettings] {
+  ) throws -> [DiskLocationSettings] {
     let paths = (flags.text("dir") ?? "/tmp").split(separator: ",")
     guard !paths.isEmpty else { throw CommandFailure(.usage, "-dir is empty") }
     let maxima = try flags.list("max", count: paths.count)
@@ -152,7 +152,7 @@ package struct VolumeOptions: Sendable {
     return (0..<count).map { groups.count == 1 ? groups[0] : $0 < groups.count ? groups[$0] : [] }
   }
 
-  private static func mapKind(_ flags: VolumeArguments) throws(CommandFailure) -> NeedleMapKind {
+  private static func mapKind(_ flags: VolumeArguments) throws -> NeedleMapKind {
     switch flags.text("index") ?? "" {
     case "memory": return .memory
     case "leveldb", "leveldbMedium", "leveldbLarge": return .disk
@@ -162,7 +162,7 @@ package struct VolumeOptions: Sendable {
     }
   }
 
-  private static func offsetWidth(_ flags: VolumeArguments) throws(CommandFailure) -> OffsetWidth? {
+  private static func offsetWidth(_ flags: VolumeArguments) throws -> OffsetWidth? {
     switch flags.text("index.offsetBytes") {
     case nil: return nil
     case "4": return .four
@@ -173,7 +173,7 @@ package struct VolumeOptions: Sendable {
 
   private static func shardLayout(
     _ flags: VolumeArguments
-  ) throws(CommandFailure) -> VolumeEncoder.Layout {
+  ) throws -> VolumeEncoder.Layout {
     switch flags.text("ec.layout") ?? "" {
     case "striped": return .striped
     case "oneRow": return .oneRow
@@ -181,7 +181,7 @@ package struct VolumeOptions: Sendable {
     }
   }
 
-  private static func server(_ flags: VolumeArguments) throws(CommandFailure) -> VolumeServerConfiguration {
+  private static func server(_ flags: VolumeArguments) throws -> VolumeServerConfiguration {
     var server = VolumeServerConfiguration()
     let mode = flags.text("readMode") ?? ""
     guard let readMode = VolumeReadMode(rawValue: mode) else {
@@ -212,7 +212,7 @@ extension FilePath {
 
 extension VolumeArguments {
   /// Converts mebibytes to bytes; nil for 0.
-  fileprivate func mebibytes(_ name: String) throws(CommandFailure) -> Int? {
+  fileprivate func mebibytes(_ name: String) throws -> Int? {
     let count: Int = try number(name, 0...1_000_000_000)
     return count == 0 ? nil : count << 20
   }
@@ -220,7 +220,7 @@ extension VolumeArguments {
 
 extension FreeSpaceMinimum {
   /// Parses `1`, a percentage, or `10GiB`.
-  fileprivate init(flag text: String) throws(CommandFailure) {
+  fileprivate init(flag text: String) throws {
     let accepted = "a percentage up to 100, or a size such as 10GiB"
     let number = text.prefix { $0.isNumber || $0 == "." }
     let unit = text.dropFirst(number.count).drop { $0 == " " }.lowercased()

@@ -33,14 +33,14 @@ public final class TimelineProducer: MessageSender {
   private let topic: String
 
   /// - Parameter name: of this process among all that send to the topic.
-  public init(_ settings: KafkaClientSettings, topic: String, name: String) throws(KafkaClientError) {
+  public init(_ settings: KafkaClientSettings, topic: String, name: String) throws {
     producer = try KafkaProducer(
       settings, transactionalID: name, messageBytesMaximum: Self.messageBytesMaximum)
     self.topic = topic
   }
 
   /// Connects to the cluster.
-  public func start() async throws(KafkaClientError) { try await producer.fence(within: Self.fenceTimeout) }
+  public func start() async throws { try await producer.fence(within: Self.fenceTimeout) }
 
   public func send(_ messages: [RowWrites.QueuedMessage]) async throws {
     _ = try await producer.transact(

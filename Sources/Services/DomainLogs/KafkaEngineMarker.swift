@@ -12,16 +12,16 @@ package struct KafkaEngineMarker {
 
   package init(data: FilePath) { self.data = data }
 
-  func exists() throws(FileError) -> Bool { try LocalFileSystem().exists(path) }
+  func exists() throws -> Bool { try LocalFileSystem().exists(path) }
 
   /// The caller holds the lock of the data directory.
-  func write(brokers: String, topicPrefix: String) throws(FileError) {
+  func write(brokers: String, topicPrefix: String) throws {
     try LocalFileSystem().replace(
       atomically: path, with: ByteBuffer("brokers=\(brokers)\ntopic_prefix=\(topicPrefix)\n"))
   }
 
   /// The caller holds the lock of the data directory.
-  package func remove() throws(FileError) {
+  package func remove() throws {
     if try exists() { try LocalFileSystem().removeDurably(path) }
   }
 

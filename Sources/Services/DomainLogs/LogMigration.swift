@@ -144,7 +144,7 @@ private struct EventStream {
   private var subscription: any EventSubscription
   private var waiting: [StoredRecord] = []
 
-  init(_ partition: PartitionID, of source: any EventSource) async throws(LogError) {
+  init(_ partition: PartitionID, of source: any EventSource) async throws {
     subscription = try await source.subscribe(
       to: partition, from: try await source.extent(of: partition).first)
   }

@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Core
 import Glibc
 
@@ -11,7 +11,7 @@ package struct InputFile {
   package let name: String
 
   /// - Parameter path: `-` for standard input.
-  package init(path: String) throws(CommandFailure) {
+  package init(path: String) throws {
     if path == "-" {
       (descriptor, name) = (STDIN_FILENO, "standard input")
       return
@@ -27,7 +27,7 @@ package struct InputFile {
   /// Waits for bytes, and appends what is available.
   ///
   /// - Returns: false at the end.
-  package func read(into buffer: inout ByteBuffer) throws(CommandFailure) -> Bool {
+  package func read(into buffer: inout ByteBuffer) throws -> Bool {
     var failure: Int32 = 0
     let count = buffer.withWritableBytes(minimum: Self.blockBytes) { block in
       while true {

@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Core
 
 /// Reads lines from standard input or a file. Returns available lines at once, so that interactive input takes effect
@@ -15,14 +15,14 @@ package struct LineReader {
   package private(set) var isLastLineOpen = false
 
   /// - Parameter path: `-` for standard input.
-  package init(path: String) throws(CommandFailure) { file = try InputFile(path: path) }
+  package init(path: String) throws { file = try InputFile(path: path) }
 
   /// The name for errors.
   package var name: String { file.name }
 
   /// Waits for at least one line and returns the available ones without line breaks, or nil at the end. Text after the
   /// last line break is a line too.
-  package mutating func next(_ countMaximum: Int) throws(CommandFailure) -> [ByteBuffer]? {
+  package mutating func next(_ countMaximum: Int) throws -> [ByteBuffer]? {
     var lines: [ByteBuffer] = []
     while true {
       while lines.count < countMaximum, let line = takeLine() { lines.append(line) }
@@ -53,7 +53,7 @@ package struct LineReader {
     return line
   }
 
-  private mutating func readMore() throws(CommandFailure) {
+  private mutating func readMore() throws {
     if pending.count > Self.lineBytesMaximum {
       throw CommandFailure(.data, "\(name) has a line of more than \(Self.lineBytesMaximum) bytes")
     }

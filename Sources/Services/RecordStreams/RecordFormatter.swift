@@ -133,7 +133,7 @@ package final class RecordOutput: Sendable {
     }
   }
 
-  package func flush() throws(CommandLineError) {
+  package func flush() throws {
     try state.withLock { state throws(CommandLineError) in try write(&state) }
   }
 

@@ -1,4 +1,4 @@
-package import CommandLine
+import CommandLine
 package import Core
 package import Log
 
@@ -18,7 +18,7 @@ package struct RecordParser {
     self.headers = headers
   }
 
-  package mutating func records(of lines: [ByteBuffer]) throws(CommandFailure) -> [Record] {
+  package mutating func records(of lines: [ByteBuffer]) throws -> [Record] {
     var records: [Record] = []
     for line in lines {
       lineCount += 1
@@ -27,7 +27,7 @@ package struct RecordParser {
     return records
   }
 
-  private func record(of line: ByteBuffer) throws(CommandFailure) -> Record {
+  private func record(of line: ByteBuffer) throws -> Record {
     guard let separator else { return Record(key: key, value: line, headers: headers) }
     guard let at = line.position(of: separator) else {
       throw CommandFailure(

@@ -13,7 +13,7 @@ public struct BetterbaseDatabase {
   public init(_ session: PostgresSession) { self.session = session }
 
   /// The approximate number of rows to import.
-  public func size() async throws(DatabaseError) -> Int {
+  public func size() async throws -> Int {
     try await session.rows(
       """
       SELECT (SELECT count(*) FROM spaces) + (SELECT count(*) FROM records) + (SELECT count(*) FROM members)
@@ -57,7 +57,7 @@ public struct BetterbaseDatabase {
   }
 
   /// Records after `last`, ordered by cursor.
-  func records(of space: SpaceID, after last: StoredRecord?) async throws(DatabaseError) -> [StoredRecord] {
+  func records(of space: SpaceID, after last: StoredRecord?) async throws -> [StoredRecord] {
     try await session.rows(
       """
       SELECT id, cursor, blob, wrapped_dek FROM (
@@ -78,7 +78,7 @@ public struct BetterbaseDatabase {
   }
 
   /// Entries of the membership log after `last`.
-  func members(of space: SpaceID, after last: Int) async throws(DatabaseError) -> [StoredMember] {
+  func members(of space: SpaceID, after last: Int) async throws -> [StoredMember] {
     try await session.rows(
       """
       SELECT chain_seq, cursor, prev_hash, entry_hash, payload FROM members
@@ -147,7 +147,7 @@ public struct BetterbaseDatabase {
   }
 
   /// The active signing keys, oldest first.
-  func signingKeys() async throws(DatabaseError) -> [SigningKey] {
+  func signingKeys() async throws -> [SigningKey] {
     try await session.rows(
       "SELECT kid, private_key, is_primary FROM federation_signing_keys WHERE is_active ORDER BY created_at, kid"
     ) { row throws(DatabaseError) in

@@ -47,7 +47,7 @@ public struct TrialAccounts: Sendable {
   }
 
   /// Accounts without users.
-  public init(_ options: Options = Options()) throws(CryptoError) {
+  public init(_ options: Options = Options()) throws {
     try self.init(secret: SecretBytes(randomCount: 32), users: [:], options)
   }
 
@@ -73,7 +73,7 @@ public struct TrialAccounts: Sendable {
   }
 
   /// The keys that verify access tokens.
-  public func issuerKeys() throws(CryptoError) -> IssuerKeys {
+  public func issuerKeys() throws -> IssuerKeys {
     try IssuerKeys(parsing: ByteBuffer(keySet.text()).readable)
   }
 

@@ -1,5 +1,5 @@
 import Core
-public import Crypto
+import Crypto
 public import Disk
 import HTTP
 import HTTPServer
@@ -25,7 +25,7 @@ public final class TrialAccountsHandler: Sendable {
     _ path: FilePath, files: AsyncFileSystem, _ options: TrialAccounts.Options
   ) async throws -> TrialAccountsHandler {
     let document: ByteBuffer
-    do throws(FileError) {
+    do {
       document = try await files.contents(of: path, bytesMaximum: TrialAccounts.documentBytesMaximum)
     } catch  where error.isNotFound {
       let accounts = try TrialAccounts(options)
@@ -41,7 +41,7 @@ public final class TrialAccountsHandler: Sendable {
   }
 
   /// The keys that verify access tokens.
-  public func issuerKeys() throws(CryptoError) -> IssuerKeys {
+  public func issuerKeys() throws -> IssuerKeys {
     try accounts.withLock { $0 }.issuerKeys()
   }
 
@@ -61,7 +61,7 @@ public final class TrialAccountsHandler: Sendable {
     var new = old
     let result = Result { () throws(HTTPError) in try new.respond(to: request, body: body, now: now) }
     if new.users != old.users {
-      do throws(FileError) {
+      do {
         try await store(new)
       } catch {
         throw .internalFailure(error)
