@@ -37,7 +37,7 @@ struct ManCommand: Command {
 
   private static func write(_ pages: [ManPage], to directory: FilePath) throws {
     let files = LocalFileSystem()
-    do throws(FileError) {
+    do {
       try files.createDirectories(directory, mode: .userDirectory)
       for page in pages {
         let file = try files.open(

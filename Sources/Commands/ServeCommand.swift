@@ -82,7 +82,7 @@ struct NodeRun {
   }
 
   private func openDataDirectory(_ configuration: NodeConfiguration) throws -> DataDirectory {
-    do throws(FileError) {
+    do {
       return try DataDirectory(LocalFileSystem(), at: FilePath(configuration.data), time: SystemTime())
     } catch .locked(let path, let holder) {
       throw CommandFailure(

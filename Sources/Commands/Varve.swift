@@ -19,7 +19,7 @@ package enum Varve {
   /// commands.
   private static func runVolumeServer() async -> ExitCode? {
     guard let name = CommandLine.arguments.first else { return nil }
-    do throws(CommandLineError) {
+    do {
       let input = try ProcessContext.current(prefix: "WEED_")
       guard VolumeArguments.isVolumeServer(program: name, input.arguments) else { return nil }
       return await VolumeCommand.run(input)

@@ -62,7 +62,7 @@ struct VolumeCommand: Command {
     } catch {
       failure = CommandFailure(.internalError, "unexpected: \(error)")
     }
-    do throws(CommandLineError) {
+    do {
       try console.report(failure.messages, hint: failure.hint, program: "varve volume")
     } catch {
       // Standard error is closed: only the exit code remains.

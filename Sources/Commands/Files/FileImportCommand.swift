@@ -105,12 +105,12 @@ private struct FolderImport {
   /// Throws only what would fail the other files too.
   func run(_ name: String) async throws -> [Report] {
     let folder: WormFSDirectory.Folder
-    do throws(FileError) { folder = try source.folder(name) } catch { return [Report(note: "\(error)")] }
+    do { folder = try source.folder(name) } catch { return [Report(note: "\(error)")] }
     if folder.index == nil && folder.stripes.isEmpty { return [] }
     var report = Report(
       fileID: folder.index?.fileID, path: folder.index.map { Self.absolute($0.path) },
       bytes: folder.index?.fileBytes ?? 0)
-    do throws(GRPCStatus) {
+    do {
       try await copy(folder, &report)
     } catch {
       // The node refuses the content of a file that was not read to its end.
@@ -136,7 +136,7 @@ private struct FolderImport {
   private func isPresent(_ id: UUID) async throws(GRPCStatus) -> Bool {
     var request = Wormfs_GetAttrRequest()
     request.ref.target = .fileID(id.bytes)
-    do throws(GRPCStatus) { _ = try await client.getAttr(request) } catch {
+    do { _ = try await client.getAttr(request) } catch {
       if error.code == .notFound { return false }
       throw error
     }
@@ -147,7 +147,7 @@ private struct FolderImport {
   private func read(
     _ index: UInt64, _ folder: WormFSDirectory.Folder, _ report: inout Report
   ) -> WormFSDirectory.Stripe? {
-    do throws(StripeCodecError) {
+    do {
       let stripe = try source.stripe(index, in: folder)
       if stripe.fileID == report.fileID ?? stripe.fileID { return stripe }
       report.note = "stripe \(index) belongs to file \(stripe.fileID)"

@@ -76,8 +76,7 @@ struct FileStoreCommand: DataCommand {
 
   private static func read(_ file: File, at offset: Int, of bytes: Int) throws(GRPCStatus) -> ByteBuffer {
     var part = ByteBuffer()
-    do throws(FileError) { try file.read(into: &part, count: min(1 << 20, bytes - offset), at: offset) } catch
-    {
+    do { try file.read(into: &part, count: min(1 << 20, bytes - offset), at: offset) } catch {
       throw GRPCStatus(.cancelled, "reading the file failed: \(error)")
     }
     if part.isEmpty && offset < bytes { throw GRPCStatus(.cancelled, "the file became shorter") }

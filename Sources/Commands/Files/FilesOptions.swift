@@ -38,14 +38,14 @@ struct FileUserOptions: ArgumentGroup {
     let directory = identities.map { FilePath($0) } ?? FileIdentities.directory(data: data)
     let path = keyFile.map { FilePath($0) } ?? FileIdentities.file(of: user, in: directory)
     let content: ByteBuffer
-    do throws(FileError) {
+    do {
       content = try LocalFileSystem().contents(of: path, bytesMaximum: FileUser.Limit.fileBytes)
     } catch {
       throw CommandFailure(
         error.isNotFound ? .unavailable : .permission, "the key of \(user) cannot be read: \(error)",
         hint: "name a file with the user's key with --key-file")
     }
-    do throws(FileUser.ParsingError) { return try FileUser(name: user, parsing: content).key } catch {
+    do { return try FileUser(name: user, parsing: content).key } catch {
       throw CommandFailure(.data, "\(path) is not a key file: \(error)")
     }
   }

@@ -41,7 +41,7 @@ struct MountCommand: Command {
     let node = try settings.load(console).value
     var addresses: [HostPort] = []
     for text in nodes.split(separator: ",") {
-      do throws(ValueFormatError) { addresses.append(try HostPort(parsing: String(text))) } catch {
+      do { addresses.append(try HostPort(parsing: String(text))) } catch {
         throw CommandFailure(.usage, "\(text) is not of the form host:port")
       }
     }

@@ -74,13 +74,13 @@ extension FileSystem {
 
   /// Removes a chunk folder unless it has chunks or is missing. Its index does not keep it.
   func removeIfEmpty(_ path: FilePath) throws(FileError) {
-    do throws(FileError) {
+    do {
       try removeDirectory(path)
     } catch {
       if error.isNotFound { return }
       guard error.number == .notEmpty else { throw error }
       let entries: [DirectoryEntry]
-      do throws(FileError) { entries = try list(path, entriesMaximum: 1) } catch {
+      do { entries = try list(path, entriesMaximum: 1) } catch {
         if case .directoryTooLarge = error { return }
         throw error
       }

@@ -6,7 +6,7 @@ extension ChunkIndex {
   /// Parses the file. Unknown members are skipped, and the totals are computed from the chunks.
   public init(parsing bytes: ByteBuffer) throws(ChunkIndexError) {
     var parser = ChunkIndexParser()
-    do throws(JSONError) {
+    do {
       var reader = try JSONReader(bytes.readable)
       try parser.readIndex(&reader)
       try reader.finish()

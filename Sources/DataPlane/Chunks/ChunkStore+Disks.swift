@@ -31,7 +31,7 @@ extension ChunkStore {
   public func initializeDeletedDisks() async throws(ChunkError) -> [DiskInfo] {
     var deleted: [DiskInfo] = []
     for info in disks {
-      do throws(ChunkError) {
+      do {
         guard try await disk(info.number).isDeleted() else { continue }
       } catch {
         log.debug("disk not examined", ["disk": .string(info.id), "cause": .error(error)])
@@ -45,12 +45,12 @@ extension ChunkStore {
 
   /// Adds a disk that was initialized before, or is to be initialized next.
   public func add(_ disk: DiskConfiguration) async throws(ChunkError) {
-    do throws(DiskError) {
+    do {
       try state.withLock { state throws(DiskError) in try state.monitor.add(disk) }
     } catch {
       throw .disk(error)
     }
-    do throws(ChunkError) { try attach(disk) } catch {
+    do { try attach(disk) } catch {
       try removeDisk(disk.number)
       throw error
     }
@@ -59,7 +59,7 @@ extension ChunkStore {
 
   /// Stops using a disk. Its files stay.
   public func removeDisk(_ number: DiskNumber) throws(ChunkError) {
-    do throws(DiskError) {
+    do {
       try state.withLock { state throws(DiskError) in try state.monitor.remove(number) }
     } catch {
       throw .disk(error)
@@ -98,7 +98,7 @@ extension ChunkStore {
     let (info, disk) = state.withLock { ($0.monitor[number], $0.disks[number]) }
     guard let info, let disk else { return }
     let change: DiskChange?
-    do throws(ChunkError) {
+    do {
       let space = try await disk.check(
         writes: info.state == .suspect || info.state == .offline && info.wasOnline)
       change = state.withLock { state in
@@ -131,7 +131,7 @@ extension ChunkStore {
   ///
   /// - Returns: the reason why the disk should take no writes.
   private func validate(_ disk: any ChunkDisk) async -> String? {
-    do throws(ChunkError) {
+    do {
       let (chunks, corrupt) = try await disk.sample()
       return corrupt * Self.corruptFraction > chunks ? "\(corrupt) of \(chunks) chunks are corrupt" : nil
     } catch {

@@ -34,7 +34,7 @@ extension ChunkStore {
     }
     guard let number = stripe.disks[chunk] else { throw damaged(.lost) }
     let bytes: ByteBuffer
-    do throws(ChunkError) {
+    do {
       bytes = try await onDisk(number) { disk throws(ChunkError) in
         try await disk.contents(
           of: stripe.fileName(ofChunk: chunk), bytesMaximum: stripe.shardBytes + ChunkHeader.bytesMaximum)

@@ -27,7 +27,7 @@ extension ChunkStore {
     var patience = Patience.untilStalled
     while !Task.isCancelled {
       let stalled = disks.filter(\.isStalled).map(\.number)
-      do throws(ChunkError) { return try await write(patience) } catch {
+      do { return try await write(patience) } catch {
         if error.isStall { continue }
         guard case .placement = error else { throw error }
         if disks.filter(\.isStalled).map(\.number) != stalled { continue }
@@ -38,7 +38,7 @@ extension ChunkStore {
       }
       patience = patience.extended
       while disks.filter(\.isStalled).map(\.number) == stalled {
-        do throws(CancellationError) { try await time.sleep(for: .milliseconds(200)) } catch { break }
+        do { try await time.sleep(for: .milliseconds(200)) } catch { break }
       }
     }
     throw .notRun(.cancelled)
@@ -57,7 +57,7 @@ extension ChunkStore {
       upTo: coding.dataChunks, parityChunks: coding.parityChunks, contentBytes: contentBytes, on: disks,
       below: failedWidth)
     {
-      do throws(ChunkError) {
+      do {
         return try await write(
           content, of: stripe, dataChunks: width, spareChunks: coding.parityChunks, patience)
       } catch {
@@ -78,7 +78,7 @@ extension ChunkStore {
     _ stripe: StoredStripe, version: UInt64, stripeBytes: Int
   ) async throws(ChunkError) -> StoredStripe {
     let coding: StripeCoding
-    do throws(InvalidStripeCoding) {
+    do {
       coding = try StripeCoding(
         dataChunks: max(stripe.dataChunks, stripe.policyDataChunks), parityChunks: stripe.parityChunks,
         stripeBytes: stripeBytes)
@@ -137,7 +137,7 @@ extension ChunkStore {
     while !pending.isEmpty {
       let occupied = failedDisks.union(stripe.disks.compactMap(\.self))
       let placement: ChunkPlacement
-      do throws(PlacementError) {
+      do {
         placement = try place(
           pending.count, of: stripe, fileBytes, occupied, attempt, spareChunks: spareChunks)
       } catch {
@@ -214,7 +214,7 @@ extension ChunkStore {
     var generator = WordSequence(words: randomBytes)
     let stripeID = UUID(version5: stripe.fileID, name: "\(stripe.index)")
     var bytes = ByteBuffer(capacity: chunks.count * (ChunkFormat.version2.headerBytesMinimum + fields.count))
-    do throws(ChunkFormatError) {
+    do {
       for chunk in chunks {
         let header = try ChunkHeader(
           dataChecksum: encoded.shardChecksums[chunk], chunkID: UUID(version4: &generator),

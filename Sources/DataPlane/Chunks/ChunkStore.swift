@@ -120,7 +120,7 @@ public final class ChunkStore: Sendable {
     let (info, disk) = state.withLock { ($0.monitor[number], $0.disks[number]) }
     guard let info, let disk else { throw .disk(.notFound(number)) }
     guard info.state != .offline else { throw .disk(.offline(number, reason: info.lastError)) }
-    do throws(ChunkError) { return try await call(disk) } catch {
+    do { return try await call(disk) } catch {
       if case .file(let cause) = error { recordFailure(of: number, cause) }
       throw error
     }

@@ -173,7 +173,7 @@ public struct LogCopyDirectory: Sendable {
 
   /// Sets space aside where that is possible, so that the copy can go on when chunks have filled the disk.
   private func allocate(_ bytes: Int, in path: FilePath) throws(FileError) {
-    do throws(FileError) {
+    do {
       let file = try files.open(path, [.write, .create])
       try file.allocate(.reserveKeepingSize, at: 0, length: bytes)
       try file.close()

@@ -75,7 +75,7 @@ public struct DiskMarker: Hashable, Sendable {
     } catch .missing {
       // This is a new disk.
     }
-    do throws(FileError) {
+    do {
       try files.createDirectories(root)
       try files.createTopDirectories(in: root)
       try files.syncDirectory(root)

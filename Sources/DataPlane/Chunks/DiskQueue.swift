@@ -147,7 +147,7 @@ final class DiskQueue: Sendable {
   private func addThread(to lane: Schedule.Lane, _ state: inout State) throws(ChunkError) {
     let threads = state.threads[lane.rawValue]
     guard threads < (lane == .sync ? 1 : threadsMaximum) else { return }
-    do throws(ChunkError) {
+    do {
       try startThread("\(lane)") { self.serve(lane) }
       state.threads[lane.rawValue] += 1
     } catch {
@@ -157,7 +157,7 @@ final class DiskQueue: Sendable {
   }
 
   private func startThread(_ name: String, _ body: @escaping @Sendable () -> Void) throws(ChunkError) {
-    do throws(ThreadError) { _ = try SystemThread.start(name: "disk\(disk)-\(name)", body) } catch {
+    do { _ = try SystemThread.start(name: "disk\(disk)-\(name)", body) } catch {
       throw .noThread(error)
     }
   }
@@ -232,7 +232,7 @@ private func runUnlessStalled<Output: Sendable>(
 ) async throws(ChunkError) -> Output? {
   let queue = try DiskQueue(DiskNumber(0), threads: 1, policy: DiskMonitoringPolicy(), time: time)
   defer { queue.stop() }
-  do throws(ChunkError) { return try await queue.run(lane) { _ in work() } } catch {
+  do { return try await queue.run(lane) { _ in work() } } catch {
     if error.isStall { return nil }
     throw error
   }

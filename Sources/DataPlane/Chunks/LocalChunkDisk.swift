@@ -111,7 +111,7 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// Shows other processes that the disk is in use, for as long as its root is open.
   private func lock(_ file: File) {
-    do throws(FileError) { try file.lock() } catch {
+    do { try file.lock() } catch {
       // Some file systems cannot lock a directory. Otherwise the next check tries again.
       log.debug("disk not locked", ["disk": .string(marker.diskID), "cause": .error(error)])
     }
@@ -121,7 +121,7 @@ final class LocalChunkDisk: ChunkDisk {
 
   /// Checks that the disk takes writes. A full disk passes: its chunks can be read.
   private func probe(_ progress: DiskQueue.Progress) throws(FileError) {
-    do throws(FileError) {
+    do {
       try storeProbeFile()
       progress.record()
       // They are missing after `rm -r *`, which spares the marker.
@@ -326,7 +326,7 @@ final class LocalChunkDisk: ChunkDisk {
     var createsFolder = name.hasOwnFolder && isFirst
     var (attempts, replaces) = (0, false)
     while true {
-      do throws(FileError) {
+      do {
         if createsFolder { try files.createDirectory(path.parent) }
       } catch {
         guard error.number == .exists else { throw error }
@@ -334,7 +334,7 @@ final class LocalChunkDisk: ChunkDisk {
           return .taken(by: owner)
         }
       }
-      do throws(FileError) {
+      do {
         return .created(try files.open(path, [.write, .create, .exclusive]), replaces: replaces)
       } catch {
         attempts += 1
@@ -359,7 +359,7 @@ final class LocalChunkDisk: ChunkDisk {
   ///
   /// - Parameter isCreated: false spares the file, which may be the chunk that a repair could not read.
   private func discard(_ name: ChunkFileName, isCreated: Bool) {
-    do throws(FileError) {
+    do {
       if isCreated { try removeFile(name) } else { try removeFolder(of: name) }
     } catch {
       log.debug("torn chunk not removed", ["cause": .error(error)])

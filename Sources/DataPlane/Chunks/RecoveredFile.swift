@@ -146,7 +146,7 @@ extension ChunkStore {
   private func withChecksums(_ file: RecoveredFile) async throws(ChunkError) -> RecoveredFile {
     var (stripes, lost): ([StoredStripe], [UInt64]) = ([], file.lostStripes)
     for var stripe in file.stripes {
-      do throws(ChunkError) {
+      do {
         if stripe.format == .version1 {
           let content = try await read(stripe, chunks: nil, hasChecksum: false).content
           stripe.checksum = CRC32.checksum(of: content.readable)

@@ -67,10 +67,10 @@ extension BridgeError: CustomStringConvertible {
 func kafka<Result>(
   _ body: () async throws(KafkaClientError) -> Result
 ) async throws(BridgeError) -> Result {
-  do throws(KafkaClientError) { return try await body() } catch { throw .kafka(error) }
+  do { return try await body() } catch { throw .kafka(error) }
 }
 
 /// Throws an error of the log as a `BridgeError`.
 func local<Result>(_ body: () async throws(LogError) -> Result) async throws(BridgeError) -> Result {
-  do throws(LogError) { return try await body() } catch { throw .log(error) }
+  do { return try await body() } catch { throw .log(error) }
 }

@@ -47,7 +47,7 @@ struct InboundBridge {
       consumer: consumer, positions: positions, offsets: offsets, progress: progress, logger: logger,
       time: time)
     var failure: BridgeError?
-    do throws(BridgeError) { try await bridge.copy() } catch { failure = error }
+    do { try await bridge.copy() } catch { failure = error }
     await consumer.close()
     if let failure { throw failure }
   }
@@ -62,7 +62,7 @@ struct InboundBridge {
         refresh = now.advanced(by: configuration.refreshInterval)
       }
       if partitions.isEmpty {
-        do throws(CancellationError) { try await time.sleep(for: Self.pollTimeout) } catch { break }
+        do { try await time.sleep(for: Self.pollTimeout) } catch { break }
         continue
       }
       let events = try await kafka { () throws(KafkaClientError) in
@@ -155,7 +155,7 @@ struct InboundBridge {
     guard error.isOffsetOutOfRange,
       let position = partitions[.init(topic: topic, index: index)]?.position.source
     else { return .kafka(error) }
-    do throws(KafkaClientError) {
+    do {
       let extent = try await administrator.extent(topic: topic, partition: index)
       return .offsetsMissing(
         topic: topic, partition: index, position: position, first: extent.first, end: extent.end)
@@ -184,14 +184,14 @@ struct InboundBridge {
     where configuration.topics.contains(listing.name) {
       let ids = (0..<listing.partitions).map { BridgeProgress.Partition(topic: listing.name, index: $0) }
       let topic: Topic
-      do throws(BridgeError) {
+      do {
         topic = try await localTopic(for: listing)
       } catch {
         for id in ids where partitions[id] == nil || error.needsOperator { stop(id, error) }
         continue
       }
       for id in ids where partitions[id] == nil && retries[id].map({ $0 <= time.monotonic }) ?? true {
-        do throws(BridgeError) {
+        do {
           if known == nil { known = try await local { () throws(LogError) in try await positions.all() } }
           partitions[id] = try await open(id, in: topic.partitions[id.index], known ?? [:])
           retries[id] = nil
@@ -292,7 +292,7 @@ struct InboundBridge {
 
   private func reportEnds() async {
     let positions = sourcePositions
-    do throws(KafkaClientError) {
+    do {
       for end in try await consumer.knownEnds(of: positions) {
         progress.update(.init(topic: end.topic, index: end.partition)) {
           $0.end = max($0.position, end.offset)
@@ -305,7 +305,7 @@ struct InboundBridge {
 
   private func commitPositions() async {
     let positions = sourcePositions
-    do throws(KafkaClientError) {
+    do {
       try await consumer.commit(positions)
     } catch {
       // Only lag monitors read them.

@@ -81,7 +81,7 @@ struct InboundPartition: Sendable {
   private mutating func append(_ pending: [InboundBatches.Batch]) async throws(BridgeError) -> Bool {
     for batch in pending {
       let receipt: AppendReceipt?
-      do throws(LogError) {
+      do {
         receipt = try await partition.append(batch.records, AppendOptions(producer: batch.producer))
       } catch {
         switch error {
@@ -107,7 +107,7 @@ struct InboundPartition: Sendable {
   private func appendSingly(_ batch: InboundBatches.Batch) async throws(BridgeError) -> AppendReceipt? {
     var last: AppendReceipt?
     for (index, record) in batch.records.enumerated() {
-      do throws(LogError) {
+      do {
         last = try await partition.append(
           [record], AppendOptions(producer: batch.producer.advanced(by: index)))
       } catch {

@@ -53,7 +53,7 @@ public final class KafkaBridge: Sendable {
   public func run() async {
     var last: BridgeError?
     while !Task.isCancelled {
-      do throws(BridgeError) {
+      do {
         try await connect()
       } catch {
         if error != last { logger.warning("bridge is not connected", ["cause": .error(error)]) }
@@ -64,7 +64,7 @@ public final class KafkaBridge: Sendable {
   }
 
   private func pause(_ duration: Duration) async {
-    do throws(CancellationError) { try await time.sleep(for: duration) } catch {
+    do { try await time.sleep(for: duration) } catch {
       // The caller's loop ends.
     }
   }

@@ -61,7 +61,7 @@ struct LocalPositions: Sendable {
 
 extension RecordBatch {
   func records(of partition: PartitionID) throws(LogError) -> [StoredRecord] {
-    do throws(RecordError) { return try records() } catch {
+    do { return try records() } catch {
       throw .record(partition, LogOffset(header.baseOffset), error)
     }
   }

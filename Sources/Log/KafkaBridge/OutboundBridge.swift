@@ -76,7 +76,7 @@ struct OutboundBridge: Sendable {
   ///
   /// - Returns: false if the topic cannot be copied now.
   private func prepare(_ topic: Topic) async -> Bool {
-    do throws(BridgeError) {
+    do {
       try await prepareTarget(of: topic)
       return true
     } catch {

@@ -40,7 +40,7 @@ struct OutboundPartition: Sendable {
   /// Runs until the task is cancelled or the topic is deleted.
   func run() async {
     while !Task.isCancelled {
-      do throws(BridgeError) {
+      do {
         try await copy()
       } catch {
         if Task.isCancelled { return }
@@ -50,7 +50,7 @@ struct OutboundPartition: Sendable {
             error.needsOperator ? .error : .warning, "copying failed, retrying", ["cause": .error(error)])
         }
       }
-      do throws(CancellationError) {
+      do {
         try await bridge.time.sleep(for: bridge.configuration.retryDelay)
       } catch {
         return
@@ -119,7 +119,7 @@ struct OutboundPartition: Sendable {
 
   /// Waits a moment, because nothing reports the end of a Kafka client's transaction.
   private func awaitEndOfTransaction() async throws(BridgeError) {
-    do throws(CancellationError) {
+    do {
       try await bridge.time.sleep(for: Self.transactionPollInterval)
     } catch {
       throw .log(.cancelled)
@@ -211,7 +211,7 @@ struct OutboundPartition: Sendable {
       return report(position.source)
     }
     let offsets: [Int64]
-    do throws(KafkaClientError) {
+    do {
       offsets = try await producer.transact(copied + bookkeeping(position, progress))
     } catch {
       guard error.isTooLarge, !error.isFatal, !records.isEmpty else { throw .kafka(error) }

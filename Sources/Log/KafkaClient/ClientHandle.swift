@@ -27,7 +27,7 @@ final class ClientHandle: Sendable {
     isMember: Bool = false
   ) throws(KafkaClientError) {
     self.isMember = isMember
-    do throws(ThreadError) {
+    do {
       pool = try BlockingPool(name: "kafka", threads: 1, queueLimit: 64)
     } catch {
       throw KafkaClientError(RD_KAFKA_RESP_ERR__CRIT_SYS_RESOURCE, "starting a thread failed: \(error)")
@@ -85,11 +85,11 @@ final class ClientHandle: Sendable {
     let end = time.monotonic.advanced(by: .milliseconds(Self.timeoutMilliseconds))
     while true {
       let failure: KafkaClientError
-      do throws(KafkaClientError) { return try await perform(work) } catch { failure = error }
+      do { return try await perform(work) } catch { failure = error }
       let isRepeated = failure.isLeaderUnavailable && time.monotonic < end
       try await perform { Self.refreshMetadata(of: topic, $0) }
       guard isRepeated else { throw failure }
-      do throws(CancellationError) { try await time.sleep(for: Self.retryDelay) } catch {
+      do { try await time.sleep(for: Self.retryDelay) } catch {
         throw KafkaClientError(PoolError.cancelled)
       }
     }
@@ -145,7 +145,7 @@ final class ClientHandle: Sendable {
     }
     guard isFirst else { return }
     let (client, context, isMember) = (client, context, isMember)
-    do throws(PoolError) {
+    do {
       try pool.start {
         if isMember { Self.leaveGroup(client.value, context.logger) }
         rd_kafka_destroy_flags(client.value, RD_KAFKA_DESTROY_F_NO_CONSUMER_CLOSE)

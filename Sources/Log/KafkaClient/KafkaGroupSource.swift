@@ -67,7 +67,7 @@ public final class DeadLetterProducer: DeadLetterStore {
   public func add(_ records: [Record]) async throws(KafkaClientError) {
     let messages = records.map { KafkaMessage(topic: topic, partition: 0, record: $0) }
     if let producer = kept.withLock({ $0 }) {
-      do throws(KafkaClientError) {
+      do {
         _ = try await producer.transact(messages)
         return
       } catch {
@@ -79,7 +79,7 @@ public final class DeadLetterProducer: DeadLetterStore {
     try await createTopic()
     let producer = try KafkaProducer(
       settings, transactionalID: topic, messageBytesMaximum: Self.messageBytesMaximum)
-    do throws(KafkaClientError) {
+    do {
       try await producer.fence(within: Self.fenceTimeout)
       _ = try await producer.transact(messages)
     } catch {

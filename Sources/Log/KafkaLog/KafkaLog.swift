@@ -28,7 +28,7 @@ public final class KafkaLog: Sendable {
 
   public init(_ configuration: Configuration) throws(LogError) {
     self.configuration = configuration
-    do throws(KafkaClientError) { administrator = try KafkaAdministrator(configuration.client) } catch {
+    do { administrator = try KafkaAdministrator(configuration.client) } catch {
       throw .remote("the Kafka client cannot be used: \(error)")
     }
   }
@@ -75,7 +75,7 @@ public final class KafkaLog: Sendable {
     // Otherwise a replica that lacks events could become the leader.
     values.append(("unclean.leader.election.enable", "false"))
     let complete = values
-    do throws(LogError) {
+    do {
       try await request(of: topic) { () throws(KafkaClientError) in
         try await administrator.createTopic(
           name(of: topic), partitions: settings.partitions, replicas: configuration.replicas,
@@ -158,7 +158,7 @@ public final class KafkaLog: Sendable {
   public func append(_ records: [Record], to partition: PartitionID) async throws(LogError) {
     var end = try await end(of: partition)
     while true {
-      do throws(LogError) {
+      do {
         _ = try await writer(of: partition).append(records, at: end)
         return
       } catch .conflict(_, _, let next) {
@@ -174,10 +174,10 @@ public final class KafkaLog: Sendable {
     of topic: TopicName, _ body: () async throws(KafkaClientError) -> Result
   ) async throws(LogError) -> Result {
     while true {
-      do throws(KafkaClientError) { return try await body() } catch {
+      do { return try await body() } catch {
         guard isTransient(error, of: topic) else { throw LogError(error, topic) }
       }
-      do throws(CancellationError) { try await SystemTime().sleep(for: Self.retryDelay) } catch {
+      do { try await SystemTime().sleep(for: Self.retryDelay) } catch {
         throw .cancelled
       }
     }

@@ -62,7 +62,7 @@ public final class KafkaPartitionWriter: Sendable {
       if writer.end > first.value { throw .conflict(id, expectedNext: first, next: LogOffset(writer.end)) }
       attempts += 1
       let offsets: [Int64]
-      do throws(KafkaClientError) {
+      do {
         offsets = try await writer.producer.transact(messages, onlyAt: first.value)
       } catch {
         await closeWriter()
@@ -83,7 +83,7 @@ public final class KafkaPartitionWriter: Sendable {
 
   private func pause(after attempts: Int) async throws(LogError) {
     let delay = Self.backoff.delay(after: attempts, SystemRandom())
-    do throws(CancellationError) { try await SystemTime().sleep(for: delay) } catch { throw .cancelled }
+    do { try await SystemTime().sleep(for: delay) } catch { throw .cancelled }
   }
 
   /// Finds the end of the partition after a reader has seen a later one than is known here.
@@ -121,7 +121,7 @@ public final class KafkaPartitionWriter: Sendable {
         log.configuration.client, transactionalID: "varve.\(topic).\(id.index)",
         messageBytesMaximum: settings.batchBytesMaximum)
     }
-    do throws(LogError) {
+    do {
       let end = try await log.request(of: id.topic) { () throws(KafkaClientError) in
         try await producer.fence(within: Self.fencingTimeout)
         // With the producer's own connection, which the first append would wait for otherwise.
@@ -156,7 +156,7 @@ public final class KafkaPartitionWriter: Sendable {
   private func isCommitted(
     _ first: LogOffset, after cause: KafkaClientError
   ) async throws(LogError) -> Bool {
-    do throws(LogError) {
+    do {
       _ = try await openWriter()
       var subscription = try await log.subscribe(to: id, from: first)
       guard let batch = try await subscription.nextIfAny()?.header else { return false }

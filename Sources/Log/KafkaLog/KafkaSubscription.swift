@@ -100,7 +100,7 @@ public struct KafkaSubscription: Sendable {
   private func failure(_ error: KafkaClientError) async -> LogError {
     guard error.isOffsetOutOfRange else { return LogError(error, partition.topic) }
     let (topic, index) = (topic, partition.index)
-    do throws(LogError) {
+    do {
       let (first, end) = try await request { consumer throws(KafkaClientError) in
         try await consumer.extent(topic: topic, partition: index)
       }

@@ -87,7 +87,7 @@ public struct RemoteLog: Sendable {
       request.settings = settings.event
       request.previous = listing.settings
       let response: Varve_Log_V1_AlterTopicResponse
-      do throws(GRPCStatus) {
+      do {
         response = try await client.alterTopic(request, options)
       } catch {
         if error.code != .aborted || attempt == Self.attemptsMaximum { throw LogError(error) }
@@ -267,7 +267,7 @@ extension Varve_Log_V1_Record {
 
 /// Throws a failed call's status as a `LogError`.
 func mapError<Result>(_ body: () async throws(GRPCStatus) -> Result) async throws(LogError) -> Result {
-  do throws(GRPCStatus) { return try await body() } catch { throw LogError(error) }
+  do { return try await body() } catch { throw LogError(error) }
 }
 
 extension LogError {
@@ -288,7 +288,7 @@ extension LogError {
 
   private static func detailedError(of status: GRPCStatus) -> LogError? {
     let refusal: Varve_Log_V1_LogRefusal
-    do throws(ProtobufError) {
+    do {
       guard let detail = try status.detail(Varve_Log_V1_LogRefusal.self) else { return nil }
       refusal = detail
     } catch {
@@ -297,7 +297,7 @@ extension LogError {
     }
     let partition: PartitionID
     let extent: OffsetRange
-    do throws(LogError) {
+    do {
       extent = try OffsetRange(refusal.extent)
       let name = refusal.topic.isEmpty ? TopicName.metadata : try TopicName(allowingInternal: refusal.topic)
       guard refusal.partition < PartitionID.partitionsMaximum else { return nil }

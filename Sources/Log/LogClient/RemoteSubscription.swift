@@ -116,7 +116,7 @@ public struct RemoteSubscription: Sendable {
   }
 
   private func awaitRetry() async throws(LogError) {
-    do throws(CancellationError) {
+    do {
       try await SystemTime().sleep(for: Self.backoff.delay(after: losses))
     } catch {
       throw .cancelled

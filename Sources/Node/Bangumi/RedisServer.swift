@@ -19,7 +19,7 @@ package struct RedisServer: Sendable {
   init(parsing text: String, name: String) throws {
     let url: ServiceURL
     // The message must not contain the password.
-    do throws(ValueFormatError) { url = try ServiceURL(parsing: text, defaultPort: 6379) } catch {
+    do { url = try ServiceURL(parsing: text, defaultPort: 6379) } catch {
       throw CommandFailure(.configuration, "\(name) \(error.phrase)")
     }
     guard url.scheme == "redis" || url.scheme == "rediss",
@@ -30,7 +30,7 @@ package struct RedisServer: Sendable {
     address = RedisAddress(host: url.host, port: url.port)
     (address.user, address.password, address.database) = (url.user, url.password, database)
     if url.scheme == "rediss" {
-      do throws(TLSError) { tls = try TLSClientContext(TLSClientConfiguration()) } catch {
+      do { tls = try TLSClientContext(TLSClientConfiguration()) } catch {
         throw CommandFailure(.configuration, "TLS for \(name) cannot be used: \(error)")
       }
     }

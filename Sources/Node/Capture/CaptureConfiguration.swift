@@ -146,7 +146,7 @@ package struct MySQLConfiguration: ConfigurationSection {
       host: address.host, port: address.port, user: user, password: password?.reveal() ?? "")
     settings.responseTimeout = timeout
     if isEncrypted || authoritiesFile != nil {
-      do throws(TLSError) {
+      do {
         settings.tls = try TLSClientContext(
           TLSClientConfiguration(trust: authoritiesFile.map { .authorities(file: $0) } ?? .system))
       } catch {

@@ -90,7 +90,7 @@ extension NodeConfiguration {
   package func defaultTopicSettings() throws -> TopicSettings {
     var settings = TopicSettings()
     topicDefaults.apply(to: &settings)
-    do throws(LogError) { try settings.validate(topic: "topic_defaults") } catch {
+    do { try settings.validate(topic: "topic_defaults") } catch {
       throw CommandFailure(.configuration, error.description, hint: "see the section topic_defaults")
     }
     return settings

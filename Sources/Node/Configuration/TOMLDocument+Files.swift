@@ -6,13 +6,13 @@ extension TOMLDocument {
   /// Reads the configuration file of another program.
   init(reading path: FilePath, _ files: any FileSystem) throws {
     let text: String
-    do throws(FileError) {
+    do {
       text = try files.contents(of: path, bytesMaximum: ConfigurationLimits.fileBytesMaximum)
         .withReadableBytes { String(decoding: $0, as: UTF8.self) }
     } catch {
       throw CommandFailure(.configuration, "\(error)")
     }
-    do throws(TOMLError) {
+    do {
       self = try TOMLDocument(text)
     } catch {
       throw CommandFailure(.configuration, "\(path): \(error)")

@@ -38,7 +38,7 @@ struct KafkaFeature: NodeFeature {
       settings, log: log,
       authenticator: KafkaAuthenticator(rules, verifyToken: tokens?.verify),
       on: scope.loops, time: scope.time, logger: scope.logger)
-    do throws(NetworkError) {
+    do {
       let port = try KafkaServer(
         server, broker, on: scope.loops, metrics: scope.metrics, logger: scope.logger)
       broker.start()

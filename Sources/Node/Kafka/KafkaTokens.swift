@@ -28,7 +28,7 @@ struct KafkaTokens: Sendable {
   }
 
   @Sendable func verify(_ text: String) async -> KafkaAuthenticator.TokenIdentity? {
-    do throws(AccessTokenError) {
+    do {
       let token = try AccessToken(parsing: text)
       let key = try await keys.key(named: token.keyID, of: try policy.issuer(of: token))
       let verified = try policy.verify(token, key: key, now: time.wall.seconds)

@@ -254,7 +254,7 @@ extension TopicChange {
         _ meaning: String
       ) {
         guard let text = texts[name] else { return }
-        do throws(ValueFormatError) {
+        do {
           change[keyPath: field] = try format.read(text)
         } catch {
           failure = failure ?? error

@@ -166,7 +166,7 @@ struct SyncFeature: NodeFeature {
   private func notify(_ notifier: ChangeNotifier, _ scope: FeatureScope) async throws {
     var notifier = notifier
     while !Task.isCancelled {
-      do throws(EngineError) {
+      do {
         try await notifier.notify()
       } catch {
         // The engine closes the spaces when the node stops.

@@ -13,7 +13,7 @@ package struct VolumeArguments: Sendable {
   /// flags only.
   package static func isVolumeServer(program: String, _ arguments: [String]) -> Bool {
     if program.split(separator: "/").last == programName[...] { return true }
-    do throws(GoFlagError) {
+    do {
       return try VolumeFlag.flags.read(arguments).rest.first == "volume"
     } catch {
       // Not in Go's syntax: another command.
@@ -41,7 +41,7 @@ package struct VolumeArguments: Sendable {
     }
     guard let path = values["options"], !path.isEmpty else { return }
     let text = try file(path)
-    do throws(GoFlagError) {
+    do {
       values.merge(try VolumeFlag.flags.read(file: text)) { given, _ in given }
     } catch {
       throw CommandFailure(.usage, "\(path): \(error.message)", hint: error.hint)
@@ -49,7 +49,7 @@ package struct VolumeArguments: Sendable {
   }
 
   private static func line(_ arguments: [String]) throws -> GoFlags.Line {
-    do throws(GoFlagError) {
+    do {
       return try VolumeFlag.flags.read(arguments)
     } catch {
       throw CommandFailure(.usage, error.message, hint: error.hint ?? "see varve volume --help")
@@ -105,7 +105,7 @@ package struct VolumeArguments: Sendable {
   /// Parses `2s` or `1m0s`.
   package func duration(_ name: String) throws -> Duration {
     let text = text(name) ?? "0"
-    do throws(ValueFormatError) {
+    do {
       return try DurationFormat.read(text)
     } catch {
       throw Self.invalid("-\(name)", text, accepted: "a duration such as 2s or 1m0s")

@@ -80,14 +80,14 @@ struct VolumesFeature: Feature {
   {
     if let width = options.offsetWidth { return try await open(width, parts, pool, logger) }
     let wide: String
-    do throws(NeedleError) {
+    do {
       return try await open(.four, parts, pool, logger)
     } catch {
       guard case .offsetWidth(let path, 5) = error else { throw error }
       wide = "\(path)"
     }
     logger.info("using offset width of existing volumes", ["bytes": .int(5)])
-    do throws(NeedleError) {
+    do {
       return try await open(.five, parts, pool, logger)
     } catch {
       guard case .offsetWidth(let path, let found) = error else { throw error }

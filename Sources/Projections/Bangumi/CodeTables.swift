@@ -37,7 +37,7 @@ public struct CodeTables: Sendable {
   /// Reads a file, whose table has the form `{"TYPE": {"CODE": {…}}}`.
   public mutating func read(_ file: File, from content: ByteBuffer) throws(FormatError) {
     let json: JSONValue
-    do throws(JSONError) { json = try JSONValue(parsing: content.readable) } catch {
+    do { json = try JSONValue(parsing: content.readable) } catch {
       throw FormatError(description: "it is not valid JSON: \(error)")
     }
     guard let types = (file.member.map { json[$0] } ?? json)?.object else {

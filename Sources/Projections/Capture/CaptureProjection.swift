@@ -88,13 +88,13 @@ public struct CaptureProjection: Projection {
   public var failures: [TableFailure] { tables.failures }
 
   static func decode<Stored: Message>(_ bytes: ByteBuffer) throws(DatabaseError) -> Stored {
-    do throws(ProtobufError) { return try Stored(serializedBytes: bytes.readable) } catch {
+    do { return try Stored(serializedBytes: bytes.readable) } catch {
       throw .inconsistent(reason: "a stored \(Stored.protoMessageName): \(error)")
     }
   }
 
   private static func encode(_ message: some Message) throws(DatabaseError) -> ByteBuffer {
-    do throws(ProtobufError) { return try message.serializedBytes() } catch {
+    do { return try message.serializedBytes() } catch {
       throw .inconsistent(reason: "\(error)")
     }
   }

@@ -115,7 +115,7 @@ public struct CapturedTables: Sendable {
   {
     var subscription = subscription
     while let batch = try await subscription.nextIfAny() {
-      do throws(RecordError) {
+      do {
         for stored in try batch.records() where stored.offset >= next.value { try apply(stored) }
       } catch {
         throw .record(partition, LogOffset(batch.header.baseOffset), error)
@@ -132,7 +132,7 @@ public struct CapturedTables: Sendable {
     guard let type = record.headers.first(where: { $0.key == "ce_type" })?.value, type != Self.rowType,
       let value = record.value
     else { return }
-    do throws(ProtobufError) {
+    do {
       switch String(validating: type) {
       case "varve.canal.TableDescribed.v1":
         apply(.tableDescribed(try Varve_Canal_V1_TableDescribed(serializedBytes: value)))

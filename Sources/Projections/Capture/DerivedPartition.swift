@@ -26,7 +26,7 @@ struct DerivedPartition {
     if extent.end <= extent.first { return }
     var subscription = try await partition.subscribe(from: .offset(extent.end.advanced(by: -1)))
     while let batch = try await subscription.nextIfAny() {
-      do throws(RecordError) {
+      do {
         for stored in try batch.records() {
           let header = stored.record.headers.last { $0.key == Self.positionHeader }?.value
           if let offset = header.flatMap({ String(validating: $0) }).flatMap({ Int64($0) }) { last = offset }

@@ -59,7 +59,7 @@ public enum RowImage {
       case .bytes(let bytes): writer.write(bytes)
       }
     }
-    do throws(CBORError) { try writer.end() } catch { preconditionFailure("an array of scalars: \(error)") }
+    do { try writer.end() } catch { preconditionFailure("an array of scalars: \(error)") }
     return writer.finish()
   }
 }

@@ -295,7 +295,7 @@ extension ClusterDecider {
     }
     if disk.state == .retired { return .refused(.diskRetired(id)) }
     let (total, free) = (change.totalBytes ?? disk.totalBytes, change.freeBytes ?? disk.freeBytes)
-    do throws(InvalidValue) {
+    do {
       try DiskRule.checkFree(free, of: total)
     } catch {
       return .refused(.invalid(error))

@@ -35,7 +35,7 @@ public struct ClusterDomain: Domain {
   public func decide(
     _ command: ClusterCommand, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<ClusterDomain> {
-    do throws(InvalidValue) { try command.check() } catch { return .refused(.invalid(error)) }
+    do { try command.check() } catch { return .refused(.invalid(error)) }
     let decider = ClusterDecider(queries: ClusterQueries(tables), context: context)
     if case .create(let name, let policy) = command { return try await decider.create(name, policy) }
     guard try await decider.queries.cluster() != nil else { return .refused(.noCluster) }

@@ -127,7 +127,7 @@ extension Store {
   /// Creates the missing query indexes of each schema. Call it on the store's loop.
   public func createIndexes(_ schemas: [Schema]) async throws(MigrationError) {
     for schema in schemas where !schema.indexes.isEmpty {
-      do throws(DialectError) {
+      do {
         _ = try SQLDialect.postgres(schema.indexes)
       } catch {
         throw .indexes(owner: schema.name, error)
@@ -152,13 +152,13 @@ extension Store {
 
   private static func migrate(_ schema: Schema, _ tables: Tables) async throws(MigrationError) -> Int {
     let run: [AppliedMigration]
-    do throws(DatabaseError) {
+    do {
       run = try await AppliedMigration.all(of: schema.name, tables.reader)
     } catch {
       throw .database(error)
     }
     let plan = try MigrationPlan(schema, run: run)
-    do throws(DatabaseError) {
+    do {
       for migration in plan.pending {
         try await tables.run(script: migration.sql)
         try tables.writer.write(
@@ -174,7 +174,7 @@ extension Store {
   /// Migrations must be in the common dialect, whichever store runs them.
   private static func checkDialect(_ schema: Schema) throws(MigrationError) {
     for migration in schema.migrations {
-      do throws(DialectError) {
+      do {
         _ = try SQLDialect.postgres(migration.sql)
       } catch {
         throw .dialect(owner: schema.name, number: migration.number, error)

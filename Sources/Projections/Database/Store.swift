@@ -197,7 +197,7 @@ public final class ReadOnlyStore: Sendable {
   public func requireMigrated(_ schemas: [Schema]) async throws(MigrationError) {
     for schema in schemas {
       let run: [AppliedMigration]
-      do throws(DatabaseError) {
+      do {
         run = try await read { tables throws(DatabaseError) in
           guard try await tables.hasMigrationTable() else { return [] }
           return try await AppliedMigration.all(of: schema.name, tables)
@@ -244,16 +244,16 @@ final class SQLiteBackend: Sendable {
     await checkpointer.awaitCapacity()
     // No checkpoint gets past a damaged page, so the write-ahead log would grow forever.
     if let failure = checkpointer.failure, case .damaged = failure { throw wrap(failure) }
-    do throws(DatabaseError) { try connection.begin(.write) } catch { throw wrap(error) }
+    do { try connection.begin(.write) } catch { throw wrap(error) }
     let output: Output
-    do throws(Failure) {
+    do {
       output = try await body(Tables(.sqlite(connection)))
     } catch {
       // After a failed rollback every statement fails, and so does the next transaction.
-      do throws(DatabaseError) { try connection.rollback() } catch let second { throw wrap(second) }
+      do { try connection.rollback() } catch let second { throw wrap(second) }
       throw error
     }
-    do throws(DatabaseError) {
+    do {
       try connection.commit()
       if let pages = try connection.takeJournalPages() { checkpointer.recordCommit(journalPages: pages) }
     } catch {
@@ -316,21 +316,21 @@ final class PostgresBackend: Sendable {
     orThrow wrap: (DatabaseError) -> Failure, _ body: (Tables) async throws(Failure) -> Output
   ) async throws(Failure) -> Output {
     let connection: PostgresConnection
-    do throws(DatabaseError) {
+    do {
       connection = try await writingConnection()
       try connection.begin(.write(.readCommitted))
     } catch {
       throw wrap(error)
     }
     let output: Output
-    do throws(Failure) {
+    do {
       output = try await body(Tables(.postgres(connection)))
     } catch {
       // A rollback fails only on a lost connection, which ends the transaction as well.
-      do throws(DatabaseError) { try await connection.rollback() } catch { connection.close() }
+      do { try await connection.rollback() } catch { connection.close() }
       throw error
     }
-    do throws(DatabaseError) { try await connection.commit() } catch { throw wrap(error) }
+    do { try await connection.commit() } catch { throw wrap(error) }
     return output
   }
 

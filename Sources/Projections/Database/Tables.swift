@@ -38,7 +38,7 @@ public struct Tables {
   }
 
   static func translated(_ script: String) throws(DatabaseError) -> String {
-    do throws(DialectError) { return try SQLDialect.postgres(script) } catch {
+    do { return try SQLDialect.postgres(script) } catch {
       throw .statement(sql: script, reason: error.description)
     }
   }

@@ -59,7 +59,7 @@ extension NamespaceQueries {
     for directory in Set(try await names(of: inode).map(\.directory)) {
       var next: InodeNumber? = directory
       while let number = next, let attributes = try await self.inode(number)?.attributes {
-        do throws(FileOperationError) { try Permissions.check(.execute, of: attributes, for: caller) } catch {
+        do { try Permissions.check(.execute, of: attributes, for: caller) } catch {
           break
         }
         if number == .root { return true }

@@ -58,7 +58,7 @@ extension NamespaceDecider {
     _ kind: AccessControlList.Kind, to value: ByteBuffer, of inode: FileAttributes, _ caller: Caller
   ) throws(DecisionFailure) -> Decision<NamespaceDomain> {
     let list: AccessControlList?
-    do throws(FileOperationError) { list = try AccessControlList.parse(value) } catch {
+    do { list = try AccessControlList.parse(value) } catch {
       throw .refused(error)
     }
     if inode.kind == .symbolicLink { throw refuse(.notSupported, "a symbolic link has no ACL") }

@@ -54,11 +54,11 @@ struct NamespaceDecider {
   func read<Output>(
     _ query: (NamespaceQueries) async throws(DatabaseError) -> Output
   ) async throws(DecisionFailure) -> Output {
-    do throws(DatabaseError) { return try await query(queries) } catch { throw .database(error) }
+    do { return try await query(queries) } catch { throw .database(error) }
   }
 
   func check(_ body: () throws(FileOperationError) -> Void) throws(DecisionFailure) {
-    do throws(FileOperationError) { try body() } catch { throw .refused(error) }
+    do { try body() } catch { throw .refused(error) }
   }
 
   func refuse(_ number: ErrorNumber, _ reason: String? = nil) -> DecisionFailure {
@@ -488,7 +488,7 @@ extension FileAttributes {
       changed: Timestamp(nanoseconds: message.changedNs), created: Timestamp(nanoseconds: message.createdNs),
       generation: message.generation, device: message.device)
     hasCapabilities = message.hasCapabilities
-    do throws(FileOperationError) {
+    do {
       accessACL = try AccessControlList.parse(message.accessAcl)
       defaultACL = try AccessControlList.parse(message.defaultAcl)
     } catch {

@@ -39,7 +39,7 @@ public struct NamespaceDomain: Domain {
   ) async throws(DatabaseError) -> Decision<NamespaceDomain> {
     let decider = NamespaceDecider(
       queries: NamespaceQueries(tables), context: context, now: clock.now(notBefore: context.now * 1_000_000))
-    do throws(DecisionFailure) {
+    do {
       return try await decider.decide(command)
     } catch {
       switch error {

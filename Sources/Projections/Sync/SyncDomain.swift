@@ -40,7 +40,7 @@ public struct SyncDomain: Domain {
   public func decide(
     _ command: SyncCommand, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
-    do throws(SyncError) { try command.check() } catch { return .refused(error) }
+    do { try command.check() } catch { return .refused(error) }
     let decider = SyncDecider(queries: SyncQueries(tables), context: context, policy: policy)
     switch command {
     case .createSpace(let id, let client, let rootKey):

@@ -83,7 +83,7 @@ extension UCANIdentifier: LosslessStringConvertible {
   }
 
   private static func digest(_ text: String) -> Digest<SHA256>? {
-    do throws(TextError) {
+    do {
       let bytes = try Hex.decode(text)
       return Digest<SHA256>(bytes.readable)
     } catch {

@@ -26,7 +26,7 @@ public struct VolumesDomain: Domain {
   public func decide(
     _ command: VolumesCommand, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<VolumesDomain> {
-    do throws(VolumesError) { try command.check() } catch { return .refused(error) }
+    do { try command.check() } catch { return .refused(error) }
     let decider = VolumesDecider(queries: VolumeMapQueries(tables))
     switch command {
     case .report(let report): return try await decider.report(report)

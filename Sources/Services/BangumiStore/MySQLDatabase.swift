@@ -49,7 +49,7 @@ public struct MySQLDatabase: Sendable {
   ) async throws(StoreError) -> MySQLTransaction.Outcome {
     var attempt = 1
     while true {
-      do throws(MySQLError) {
+      do {
         return try await pool.withConnection(on: loop) { connection throws(MySQLError) in
           let transaction = MySQLTransaction(connection)
           let outcome = await Result { () async throws(MySQLError) in
@@ -98,7 +98,7 @@ private final class MySQLTransaction: BangumiTables {
     guard var current = connection.take() else {
       preconditionFailure("the statements of a transaction run one after the other")
     }
-    do throws(MySQLError) {
+    do {
       let output = try await body(&current)
       connection = consume current
       return output
@@ -167,7 +167,7 @@ private final class MySQLTransaction: BangumiTables {
 extension MySQLConnection {
   fileprivate mutating func rows(_ query: TableQuery) async throws(MySQLError) -> [Row] {
     var columns: ColumnNames?
-    do throws(MySQLError) {
+    do {
       return try await collect(sql(query)) { (row: MySQLRow) throws(MySQLError) -> Row? in
         let names = columns ?? ColumnNames(row.names)
         columns = names

@@ -23,7 +23,7 @@ public struct KafkaDomainLog: DomainLog {
   public var events: any EventSource { KafkaEventSource(log: log) }
 
   public func settings(of topic: TopicName) async throws(LogError) -> TopicSettings? {
-    do throws(LogError) { return try await log.settings(of: topic) } catch .unknownTopic { return nil }
+    do { return try await log.settings(of: topic) } catch .unknownTopic { return nil }
   }
 
   public func addTopic(_ topic: TopicName, _ settings: TopicSettings) async throws(LogError) {

@@ -23,13 +23,13 @@ public struct RemoteDomainLog: DomainLog {
   public var reconnectingEvents: any EventSource { RemoteEventSource(log) }
 
   public func settings(of topic: TopicName) async throws(LogError) -> TopicSettings? {
-    do throws(LogError) { return try await log.topic(topic).description.settings } catch .unknownTopic {
+    do { return try await log.topic(topic).description.settings } catch .unknownTopic {
       return nil
     }
   }
 
   public func addTopic(_ topic: TopicName, _ settings: TopicSettings) async throws(LogError) {
-    do throws(LogError) { try await log.createTopic(topic, settings) } catch .topicExists {
+    do { try await log.createTopic(topic, settings) } catch .topicExists {
       // Another node was first.
     }
   }

@@ -42,7 +42,7 @@ public struct PathResolver {
     guard let last = names.popLast() else { throw FileOperationError(.isDirectory, "the path is the root") }
     var walk = Walk(names)
     while let name = walk.remaining.popLast() {
-      do throws(FileOperationError) {
+      do {
         try await step(name, &walk, follows: true)
       } catch {
         guard createsDirectories && error.number == .notFound else { throw error }
@@ -84,7 +84,7 @@ public struct PathResolver {
   private func createDirectory(_ name: ByteBuffer, _ walk: inout Walk, _ created: (Entry) -> Void)
     async throws(FileOperationError)
   {
-    do throws(FileOperationError) {
+    do {
       let new = try await files.create(
         .standard(.directory), as: name, in: walk.current, as: caller)
       created((walk.current, name))

@@ -97,7 +97,7 @@ final class Checkpointer: Sendable {
   /// Records that this run has leaked no chunks, unless the last checkpoint has left some.
   func recordStop() async {
     guard garbage.count == 0, earlierLeaks == nil else { return }
-    do throws(FileOperationError) {
+    do {
       _ = try await submit(SyncRecord(offset: state.withLock { $0.verified }))
     } catch {
       logger.warning("recording the stop failed", ["cause": .error(error)])
@@ -116,13 +116,13 @@ final class Checkpointer: Sendable {
     let end = end
     try await syncLog()
     await logCopies?.append()
-    do throws(ChunkError) { try await chunks.sync() } catch { throw FileOperationError(error) }
+    do { try await chunks.sync() } catch { throw FileOperationError(error) }
     try await record(syncedUpTo: end)
     state.withLock { $0.succeeded = $0.begun }
   }
 
   func syncLog() async throws(FileOperationError) {
-    do throws(LogError) { try await namespace.sync() } catch {
+    do { try await namespace.sync() } catch {
       throw FileOperationError(EngineError.log(error).isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
     }
   }
@@ -137,7 +137,7 @@ final class Checkpointer: Sendable {
       await logCopies?.flush()
       return
     }
-    do throws(FileOperationError) {
+    do {
       try await sync()
       try await syncLog()
     } catch {

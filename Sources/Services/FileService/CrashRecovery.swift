@@ -108,7 +108,7 @@ struct CrashRecovery {
     // After a crash of the process the chunks may be in the page cache only.
     service.chunks.includeInNextSync(location)
     let damage: [ChunkDamage]
-    do throws(ChunkError) { damage = try await service.chunks.check(location, .shallow) } catch {
+    do { damage = try await service.chunks.check(location, .shallow) } catch {
       service.logger.error(
         "examining a stripe failed", ["inode": .describing(inode), "cause": .error(error)])
       return .unknown
@@ -139,7 +139,7 @@ struct CrashRecovery {
 
   /// A name that cannot be changed is no reason to keep all other files from their users.
   private func submit(_ command: NamespaceCommand) async throws(FileOperationError) {
-    do throws(FileOperationError) { _ = try await service.submit(command) } catch {
+    do { _ = try await service.submit(command) } catch {
       if error.number == .inputOutput || error.number == .noSpace { throw error }
       service.logger.error(
         "giving a name back failed",

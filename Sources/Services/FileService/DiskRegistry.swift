@@ -40,9 +40,9 @@ public struct DiskRegistry: Sendable {
   @discardableResult
   public func add(_ disk: NewDisk, adopts: Bool = false) async throws(FileOperationError) -> ClusterDisk {
     let marker = DiskMarker(diskID: disk.name, nodeID: "\(node.uuid)", clusterID: "\(clusterID.uuid)")
-    do throws(InvalidValue) { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
+    do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
     let prepared: Result<Void, FileOperationError>?
-    do throws(ChunkError) {
+    do {
       prepared = try await writeUnlessStalled {
         Result { () throws(FileOperationError) in
           try checkOutsideMounts(FilePath(disk.path))
@@ -87,14 +87,14 @@ public struct DiskRegistry: Sendable {
   {
     // On a disk they would be orphans, which are removed.
     let isInUse: Bool
-    do throws(FileError) { isInUse = try WormFSDirectory(FilePath(disk.path)).isInUse() } catch {
+    do { isInUse = try WormFSDirectory(FilePath(disk.path)).isInUse() } catch {
       throw FileOperationError(.inputOutput, "\(error)")
     }
     if isInUse {
       throw FileOperationError(
         .notEmpty, "\(disk.path) has chunks of WormFS: choose another directory, and import them")
     }
-    do throws(DiskMarkerError) {
+    do {
       try marker.initialize(FilePath(disk.path), adopts: adopts, in: LocalFileSystem())
     } catch {
       guard case .foreign = error else { throw FileOperationError(.inputOutput, "\(error)") }
@@ -120,7 +120,7 @@ public struct DiskRegistry: Sendable {
   /// without being drained, so that adding such a disk again makes its chunks readable.
   private func numberedID(of disk: ClusterDisk) async throws(FileOperationError) -> UUID {
     let numbered: Set<UUID>
-    do throws(QueryError) {
+    do {
       numbered = try await namespace.read { tables throws(DatabaseError) in
         Set(try await NamespaceQueries(tables).disks().values)
       }

@@ -139,7 +139,7 @@ public struct FileAdministrator: FileAdministration {
       throw FileOperationError(.exists, "disk \(known.id) is at \(known.configuration.path)")
     }
     let configuration = try await disks.configuration(of: try await disks.add(disk))
-    do throws(ChunkError) {
+    do {
       if known == nil { try await service.chunks.add(configuration) }
       try await service.chunks.initialize(configuration.number)
     } catch {
@@ -160,7 +160,7 @@ public struct FileAdministrator: FileAdministration {
     chunks.setDraining(disk.number, true)
     defer { chunks.setDraining(disk.number, false) }
     let report: FileCheckReport
-    do throws(FileOperationError) {
+    do {
       report = try await Repairer(service).drain(disk.number, isForced: isForced, progress: progress)
     } catch {
       guard error.number == .noSpace else { throw error }
@@ -169,7 +169,7 @@ public struct FileAdministrator: FileAdministration {
     await service.logCopies?.catchUp()
     try await disks.cluster.change(
       .retireDisk(node, id, reason: isForced ? "given up" : DiskRegistry.drainedReason))
-    do throws(ChunkError) { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
+    do { try chunks.removeDisk(disk.number) } catch { throw FileOperationError(error) }
     return report
   }
 
@@ -218,7 +218,7 @@ public struct FileAdministrator: FileAdministration {
   ) async throws(FileOperationError) -> Output {
     let file = try await service.open(try await stored(fileID), writes: writes)
     let result: Result<Output, FileOperationError>
-    do throws(FileOperationError) { result = .success(try await body(file)) } catch {
+    do { result = .success(try await body(file)) } catch {
       result = .failure(error)
     }
     try await service.close(file)

@@ -194,7 +194,7 @@ package struct FileDisks {
     guard
       try known.isEmpty || configuration.adoptsDisks && LocalFileSystem().exists(path / DiskMarker.fileName)
     else { return }
-    do throws(FileOperationError) {
+    do {
       try await registry.add(disk, adopts: configuration.adoptsDisks)
     } catch {
       throw CommandFailure(

@@ -192,7 +192,7 @@ struct FileRestorer: Sendable {
     _ deleted: DeletedName, as name: ByteBuffer, in directory: InodeNumber,
     directoryModified: Timestamp? = nil
   ) async throws(FileOperationError) -> InodeNumber {
-    do throws(FileOperationError) {
+    do {
       try await restore(
         deleted.file.inode, as: name, in: directory, former: deleted, directoryModified: directoryModified)
       return deleted.file.inode
@@ -249,7 +249,7 @@ struct FileRestorer: Sendable {
 
   private func existing(at path: String?) async throws(FileOperationError) -> InodeNumber? {
     guard let path else { return nil }
-    do throws(FileOperationError) { return try await resolver.inode(at: path, followsLast: false) } catch {
+    do { return try await resolver.inode(at: path, followsLast: false) } catch {
       if error.number == .notFound { return nil }
       throw error
     }

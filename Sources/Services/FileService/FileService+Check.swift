@@ -77,7 +77,7 @@ extension FileService {
   private func diskIssues(repairs: Bool) async throws(FileOperationError) -> [FileIssue] {
     var issues: [FileIssue] = []
     if repairs {
-      do throws(ChunkError) {
+      do {
         for disk in try await chunks.initializeDeletedDisks() {
           let text = "disk \(disk.id): \(disk.configuration.path) was deleted, and is a new disk now"
           issues.append(FileIssue(kind: .offlineDisk, severity: .major, description: text))
@@ -99,7 +99,7 @@ extension FileService {
 
   func damage(of stripe: StoredStripe, _ depth: CheckDepth) async throws(FileOperationError) -> [ChunkDamage]
   {
-    do throws(ChunkError) { return try await chunks.check(stripe, depth) } catch {
+    do { return try await chunks.check(stripe, depth) } catch {
       throw FileOperationError(error)
     }
   }
@@ -110,7 +110,7 @@ extension FileService {
   ) async throws(FileOperationError) -> [FileIssue] {
     let stripe = listed.stripe
     var (damage, unreadable) = ([ChunkDamage](), String?.none)
-    do throws(ChunkError) {
+    do {
       damage = try await chunks.check(location(of: stripe, in: listed.file), depth.chunkDepth)
     } catch {
       switch error {
@@ -147,7 +147,7 @@ extension FileService {
     } else if isCrowded {
       var issue = FileIssue(
         kind: .invalidChunkPlacement, severity: .minor, description: "chunks share a disk")
-      do throws(FileOperationError) {
+      do {
         if repairs { try await Repairer(self).spread(listed.id) }
         issue.isRepaired = repairs
       } catch {
@@ -188,7 +188,7 @@ extension FileService {
       var scan = chunks.scan(disk.number).makeAsyncIterator()
       while true {
         let batch: [FoundChunk]?
-        do throws(ChunkError) { batch = try await scan.next() } catch { throw FileOperationError(error) }
+        do { batch = try await scan.next() } catch { throw FileOperationError(error) }
         guard let batch else { break }
         for chunk in batch where chunk.modified.nanoseconds < latest {
           guard let isRemoved = try await examine(chunk, removing: removal) else { continue }
@@ -241,7 +241,7 @@ extension FileService {
     } else {
       try await checkpointer.syncLog()
     }
-    do throws(ChunkError) { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
+    do { try await chunks.remove(chunk) } catch { throw FileOperationError(error) }
     return true
   }
 }

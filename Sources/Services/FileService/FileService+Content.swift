@@ -195,7 +195,7 @@ extension FileService {
   private func storeInBackground(_ index: UInt64, of file: OpenFile) async throws(FileOperationError) {
     let bytes = file.withBuffer { $0.dirtyBytes(of: index) }
     let permits = min(1 + bytes / Self.bytesPerEncodingPermit, configuration.encodedStripesMaximum)
-    do throws(CancellationError) { try await encoding.acquire(permits) } catch {
+    do { try await encoding.acquire(permits) } catch {
       throw FileOperationError(.interrupted)
     }
     guard let content = take(index, of: file) else { return encoding.release(permits) }
@@ -212,7 +212,7 @@ extension FileService {
   }
 
   private func store(_ content: StripeBuffer, _ index: UInt64, of file: OpenFile) async {
-    do throws(FileOperationError) {
+    do {
       let stripe = try await writeStripe(content, index, of: file)
       apply(to: file) { $0.didStore(stripe) }
     } catch {
@@ -244,7 +244,7 @@ extension FileService {
         modified: cut?.time ?? attributes.modified, stripeBytes: UInt64(coding.stripeBytes),
         stripeVersion: version))
     let stored: FileStripe
-    do throws(ChunkError) { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
+    do { stored = FileStripe(try await writeChunks(buffer, of: stripe)) } catch {
       logger.warning(
         "storing a stripe failed", ["inode": .describing(file.inode), "cause": .describing(error)])
       throw FileOperationError(error)
@@ -264,7 +264,7 @@ extension FileService {
     -> StoredStripe
   {
     let stored: StoredStripe
-    do throws(ChunkError) { stored = try await chunks.write(buffer.pieces, of: stripe) } catch {
+    do { stored = try await chunks.write(buffer.pieces, of: stripe) } catch {
       guard case .placement = error, chunks.disks.contains(where: \.isFull) else { throw error }
       await removeUnused()
       stored = try await chunks.write(buffer.pieces, of: stripe)
@@ -278,7 +278,7 @@ extension FileService {
   private func path(of file: OpenFile) async -> String? {
     if let path = file.state.withLock({ $0.path }) { return path }
     let inode = file.inode
-    do throws(FileOperationError) {
+    do {
       let path = try await read { queries throws(DatabaseError) in try await queries.path(of: inode) }
       file.state.withLock { $0.path = path }
       return path
@@ -326,7 +326,7 @@ extension FileService {
     // The event will not list so many stripes, so it cannot be undone and its chunks must be durable first.
     if replaced.count > NamespaceLimits.undoableStripesMaximum { try await checkpointer.sync() }
     let result: FileAttributes
-    do throws(FileOperationError) { result = try await self.change(.write(change)) } catch {
+    do { result = try await self.change(.write(change)) } catch {
       file.withBuffer { $0.commitFailed(change, replaced: replaced, error) }
       throw error
     }
@@ -343,7 +343,7 @@ extension FileService {
     var failure: FileOperationError?
     for file in state.withLock({ Array($0.files.values) }) {
       if mayPostpone && file.withBuffer({ $0.postponeCommit() }) { continue }
-      do throws(FileOperationError) { try await commit(file) } catch { failure = failure ?? error }
+      do { try await commit(file) } catch { failure = failure ?? error }
     }
     return failure
   }

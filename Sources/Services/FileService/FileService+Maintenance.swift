@@ -38,7 +38,7 @@ extension FileService {
 
   /// Sleeps; false if the task is cancelled.
   func pause(_ duration: Duration) async -> Bool {
-    do throws(CancellationError) { try await time.sleep(for: duration) } catch { return false }
+    do { try await time.sleep(for: duration) } catch { return false }
     return !Task.isCancelled
   }
 
@@ -76,7 +76,7 @@ extension FileService {
   /// Returns a folder that no file has. The caller holds `choosingFolder`.
   func unusedFolder(for path: String) async throws(FileOperationError) -> String {
     let used = Set(state.withLock { Array($0.files.values) }.map(\.folder))
-    do throws(ChunkError) { return try await chunks.unusedFolder(for: path, except: used) } catch {
+    do { return try await chunks.unusedFolder(for: path, except: used) } catch {
       throw FileOperationError(error)
     }
   }
@@ -88,7 +88,7 @@ extension FileService {
       return (state.path, state.buffer.attributes.size, hasIndex ? state.buffer.committedStripes : [])
     }
     guard let path, !stripes.isEmpty else { return }
-    do throws(ChunkError) {
+    do {
       try await chunks.writeIndex(
         of: file.fileID, path: path, fileBytes: size, stripes: stripes.map { file.location(of: $0) })
     } catch {
@@ -110,7 +110,7 @@ extension FileService {
     let kept = all ? 0 : Int64(configuration.deletedFilesKept.wholeNanoseconds / 1_000_000)
     let until = time.wall.milliseconds - kept
     let page = 500
-    do throws(FileOperationError) {
+    do {
       try await expireNames(until: until)
       while !Task.isCancelled {
         let files = try await read { queries throws(DatabaseError) in

@@ -59,7 +59,7 @@ extension FileService {
       throw FileOperationError(.stale)
     }
     let scope: ScopePath
-    do throws(InvalidValue) { scope = try ScopePath(path) } catch {
+    do { scope = try ScopePath(path) } catch {
       throw FileOperationError(.invalid, "\(error)")
     }
     try await setPolicy(
@@ -78,7 +78,7 @@ extension FileService {
     policies.scopes = [:]
     for policy in all {
       let coding: StripeCoding
-      do throws(FileOperationError) { coding = try StripeCoding(policy.coding) } catch {
+      do { coding = try StripeCoding(policy.coding) } catch {
         if state.withLock({ $0.ignoredPolicies.insert(policy.path).inserted }) {
           logger.warning("policy ignored", ["path": .describing(policy.path), "cause": .error(error)])
         }
@@ -96,7 +96,7 @@ extension FileService {
 
 extension StripeCoding {
   fileprivate init(_ coding: ErasureCoding) throws(FileOperationError) {
-    do throws(InvalidStripeCoding) {
+    do {
       try self.init(
         dataChunks: coding.dataShards, parityChunks: coding.parityShards, stripeBytes: coding.stripeBytes)
     } catch {
@@ -117,7 +117,7 @@ extension DomainService<ClusterDomain> {
   func query<Output: Sendable>(
     _ body: @escaping @Sendable (ClusterQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {
-    do throws(QueryError) {
+    do {
       return try await read { tables throws(DatabaseError) in try await body(ClusterQueries(tables)) }
     } catch {
       throw FileOperationError(.inputOutput, "\(error)")

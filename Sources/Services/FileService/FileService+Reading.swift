@@ -38,7 +38,7 @@ extension FileService {
       case .memory, .hole: return bytes?.detached ?? ByteBuffer()
       case .unknown: try await lookUp(index, of: file)
       case .chunks(let stripe):
-        do throws(FileOperationError) { return try await content(range, of: stripe, in: file) } catch {
+        do { return try await content(range, of: stripe, in: file) } catch {
           // Its chunks are removed if it was replaced meanwhile.
           if try await self.stripe(index, of: file) == stripe { throw error }
         }
@@ -109,7 +109,7 @@ extension FileService {
     defer { loading.release(stripe.contentBytes) }
     // Another reader may have loaded it during the wait.
     if let cached = cachedPart() { return cached }
-    do throws(ChunkError) {
+    do {
       let (bytes, damage) = try await chunks.read(file.location(of: stripe))
       if !damage.isEmpty { reportDamage(damage, of: stripe, in: file.inode) }
       content.insert(bytes, key)
@@ -151,7 +151,7 @@ extension StripeCoding {
   /// The same chunks with another size of stripes; 0 leaves it.
   func with(stripeBytes: Int) -> StripeCoding {
     if stripeBytes == 0 || stripeBytes == self.stripeBytes { return self }
-    do throws(InvalidStripeCoding) {
+    do {
       return try StripeCoding(dataChunks: dataChunks, parityChunks: parityChunks, stripeBytes: stripeBytes)
     } catch {
       preconditionFailure("a stored size is positive: \(error)")

@@ -137,7 +137,7 @@ public final class FileService: Sendable {
   func submit(_ command: NamespaceCommand, by client: UUID? = nil) async throws(FileOperationError)
     -> NamespaceDomain.Reply
   {
-    do throws(CancellationError) { try await commands.acquire() } catch {
+    do { try await commands.acquire() } catch {
       throw FileOperationError(.interrupted)
     }
     defer { commands.release() }
@@ -161,7 +161,7 @@ public final class FileService: Sendable {
 
   /// Waits for the commands that have been submitted.
   func awaitCommands() async throws(FileOperationError) {
-    do throws(CancellationError) { try await commands.acquire(Self.commandsMaximum) } catch {
+    do { try await commands.acquire(Self.commandsMaximum) } catch {
       throw FileOperationError(.interrupted)
     }
     commands.release(Self.commandsMaximum)
@@ -189,7 +189,7 @@ public final class FileService: Sendable {
   func dropPrivileges(of file: OpenFile, byRoot isRoot: Bool) async throws(FileOperationError) {
     if !isRoot { file.dropPrivileges() }
     if !file.attributes.hasCapabilities { return }
-    do throws(FileOperationError) {
+    do {
       try await changeExtendedAttribute(
         .removeExtendedAttribute(name: ExtendedAttributeName.capabilities, file.inode, .root))
     } catch {
@@ -205,7 +205,7 @@ public final class FileService: Sendable {
     isBrief: Bool = true,
     _ query: @escaping @Sendable (NamespaceQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {
-    do throws(QueryError) {
+    do {
       return try await namespace.read(isBrief: isBrief) { tables throws(DatabaseError) in
         try await query(NamespaceQueries(tables))
       }
@@ -241,7 +241,7 @@ public final class FileService: Sendable {
     // Otherwise each read of a file from the future would be an event.
     guard configuration.recordsAccessTimes, isDue, attributes.modified <= now else { return }
     openFile(attributes.inode)?.withBuffer { $0.recordAccess(at: now) }
-    do throws(FileOperationError) {
+    do {
       _ = try await submit(.access(attributes.inode, at: now.nanoseconds))
     } catch {
       // Reading goes on without the log.
@@ -275,7 +275,7 @@ public final class FileService: Sendable {
     }
     if file.withBuffer({ $0.hasFreshNames }) { return file }
     // Another client may have written and closed the file since `inode` was read.
-    do throws(FileOperationError) {
+    do {
       let stored = try await self.inode(number)
       file.withBuffer { $0.update(stored) }
     } catch {
@@ -320,7 +320,7 @@ public final class FileService: Sendable {
     defer { file.mutex.unlock() }
     var failure: FileOperationError?
     if commits || file.state.withLock({ $0.handles == 1 }) {
-      do throws(FileOperationError) { try await commitLocked(file) } catch { failure = error }
+      do { try await commitLocked(file) } catch { failure = error }
     }
     let effects = state.withLock { state -> WriteBuffer.Effects in
       file.state.withLock { file in

@@ -71,7 +71,7 @@ final class GracePeriod: Sendable {
     case .grant: return
     case .refuse: throw FileOperationError(.wouldBlock, "the grace period is over")
     case .wait:
-      do throws(CancellationError) { try await end.acquire() } catch {
+      do { try await end.acquire() } catch {
         throw FileOperationError(.interrupted)
       }
       end.release()
@@ -93,7 +93,7 @@ final class GracePeriod: Sendable {
     defer { recording.unlock() }
     let wasRunning = isRunning
     if holders.withLock({ $0.apply(change, of: client) }) {
-      do throws(FileOperationError) { try await record(client, isPresent: false, in: service) } catch {
+      do { try await record(client, isPresent: false, in: service) } catch {
         service.logger.warning("removing a lock holder failed", ["cause": .error(error)])
       }
       holders.withLock { $0.didRemove(client) }

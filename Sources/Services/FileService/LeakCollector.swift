@@ -78,7 +78,7 @@ struct LeakCollector {
     var (scan, removed) = (service.chunks.scan(disk).makeAsyncIterator(), 0)
     while true {
       let batch: [FoundChunk]?
-      do throws(ChunkError) { batch = try await scan.next() } catch { throw FileOperationError(error) }
+      do { batch = try await scan.next() } catch { throw FileOperationError(error) }
       guard let batch else { return removed }
       for chunk in batch where chunk.modified < started {
         let removal = suspects.removal(of: chunk)
@@ -104,6 +104,6 @@ extension FoundChunk {
     guard FolderHash.isPrefix(folder), let name = folder.dropLast().split(separator: "/").last else {
       return nil
     }
-    do throws(TextError) { return try UUID(parsing: String(name), form: .compact) } catch { return nil }
+    do { return try UUID(parsing: String(name), form: .compact) } catch { return nil }
   }
 }

@@ -42,7 +42,7 @@ public final class LocalFileOperations: FileOperations {
   public func disconnect() async {
     let handles = state.withLock { Array($0.handles.keys) }
     for handle in handles {
-      do throws(FileOperationError) { try await close(handle) } catch {
+      do { try await close(handle) } catch {
         service.logger.error("closing a client's file failed", ["cause": .describing(error)])
       }
     }
@@ -121,7 +121,7 @@ public final class LocalFileOperations: FileOperations {
     defer { service.locks.endUse(of: inode, by: id) }
     if !isOpen { try await service.checkPathLocks(against: .inode(inode), by: id) }
     let file = try await service.open(stored, writes: true)
-    do throws(FileOperationError) {
+    do {
       try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
       if size == 0 && isOpen {
         try await service.beginReplacing(file)
@@ -224,7 +224,7 @@ public final class LocalFileOperations: FileOperations {
     var folder = ""
     if let path = node.path { folder = try await service.unusedFolder(for: path) }
     var inode: StoredInode
-    do throws(FileOperationError) {
+    do {
       inode = StoredInode(try await create(node, folder: folder, as: name, in: directory, as: caller))
     } catch {
       if error.number != .exists || mode.contains(.exclusive) { throw error }
@@ -259,7 +259,7 @@ public final class LocalFileOperations: FileOperations {
     try Permissions.check(permissions, of: stored.attributes, for: caller)
     var opened = try await opened(stored, mode, isNew: false, as: caller)
     if mode.contains(.truncate) {
-      do throws(FileOperationError) {
+      do {
         let file = try handle(opened.handle).file
         try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
         if mode.contains(.write) {
@@ -296,7 +296,7 @@ public final class LocalFileOperations: FileOperations {
     }
     // A client that returns after a restart has writes to repeat, which it has acknowledged.
     if mode.changesContent && !mode.contains(.reopen) {
-      do throws(FileOperationError) {
+      do {
         try await service.checkPathLocks(against: .inode(file.inode), by: id)
       } catch {
         try await close(handle)

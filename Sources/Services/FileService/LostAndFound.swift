@@ -80,7 +80,7 @@ struct LostAndFound {
   func move(_ name: String, to path: String) async throws(FileOperationError) -> Bool {
     let source = try await directory()
     guard let file = try await lookUp(ByteBuffer(name), in: source) else { return false }
-    do throws(FileOperationError) {
+    do {
       var names = try PathResolver.names(of: path)
       guard let last = names.popLast(), names.first != FileName.staging else { return false }
       var (parent, isHidden) = (InodeNumber.root, false)

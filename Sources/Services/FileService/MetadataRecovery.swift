@@ -45,7 +45,7 @@ public struct MetadataRecovery {
     var (report, claims) = (Report(directory: lostAndFound.path), [Claim]())
     for number in 1...Self.directories {
       let found: [RecoveredFile]
-      do throws(ChunkError) { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
+      do { found = try await service.chunks.recoverFiles(inTopDirectory: number) } catch {
         throw FileOperationError(error)
       }
       for file in found where !removed.contains(file.fileID) {
@@ -182,7 +182,7 @@ public struct MetadataRecovery {
     to lostAndFound: LostAndFound, _ report: inout Report
   ) async throws(FileOperationError) {
     guard later.isWhole else { return report.skipped.append(path) }
-    do throws(FileOperationError) {
+    do {
       try await lostAndFound.copy(
         kept + later.stripes, size: later.size, modified: later.modified, of: file, at: path)
       report.files += 1

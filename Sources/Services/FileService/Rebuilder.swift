@@ -204,7 +204,7 @@ public struct Rebuilder: Sendable {
 
   private func outcome(of job: Job, for listed: ListedStripe) async -> Outcome {
     let repairer = Repairer(service)
-    do throws(FileOperationError) {
+    do {
       switch job {
       case .remedy(.repair): return try await repair(listed)
       case .remedy(.narrow), .remedy(.widen): return try await repairer.recode(listed) ? .changed : .unchanged

@@ -87,7 +87,7 @@ public struct RedundancyMonitor: Sendable {
   /// Returns the reasons why files are less safe than their policies demand, or cannot be stored.
   public func problems() async -> [String] {
     var problems: [String] = []
-    do throws(FileOperationError) { try await refresh(isExact: false) } catch {
+    do { try await refresh(isExact: false) } catch {
       problems.append("the redundancy of the files is not known: \(error)")
     }
     let (disks, redundancy, coding) = (service.chunks.disks, redundancy, service.policies.standard)
@@ -197,7 +197,7 @@ public struct RedundancyMonitor: Sendable {
       return state.sampledArrivals != arrivals
     }
     guard isDue else { return }
-    do throws(FileOperationError) {
+    do {
       let sample = try await service.read(isBrief: false) { queries throws(DatabaseError) in
         try await queries.sampleOfStripes(places: Self.sample.places, stripesEach: Self.sample.stripesEach)
       }

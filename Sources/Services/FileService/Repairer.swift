@@ -59,7 +59,7 @@ struct Repairer: Sendable {
       guard chunks.disks.contains(where: { $0.takesWrites && !stripe.disks.contains($0.number) }) else {
         continue
       }
-      do throws(FileOperationError) {
+      do {
         let file = try await service.read { queries throws(DatabaseError) in
           try await queries.inode(withID: stripe.fileID)
         }
@@ -77,7 +77,7 @@ struct Repairer: Sendable {
   ///
   /// - Parameter replacesOffline: also replaces the chunks of disks that may come back.
   func repair(_ id: StripeID, replacesOffline: Bool) async -> [ChunkDamage]? {
-    do throws(FileOperationError) {
+    do {
       return try await restore(id, replacesOffline: replacesOffline)
     } catch {
       if Task.isCancelled { return nil }
@@ -136,7 +136,7 @@ struct Repairer: Sendable {
     guard let listed = try await service.stripe(id) else { return nil }
     let before = service.location(of: listed.stripe, in: listed.file)
     let after: StoredStripe
-    do throws(ChunkError) {
+    do {
       after = try await change(before)
       if after == before { return after }
       try await chunks.sync()
@@ -144,7 +144,7 @@ struct Repairer: Sendable {
       if try await service.stripe(id)?.stripe != listed.stripe { return nil }
       throw FileOperationError(error)
     }
-    do throws(FileOperationError) {
+    do {
       _ = try await service.submit(.moveStripes([FileStripe(after)], id.inode))
     } catch {
       if error.number != .stale { throw error }
@@ -175,7 +175,7 @@ struct Repairer: Sendable {
     let known = chunks.disks.map(\.number)
     let isComplete = before.disks.allSatisfy { $0.map(known.contains) ?? false }
     let after: StoredStripe
-    do throws(ChunkError) {
+    do {
       after = try await chunks.recode(before, version: version, stripeBytes: listed.file.stripeBytes)
     } catch {
       if try await service.stripe(id)?.stripe != old { return false }
@@ -185,7 +185,7 @@ struct Repairer: Sendable {
       await chunks.remove([after])
       return false
     }
-    do throws(ChunkError) { try await chunks.sync() } catch {
+    do { try await chunks.sync() } catch {
       await chunks.remove([after])
       throw FileOperationError(error)
     }
@@ -216,7 +216,7 @@ struct Repairer: Sendable {
     defer { file?.mutex.unlock() }
     // After an error it is unknown which version the log has.
     defer { service.openFile(inode)?.withBuffer { $0.forgetCommittedStripes() } }
-    do throws(FileOperationError) {
+    do {
       _ = try await service.submit(.recodeStripe(stripe, replacing: old.version, inode))
       return true
     } catch {

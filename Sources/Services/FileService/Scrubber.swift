@@ -174,7 +174,7 @@ public struct Scrubber: Sendable {
   }
 
   private func logFailure(_ work: () async throws(FileOperationError) -> Void) async {
-    do throws(FileOperationError) { try await work() } catch {
+    do { try await work() } catch {
       if !Task.isCancelled { service.logger.error("scrub failed", ["cause": .error(error)]) }
     }
   }

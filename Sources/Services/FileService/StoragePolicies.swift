@@ -40,7 +40,7 @@ extension StripeCoding {
     guard parts.count == 2, chunks.count == 2, let data = chunks[0], let parity = chunks[1],
       let stripe = Int(parts[1]), Self.stripeSizes.contains(stripe)
     else { return nil }
-    do throws(InvalidStripeCoding) {
+    do {
       try self.init(dataChunks: data, parityChunks: parity, stripeBytes: stripe)
     } catch {
       return nil

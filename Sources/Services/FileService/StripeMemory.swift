@@ -13,7 +13,7 @@ struct StripeMemory: Sendable {
   private let bytes = AsyncSemaphore(permits: bytesMaximum)
 
   func acquire(_ stripeBytes: Int) async throws(FileOperationError) {
-    do throws(CancellationError) { try await bytes.acquire(min(stripeBytes, Self.bytesMaximum)) } catch {
+    do { try await bytes.acquire(min(stripeBytes, Self.bytesMaximum)) } catch {
       throw FileOperationError(.interrupted)
     }
   }

@@ -30,7 +30,7 @@ extension CaptureSession {
     while let next = snapshots.first(where: {
       lockedTable == nil || Name($0.database, $0.name) == lockedTable
     }) {
-      do throws(CaptureError) {
+      do {
         try await read(next, in: view, &connection)
       } catch {
         guard let cause = error.tableFailure else { throw error }

@@ -148,7 +148,7 @@ final class CaptureSession {
     guard let start = position else { preconditionFailure("the binlog is read from a position") }
     if let target, isReached(target) { return }
     var connection = try await server.connect()
-    do throws(MySQLError) {
+    do {
       try await connection.startBinlog(
         from: start.gtids.isEmpty ? .position(start.binlog) : .after(start.gtids),
         serverID: source.serverID, acknowledges: source.acknowledges)
@@ -167,10 +167,10 @@ final class CaptureSession {
     while !isDone(target) {
       if writer.isFull { try await flush() }
       let event = try await receive(&connection)
-      do throws(MySQLError) { try decoder.add(event) } catch { throw .mysql(error) }
+      do { try decoder.add(event) } catch { throw .mysql(error) }
       while true {
         let decoded: BinlogEvent?
-        do throws(MySQLError) { decoded = try decoder.next() } catch { throw .mysql(error) }
+        do { decoded = try decoder.next() } catch { throw .mysql(error) }
         guard let decoded else { break }
         try await handle(decoded, decoder)
         if writer.isFull { try await flush() }
@@ -193,10 +193,10 @@ final class CaptureSession {
   private func receive(_ connection: inout MySQLConnection) async throws(CaptureError) -> ByteBuffer {
     while true {
       var packet: ByteBuffer?
-      do throws(MySQLError) { packet = try connection.receivedPacket() } catch { throw .mysql(error) }
+      do { packet = try connection.receivedPacket() } catch { throw .mysql(error) }
       if packet == nil {
         try await prepareToWait(&connection)
-        do throws(MySQLError) {
+        do {
           packet = try await connection.receivePacket(until: time.monotonic.advanced(by: Self.silenceMaximum))
         } catch {
           throw .mysql(error)
@@ -204,7 +204,7 @@ final class CaptureSession {
       }
       guard let received = packet else { continue }
       packet = nil
-      do throws(MySQLError) {
+      do {
         let (event, isAwaited) = try MySQLConnection.event(in: received, acknowledges: source.acknowledges)
         if isAwaited { acknowledgement = .due }
         return event
@@ -227,7 +227,7 @@ final class CaptureSession {
     }
     if acknowledgement == .due, let position {
       try await writer.awaitDurable()
-      do throws(MySQLError) { try await connection.acknowledge(position.binlog) } catch {
+      do { try await connection.acknowledge(position.binlog) } catch {
         throw .mysql(error)
       }
       acknowledgement = .none
@@ -300,7 +300,7 @@ final class CaptureSession {
     while isReadable && !rows.isEmpty {
       // The rows of a failed table are counted all the same, so that a later session skips as many rows as this one has passed.
       let first = hasFailed(name) ? Int.max : skipped
-      do throws(MySQLError) {
+      do {
         if let refusal = try writer.append(&rows, at: &row, from: first, time: transaction.time) {
           leaveOut(name, refusal)
         }

@@ -71,7 +71,7 @@ final class DebeziumSession {
   private func kafka<Output>(
     _ body: () async throws(KafkaClientError) -> Output
   ) async throws(CaptureError) -> Output {
-    do throws(KafkaClientError) { return try await body() } catch { throw .kafka(error) }
+    do { return try await body() } catch { throw .kafka(error) }
   }
 
   private func read(_ administrator: KafkaAdministrator, _ consumer: KafkaConsumer) async throws(CaptureError)
@@ -221,7 +221,7 @@ final class DebeziumSession {
   private func wellFormed<Output>(
     _ record: ConsumedRecord, _ body: () throws(DebeziumChange.Failure) -> Output
   ) throws(CaptureError) -> Output {
-    do throws(DebeziumChange.Failure) { return try body() } catch {
+    do { return try body() } catch {
       throw .malformedMessage(
         position: "offset \(record.stored.offset) of \(record.topic)/\(record.partition)",
         reason: error.reason)

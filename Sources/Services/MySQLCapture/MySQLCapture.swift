@@ -119,7 +119,7 @@ public struct MySQLCapture: Sendable {
         lastCause = cause
         if progress.state.rows > rows { backoff.reset() }
       }
-      do throws(CancellationError) { try await time.sleep(for: backoff.next()) } catch { return }
+      do { try await time.sleep(for: backoff.next()) } catch { return }
     }
   }
 }

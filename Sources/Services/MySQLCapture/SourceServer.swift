@@ -20,7 +20,7 @@ struct SourceServer {
     var connection = try await Self.connect(settings, on: loop)
     isMariaDB = connection.isMariaDB
     let variables: [String: String]
-    do throws(MySQLError) {
+    do {
       characterSets = try await connection.characterSets()
       variables = try await connection.variables(
         Self.required.map(\.name) + ["server_uuid", "server_id", "lower_case_table_names"])
@@ -60,7 +60,7 @@ struct SourceServer {
   private static func connect(
     _ settings: MySQLSettings, on loop: EventLoop
   ) async throws(CaptureError) -> MySQLConnection {
-    do throws(MySQLError) { return try await MySQLConnection(settings, on: loop) } catch {
+    do { return try await MySQLConnection(settings, on: loop) } catch {
       throw .mysql(error)
     }
   }
@@ -68,7 +68,7 @@ struct SourceServer {
   /// A connection whose results are as the events have them.
   func connect() async throws(CaptureError) -> MySQLConnection {
     var connection = try await Self.connect(settings, on: loop)
-    do throws(MySQLError) {
+    do {
       // Reading a table may take longer than a server's usual patience with a slow client.
       try await connection.execute("SET time_zone = '+00:00', sql_mode = '', net_write_timeout = 86400")
     } catch {
@@ -109,7 +109,7 @@ struct SourceServer {
   ) async throws(CaptureError) -> Output {
     var connection = try await connect()
     let output: Output
-    do throws(MySQLError) { output = try await body(&connection) } catch { throw .mysql(error) }
+    do { output = try await body(&connection) } catch { throw .mysql(error) }
     await connection.quit()
     return output
   }
@@ -143,7 +143,7 @@ struct SourceServer {
     // MySQL does not say at which position a transaction sees the tables, unless nothing is committed meanwhile.
     var lock = try await connect()
     let position: Position
-    do throws(MySQLError) {
+    do {
       // While this waits for a statement that changes tables, the server lets no other client write.
       try await lock.execute("SET lock_wait_timeout = 2")
       try await lock.execute("FLUSH TABLES WITH READ LOCK")
@@ -162,7 +162,7 @@ struct SourceServer {
 
   /// Locks a table that transactions do not protect, until the connection ends.
   func lock(_ table: MySQLTable, _ connection: inout MySQLConnection) async throws(CaptureError) -> Position {
-    do throws(MySQLError) {
+    do {
       let name = "\(MySQLConnection.quoted(table.database)).\(MySQLConnection.quoted(table.name))"
       try await connection.execute("LOCK TABLES \(name) READ")
       let position = try await Self.end(&connection)
@@ -187,7 +187,7 @@ struct SourceServer {
   /// The end of the binlog.
   private static func end(_ connection: inout MySQLConnection) async throws(MySQLError) -> Position {
     let rows: [[String?]]
-    do throws(MySQLError) {
+    do {
       rows = try await connection.query("SHOW BINARY LOG STATUS")
     } catch {
       // Before MySQL 8.2, and in MariaDB.

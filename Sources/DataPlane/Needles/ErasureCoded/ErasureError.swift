@@ -66,7 +66,7 @@ extension ErasureError: CustomStringConvertible {
 func withNeedles<Output: ~Copyable>(
   _ work: () throws(NeedleError) -> Output
 ) throws(ErasureError) -> Output {
-  do throws(NeedleError) {
+  do {
     return try work()
   } catch {
     switch error {

@@ -42,7 +42,7 @@ public struct TimeToLive: Hashable, Sendable {
 
   /// Parses a TTL, in the largest unit that fits; `none` for invalid text.
   public init(parsing text: some StringProtocol) {
-    do throws(TimeToLiveError) {
+    do {
       self = try Self.parse(text)
     } catch {
       // Uploads with an invalid TTL are accepted and never expire; clients rely on it.

@@ -134,7 +134,7 @@ extension VolumeInfo {
     _ files: any FileSystem, from path: FilePath
   ) throws(NeedleError) -> VolumeInfo? {
     let content: ByteBuffer
-    do throws(FileError) {
+    do {
       content = try files.contents(of: path, bytesMaximum: bytesMaximum)
     } catch {
       if error.isNotFound { return nil }
@@ -152,7 +152,7 @@ extension VolumeInfo {
   /// names. Unknown keys are ignored.
   public init(json: RawSpan) throws(NeedleError) {
     self.init()
-    do throws(JSONError) {
+    do {
       var reader = try JSONReader(json)
       try reader.beginObject()
       while try reader.nextKey() {

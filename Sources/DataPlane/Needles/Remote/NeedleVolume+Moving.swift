@@ -183,7 +183,7 @@ extension NeedleVolume {
         try files.createTemporaryFile(in: target.parent, for: target.name)
       }
     }
-    do throws(NeedleError) {
+    do {
       try await onDisks { () throws(NeedleError) in
         // Fail now, not at the end, if the disk has too little space.
         if bytes > 0 {
@@ -242,18 +242,18 @@ extension NeedleVolume {
   /// fails as well, the volume rejects all changes, and the next start uses the description that it finds.
   private func commit(_ info: VolumeInfo) throws(NeedleError) {
     let old = self.info
-    do throws(NeedleError) {
+    do {
       try info.store(parts.files, at: paths.path(.info))
     } catch {
       // The new description may be in place, but not durable.
-      do throws(NeedleError) { try old.store(parts.files, at: paths.path(.info)) } catch { quarantine() }
+      do { try old.store(parts.files, at: paths.path(.info)) } catch { quarantine() }
       throw error
     }
   }
 
   /// Removes an object that the volume does not use. After a failure it is an orphan, and is removed later.
   private func remove(_ object: VolumeInfo.RemoteFile, from storage: any RemoteStorage) async {
-    do throws(NeedleError) {
+    do {
       try await storage.remove(object.key)
       try await onDisks { [self] () throws(NeedleError) in
         try parts.orphanedObjects.forget([object], of: paths, parts.files)

@@ -96,7 +96,7 @@ public final class OrphanedObjects: Sendable {
   /// Objects that the volume does not have will be removed.
   private func recover(_ paths: VolumePaths, _ files: any FileSystem) throws(NeedleError) {
     let info: VolumeInfo
-    do throws(NeedleError) {
+    do {
       guard let loaded = try VolumeInfo.load(files, from: paths.path(.orphanedObjects)) else { return }
       info = loaded
     } catch {

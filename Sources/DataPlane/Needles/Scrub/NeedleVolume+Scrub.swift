@@ -70,7 +70,7 @@ extension NeedleVolume {
   private typealias OpenedFile = (file: File, bytes: Int)
 
   private func reopen(_ kind: VolumeFile) -> Result<OpenedFile, FileError> {
-    do throws(FileError) {
+    do {
       return withLength(try parts.files.open(paths.path(kind), .read))
     } catch {
       return .failure(error)
@@ -78,7 +78,7 @@ extension NeedleVolume {
   }
 
   private func withLength(_ file: File) -> Result<OpenedFile, FileError> {
-    do throws(FileError) { return .success((file, try file.status().bytes)) } catch { return .failure(error) }
+    do { return .success((file, try file.status().bytes)) } catch { return .failure(error) }
   }
 
   /// Compares the superblock on disk with the one that was read when the volume was opened.
@@ -111,7 +111,7 @@ extension NeedleVolume {
       }
       check = next
       guard let bytes else { return check.faults }
-      do throws(CancellationError) {
+      do {
         try await limiter.pause(after: bytes, on: parts.pool)
       } catch {
         throw .notRun(.cancelled)

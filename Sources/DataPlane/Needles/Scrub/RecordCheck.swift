@@ -34,7 +34,7 @@ struct RecordCheck: Sendable {
   }
 
   private func fault(of location: NeedleLocation, _ window: inout RecordWindow) -> VolumeIssue? {
-    do throws(NeedleError) {
+    do {
       let found = try read(location, &window)
       return found == location.id ? nil : .otherNeedle(volume.id, location.id, found: found)
     } catch {
@@ -44,7 +44,7 @@ struct RecordCheck: Sendable {
 
   private func read(_ location: NeedleLocation, _ window: inout RecordWindow) throws(NeedleError) -> NeedleID
   {
-    do throws(NeedleError) {
+    do {
       return try read(location, at: location.offset, &window)
     } catch {
       guard let wrappedOffset = volume.wrappedOffset(of: location, after: error) else { throw error }
@@ -95,7 +95,7 @@ struct RecordWindow {
   private mutating func fill(_ offset: Int, _ count: Int, atLeast length: Int) throws(NeedleError) {
     windowStart = offset
     window.clear()
-    do throws(FileError) {
+    do {
       try file.read(into: &window, count: count, at: offset)
     } catch {
       // The bytes that cannot be read may lie behind the record.

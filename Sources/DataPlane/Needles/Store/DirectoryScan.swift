@@ -98,7 +98,7 @@ struct DirectoryScan {
   }
 
   private func info(of paths: VolumePaths) throws(FileError) -> VolumeInfo? {
-    do throws(NeedleError) {
+    do {
       return try VolumeInfo.load(files, from: paths.path(.info))
     } catch {
       // An unreadable description has no influence here. Opening the volume reports it.

@@ -102,7 +102,7 @@ extension DiskLocation {
   ///
   /// - Returns: false when that fails.
   fileprivate func writeProbe(_ files: any FileSystem) -> Bool {
-    do throws(FileError) {
+    do {
       let file = try files.open(settings.path / Self.probeName, [.write, .create])
       var zeros = ByteBuffer(capacity: Self.probeBytes)
       zeros.append(repeating: 0, count: Self.probeBytes)

@@ -103,7 +103,7 @@ public final class DiskLocation: Sendable {
   /// Updates the disk space, and makes volumes read-only or writable accordingly.
   func refreshSpace(_ files: any FileSystem) {
     let space: StorageSpace?
-    do throws(FileError) {
+    do {
       space = try files.space(at: settings.path)
     } catch {
       // Masters get no report of an unavailable disk until it responds.

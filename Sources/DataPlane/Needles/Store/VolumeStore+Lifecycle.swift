@@ -170,7 +170,7 @@ extension VolumeStore {
   }
 
   private func store(_ info: VolumeInfo, _ files: any FileSystem, _ path: FilePath) async -> NeedleError? {
-    do throws(NeedleError) {
+    do {
       try await onPool { () throws(NeedleError) in try info.store(files, at: path) }
       return nil
     } catch {

@@ -349,7 +349,7 @@ extension NeedleVolume {
   func checkDataFile() {
     if isRemote { return }
     let exists: Bool
-    do throws(FileError) {
+    do {
       exists = try parts.files.exists(paths.path(.data))
     } catch {
       // An unavailable disk does not mean that the file was unlinked.

@@ -219,7 +219,7 @@ struct ChangeBatch {
   private mutating func write(_ content: VolumeFiles) -> FileError? {
     buffers.append(scratch.records)
     var isSyncing = false
-    do throws(FileError) {
+    do {
       if !scratch.rows.isEmpty {
         try content.data.write(gathering: buffers, at: dataStart)
         try content.index.write(scratch.rows, at: indexStart)
@@ -250,7 +250,7 @@ struct ChangeBatch {
 
   /// Truncates both files after a failed batch.
   private func rollBack(_ content: VolumeFiles) {
-    do throws(FileError) {
+    do {
       try content.index.truncate(to: indexStart)
       if dataEnd > dataStart { try content.data.truncate(to: dataStart) }
     } catch {

@@ -82,7 +82,7 @@ final class CompactionWriter: @unchecked Sendable {
   private func copy(_ row: IndexEntry, _ now: UInt64) throws(NeedleError) {
     let length = version.recordBytes(size: row.size)
     let record = try window.read(row.offset, length)
-    do throws(NeedleError) {
+    do {
       let needle = try Needle(record: record, version: version, expectedSize: row.size)
       if let end = needle.expiresAt, end <= now {
         report.expired += 1

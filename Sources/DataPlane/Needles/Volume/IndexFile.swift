@@ -72,7 +72,7 @@ private final class TemporaryName {
 
   deinit {
     if isGone { return }
-    do throws(FileError) {
+    do {
       try files.remove(path)
     } catch {
       // A deinitializer cannot report errors. The next start removes temporary files.

@@ -72,7 +72,7 @@ extension NeedleVolume {
     _ location: NeedleLocation, isChecked: Bool = false
   ) async throws(NeedleError) -> NeedleBody {
     let (file, verifiedChecksums) = (location.content.data, location.content.verifiedChecksums)
-    do throws(NeedleError) {
+    do {
       let cached = try frame(location, at: location.offset) { offset, count throws(NeedleError) in
         try readCached(file, at: offset, count: count)
       }
@@ -92,7 +92,7 @@ extension NeedleVolume {
 
   /// Like `openBody`, on a thread that may block.
   public func openBodyBlocking(_ location: NeedleLocation) throws(NeedleError) -> NeedleBody {
-    do throws(NeedleError) {
+    do {
       return try openUnexpired(location, at: location.offset)
     } catch {
       guard let wrappedOffset = wrappedOffset(of: location, after: error) else { throw error }

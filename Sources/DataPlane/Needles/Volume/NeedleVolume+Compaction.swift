@@ -55,7 +55,7 @@ extension NeedleVolume {
       while try await onPool({ () throws(NeedleError) in try copy.copyNextSlice() }) {
         try await onProgress(copy.doneBytes)
         if Task.isCancelled { throw .notRun(.cancelled) }
-        do throws(CancellationError) { try await throttle.wait(after: copy.doneBytes) } catch {
+        do { try await throttle.wait(after: copy.doneBytes) } catch {
           throw .notRun(.cancelled)
         }
       }
@@ -65,7 +65,7 @@ extension NeedleVolume {
     } catch {
       state.withLock { $0.compaction = .none }
       let (paths, files) = (paths, parts.files)
-      do throws(NeedleError) {
+      do {
         try await onPool { () throws(NeedleError) in
           try NeedleError.wrapFileErrors { () throws(FileError) in try paths.removeCompactedCopy(files) }
         }
@@ -127,7 +127,7 @@ extension NeedleVolume {
   private func waitingForDescriptors(_ step: () throws(NeedleError) -> Void) throws(NeedleError) {
     var attempts = 0
     while true {
-      do throws(NeedleError) {
+      do {
         // The last attempt may have changed a name and failed to open the directory for its sync.
         for directory in [paths.directory, paths.indexDirectory] where attempts > 0 {
           try NeedleError.wrapFileErrors { () throws(FileError) in try parts.files.syncDirectory(directory) }

@@ -43,7 +43,7 @@ extension NeedleVolume {
     guard let record = try readCached(location.content.data, at: location.offset, count: bytes) else {
       return nil
     }
-    do throws(NeedleError) {
+    do {
       return try decode(record, location)
     } catch {
       if wrappedOffset(of: location, after: error) != nil { return nil }
@@ -53,7 +53,7 @@ extension NeedleVolume {
 
   /// Reads a needle. Blocks.
   public func read(_ location: NeedleLocation) throws(NeedleError) -> Needle {
-    do throws(NeedleError) {
+    do {
       return try decode(readRecord(location, at: location.offset), location)
     } catch {
       guard let wrappedOffset = wrappedOffset(of: location, after: error) else { throw error }
@@ -67,7 +67,7 @@ extension NeedleVolume {
 
   /// Exactly `count` bytes of the data file; nil when they are not in the page cache.
   func readCached(_ file: File, at offset: Int, count: Int) throws(NeedleError) -> ByteBuffer? {
-    do throws(FileError) {
+    do {
       let bytes = try file.readCached(exactly: count, at: offset)
       if bytes != nil { recordDiskResult(nil) }
       return bytes
@@ -80,7 +80,7 @@ extension NeedleVolume {
   /// Exactly `count` bytes of the data file. Blocks.
   func read(_ file: File, at offset: Int, count: Int) throws(NeedleError) -> ByteBuffer {
     var bytes = ByteBuffer(capacity: count)
-    do throws(FileError) {
+    do {
       try file.read(exactly: count, into: &bytes, at: offset)
       recordDiskResult(nil)
       return bytes

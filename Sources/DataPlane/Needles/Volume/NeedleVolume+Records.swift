@@ -13,7 +13,7 @@ extension NeedleVolume {
   public func frame(at offset: Int, size: Int32) throws(NeedleError) -> Needle {
     let location = NeedleLocation(
       id: 0, offset: offset, size: max(size, 0), isDeleted: size < 0, content: try openContent())
-    do throws(NeedleError) {
+    do {
       return try openFrame(location, at: offset).needle
     } catch {
       guard let wrappedOffset = wrappedOffset(of: location, after: error) else { throw error }

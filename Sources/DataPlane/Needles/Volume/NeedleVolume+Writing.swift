@@ -128,7 +128,7 @@ extension NeedleVolume {
 
   /// Drains the queue on a thread of the pool.
   private func scheduleDrain() {
-    do throws(PoolError) {
+    do {
       try parts.pool.start { [self] in drain() }
     } catch {
       // The pool is shut down, so the queued changes fail.

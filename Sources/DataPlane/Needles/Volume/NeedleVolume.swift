@@ -164,7 +164,7 @@ public final class NeedleVolume: Sendable {
       (!state.readOnly.subtracting(.diskSpaceLow).isEmpty, state.map.rows)
     }
     guard isReadOnly || parts.mapKind == .disk else { return }
-    do throws(FileError) {
+    do {
       let file = try isReadOnly ? writeSortedIndex(rows) : writeUnlinkedIndex(rows)
       let sorted = try SortedIndexFile(file, width: parts.offsetWidth)
       state.withLock { $0.map.use(sorted, width: parts.offsetWidth) }

@@ -83,7 +83,7 @@ struct RecordScan {
     let length = version.recordBytes(size: head.header.size)
     guard head.offset + length <= limit, head.header.size > 0 || head.header.id != 0 else { return nil }
     let record = try read(at: head.offset, count: length)
-    do throws(NeedleError) {
+    do {
       return try Needle(record: record, version: version)
     } catch {
       // Invalid bytes are an expected result.

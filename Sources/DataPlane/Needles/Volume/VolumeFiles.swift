@@ -39,7 +39,7 @@ final class VolumeFiles: Sendable {
   deinit {
     // Closing an unlinked file frees its blocks, which takes too long for an event loop.
     let (data, index) = (data, index)
-    do throws(PoolError) {
+    do {
       try parts.pool.start { withExtendedLifetime((data, index)) {} }
     } catch {
       // The pool and the event loops are shut down, so the files are closed here.
@@ -60,7 +60,7 @@ final class ParallelFsync: Sendable {
   /// Syncs both files, the second on another thread if one is free.
   static func run(_ first: File, _ second: File, _ pool: BlockingPool) throws(FileError) {
     let paired = ParallelFsync(second)
-    do throws(PoolError) {
+    do {
       try pool.start { paired.runUnlessTaken() }
     } catch {
       // The pool is shutting down, so this thread syncs both.
@@ -81,7 +81,7 @@ final class ParallelFsync: Sendable {
   }
 
   private static func attempt(_ file: File) -> FileError? {
-    do throws(FileError) {
+    do {
       try file.syncData()
       return nil
     } catch {

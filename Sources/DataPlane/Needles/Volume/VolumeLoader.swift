@@ -65,7 +65,7 @@ struct VolumeLoader {
   private mutating func loadInfo() throws(NeedleError) -> VolumeInfo? {
     let path = paths.path(.info)
     let info: VolumeInfo?
-    do throws(NeedleError) {
+    do {
       info = try VolumeInfo.load(parts.files, from: path)
     } catch {
       guard case .malformed = error else { throw error }
@@ -113,7 +113,7 @@ struct VolumeLoader {
 
   private mutating func openFile() throws(NeedleError) -> File {
     let path = paths.path(.data)
-    do throws(FileError) {
+    do {
       return try parts.files.open(path, [.read, .write])
     } catch {
       switch error.number {
@@ -180,11 +180,11 @@ extension NeedleVolume {
   public static func create(
     _ paths: VolumePaths, _ parts: VolumeDependencies, _ superblock: Superblock, preallocatedBytes: Int = 0
   ) throws(NeedleError) -> NeedleVolume {
-    do throws(NeedleError) {
+    do {
       try makeFiles(paths, parts, superblock, preallocatedBytes)
     } catch {
       if case .volumeExists = error { throw error }
-      do throws(FileError) {
+      do {
         try paths.removeAll(parts.files, keepsInfo: false)
       } catch {
         // The files that are left have no needles; the original error matters more.

@@ -97,7 +97,7 @@ public struct VolumePaths: Hashable, Sendable {
 
   /// Moves the index from the directory that `old` has for it. After a failure it is still there.
   func moveIndex(from old: VolumePaths, _ files: any FileSystem) -> FileError? {
-    do throws(FileError) {
+    do {
       let source = try files.open(old.path(.index), .read)
       let bytes = try source.status().bytes
       let (copy, temporary) = try files.createTemporaryFile(
@@ -117,7 +117,7 @@ public struct VolumePaths: Hashable, Sendable {
   func removeMapDatabases(_ files: any FileSystem) throws(FileError) {
     for fileExtension in Self.mapDatabaseExtensions {
       let path = path(ending: fileExtension, isIndex: true)
-      do throws(FileError) {
+      do {
         _ = try files.status(of: path)
       } catch {
         if error.isNotFound { continue }

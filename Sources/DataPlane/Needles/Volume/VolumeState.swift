@@ -28,7 +28,7 @@ struct VolumeState: ~Copyable {
   var placement: ReplicaPlacement {
     let own = content?.superblock.placement ?? .single
     if info.replication.isEmpty { return own }
-    do throws(ReplicaPlacementError) {
+    do {
       return try ReplicaPlacement(parsing: info.replication)
     } catch {
       // An invalid placement in the description is ignored.

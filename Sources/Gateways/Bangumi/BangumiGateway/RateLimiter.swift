@@ -56,7 +56,7 @@ public struct RateLimiter: Sendable {
         preconditionFailure("the loop belongs to another group")
       }
       let prefix = "chii:rate-limit"
-      do throws(RedisError) {
+      do {
         let reply = try await redis.execute(
           "EVAL", Self.script, "2", "\(prefix):long:3:\(client)", "\(prefix):rate:3:\(client)",
           "\(limits.requestsMaximum)", "\(limits.windowSeconds)", "\(limits.refusalSeconds)")

@@ -19,7 +19,7 @@ struct RequestBody: Sendable {
   /// - Parameter members: the allowed names; nil to ignore unknown ones.
   init(parsing bytes: ByteBuffer, members: Set<String>? = nil) throws(HTTPError) {
     let json: JSONValue
-    do throws(JSONError) {
+    do {
       var reader = try JSONReader(bytes.readable, limits: Self.limits)
       json = try reader.readValue()
     } catch {

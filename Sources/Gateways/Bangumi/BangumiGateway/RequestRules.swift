@@ -24,7 +24,7 @@ struct ResponseRules: Middleware {
       fields.append("Access-Control-Max-Age", "604800")
       return HTTPResponse(204, fields: fields)
     }
-    do throws(HTTPError) {
+    do {
       var response = try await next.respond(to: &exchange, in: &context)
       if let response, response.status.code < 300, response.body.length == .none {
         fields.append(processTime(since: start))

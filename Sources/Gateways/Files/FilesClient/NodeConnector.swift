@@ -180,13 +180,13 @@ final class NodeConnector: Sendable {
 
   private func pause(for delay: Duration) async {
     // Ended by cancellation, which `run` checks.
-    do throws(CancellationError) { try await loop.sleep(for: delay) } catch { return }
+    do { try await loop.sleep(for: delay) } catch { return }
   }
 
   /// Renews a session, and returns whether it goes on. The first renewal ends the client's grace period.
   @discardableResult
   private func renew(_ session: NodeSession) async -> Bool {
-    do throws(CallError) {
+    do {
       var request = Wormfs_LockRequest()
       request.reclaim = true
       _ = try await session.call(
@@ -209,7 +209,7 @@ final class NodeConnector: Sendable {
   private func connect(to node: Int, replacing last: inout NodeSession?) async -> Bool {
     last?.abandon()
     let reconnects = last != nil
-    do throws(CallError) {
+    do {
       var request = Wormfs_OpenSessionRequest()
       (request.previous, request.client) = (last?.name ?? "", client)
       let call = try await channels.start(

@@ -56,7 +56,7 @@ final class NodeSession: Sendable {
     lifetime = .milliseconds(response.ttlMs)
     isAdmin = response.role == FileUser.Role.admin.rawValue
     var options = GRPCCallOptions()
-    do throws(GRPCStatus) {
+    do {
       try options.metadata.append(FileSessionMetadata.name, response.session)
     } catch {
       throw .failed(FileOperationError(.inputOutput, "the node sent an invalid session: \(error)"))
@@ -123,7 +123,7 @@ struct NodeCall<Request: Message, Response: Message>: Sendable {
 
   /// Runs `body`, and converts the status of the call.
   func call<Output>(_ body: () async throws(GRPCStatus) -> Output) async throws(CallError) -> Output {
-    do throws(GRPCStatus) { return try await body() } catch {
+    do { return try await body() } catch {
       let trailers = responses.trailingMetadata
       if trailers.text(FileSessionMetadata.name) != nil { throw .sessionEnded }
       let cause = FileOperationError(error, trailers: trailers)
@@ -196,7 +196,7 @@ final class NodeChannels: Sendable {
       preconditionFailure("calls are made on the event loops of the group")
     }
     let pair = channels[loop.index][node]
-    do throws(GRPCStatus) {
+    do {
       let call = try await (waits ? pair.waiting : pair.main).bidirectional(method, options)
       return NodeCall(requests: call.requests, responses: call.responses)
     } catch {

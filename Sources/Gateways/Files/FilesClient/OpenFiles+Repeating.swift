@@ -59,7 +59,7 @@ extension OpenFiles {
         try await compare(planned, through: reader, in: session)
       }
     }
-    do throws(CallError) {
+    do {
       if appends && !repetition.missing.isEmpty {
         // Through a handle for appending, they would be written to the end.
         try await withHandle(of: file, .write, in: session) { writer throws(CallError) in

@@ -29,7 +29,7 @@ extension RemoteFileSystem {
   public func lock(_ lock: RangeLock, of handle: FileHandle, waits: Bool) async throws(FileOperationError) {
     let file = try files.file(handle)
     let isDowngrade = !lock.isExclusive && files.locks.downgrade(to: lock, through: file)
-    do throws(FileOperationError) {
+    do {
       try await acquire(lock, of: file, waits: waits)
     } catch {
       guard error.number == .interrupted else { throw error }

@@ -61,7 +61,7 @@ extension RemoteFileSystem {
   func find(
     _ name: ByteBuffer, in directory: InodeNumber, as caller: Caller, _ attempt: Attempt
   ) async throws(CallError) -> FileAttributes? {
-    do throws(CallError) { return try await lookUp(name, in: directory, as: caller, attempt) } catch {
+    do { return try await lookUp(name, in: directory, as: caller, attempt) } catch {
       if case .failed(let cause) = error, cause.number == .notFound { return nil }
       throw error
     }
@@ -351,7 +351,7 @@ extension RemoteFileSystem {
     async throws(FileOperationError)
   {
     while !Task.isCancelled {
-      do throws(FileOperationError) {
+      do {
         try await perform { attempt throws(CallError) in try await Self.watch(attempt, deliver) }
       } catch {
         if Task.isCancelled { return }
@@ -366,7 +366,7 @@ extension RemoteFileSystem {
   ) async throws(CallError) {
     let call = try await attempt.session.start(Methods.watchEvents, waits: true)
     var hasBegun = false
-    do throws(CallError) {
+    do {
       try await call.call { () throws(GRPCStatus) in
         try await call.requests.send(Wormfs_Empty())
         try await call.requests.finish()

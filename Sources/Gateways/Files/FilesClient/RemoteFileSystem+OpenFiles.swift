@@ -211,7 +211,7 @@ extension RemoteFileSystem {
   private func limitKeptWrites(_ count: Int) async throws(FileOperationError) {
     let kept = files.kept
     if kept.count + count <= kept.maximum { return }
-    do throws(CancellationError) { try await flushing.acquire() } catch {
+    do { try await flushing.acquire() } catch {
       throw FileOperationError(.interrupted)
     }
     defer { flushing.release() }
@@ -298,7 +298,7 @@ extension RemoteFileSystem {
 
   /// Stores what was written, or leaves the error to the file's next flush.
   func storeOrLose(_ file: RemoteFile) async {
-    do throws(FileOperationError) { try await store(file) } catch {
+    do { try await store(file) } catch {
       if error.number != .interrupted { file.lose(error) }
     }
   }
@@ -307,10 +307,10 @@ extension RemoteFileSystem {
     let file = try files.file(handle)
     var failure: FileOperationError?
     if file.hasWrites {
-      do throws(FileOperationError) { try await store(file) } catch { failure = error }
+      do { try await store(file) } catch { failure = error }
     }
     files.locks.removeAll(of: file)
-    do throws(FileOperationError) {
+    do {
       try await perform { attempt throws(CallError) in
         try await attempt.session.release(try await self.files.handle(of: file, in: attempt.session))
       }

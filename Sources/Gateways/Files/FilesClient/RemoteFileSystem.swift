@@ -160,7 +160,7 @@ public final class RemoteFileSystem: FileOperations {
       let request = last.flatMap { $0.session === session ? $0.request : nil } ?? session.nextRequest()
       let attempt = Attempt(session: session, request: request, doubts: doubtful)
       let (began, lastSeenChange) = (loop.now, session.lastSeenChange)
-      do throws(CallError) { return try await body(attempt) } catch {
+      do { return try await body(attempt) } catch {
         switch error {
         case .failed(FileOperationError.requestTooOld) where doubtful.last?.session !== session:
           // Other calls have overtaken this one, which was not executed. It gets a new number.
@@ -180,7 +180,7 @@ public final class RemoteFileSystem: FileOperations {
         last = attempt
       }
       // Another event loop may still have its connection.
-      do throws(CancellationError) { try await loop.sleep(for: backoff.next()) } catch {
+      do { try await loop.sleep(for: backoff.next()) } catch {
         throw FileOperationError(.interrupted)
       }
     }

@@ -98,7 +98,7 @@ final class FileSession: Sendable {
 
   private func close(_ open: OpenHandle) async {
     quota.giveBack()
-    do throws(FileOperationError) {
+    do {
       try await files.close(open.handle)
     } catch {
       logger.warning(
@@ -123,7 +123,7 @@ final class FileSession: Sendable {
     }
     defer { state.withLock { $0.opening -= 1 } }
     let file: OpenedFile
-    do throws(FileOperationError) { file = try await body() } catch {
+    do { file = try await body() } catch {
       quota.giveBack()
       throw error
     }

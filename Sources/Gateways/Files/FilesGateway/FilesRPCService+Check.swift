@@ -102,7 +102,7 @@ private final class CheckOutput {
     (response.orphans, response.lostStripes) = (UInt64(report.orphans), UInt64(report.lostStripes))
     (response.end, response.stopped) = (isEnd, report.stopped ?? "")
     (issues, sent) = ([], loop.now)
-    do throws(GRPCStatus) { try await responses.send(response) } catch { failure = error }
+    do { try await responses.send(response) } catch { failure = error }
   }
 }
 

@@ -35,7 +35,7 @@ extension FilesRPCService {
   }
 
   private static func scope(_ path: String) throws(FileOperationError) -> ScopePath {
-    do throws(InvalidValue) { return try ScopePath(path) } catch {
+    do { return try ScopePath(path) } catch {
       throw FileOperationError(.invalid, "\(error)")
     }
   }

@@ -26,7 +26,7 @@ extension FilesRPCService {
     _ request: Wormfs_LockRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_LockResponse {
     let client = try client(of: call, .reading)
-    do throws(GRPCStatus) {
+    do {
       return try await attempt(call) { () throws(FileOperationError) in
         try await acquire(request, client, call)
       }
@@ -50,7 +50,7 @@ extension FilesRPCService {
     }
     let mode: OpenMode = lock.isExclusive ? [.read, .write] : .read
     let (open, isOwn) = try await openFile(for: request, mode, client)
-    do throws(FileOperationError) {
+    do {
       try await acquire(lock, of: open, request.waitMs, client, call)
     } catch {
       if isOwn { try await client.session.close(open.handle.rawValue) }

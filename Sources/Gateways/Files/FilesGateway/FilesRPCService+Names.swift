@@ -312,7 +312,7 @@ extension FilesRPCService: Wormfs_WormFSServiceProvider {
   /// Replaces the change of a name that the user cannot list by one of its directory.
   private func visible(_ change: FileSystemChange, to client: Client) async -> FileSystemChange {
     guard client.user.role != .admin, case .name(_, let directory) = change else { return change }
-    do throws(FileOperationError) {
+    do {
       let attributes = try await client.files.attributes(of: try await inode(directory.rawValue, client))
       try Permissions.check(.read, of: attributes, for: try client.caller(nil))
       return change

@@ -183,7 +183,7 @@ extension FilesRPCService {
   }
 
   private func admitStripeCall() async throws(GRPCStatus) {
-    do throws(CancellationError) { try await stripeCalls.acquire() } catch {
+    do { try await stripeCalls.acquire() } catch {
       throw GRPCStatus(.cancelled, "the call was cancelled while it waited for other calls with stripes")
     }
   }

@@ -118,7 +118,7 @@ public final class FilesRPCService: Sendable {
   func attempt<Output>(
     _ call: GRPCCall, _ body: () async throws(FileOperationError) -> Output
   ) async throws(GRPCStatus) -> Output {
-    do throws(FileOperationError) {
+    do {
       return try await body()
     } catch {
       throw try fail(call, error)
@@ -148,7 +148,7 @@ public final class FilesRPCService: Sendable {
   static func awaitDraining(of call: GRPCCall, until deadline: MonotonicInstant = .never) async {
     while !call.isDraining && call.loop.now < deadline {
       let next = min(deadline, call.loop.deadline(in: drainCheckInterval))
-      do throws(CancellationError) { try await call.loop.sleep(until: next) } catch { return }
+      do { try await call.loop.sleep(until: next) } catch { return }
     }
   }
 
@@ -159,7 +159,7 @@ public final class FilesRPCService: Sendable {
       throw try fail(call, FileOperationError(.accessDenied, "the call has no connection"))
     }
     guard let name = call.metadata.text(FileSessionMetadata.name) else {
-      do throws(FileOperationError) {
+      do {
         return Client(
           user: user, session: try sessions.session(of: connection, user: user.name, on: call.loop))
       } catch {

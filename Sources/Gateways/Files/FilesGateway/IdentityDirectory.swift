@@ -54,7 +54,7 @@ public final class IdentityDirectory: Sendable {
   private func reload(_ state: inout State) throws(FileError) {
     let suffix = FileUser.fileExtension
     let entries: [Disk.DirectoryEntry]
-    do throws(FileError) {
+    do {
       entries = try files.list(path, entriesMaximum: 2 * Self.usersMaximum)
     } catch {
       // The key files have gone with their directory.
@@ -76,7 +76,7 @@ public final class IdentityDirectory: Sendable {
 
   private func read(_ name: String, _ user: inout FileUser?, _ known: inout Stamp?) {
     let file = path / (name + FileUser.fileExtension)
-    do throws(FileError) {
+    do {
       let status = try files.status(of: file)
       let stamp = Stamp(
         inode: status.inode, bytes: status.bytes, mode: status.mode, modified: status.modified)
@@ -103,7 +103,7 @@ public final class IdentityDirectory: Sendable {
   private func parse(
     _ name: String, _ content: ByteBuffer, _ file: FilePath, previous: FileUser?
   ) throws(FileError) -> FileUser? {
-    do throws(FileUser.ParsingError) {
+    do {
       let user = try FileUser(name: name, parsing: content)
       return user.isDisabled ? nil : user
     } catch {

@@ -54,7 +54,7 @@ struct Upload: Sendable {
     (node.fileID, node.path) = (fileID, request.path)
     var attempts = 0
     while true {
-      do throws(FileOperationError) {
+      do {
         var created = newDirectories
         defer { newDirectories = created }
         entry = try await PathResolver(files: files, caller: caller).entry(
@@ -74,7 +74,7 @@ struct Upload: Sendable {
   /// Refuses a name before the content is sent. The rename decides races.
   private func checkName() async throws(FileOperationError) {
     let kind: InodeKind
-    do throws(FileOperationError) {
+    do {
       kind = try await files.lookUp(entry.name, in: entry.directory, as: caller).kind
     } catch {
       if error.number == .notFound { return }
@@ -97,7 +97,7 @@ struct Upload: Sendable {
       change.modified = .at(modified)
       _ = try await files.setAttributes(change, of: inode, through: nil, as: caller)
     }
-    do throws(FileOperationError) {
+    do {
       try await files.rename(
         FileName.upload(of: fileID), in: entry.directory, to: entry.name, in: entry.directory,
         request.exclusive ? .keep : .replace, as: caller)
@@ -111,10 +111,10 @@ struct Upload: Sendable {
 
   /// Removes the file, and the directories that were created for it.
   func abandon(_ administration: any FileAdministration, _ logger: Logger) async {
-    do throws(FileOperationError) { if let handle { try await files.close(handle) } } catch {
+    do { if let handle { try await files.close(handle) } } catch {
       logger.debug("closing an unfinished upload failed", ["cause": .error(error)])
     }
-    do throws(FileOperationError) {
+    do {
       if let inode { try await administration.discard(inode) }
       for (directory, name) in newDirectories.reversed() {
         try await files.removeDirectory(name, in: directory, as: caller)

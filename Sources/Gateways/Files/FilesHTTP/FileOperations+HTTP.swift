@@ -22,7 +22,7 @@ extension FileOperations {
   /// Nil if there is no such name.
   func find(_ name: ByteBuffer, in directory: InodeNumber, as caller: Caller) async throws -> FileAttributes?
   {
-    do throws(FileOperationError) { return try await lookUp(name, in: directory, as: caller) } catch {
+    do { return try await lookUp(name, in: directory, as: caller) } catch {
       if [.notFound, .notDirectory, .stale].contains(error.number) { return nil }
       throw error
     }
@@ -30,7 +30,7 @@ extension FileOperations {
 
   /// Nil if the attribute does not exist, or the inode no longer does.
   func findAttribute(_ name: ByteBuffer, of inode: InodeNumber) async throws -> ByteBuffer? {
-    do throws(FileOperationError) { return try await extendedAttribute(name, of: inode) } catch {
+    do { return try await extendedAttribute(name, of: inode) } catch {
       if error.number == .noData || error.number == .stale { return nil }
       throw error
     }

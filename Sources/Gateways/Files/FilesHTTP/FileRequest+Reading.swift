@@ -19,7 +19,7 @@ extension FileRequest {
       let resource = try await resource()
       if resource.isDirectory { return try await exchange.respond(try await listing(of: resource)) }
       let file: OpenedFile
-      do throws(FileOperationError) { file = try await files.open(resource.inode, .read, as: caller) } catch {
+      do { file = try await files.open(resource.inode, .read, as: caller) } catch {
         if error.number == .stale { continue }
         throw error
       }

@@ -71,7 +71,7 @@ extension FileAttributes {
       user: message.uid, group: message.gid, size: message.size, storedBytes: message.storedBytes,
       accessed: accessed, modified: modified, changed: changed, created: created,
       generation: message.generation, device: message.rdev)
-    do throws(FileOperationError) {
+    do {
       accessACL = try AccessControlList.parse(message.accessAcl)
       defaultACL = try AccessControlList.parse(message.defaultAcl)
     } catch {

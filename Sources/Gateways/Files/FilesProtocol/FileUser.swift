@@ -128,7 +128,7 @@ public struct FileUser: Equatable, Sendable {
       )
     }
     var bytes = ByteBuffer(capacity: line.utf8.count / 2)
-    do throws(TextError) {
+    do {
       try Hex.decode(ByteBuffer(String(line)).readable, into: &bytes)
     } catch {
       throw ParsingError(line: 1, reason: "the key is not hexadecimal")

@@ -122,7 +122,7 @@ final class KernelCache: Sendable {
   /// Receives changes from the service until the task is cancelled.
   func watch(_ operations: any FileOperations, logger: Logger) async {
     while !Task.isCancelled {
-      do throws(FileOperationError) {
+      do {
         try await operations.watch { change in
           // The first one says that the service has begun to watch.
           if change == .all { self.isWatching.store(true, ordering: .releasing) }
@@ -132,7 +132,7 @@ final class KernelCache: Sendable {
         logger.debug("changes of other clients are not reported", ["error": .error(error)])
       }
       if isWatching.exchange(false, ordering: .acquiringAndReleasing) { add(.all) }
-      do throws(CancellationError) {
+      do {
         try await SystemTime().sleep(for: .seconds(1))
       } catch {
         return

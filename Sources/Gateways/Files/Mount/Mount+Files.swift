@@ -162,7 +162,7 @@ extension Mount {
 
   /// For the steps of closing a file, whose errors the kernel ignores.
   func logFailure(_ step: () async throws(FileOperationError) -> Void) async {
-    do throws(FileOperationError) { try await step() } catch {
+    do { try await step() } catch {
       logger.warning("closing a file failed", ["error": .error(error)])
     }
   }

@@ -60,7 +60,7 @@ extension Mount {
     // As in Linux, flock(2) gives up a shared lock before it waits for the exclusive one, or two such waits would never end.
     let converts = waits && lock.owner.isWholeFile && locks.owners(of: file).contains(lock.owner)
     locks.add(lock.owner, of: file)
-    do throws(FileOperationError) {
+    do {
       try await operations.lock(lock, of: file.handle, waits: waits && !converts)
     } catch {
       guard error.number == .wouldBlock else { throw error }
@@ -98,7 +98,7 @@ extension Mount {
   /// through several mounts rely on locks, as on NFS.
   fileprivate func revalidate(_ file: KernelFile) async throws(FileOperationError) {
     guard options.usesCache, file.observe(try await operations.attributes(of: file.inode)) else { return }
-    do throws(MountError) {
+    do {
       // It waits for reads, which need the loops.
       try await runBlocking { _ = fuse_lowlevel_notify_inval_inode(self.session, file.inode.rawValue, 0, 0) }
     } catch {

@@ -74,7 +74,7 @@ public final class Mount: @unchecked Sendable {
     if state.withLock({ $0.hasEnded }) {
       throw .refused(directory: directory, reason: "the kernel and libfuse found no common protocol")
     }
-    do throws(MountError) {
+    do {
       try await startWatching()
     } catch {
       await unmount()
@@ -193,7 +193,7 @@ public final class Mount: @unchecked Sendable {
 
   private func startCacheThread() throws(MountError) -> Bool {
     guard options.usesCache else { return false }
-    do throws(ThreadError) {
+    do {
       return try cache.start(session, openFiles)
     } catch {
       throw .network(.thread(error))
@@ -273,7 +273,7 @@ public final class Mount: @unchecked Sendable {
     let isDetached = state.withLock { $0.isDetached }
     if isConnected && geteuid() == 0 && !isDetached {
       // The loops are stopping. Programs would wait forever.
-      do throws(MountError) {
+      do {
         try point.unmount(isForced: true)
       } catch {
         logger.error("unmounting failed", ["directory": .string(directory), "error": .error(error)])

@@ -142,7 +142,7 @@ final class MountChannel: @unchecked Sendable {
   }
 
   private func execute(_ pending: PendingRequest) async {
-    do throws(FileOperationError) {
+    do {
       try await pending.work(pending.request, mount)
     } catch {
       pending.request.fail(error.number)
@@ -198,7 +198,7 @@ final class MountChannel: @unchecked Sendable {
       case EAGAIN:
         waitingReader = readers[reader]
         defer { waitingReader = nil }
-        do throws(NetworkError) {
+        do {
           try await watched?.waitForNewInput()
           requestsLeft = Self.requestsPerJob
         } catch {

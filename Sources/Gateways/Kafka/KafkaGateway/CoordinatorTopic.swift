@@ -45,7 +45,7 @@ extension Partition {
         if isAborted { continue }
         if header.baseOffset >= open[header.producerID] ?? .max { openProducer = header.producerID }
       }
-      do throws(RecordError) {
+      do {
         for record in try batch.records() { body(record, openProducer) }
       } catch {
         throw .record(id, LogOffset(header.baseOffset), error)

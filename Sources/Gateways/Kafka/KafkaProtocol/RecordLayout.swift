@@ -23,7 +23,7 @@ extension RecordStructure {
     var coder = MessageCoder(writingVersion: version, isFlexible: Self.layout.isFlexible(version))
     var (version, copy) = (version, self)
     // Writing to memory does not fail.
-    do throws(MessageCodingError) {
+    do {
       try coder.int16(&version)
       try copy.code(&coder)
     } catch {

@@ -80,7 +80,7 @@ public struct RequestFrame: Sendable {
     var message = message
     coder.beginFrame(correlationID: correlationID, isTagged: Request.call.hasTaggedResponseHeader(version))
     // Writing to memory does not fail.
-    do throws(MessageCodingError) { try message.code(&coder) } catch { preconditionFailure("\(error)") }
+    do { try message.code(&coder) } catch { preconditionFailure("\(error)") }
     return coder.finishFrame()
   }
 }

@@ -214,7 +214,7 @@ extension LogRPCService {
     }
 
     mutating func waitForMore(atMost timeout: Duration) async throws(GRPCStatus) -> Bool {
-      do throws(LogError) {
+      do {
         return try await subscription.waitForMore(atMost: timeout)
       } catch {
         throw GRPCStatus(error)
@@ -228,7 +228,7 @@ extension LogRPCService {
       // Records are slices of their batch, so a response keeps all the batches from which it has any.
       batchBytes = (pending?.byteCount ?? 0, 0)
       let response: Varve_Log_V1_ReadResponse?
-      do throws(LogError) {
+      do {
         response = givesBatches ? try await nextBatches(size) : try await nextRecords(size)
       } catch {
         throw GRPCStatus(error)
@@ -268,13 +268,13 @@ extension LogRPCService {
       var (records, bytes) = ([Varve_Log_V1_Record](), 0)
       while !isDone && bytes < size {
         let stored: StoredRecord?
-        do throws(RecordError) { stored = try pending?.next() } catch {
+        do { stored = try pending?.next() } catch {
           throw .record(partition.id, LogOffset(position), error)
         }
         guard let stored else {
           pending = nil
           guard let batch = try await subscription.nextIfAny() else { break }
-          do throws(RecordError) { pending = try RecordCursor(batch) } catch {
+          do { pending = try RecordCursor(batch) } catch {
             throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
           }
           countBatch(bytes: pending?.byteCount ?? 0)

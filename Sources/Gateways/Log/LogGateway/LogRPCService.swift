@@ -168,7 +168,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
       message.partition = UInt32(position.partition.index)
       message.position = position.position.value
       message.committedAtMs = position.committedAt
-      do throws(LogError) { message.lag = Int64(try log.lag(of: position)) } catch { message.lag = -1 }
+      do { message.lag = Int64(try log.lag(of: position)) } catch { message.lag = -1 }
       response.positions.append(message)
     }
     return response
@@ -307,5 +307,5 @@ extension Varve_Log_V1_Extent {
 
 /// Throws a `LogError` as a gRPC status.
 func mapError<Result>(_ body: () async throws(LogError) -> Result) async throws(GRPCStatus) -> Result {
-  do throws(LogError) { return try await body() } catch { throw GRPCStatus(error) }
+  do { return try await body() } catch { throw GRPCStatus(error) }
 }

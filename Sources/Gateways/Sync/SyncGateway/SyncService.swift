@@ -78,7 +78,7 @@ public struct SyncService: ClientCalls {
   func open(
     _ id: SpaceID, toRead ucan: String?, for connection: SyncConnection
   ) async throws(RPCError) -> StoredSpace {
-    do throws(AuthorizationError) {
+    do {
       return try await authorizer.open(id, toRead: credentials(connection, ucan))
     } catch {
       throw RPCError(error)
@@ -90,7 +90,7 @@ public struct SyncService: ClientCalls {
     _ id: SpaceID, toChange ucan: String?, with permission: SpacePermission = .write,
     for connection: SyncConnection
   ) async throws(RPCError) -> Caller {
-    do throws(AuthorizationError) {
+    do {
       return try await authorizer.open(
         id, toChange: credentials(connection, ucan), with: permission, by: connection.id)
     } catch {
@@ -142,7 +142,7 @@ public struct SyncService: ClientCalls {
   func view<Output: Sendable>(
     _ body: @escaping @Sendable (SyncQueries) async throws(DatabaseError) -> Output
   ) async throws(RPCError) -> Output {
-    do throws(QueryError) {
+    do {
       return try await spaces.read { tables throws(DatabaseError) in try await body(SyncQueries(tables)) }
     } catch .database(.overloaded) {
       throw Self.busy

@@ -27,7 +27,7 @@ struct RemoteShardSource: ShardSource {
       request.fileKey = needle.rawValue
       request.encodeTsNs = volume.encodedAt
       let response: Response
-      do throws(GRPCStatus) {
+      do {
         response = try await sendRequest(address, request)
       } catch {
         server.logger.info(
@@ -72,7 +72,7 @@ struct RemoteShardSource: ShardSource {
   /// The other servers with each shard; empty when the lookup fails.
   var locations: [Int: [VolumeAddress]] {
     get async {
-      do throws(MasterError) {
+      do {
         let ownAddress = server.identity.address
         return try await server.master.shardAddresses(
           of: volume.id.rawValue, dataShards: volume.counts.data, allShards: volume.counts.all

@@ -38,13 +38,13 @@ final class ServerState: Sendable {
     _ path: FilePath, _ files: any FileSystem
   ) throws(NeedleError) -> VolumeServerPb_VolumeServerState {
     let bytes: ByteBuffer
-    do throws(FileError) {
+    do {
       guard try files.exists(path) else { return VolumeServerPb_VolumeServerState() }
       bytes = try files.contents(of: path, bytesMaximum: bytesMaximum)
     } catch {
       throw .file(error)
     }
-    do throws(ProtobufError) {
+    do {
       return try VolumeServerPb_VolumeServerState(serializedBytes: bytes)
     } catch {
       throw .malformed("\(path): \(error)")
@@ -71,7 +71,7 @@ final class ServerState: Sendable {
     }
     var next = newState
     next.version = version &+ 1
-    do throws(NeedleError) {
+    do {
       let bytes = try Self.bytes(of: next)
       let (path, files) = (path, files)
       try await pool.perform(
@@ -91,7 +91,7 @@ final class ServerState: Sendable {
   private static func bytes(
     of state: VolumeServerPb_VolumeServerState
   ) throws(NeedleError) -> ByteBuffer {
-    do throws(ProtobufError) {
+    do {
       return try state.serializedBytes()
     } catch {
       throw .malformed("\(error)")

@@ -12,7 +12,7 @@ extension VolumeServer {
     _ onChange: @escaping @Sendable (ShardChange) -> Void, _ master: MasterClient, _ logger: Logger
   ) async throws(NeedleError) -> ErasureStore {
     let found: (store: ErasureStore, failures: [ErasureStore.Failure])
-    do throws(ErasureError) {
+    do {
       found = try await ErasureStore.open(
         beside: store, layout: configuration.shardLayout, lowPriorityPool: lowPriorityPool
       ) {
@@ -40,7 +40,7 @@ extension VolumeServer {
 
   /// Mounts shards that were added to the directories since the start.
   func discoverShards() async {
-    do throws(ErasureError) {
+    do {
       Self.log(try await shards.discoverShards(), to: logger)
     } catch {
       logger.error("searching shards failed", ["cause": .error(error)])
@@ -49,7 +49,7 @@ extension VolumeServer {
 
   /// Deletes erasure-coded volumes whose TTL has expired.
   func sweepExpiredShards() async {
-    do throws(ErasureError) {
+    do {
       try await shards.sweepExpired { volume in
         logger.info(
           "deleted expired shards",
@@ -82,7 +82,7 @@ extension VolumeServer {
   /// there. Without such a server any other shard is used.
   func delete(_ needle: NeedleID, of volume: ErasureVolume) async throws(RequestError) {
     let first: Int
-    do throws(ErasureError) {
+    do {
       let start = try await volume.find(needle).offset
       first = try volume.layout().pieces(of: start..<(start + 1))[0].shard
     } catch {
@@ -104,7 +104,7 @@ extension VolumeServer {
   }
 
   private func deleteLocally(_ needle: NeedleID, of volume: ErasureVolume) async throws(RequestError) {
-    do throws(ErasureError) {
+    do {
       try await shards.delete(needle, from: volume.id)
     } catch {
       throw RequestError("\(error)")
@@ -122,7 +122,7 @@ extension VolumeServer {
     var failures: [String] = []
     for location in locations {
       guard let address = location.address else { continue }
-      do throws(GRPCStatus) {
+      do {
         _ = try await master.channels.volumeServer(address).volumeEcBlobDelete(
           request, .betweenServers(.seconds(30)))
         return

@@ -94,7 +94,7 @@ extension VolumeServer {
   /// Mounts volumes that were added to the directories since the start.
   public func discoverVolumes() async throws(NeedleError) {
     for id in try await indexedVolumes().sorted() where store.volume(id) == nil {
-      do throws(NeedleError) {
+      do {
         try await store.mount(id)
         logger.info("mounted new volume", ["volume": .describing(id)])
       } catch {
@@ -184,7 +184,7 @@ extension VolumeServer {
 extension VolumeServer: HeartbeatSource {
   /// The current state. Maintenance of the disks is part of this call, because it has to happen regularly.
   public func report() async -> HeartbeatContent {
-    do throws(NeedleError) {
+    do {
       try await store.runMaintenance(onExpiry: logExpiry)
     } catch {
       logger.error("disk maintenance failed", ["cause": .error(error)])
@@ -281,7 +281,7 @@ extension VolumeServer {
   public func maintainRemoteStorages() async {
     await removeOrphanedObjects()
     for paths in store.unreachableVolumes {
-      do throws(NeedleError) {
+      do {
         try await store.mountRemote(paths)
         logger.info("mounted volume from remote storage", ["volume": .describing(paths.id)])
       } catch {

@@ -77,7 +77,7 @@ enum AccessToken {
     of request: HTTPRequestHead, _ query: RequestQuery, _ key: JWTSigningKey, now seconds: Int64
   ) -> String? {
     guard let text = text(of: request.fields, query) else { return nil }
-    do throws(CryptoError) {
+    do {
       let token = try JSONWebToken(parsing: text)
       let secret = key.secret.withUnsafeBytes { SecretBytes(copying: RawSpan(_unsafeBytes: $0)) }
       guard token.isSigned(with: secret), token.isCurrent(at: seconds) else { return nil }
@@ -125,7 +125,7 @@ enum AccessToken {
 
   private static func cookie(_ fields: HTTPFields) -> String? {
     guard fields.contains("cookie") else { return nil }
-    do throws(HTTPError) {
+    do {
       return try HTTPCookies(fields)["AT"]
     } catch {
       // Too many cookies: the request is refused for lack of a token.

@@ -39,7 +39,7 @@ public struct ReadModelTables: BangumiTables {
 
   public func rows(_ query: TableQuery) async throws(DatabaseError) -> [Row] {
     let (sql, parameters) = query.statement
-    do throws(DatabaseError) {
+    do {
       let found = try await reader.rows(dynamic: sql, parameters)
       return found.rows.map { Row(found.columns, $0) }
     } catch .zeroInText {

@@ -64,7 +64,7 @@ extension TimelineAction {
   /// Reads a message: `{"op":…,"message":{…}}`. All its numbers are from 0 to 2^32 - 1, as in Bangumi's columns.
   public init(parsing bytes: ByteBuffer) throws(TimelineMessageError) {
     let json: JSONValue
-    do throws(JSONError) { json = try JSONValue(parsing: bytes.readable, limits: Self.limits) } catch {
+    do { json = try JSONValue(parsing: bytes.readable, limits: Self.limits) } catch {
       throw .malformed("\(error)")
     }
     guard let operation = json["op"]?.string, let message = json["message"] else {

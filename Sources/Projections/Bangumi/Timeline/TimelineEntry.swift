@@ -221,7 +221,7 @@ extension PHPValue {
     case .integer(let value): writer.integer(value)
     case .double(let value):
       // PHP has no other numbers than finite ones in these columns.
-      do throws(JSONError) { try writer.double(value) } catch { writer.null() }
+      do { try writer.double(value) } catch { writer.null() }
     case .text(let text): writer.string(text)
     case .array(let members):
       writer.beginObject()

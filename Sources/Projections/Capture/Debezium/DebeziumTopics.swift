@@ -63,7 +63,7 @@ public struct DebeziumTopics: Sendable {
     let end = try log.partition(PartitionID(projection.topic, 0)).extent(.written).end
     for topic in log.topics where topic.name.text.hasPrefix("\(encoder.topicPrefix).") {
       let target: DerivedPartition
-      do throws(LogError) { target = try await DerivedPartition(topic.partitions[0]) } catch {
+      do { target = try await DerivedPartition(topic.partitions[0]) } catch {
         logger.error("reading a Debezium topic failed", ["cause": .string("\(error)")])
         continue
       }

@@ -163,7 +163,7 @@ private struct MessageTarget {
       }
       // The node appends without transactions, and the records of one may have been aborted.
       if batch.header.attributes.isTransactional { continue }
-      do throws(RecordError) { candidates = try batch.records()[...] } catch {
+      do { candidates = try batch.records()[...] } catch {
         throw .record(output.id, LogOffset(batch.header.baseOffset), error)
       }
     }

@@ -59,7 +59,7 @@ extension PostgresConnection {
       if unsent == 0 && pendingReplies.count <= count && (count == 0 || pendingReplies.bytes <= bytes) {
         return
       }
-      do throws(NetworkError) {
+      do {
         try await handle.wait(
           for: unsent == 0 ? .readable : [.readable, .writable],
           until: loop.deadline(in: settings.answerTimeout))

@@ -124,7 +124,7 @@ extension PostgresConnection {
   }
 
   private func waitForScript(_ unsent: Int32) async throws(DatabaseError) {
-    do throws(NetworkError) {
+    do {
       try await handle.wait(
         for: unsent == 0 ? .readable : [.readable, .writable],
         until: loop.deadline(in: settings.answerTimeout))

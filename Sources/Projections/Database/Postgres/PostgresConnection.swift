@@ -81,7 +81,7 @@ final class PostgresConnection {
   ) async throws(DatabaseError) -> PostgresConnection {
     let handle = try await PostgresHandle.connect(settings, on: loop)
     let connection = PostgresConnection(handle, settings)
-    do throws(DatabaseError) {
+    do {
       try await connection.setSession()
       return connection
     } catch {
@@ -156,7 +156,7 @@ final class PostgresConnection {
     precondition(pendingReplies.count < Self.unansweredMaximum, "the pipeline is flushed when it is full")
     if let connectionError { throw connectionError }
     if let failure { throw failure }
-    do throws(PostgresParameters.EncodingError) {
+    do {
       try parameters.encode(values)
     } catch {
       throw parameterError(error, text)

@@ -98,7 +98,7 @@ extension PostgresHandle {
     var last = DatabaseError.cannotOpen(target: settings.target, reason: "no address")
     for (index, endpoint) in endpoints.enumerated() {
       let share = loop.now.advanced(by: deadline.since(loop.now) / (endpoints.count - index))
-      do throws(DatabaseError) {
+      do {
         return try await connect(to: endpoint, settings, on: loop, until: share)
       } catch {
         if error == .cancelled { throw error }
@@ -143,7 +143,7 @@ extension PostgresHandle {
   private static func resolve(
     _ host: String, _ settings: PostgresSettings, on loop: EventLoop
   ) async throws(DatabaseError) -> [String] {
-    do throws(NetworkError) {
+    do {
       return try await loop.resolve(host, port: 0).compactMap { address in
         if case .ip(let ip, _) = address { ip.description } else { nil }
       }
@@ -160,7 +160,7 @@ extension PostgresHandle {
     to endpoint: Endpoint, _ settings: PostgresSettings, on loop: EventLoop, until deadline: MonotonicInstant
   ) async throws(DatabaseError) -> PostgresHandle {
     let handle = try start(settings.connectionParameters(at: endpoint), settings, on: loop)
-    do throws(DatabaseError) {
+    do {
       try await handle.finishConnecting(settings, until: deadline)
       return handle
     } catch {
@@ -213,7 +213,7 @@ extension PostgresHandle {
   private func waitForServer(
     _ interest: WatchedDescriptor.Interest, _ settings: PostgresSettings, until deadline: MonotonicInstant
   ) async throws(DatabaseError) {
-    do throws(NetworkError) {
+    do {
       try await wait(for: interest, until: deadline)
     } catch .cancelled {
       throw .cancelled

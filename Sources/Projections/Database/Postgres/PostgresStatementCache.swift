@@ -19,7 +19,7 @@ enum PostgresText: Sendable {
   var translated: String {
     get throws(DatabaseError) {
       guard case .common = self else { return text }
-      do throws(DialectError) {
+      do {
         return try SQLDialect.postgres(text)
       } catch {
         throw .statement(sql: PostgresErrorMapper.excerpt(text), reason: "\(error)")

@@ -85,7 +85,7 @@ final class SQLiteCheckpointer: Sendable {
   // MARK: Checkpoints
 
   private func start(_ mode: SQLiteConnection.CheckpointMode) {
-    do throws(PoolError) {
+    do {
       try pool.start { [self] in run(mode) }
     } catch {
       // The pool was shut down before the file was closed.
@@ -95,7 +95,7 @@ final class SQLiteCheckpointer: Sendable {
 
   private func run(_ mode: SQLiteConnection.CheckpointMode) {
     let outcome: Result<SQLiteConnection.Checkpoint, DatabaseError>
-    do throws(DatabaseError) {
+    do {
       outcome = .success(try connection.checkpoint(mode))
     } catch {
       outcome = .failure(error)

@@ -148,7 +148,7 @@ extension SQLiteConnection {
     defer { Glibc.close(descriptor) }
     do throws(DatabaseError) {
       try begin(.read)
-      do throws(DatabaseError) {
+      do {
         try Self.copyPages(of: source, to: target, progress: progress)
       } catch {
         try rollback()
@@ -176,7 +176,7 @@ extension SQLiteConnection {
     guard let backup = sqlite3_backup_init(copy.pointer, "main", source.pointer, "main") else {
       throw copy.error(sqlite3_extended_errcode(copy.pointer), sql: "")
     }
-    do throws(DatabaseError) {
+    do {
       repeat {
         code = sqlite3_backup_step(backup, Limit.pagesPerStep)
         let total = Int(sqlite3_backup_pagecount(backup))

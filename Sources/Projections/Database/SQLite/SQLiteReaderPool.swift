@@ -55,7 +55,7 @@ final class SQLiteReaderPool: Sendable {
     do throws(DatabaseError) {
       for index in 0..<settings.readers {
         let connection = try SQLiteConnection(path: path, mode: .reader, settings: settings)
-        do throws(NetworkError) {
+        do {
           readers.append(
             PooledReader(
               loop: try EventLoop.start(index: index, name: "reader", pool: pool), connection: connection))
@@ -96,7 +96,7 @@ final class SQLiteReaderPool: Sendable {
     let index = try await acquire()
     let reader = readers[index]
     let outcome: Result<Output, DatabaseError>
-    do throws(DatabaseError) {
+    do {
       outcome = .success(
         isBrief
           ? try await Self.inTransaction(of: reader.connection, body)
@@ -116,7 +116,7 @@ final class SQLiteReaderPool: Sendable {
   ) async throws(DatabaseError) -> Output {
     try connection.begin(.read)
     let output: Output
-    do throws(DatabaseError) {
+    do {
       output = try await body(connection)
     } catch {
       try connection.rollback()
@@ -195,7 +195,7 @@ final class SQLiteReaderPool: Sendable {
     state.withLock { $0.isClosed = true }
     var first: DatabaseError?
     for reader in readers {
-      do throws(DatabaseError) { try reader.connection.close() } catch { first = first ?? error }
+      do { try reader.connection.close() } catch { first = first ?? error }
     }
     if let first { throw first }
   }

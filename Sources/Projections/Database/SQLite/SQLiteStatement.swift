@@ -42,7 +42,7 @@ final class SQLiteStatement {
     guard let prepared = first.statement else {
       throw .statement(sql: .quoting(text), reason: "no statement")
     }
-    do throws(DatabaseError) {
+    do {
       try handle.requireNoStatement(in: first.remaining, of: text)
     } catch {
       sqlite3_finalize(prepared)

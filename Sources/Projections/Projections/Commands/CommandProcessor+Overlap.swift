@@ -18,7 +18,7 @@ extension CommandProcessor {
       let written = WrittenSignal(waiter)
       follower.value.store.loop.spawn { [self] in await append(confined.value, to: appender, written) }
     }
-    do throws(LogError) {
+    do {
       if let outcome = batch.outcome { try outcome.get() }
       try await pendingAppends.value.batch?.awaitOutcome().get()
     } catch {
@@ -31,7 +31,7 @@ extension CommandProcessor {
   private func append(_ batch: BatchInFlight, to appender: LocalPartitionAppender, _ written: WrittenSignal)
     async
   {
-    do throws(LogError) {
+    do {
       try await appender.append(batch.records, at: batch.first, waitsForSync: domain.waitsForSync) {
         written.send()
       }
@@ -99,7 +99,7 @@ extension CommandProcessor {
 
   /// Waits until the log has synced everything that was appended, so that it can be read.
   func awaitSync() async throws(EngineError) {
-    do throws(LogError) {
+    do {
       try await pendingAppends.value.batch?.awaitOutcome().get()
       if !domain.waitsForSync { try await overlapping?.partition.sync() }
     } catch {
@@ -110,7 +110,7 @@ extension CommandProcessor {
   /// Waits for the events of a batch whose database transaction failed.
   func abandon(_ batch: BatchInFlight) async throws(EngineError) {
     follower.value.notifier.retreat()
-    do throws(LogError) {
+    do {
       try await batch.awaitOutcome().get()
       if !domain.waitsForSync { try await overlapping?.partition.sync() }
     } catch {
@@ -121,7 +121,7 @@ extension CommandProcessor {
   /// Retries the append of a lost batch. The partition accepts appends again by now, or still fails.
   func appendLost() async throws(EngineError) {
     guard let lost = pendingAppends.value.lost, let appender = overlapping else { return }
-    do throws(LogError) {
+    do {
       // The sync may have succeeded, and a later step failed.
       if appender.partition.extent().end.value < lost.next {
         _ = try await appender.append(lost.records, at: lost.first)
@@ -129,7 +129,7 @@ extension CommandProcessor {
     } catch .conflict(let partition, _, let next) {
       // Other events have taken the offsets. An impossible position makes the next start detect that the
       // tables do not match the log.
-      do throws(DatabaseError) {
+      do {
         try await follower.value.store.write { tables throws(DatabaseError) in
           try EngineTables.setPosition(partition, .max, tables.writer)
         }

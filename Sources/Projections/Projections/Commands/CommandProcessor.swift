@@ -155,7 +155,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     let observing =
       partition.isShared ? follower.value.store.loop.spawn { await self.observeRemoteEnd() } : nil
     await decide()
-    do throws(EngineError) {
+    do {
       try await awaitSync()
     } catch {
       // The log reports its own failure.
@@ -191,7 +191,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   /// Tracks the end of a shared partition until the task is cancelled.
   private func observeRemoteEnd() async {
     while !Task.isCancelled {
-      do throws(LogError) {
+      do {
         try await partition.observeEnd(from: LogOffset(follower.value.next)) { end in
           // The tables already contain the processor's own events.
           let idle = state.withLock { state -> Waiter<Void>? in
@@ -207,7 +207,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
         logger.warning(
           "log subscription failed",
           ["partition": .string(partition.id.description), "cause": .error(error)])
-        do throws(CancellationError) { try await time.sleep(for: Self.observingPause) } catch { return }
+        do { try await time.sleep(for: Self.observingPause) } catch { return }
       }
     }
   }

@@ -53,14 +53,14 @@ extension DomainLog {
   {
     let (topic, needed) = (projection.topic, projection.topicSettings)
     let current: TopicSettings?
-    do throws(LogError) { current = try await settings(of: topic) } catch { throw .log(error) }
+    do { current = try await settings(of: topic) } catch { throw .log(error) }
     if let current {
       let obstacles = projection.needsCompleteTopic ? current.obstaclesToReplay.map(\.reason) : []
       if !obstacles.isEmpty { throw .unsuitableTopic(topic, obstacles: obstacles) }
     } else if let models {
       try await checkCreation(of: projection, in: models)
     }
-    do throws(LogError) {
+    do {
       guard let current else { return try await addTopic(topic, needed) }
       try await upgradeTopic(topic, from: current, to: needed)
     } catch {
@@ -83,7 +83,7 @@ extension EventLog: DomainLog {
   public var segments: EventLog? { self }
 
   public func settings(of name: TopicName) async throws(LogError) -> TopicSettings? {
-    do throws(LogError) { return try topic(name).settings } catch .unknownTopic { return nil }
+    do { return try topic(name).settings } catch .unknownTopic { return nil }
   }
 
   public func addTopic(_ name: TopicName, _ settings: TopicSettings) async throws(LogError) {

@@ -38,7 +38,7 @@ public struct EventFeed<Event: DomainEvent>: Sendable {
 
   private mutating func nextBatch() async throws(EngineError) -> [FeedEvent<Event>] {
     var batch = EventBatch<Event>(from: next)
-    do throws(LogError) {
+    do {
       // A single batch limits the memory of slow consumers.
       try await reader.read(into: &batch, maximum: 1, waiting: true)
     } catch {

@@ -15,7 +15,7 @@ struct EventReader<Event: DomainEvent> {
   /// Decodes the events of a record batch, from the output's next offset up to `end`. Events before an
   /// undecodable one are included.
   mutating func read(_ batch: RecordBatch, into output: inout EventBatch<Event>, end: Int64 = .max) {
-    do throws(EventError) {
+    do {
       try take(batch, &output, end)
       // Compaction may have removed records at the end of the batch.
       output.next = min(max(output.next, batch.header.nextOffset), end)
@@ -30,7 +30,7 @@ struct EventReader<Event: DomainEvent> {
   ) throws(EventError) {
     let payload: ByteBuffer
     var next = max(output.next, batch.header.baseOffset)
-    do throws(RecordError) {
+    do {
       payload = try batch.payload()
     } catch {
       throw EventError(partition, next, .record(error))
@@ -38,7 +38,7 @@ struct EventReader<Event: DomainEvent> {
     var iterator = RecordIterator(batch.header, payload: payload.readable)
     while true {
       let view: RecordView?
-      do throws(RecordError) {
+      do {
         view = try iterator.next()
       } catch {
         throw EventError(partition, next, .record(error))
@@ -71,7 +71,7 @@ struct EventReader<Event: DomainEvent> {
     guard let value = view.value else { throw EventError(partition, view.offset, .noValue) }
     let position = EventPosition(partition: partition.index, offset: view.offset, time: view.timestamp)
     if let reader = recent.reader {
-      do throws(ProtobufError) {
+      do {
         try reader.read(value, &output.events)
       } catch {
         throw EventError(partition, view.offset, .undecodable(type: recent.name.text, error))

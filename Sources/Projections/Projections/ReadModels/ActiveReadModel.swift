@@ -114,7 +114,7 @@ final class ActiveReadModel: Sendable {
     while true {
       let store = store
       let output: Output
-      do throws(DatabaseError) {
+      do {
         output = try await store.read(isBrief: isBrief, body)
       } catch .closed where store !== self.store {
         // The tables were swapped. The new ones are at least as recent.
@@ -174,7 +174,7 @@ final class ActiveReadModel: Sendable {
       outcome = .failure(error)
     }
     let closed: Result<Void, EngineError>
-    do throws(DatabaseError) {
+    do {
       closed = .success(try await unused.close())
     } catch {
       closed = .failure(.database(error))
@@ -213,7 +213,7 @@ final class ActiveReadModel: Sendable {
     }
     for task in maintenance { task.cancel() }
     for task in maintenance { await task.value }
-    do throws(DatabaseError) { try await store.close() } catch { throw .database(error) }
+    do { try await store.close() } catch { throw .database(error) }
     await loop.shutdown()
   }
 }

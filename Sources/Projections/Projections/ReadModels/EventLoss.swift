@@ -83,7 +83,7 @@ extension ReadModelDirectory {
   public func appliedRange(
     of projection: ProjectionName, in partition: PartitionID
   ) throws(EngineError) -> AppliedRange? {
-    do throws(FileError) {
+    do {
       let content = try files.contents(
         of: appliedFile(projection, partition), bytesMaximum: AppliedRange.byteCount)
       return AppliedRange(parsing: content.withReadableBytes { Array($0) })
@@ -134,7 +134,7 @@ struct LossCheck {
     partitions = try await source.partitionList(of: projection.topic)
     for partition in partitions {
       let applied = try models.appliedRange(of: projection.name, in: partition)
-      do throws(LogError) {
+      do {
         parts[partition] = Part(applied: applied, history: try await source.history(of: partition))
       } catch {
         throw .log(error)
@@ -171,7 +171,7 @@ struct LossCheck {
   func requireEvents(before positions: [PartitionID: Int64], waitsForSync: Bool = false)
     async throws(EngineError)
   {
-    do throws(EngineError) {
+    do {
       if waitsForSync {
         try await source.awaitEnds(positions)
       } else {

@@ -65,7 +65,7 @@ public final class ProjectionEngine: Sendable {
   ) async throws(EngineError) -> DomainService<Decider> {
     try await log.prepareTopic(of: domain, in: readModels)
     let appenders: [any PartitionAppender]
-    do throws(LogError) { appenders = try await log.appenders(of: domain.topic, isShared: isShared) } catch {
+    do { appenders = try await log.appenders(of: domain.topic, isShared: isShared) } catch {
       throw .log(error)
     }
     let tables = try await openTables(of: domain, from: log.events)
@@ -105,7 +105,7 @@ public final class ProjectionEngine: Sendable {
   ) async throws(EngineError) {
     let cause: String
     let service = running.withLock { $0.first { $0.name == projection } }
-    do throws(DatabaseError) {
+    do {
       cause =
         try await service?.tables.store.read { tables throws(DatabaseError) in
           try await EngineTables.failure(partition, tables)?.cause ?? ""
@@ -120,7 +120,7 @@ public final class ProjectionEngine: Sendable {
 
   /// Records a decision whose cause is known. The projection need not be open.
   public func skip(_ decision: OperatorDecision) async throws(EngineError) {
-    do throws(LogError) { try await log.record(decision) } catch { throw .log(error) }
+    do { try await log.record(decision) } catch { throw .log(error) }
     let service = running.withLock { $0.first { $0.name == decision.projection } }
     service?.tables.skips.add(decision.partition, decision.offset.value)
   }
@@ -152,7 +152,7 @@ public final class ProjectionEngine: Sendable {
     of projection: some Projection, from source: any EventSource
   ) async throws(EngineError) -> ActiveReadModel {
     let loop: EventLoop
-    do throws(NetworkError) {
+    do {
       loop = try EventLoop.start(name: "tables-\(projection.name)", pool: pool, time: time)
     } catch {
       throw .thread(error)
@@ -160,7 +160,7 @@ public final class ProjectionEngine: Sendable {
     do throws(EngineError) {
       let check = try await LossCheck(of: projection, in: readModels, against: source)
       try await check.requireAppliedRanges()
-      do throws(EngineError) {
+      do {
         return try await currentTables(of: projection, check, from: source, on: loop)
       } catch let cause where cause.isDamageOfTables || cause.isAheadOfLog {
         _ = try await rebuild(projection, from: source, on: loop, because: cause)
@@ -208,7 +208,7 @@ public final class ProjectionEngine: Sendable {
       }
     }
     let store = try await readModels.open(generation, on: loop)
-    do throws(EngineError) {
+    do {
       try await Self.migrate(store, for: projection)
       if current == nil { try await readModels.makeCurrent(generation) }
       let positions = try await Self.positions(in: store, of: check.partitions)
@@ -227,7 +227,7 @@ public final class ProjectionEngine: Sendable {
         time: time)
     } catch let failure {
       // The original error is more relevant.
-      do throws(DatabaseError) {
+      do {
         try await store.close()
       } catch {
         logger.warning("closing read model failed", ["cause": .error(error)])
@@ -242,7 +242,7 @@ public final class ProjectionEngine: Sendable {
   static func migrate(
     _ store: Store, for projection: some Projection, isBuilding: Bool = false
   ) async throws(EngineError) {
-    do throws(MigrationError) {
+    do {
       try await store.loop.run { () throws(MigrationError) in
         try await store.migrate([Schema("varve", EngineMigrations.migrations), projection.schema])
         if !isBuilding { try await store.createIndexes([projection.schema]) }
@@ -250,7 +250,7 @@ public final class ProjectionEngine: Sendable {
     } catch {
       throw .migration(error)
     }
-    do throws(DatabaseError) {
+    do {
       try await store.read { tables throws(DatabaseError) in try await projection.prepare(reading: tables) }
     } catch {
       throw .database(error)
@@ -259,7 +259,7 @@ public final class ProjectionEngine: Sendable {
 
   /// Creates the query indexes after a rebuild.
   static func createIndexes(_ store: Store, for projection: some Projection) async throws(EngineError) {
-    do throws(MigrationError) {
+    do {
       try await store.loop.run { () throws(MigrationError) in
         try await store.createIndexes([projection.schema])
       }
@@ -271,7 +271,7 @@ public final class ProjectionEngine: Sendable {
   static func positions(
     in store: Store, of partitions: [PartitionID]
   ) async throws(EngineError) -> [PartitionID: Int64] {
-    do throws(DatabaseError) {
+    do {
       return try await store.loop.run { () throws(DatabaseError) in
         try await store.write { tables throws(DatabaseError) in
           var positions: [PartitionID: Int64] = [:]
@@ -329,7 +329,7 @@ public final class ProjectionEngine: Sendable {
       let isStalled =
         service.tables.isStalled && !service.lastErrors.values.contains(where: \.isOutOfResources)
       if current == inUse && damage == nil && !isStalled { continue }
-      do throws(EngineError) {
+      do {
         let next = current == inUse ? try await service.rebuild(in: self, because: damage) : current
         try await service.swap(for: next, in: readModels)
         logger.info("switched to rebuilt read model", ["tables": .string(next.description)])
@@ -348,7 +348,7 @@ public final class ProjectionEngine: Sendable {
   private func currentGeneration(of service: any RunningProjection) async throws(EngineError) -> Generation? {
     let inUse = service.tables.storage.generation
     var failure: EngineError?
-    do throws(EngineError) {
+    do {
       if let current = try await readModels.current(of: service.name) { return current }
     } catch {
       failure = error
@@ -364,7 +364,7 @@ public final class ProjectionEngine: Sendable {
   /// Records how much of the log is both applied and durable. After a failure the earlier record is still true.
   private func recordAppliedRanges(of service: any RunningProjection) {
     guard let topicID = service.tables.topicID else { return }
-    do throws(EngineError) {
+    do {
       for (partition, position) in service.tables.positions {
         // Another node's log serves durable events only.
         guard let durable = log.segments == nil ? position : log.segments?.durableEnd(of: partition) else {
@@ -390,7 +390,7 @@ public final class ProjectionEngine: Sendable {
   /// Remembers that another node's log was too short, which cannot be seen any more once it has grown.
   private func recordLoss(_ cause: EngineError) {
     guard case .lost(let name, .shortened(let partition, _, _)) = cause else { return }
-    do throws(EngineError) {
+    do {
       guard var range = try readModels.appliedRange(of: name, in: partition) else { return }
       range.isLost = true
       try readModels.record(range, of: name, in: partition)
@@ -408,8 +408,8 @@ public final class ProjectionEngine: Sendable {
     }
     var failure: EngineError?
     for service in services {
-      do throws(EngineError) { try await service.close() } catch { failure = failure ?? error }
-      do throws(EngineError) {
+      do { try await service.close() } catch { failure = failure ?? error }
+      do {
         try await syncLog(service.tables.partitions)
       } catch {
         // The log reports its own failure, and the range ends at what it has synced.

@@ -34,8 +34,8 @@ public struct ProjectionStatus: Sendable {
     var parts: [Part] = []
     for partition in try await source.partitionList(of: projection.topic) {
       let end: LogOffset
-      do throws(LogError) { end = try await source.extent(of: partition).end } catch { throw .log(error) }
-      do throws(DatabaseError) {
+      do { end = try await source.extent(of: partition).end } catch { throw .log(error) }
+      do {
         let (position, failure) = try await store.read { tables throws(DatabaseError) in
           (
             try await EngineTables.position(partition, tables) ?? 0,
@@ -51,7 +51,7 @@ public struct ProjectionStatus: Sendable {
       }
     }
     self.parts = parts
-    do throws(EngineError) {
+    do {
       let check = try await LossCheck(of: projection, in: models, against: source)
       try await check.requireAppliedRanges()
       try check.requireEvents(
@@ -137,7 +137,7 @@ extension RunningProjection {
 
 extension EventLog {
   func durableEnd(of id: PartitionID) -> LogOffset? {
-    do throws(LogError) {
+    do {
       return try partition(id).extent().end
     } catch {
       // The log is being closed.

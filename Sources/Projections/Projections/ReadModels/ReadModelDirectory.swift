@@ -105,7 +105,7 @@ public struct ReadModelDirectory: ReadModels {
   /// Opens a generation's file, and creates it if it is missing.
   public func open(_ generation: Generation, on loop: EventLoop) async throws(EngineError) -> Store {
     opened.withLock { $0[generation.projection] = max($0[generation.projection] ?? 0, generation.number) }
-    do throws(DatabaseError) {
+    do {
       return try await Store.openSQLite(file(of: generation).string, settings, on: loop)
     } catch {
       throw .database(error)
@@ -116,7 +116,7 @@ public struct ReadModelDirectory: ReadModels {
   public func openForReading(
     _ generation: Generation, on loop: EventLoop, allowsLongQueries: Bool
   ) async throws(EngineError) -> ReadOnlyStore {
-    do throws(DatabaseError) {
+    do {
       return try await ReadOnlyStore(sqlite: file(of: generation).string, settings, pool: loop.pool)
     } catch {
       throw .database(error)
@@ -156,7 +156,7 @@ public struct ReadModelDirectory: ReadModels {
     let outcome: Result<Output, EngineError>
     do throws(EngineError) {
       let store: Store
-      do throws(DatabaseError) {
+      do {
         store = try await Store.openSQLite((folder / "replayed.sqlite").string, on: loop)
       } catch {
         throw EngineError.database(error)

@@ -68,16 +68,16 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     -> Store
   {
     let store: Store
-    do throws(DatabaseError) {
+    do {
       store = try await Store.openPostgres(settings, on: loop)
     } catch {
       throw .database(error)
     }
-    do throws(MigrationError) {
+    do {
       try await loop.run { () throws(MigrationError) in _ = try await store.migrate(schemas) }
       return store
     } catch {
-      do throws(DatabaseError) { try await store.close() } catch { throw .database(error) }
+      do { try await store.close() } catch { throw .database(error) }
       throw .migration(error)
     }
   }
@@ -86,19 +86,19 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     _ settings: PostgresSettings, on loop: EventLoop
   ) async throws(EngineError) -> ReadOnlyStore? {
     let store: ReadOnlyStore
-    do throws(DatabaseError) {
+    do {
       store = try await ReadOnlyStore(postgres: settings, on: loop)
     } catch {
       throw .database(error)
     }
     let failure: MigrationError
-    do throws(MigrationError) {
+    do {
       try await store.requireMigrated(schemas)
       return store
     } catch {
       failure = error
     }
-    do throws(DatabaseError) { try await store.close() } catch { throw .database(error) }
+    do { try await store.close() } catch { throw .database(error) }
     switch failure {
     case .older(_, store: 0, _): return nil
     case .database(let error): throw .database(error)
@@ -107,7 +107,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   }
 
   public func close() async throws(EngineError) {
-    do throws(DatabaseError) {
+    do {
       switch catalogue {
       case .full(let store): try await store.close()
       case .reading(let store): try await store?.close()
@@ -165,7 +165,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     var attempts = 0
     while true {
       attempts += 1
-      do throws(EngineError) {
+      do {
         return try await add(projection, version: version, isCurrent: false)
       } catch {
         // Another node took the number at the same time.
@@ -179,7 +179,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   public func firstGeneration(
     of projection: ProjectionName, version: Int
   ) async throws(EngineError) -> Generation {
-    do throws(EngineError) {
+    do {
       return try await add(projection, version: version, isCurrent: true)
     } catch {
       guard case .database(.constraint) = error, let current = try await current(of: projection) else {
@@ -209,7 +209,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
 
   /// Opens a generation's schema, and creates it if it is missing.
   public func open(_ generation: Generation, on loop: EventLoop) async throws(EngineError) -> Store {
-    do throws(DatabaseError) {
+    do {
       return try await Store.openPostgres(settings(of: generation), on: loop)
     } catch {
       throw .database(error)
@@ -221,7 +221,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     _ generation: Generation, on loop: EventLoop, allowsLongQueries: Bool
   ) async throws(EngineError) -> ReadOnlyStore {
     let settings = settings(of: generation)
-    do throws(DatabaseError) {
+    do {
       return try await ReadOnlyStore(
         postgres: allowsLongQueries ? Self.withoutTimeouts(settings) : settings, on: loop)
     } catch {
@@ -246,7 +246,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     } catch {
       throw .database(error)
     }
-    do throws(DatabaseError) {
+    do {
       // Drops the schema of a process that was killed.
       try await Store.dropPostgres(settings, on: loop)
       store = try await Store.openPostgres(settings, on: loop)
@@ -255,13 +255,13 @@ public final class ReadModelSchemas: ReadModels, Sendable {
       throw .database(error)
     }
     let outcome: Result<Output, EngineError>
-    do throws(EngineError) {
+    do {
       outcome = .success(try await store.closing { () throws(EngineError) in try await body(store) })
     } catch {
       outcome = .failure(error)
     }
     let dropped: Result<Void, EngineError>
-    do throws(DatabaseError) {
+    do {
       dropped = .success(try await Store.dropPostgres(settings, on: loop))
     } catch {
       dropped = .failure(.database(error))
@@ -297,7 +297,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   public func drop(_ generation: Generation) async throws(EngineError) {
     let isCurrent = try await current(of: generation.projection) == generation
     precondition(!isCurrent, "the current generation is not dropped")
-    do throws(DatabaseError) {
+    do {
       try await Store.dropPostgres(settings(of: generation), on: writableCatalogue.loop)
     } catch {
       throw .database(error)
@@ -329,7 +329,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
   private func read<Output: Sendable>(
     orIfNone nothing: Output, _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(EngineError) -> Output {
-    do throws(DatabaseError) {
+    do {
       switch catalogue {
       case .full(let store): return try await store.read(body)
       case .reading(let store): return try await store?.read(body) ?? nothing
@@ -343,7 +343,7 @@ public final class ReadModelSchemas: ReadModels, Sendable {
     _ body: @escaping @Sendable (Tables) async throws(DatabaseError) -> Output
   ) async throws(EngineError) -> Output {
     let catalogue = writableCatalogue
-    do throws(DatabaseError) {
+    do {
       return try await catalogue.loop.run { () throws(DatabaseError) in try await catalogue.write(body) }
     } catch {
       throw .database(error)

@@ -86,14 +86,14 @@ extension ReadOnlyStore {
 private func outcome<Output>(
   _ body: () async throws(EngineError) -> Output
 ) async -> Result<Output, EngineError> {
-  do throws(EngineError) { return .success(try await body()) } catch { return .failure(error) }
+  do { return .success(try await body()) } catch { return .failure(error) }
 }
 
 private func finish<Output>(
   _ outcome: Result<Output, EngineError>, _ close: () async throws(DatabaseError) -> Void
 ) async throws(EngineError) -> Output {
   let closed: Result<Void, EngineError>
-  do throws(DatabaseError) {
+  do {
     closed = .success(try await close())
   } catch {
     closed = .failure(.database(error))
@@ -150,7 +150,7 @@ public final class ReadOnlyModel: Sendable {
   ) async throws(EngineError) -> Output {
     let partitions = partitions
     let (output, positions): (Output, [PartitionID: LogOffset])
-    do throws(DatabaseError) {
+    do {
       (output, positions) = try await store.read { tables throws(DatabaseError) in
         (try await body(tables), try await EngineTables.positions(of: partitions, tables))
       }
@@ -170,7 +170,7 @@ public final class ReadOnlyModel: Sendable {
   }
 
   public func close() async throws(EngineError) {
-    do throws(DatabaseError) { try await store.close() } catch { throw .database(error) }
+    do { try await store.close() } catch { throw .database(error) }
   }
 }
 
@@ -186,11 +186,11 @@ extension ReadModels {
     guard let generation = try await current(of: projection.name) else { return nil }
     let partitions = try await source?.partitionList(of: projection.topic) ?? []
     let store = try await openForReading(generation, on: loop, allowsLongQueries: false)
-    do throws(MigrationError) {
+    do {
       try await store.requireMigrated([Schema("varve", EngineMigrations.migrations), projection.schema])
       return ReadOnlyModel(generation, store, source, partitions)
     } catch {
-      do throws(DatabaseError) { try await store.close() } catch { throw .database(error) }
+      do { try await store.close() } catch { throw .database(error) }
       throw .migration(error)
     }
   }

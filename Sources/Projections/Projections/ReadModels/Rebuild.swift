@@ -52,7 +52,7 @@ extension ReadModels {
   ) async throws(EngineError) -> RebuiltTables {
     let name = projection.name
     let replaced: Generation?
-    do throws(EngineError) { replaced = try await current(of: name) } catch .damagedCatalogue {
+    do { replaced = try await current(of: name) } catch .damagedCatalogue {
       replaced = nil
     }
     let check = try await LossCheck(of: projection, in: self, against: source)
@@ -83,7 +83,7 @@ extension ReadModels {
         isEmpty = try snapshots.take()?.restore(generation) != true
       }
       let positions: [PartitionID: LogOffset]
-      do throws(EngineError) {
+      do {
         let store = try await open(generation, on: loop)
         positions = try await store.closing { () throws(EngineError) in
           if !acceptsLoss { try await store.requireUsable(for: projection, from: source, check) }
@@ -111,7 +111,7 @@ extension ReadModels {
   private func positions(
     in generation: Generation, of partitions: [PartitionID], on loop: EventLoop
   ) async throws(EngineError) -> [PartitionID: Int64] {
-    do throws(EngineError) {
+    do {
       let store = try await openForReading(generation, on: loop, allowsLongQueries: false)
       return try await store.closing { () throws(EngineError) in
         try await store.positions(of: partitions).mapValues(\.value)
@@ -129,7 +129,7 @@ extension Store {
   fileprivate func requireUsable(
     for projection: some Projection, from source: any EventSource, _ check: LossCheck
   ) async throws(EngineError) {
-    do throws(DatabaseError) {
+    do {
       try await read { tables throws(DatabaseError) in try tables.checkIntegrity() }
     } catch {
       throw .database(error)

@@ -66,13 +66,13 @@ public struct Replay<Replayed: Projection>: Sendable {
   ) async throws(EngineError) -> Int64 {
     let (projection, source, skips, time) = (projection, source, skips, time)
     let reading: EventLoop
-    do throws(NetworkError) {
+    do {
       reading = try EventLoop.start(name: "replay-\(projection.name)", pool: store.loop.pool, time: time)
     } catch {
       throw .thread(error)
     }
     let outcome: Result<Int64, EngineError>
-    do throws(EngineError) {
+    do {
       outcome = .success(
         try await store.loop.run { () throws(EngineError) in
           let follower = PartitionFollower(
@@ -105,7 +105,7 @@ public struct Replay<Replayed: Projection>: Sendable {
       if current.value.batch.isEmpty { return follower.next }
       let next = current.value.batch.next
       let reading = ahead.fill(spare, from: next)
-      do throws(EngineError) {
+      do {
         try await follower.apply(current.value.batch)
       } catch {
         reading.cancel()
@@ -128,7 +128,7 @@ public struct Replay<Replayed: Projection>: Sendable {
     of partitions: [PartitionID], _ end: ReplayEnd
   ) async throws(EngineError) -> [PartitionID: Int64] {
     var ends: [PartitionID: Int64] = [:]
-    do throws(LogError) {
+    do {
       for partition in partitions {
         let newest = try await source.extent(of: partition).end.value
         switch end {
@@ -259,7 +259,7 @@ extension ReadOnlyStore {
   func positions(
     of partitions: [PartitionID]
   ) async throws(EngineError) -> [PartitionID: LogOffset] {
-    do throws(DatabaseError) {
+    do {
       return try await read { tables throws(DatabaseError) in
         try await EngineTables.positions(of: partitions, tables)
       }
@@ -310,7 +310,7 @@ extension Replay {
     progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
   ) async throws(EngineError) -> [PartitionID: LogOffset] {
     let store: Store
-    do throws(DatabaseError) {
+    do {
       store = try await Store.openSQLite(file.string, on: loop)
     } catch {
       throw .database(error)
@@ -343,7 +343,7 @@ public struct Verification: Hashable, Sendable {
 
   /// Compares two stores of a projection at the same position. Nothing may write to either meanwhile.
   public init(of projection: some Projection, live: Store, replayed: Store) async throws(EngineError) {
-    do throws(DatabaseError) {
+    do {
       self = try await live.read { tables throws(DatabaseError) in
         try await Verification(of: projection, live: tables, replayed: replayed)
       }

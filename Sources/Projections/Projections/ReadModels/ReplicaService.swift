@@ -60,7 +60,7 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
   private func follow(_ follower: PartitionFollower<Followed>) async {
     var retryState: RetryState?
     while !Task.isCancelled {
-      do throws(EngineError) {
+      do {
         while true {
           let before = follower.next
           _ = try await follower.applyNext(waiting: true)
@@ -91,7 +91,7 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
 
   private func waitForRetry(after retryState: inout RetryState) async -> Bool {
     while true {
-      do throws(CancellationError) {
+      do {
         try await time.sleep(for: retryState.delay)
       } catch {
         return false

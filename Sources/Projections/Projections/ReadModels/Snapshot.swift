@@ -70,7 +70,7 @@ extension ReadModelDirectory: SnapshotStore {
       // Left by an interrupted copy.
       if try files.exists(temporary) { try files.remove(temporary) }
     }
-    do throws(DatabaseError) { try await store.copy(to: temporary.string) } catch { throw .database(error) }
+    do { try await store.copy(to: temporary.string) } catch { throw .database(error) }
     try await awaitDurable()
     try EngineError.wrapFileErrors { () throws(FileError) in
       try files.renameDurably(temporary, to: file(of: snapshot))
@@ -160,7 +160,7 @@ extension ProjectionEngine {
       if storage.store === service.tables.store { service.tables.damage.note(error) }
       throw error
     }
-    do throws(LogError) {
+    do {
       for (partition, position) in positions {
         try await log.segments?.commit(try snapshot.consumer, partition, position: position, kind: .snapshot)
       }
@@ -168,7 +168,7 @@ extension ProjectionEngine {
       throw .log(error)
     }
     let kept = try store.prune(projection, keep: configuration.snapshots.keep)
-    do throws(LogError) { try await removeConsumers(of: projection, except: kept) } catch {
+    do { try await removeConsumers(of: projection, except: kept) } catch {
       throw .log(error)
     }
     return snapshot
@@ -178,7 +178,7 @@ extension ProjectionEngine {
   func syncLog(_ partitions: some Sequence<PartitionID>) async throws(EngineError) {
     // A log in another place has only durable events.
     guard let log = log.segments else { return }
-    do throws(LogError) {
+    do {
       for id in partitions {
         guard let topic = log.topics.first(where: { $0.name == id.topic }) else { continue }
         for partition in topic.partitions where partition.id == id { try await partition.sync() }

@@ -36,7 +36,7 @@ public struct PartitionHistory: Sendable {
   /// Reads the gaps from a partition's directory.
   init(topicID: UUID, _ directory: SegmentDirectory) throws(LogError) {
     self.topicID = topicID
-    do throws(FileError) { gaps = try KnownGaps.load(directory).gaps.ranges } catch { throw .file(error) }
+    do { gaps = try KnownGaps.load(directory).gaps.ranges } catch { throw .file(error) }
   }
 }
 
@@ -44,12 +44,12 @@ extension EventSource {
   public var isOtherNode: Bool { false }
 
   public func contains(_ topic: TopicName) async throws(LogError) -> Bool {
-    do throws(LogError) { return try await partitions(of: topic) > 0 } catch .unknownTopic { return false }
+    do { return try await partitions(of: topic) > 0 } catch .unknownTopic { return false }
   }
 
   /// The partitions of a topic, in order.
   func partitionList(of topic: TopicName) async throws(EngineError) -> [PartitionID] {
-    do throws(LogError) {
+    do {
       return (0..<(try await partitions(of: topic))).map { PartitionID(topic, $0) }
     } catch {
       throw .log(error)
@@ -59,7 +59,7 @@ extension EventSource {
   func ends(of partitions: some Sequence<PartitionID>) async throws(EngineError) -> [PartitionID: LogOffset] {
     var ends: [PartitionID: LogOffset] = [:]
     for partition in partitions {
-      do throws(LogError) { ends[partition] = try await extent(of: partition).end } catch {
+      do { ends[partition] = try await extent(of: partition).end } catch {
         throw .log(error)
       }
     }
@@ -80,12 +80,12 @@ extension EventSource {
     let time = SystemTime()
     let deadline = time.monotonic.advanced(by: syncTimeout)
     while true {
-      do throws(EngineError) {
+      do {
         return try await requireEnds(positions)
       } catch .ahead(let partition, let tables, let log) {
         if time.monotonic >= deadline { throw .ahead(partition, tables: tables, log: log) }
       }
-      do throws(CancellationError) { try await time.sleep(for: .milliseconds(1)) } catch {
+      do { try await time.sleep(for: .milliseconds(1)) } catch {
         throw .log(.cancelled)
       }
     }

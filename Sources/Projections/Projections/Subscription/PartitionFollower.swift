@@ -56,7 +56,7 @@ final class PartitionFollower<Applied: Projection> {
   func catchUp(through end: Int64) async throws(EngineError) {
     while next < end {
       var batch = EventBatch<Applied.Event>(from: next)
-      do throws(LogError) {
+      do {
         try await reader.read(into: &batch, through: end, maximum: eventsPerTransaction)
       } catch {
         throw cause(reading: error)
@@ -68,7 +68,7 @@ final class PartitionFollower<Applied: Projection> {
   /// Applies the next events in one transaction; false if there are none and `waiting` is false.
   func applyNext(waiting: Bool, end: Int64 = .max) async throws(EngineError) -> Bool {
     var batch = EventBatch<Applied.Event>(from: next)
-    do throws(LogError) {
+    do {
       try await reader.read(into: &batch, maximum: eventsPerTransaction, waiting: waiting, end: end)
     } catch {
       throw cause(reading: error)
@@ -87,7 +87,7 @@ final class PartitionFollower<Applied: Projection> {
   /// Applies events read by `reader`. After a failure the reader is ahead of the tables, and has to start
   /// again.
   private func applyRead(_ batch: EventBatch<Applied.Event>) async throws(EngineError) {
-    do throws(EngineError) {
+    do {
       try await apply(batch)
     } catch {
       reader.reset()
@@ -115,7 +115,7 @@ final class PartitionFollower<Applied: Projection> {
     _ batch: EventBatch<Applied.Event>, _ offsets: Range<Int64>
   ) async throws(EngineError) {
     precondition(offsets.upperBound <= batch.next, "the position only passes offsets that were read")
-    do throws(DatabaseError) {
+    do {
       try await write(batch, offsets)
       return
     } catch {
@@ -135,7 +135,7 @@ final class PartitionFollower<Applied: Projection> {
   private func isolate(
     _ index: Int, of batch: EventBatch<Applied.Event>, _ offsets: Range<Int64>, cause: DatabaseError
   ) async throws(EngineError) -> Bool {
-    do throws(DatabaseError) {
+    do {
       try await write(batch, offsets, isolating: (index, cause))
       return true
     } catch {
@@ -199,7 +199,7 @@ final class PartitionFollower<Applied: Projection> {
     let failure = ProjectionFailure(
       partition: partition, offset: LogOffset(offset), cause: cause, time: time.wall.milliseconds)
     mayHaveFailure = true
-    do throws(DatabaseError) {
+    do {
       try await store.write { tables throws(DatabaseError) in
         try EngineTables.recordFailure(failure, tables.writer)
       }

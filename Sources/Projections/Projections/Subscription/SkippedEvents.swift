@@ -55,7 +55,7 @@ public struct OperatorDecision: Hashable, Sendable {
     event.offset = offset.value
     event.reason = reason
     event.cause = cause
-    do throws(ProtobufError) {
+    do {
       return try EncodedCommand.record(ByteBuffer(projection.text), event)
     } catch {
       preconditionFailure("encoding an event failed: \(error)")
@@ -72,7 +72,7 @@ public struct OperatorDecision: Hashable, Sendable {
   /// All decisions in a log, in their order.
   public static func all(in source: any EventSource) async throws(EngineError) -> [OperatorDecision] {
     let partitions: [PartitionID]
-    do throws(EngineError) {
+    do {
       partitions = try await source.partitionList(of: topic)
     } catch .log(.unknownTopic) {
       // The topic is created with the first decision.
@@ -81,7 +81,7 @@ public struct OperatorDecision: Hashable, Sendable {
     var decisions: [OperatorDecision] = []
     var failure: EventError?
     for partition in partitions {
-      do throws(LogError) {
+      do {
         var events = EventBatch<OperatorEvent>(from: try await source.extent(of: partition).first.value)
         var reader = EventBatchReader<OperatorEvent>(partition, of: source)
         try await reader.read(into: &events, maximum: .max, waiting: false)

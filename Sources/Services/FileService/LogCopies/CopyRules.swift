@@ -18,7 +18,7 @@ struct SegmentCursor {
   func batch(at offset: Int64) -> RecordBatch? {
     if isAtEnd { return nil }
     let rest = bytes.slice(from: position, count: bytes.count - position)
-    do throws(RecordError) {
+    do {
       let header = try RecordBatchHeader(parsing: rest.readable)
       guard header.baseOffset == offset, header.totalBytes <= rest.count else { return nil }
       return try RecordBatch(validating: rest.slice(from: 0, count: header.totalBytes))

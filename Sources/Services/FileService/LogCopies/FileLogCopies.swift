@@ -101,7 +101,7 @@ package struct FileLogCopies {
   private func restore(_ log: EventLog, in data: FilePath, salvaged: [CopiedTopic: PartitionInspector])
     async throws -> LogRecovery.Report
   {
-    do throws(LogRecovery.Failure) { return try await recovery.run(into: log, salvaged: salvaged) } catch {
+    do { return try await recovery.run(into: log, salvaged: salvaged) } catch {
       switch error {
       case .log(let cause): throw cause
       case .otherLog(let disks, let agreeing):
@@ -139,7 +139,7 @@ package struct FileLogCopies {
     var hasCopy = false
     for (name, copy) in copies.sorted(by: { $0.key < $1.key }) {
       let owner: FilePath?
-      do throws(ChunkError) {
+      do {
         if try await copy.segments(of: .files).isEmpty { continue }
         owner = try await copy.dataDirectory()
       } catch {
@@ -155,7 +155,7 @@ package struct FileLogCopies {
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) where hasCopy || !isForced {
       let renewal = "delete \(path / DiskMarker.fileName), run this again, and then `varve files repair`"
       let marker: DiskMarker
-      do throws(DiskMarkerError) { marker = try DiskMarker(at: path, in: files) } catch {
+      do { marker = try DiskMarker(at: path, in: files) } catch {
         if case .malformed(let reason) = error {
           throw CommandFailure(
             .configuration, "files.disks.\(name): invalid \(DiskMarker.fileName): \(reason)", hint: renewal)
@@ -175,7 +175,7 @@ package struct FileLogCopies {
 
   private func isOtherLog(in owner: FilePath, than log: FilePath) -> Bool {
     let files = LocalFileSystem()
-    do throws(FileError) {
+    do {
       let (other, own) = (try files.status(of: owner), try files.status(of: log.parent))
       if other.device == own.device && other.inode == own.inode { return false }
       return try files.exists(owner / log.name / "\(NamespaceDomain.topicText)-0")

@@ -123,7 +123,7 @@ public final class LogCopies: Sendable {
     await changeCurrent(where: { _ in true }) { _, copy in
       for topic in copy { try await topic.probe() }
     }
-    do throws(LogError) {
+    do {
       for (_, partition) in partitions { try await partition.sync() }
     } catch {
       // The projections report the failure of the log, and the events that are durable are still copied.
@@ -135,7 +135,7 @@ public final class LogCopies: Sendable {
   }
 
   private func syncDisks() async -> Bool {
-    do throws(ChunkError) { try await chunks.sync() } catch {
+    do { try await chunks.sync() } catch {
       if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
       return false
     }

@@ -114,7 +114,7 @@ struct TopicCopy: Sendable {
   mutating func appendBlock(before limit: Int64) async throws {
     if logFailure != nil { return }
     let batches: [RecordBatch]
-    do throws(LogError) {
+    do {
       batches = try await reader.nextBatches(bytes: Self.blockBytes, before: limit)
     } catch {
       return try stop(after: error)
@@ -145,7 +145,7 @@ struct TopicCopy: Sendable {
     for (base, next) in zip(bases, bases.dropFirst() + [end.next]) where base < next && !Task.isCancelled {
       let bytes: ByteBuffer
       // A segment that cannot be read is written again like any other that lacks its events.
-      do throws(ChunkError) { bytes = try await files.read(base, of: topic) } catch { bytes = ByteBuffer() }
+      do { bytes = try await files.read(base, of: topic) } catch { bytes = ByteBuffer() }
       let comparison = try await reader.partition.compare(bytes, base: base)
       if case .contained(let intact) = comparison, intact.next >= next { continue }
       damaged.append(base..<next)

@@ -58,7 +58,7 @@ struct ShardSet: Sendable {
   ) async throws(ErasureError) -> [Int: ShardChecksums.Row] {
     let missing = requested.filter { !present.contains($0) }
     let recovery: ReedSolomon.Recovery
-    do throws(ReedSolomonError) {
+    do {
       recovery = try ReedSolomon(counts).recovery(of: missing, from: present)
     } catch {
       throw .tooFewShards(
@@ -112,7 +112,7 @@ final class TemporaryFileSet: Sendable {
   init(_ files: any FileSystem, at targets: [Int: FilePath]) throws(FileError) {
     self.files = files
     var entries: [Int: Entry] = [:]
-    do throws(FileError) {
+    do {
       for (number, target) in targets {
         let (file, path) = try files.createTemporaryFile(in: target.parent, for: target.name)
         entries[number] = Entry(file: file, temporary: path, target: target)
@@ -130,7 +130,7 @@ final class TemporaryFileSet: Sendable {
 
   private static func remove(_ entries: [Int: Entry], _ files: any FileSystem) {
     for entry in entries.values {
-      do throws(FileError) {
+      do {
         try files.removeIfExists(entry.temporary)
       } catch {
         // A deinitializer cannot report errors. The next start removes temporary files.

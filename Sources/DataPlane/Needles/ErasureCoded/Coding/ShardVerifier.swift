@@ -154,7 +154,7 @@ public struct ShardVerifier: Sendable {
 extension ReedSolomon {
   /// The plan to reconstruct `targets` from `present`, which has to be enough.
   fileprivate func codingPlan(for targets: [Int], from present: [Int]) throws(ErasureError) -> CodingPlan {
-    do throws(ReedSolomonError) {
+    do {
       return try recovery(of: targets, from: present).codingPlan
     } catch {
       preconditionFailure("the number of shards was checked: \(error)")
@@ -163,7 +163,7 @@ extension ReedSolomon {
 
   /// The corrupt shards; nil when they cannot be identified.
   fileprivate func corruptShards(among shards: [ByteBuffer?]) -> [Int]? {
-    do throws(ReedSolomonError) {
+    do {
       return try wrongShards(among: shards)
     } catch {
       preconditionFailure("the number of shards was checked: \(error)")

@@ -67,7 +67,7 @@ public struct VolumeEncoder: Sendable {
         }
       }
       let info: VolumeInfo
-      do throws(NeedleError) {
+      do {
         info = try await volume.storeShardConfiguration(configuration, dataBytes: snapshot.dataBytes)
       } catch {
         throw .needle(error)
@@ -138,7 +138,7 @@ public struct VolumeEncoder: Sendable {
   /// Removes the shards after a failure.
   private func removeAfterFailure(_ paths: VolumePaths) async {
     let files = parts.files
-    do throws(ErasureError) {
+    do {
       try await parts.pool.onShards { () throws(ErasureError) in
         _ = try ErasureError.wrapFileErrors { () throws(FileError) in try paths.removeShards(files) }
       }
@@ -159,7 +159,7 @@ extension VolumeSnapshot {
 
 extension ReedSolomon {
   init(_ counts: ShardCounts) {
-    do throws(ReedSolomonError) {
+    do {
       self = try ReedSolomon(dataShards: counts.data, parityShards: counts.parity)
     } catch {
       preconditionFailure("all shard counts are valid: \(error)")

@@ -70,7 +70,7 @@ public struct ShardChecksums: Hashable, Sendable {
       throw .malformed("checksum file is corrupt")
     }
     let table: Varve_Volumes_ShardChecksumTable
-    do throws(ProtobufError) {
+    do {
       table = try Varve_Volumes_ShardChecksumTable(serializedBytes: content)
     } catch {
       throw .malformed("checksums: \(error)")
@@ -126,7 +126,7 @@ public struct ShardChecksums: Hashable, Sendable {
       table.shards.append(entry)
     }
     let content: ByteBuffer
-    do throws(ProtobufError) {
+    do {
       content = try table.serializedBytes()
     } catch {
       preconditionFailure("checksums of \(rows.count) shards: \(error)")
@@ -145,13 +145,13 @@ public struct ShardChecksums: Hashable, Sendable {
     _ paths: VolumePaths, _ counts: ShardCounts, _ files: any FileSystem
   ) throws(ErasureError) -> ShardChecksums? {
     let content: ByteBuffer
-    do throws(FileError) {
+    do {
       content = try files.contents(of: paths.shardChecksumsPath, bytesMaximum: fileBytesMaximum)
     } catch {
       if error.isNotFound { return nil }
       throw .file(error)
     }
-    do throws(NeedleError) {
+    do {
       guard let checksums = try parse(content), checksums.counts == counts else { return nil }
       return checksums
     } catch {

@@ -20,7 +20,7 @@ extension ErasureStore {
     if depth == .shards { return try await scrubShards([volume] + siblings, &limiter) }
     var scrub = try await scrubIndex(of: volume)
     if depth == .index || scrub.needleCount == 0 { return scrub }
-    do throws(ErasureError) {
+    do {
       let needles = try NeedleScrub([volume] + siblings, includesDeleted: includesDeleted)
       try await self.scrub(needles, depth, from: others, &limiter, into: &scrub)
       // Corrupt data could look like needles without a row.
@@ -121,7 +121,7 @@ extension ErasureStore {
     _ scrub: inout ShardScrub
   ) async throws(ErasureError) -> [ShardIssue] {
     var needle = needle
-    do throws(ErasureError) {
+    do {
       if depth != .localNeedles {
         for (index, piece) in needle.pieces.enumerated() {
           guard case .remote = needle.results[index] else { continue }
@@ -157,7 +157,7 @@ extension ErasureStore {
   ) async throws(ErasureError) -> ShardScrub {
     var scrub = ShardScrub()
     let volume = volumes[0]
-    do throws(ErasureError) {
+    do {
       let faults = try await ShardVerifier(lowPriorityParts).run(
         volume.paths, otherDirectories: volumes.dropFirst().map(\.paths.directory)
       ) { bytes throws(ErasureError) in try await pause(after: bytes, &limiter) }
@@ -175,7 +175,7 @@ extension ErasureStore {
   }
 
   private func pause(after bytes: Int, _ limiter: inout BackgroundRateLimiter) async throws(ErasureError) {
-    do throws(CancellationError) {
+    do {
       try await limiter.pause(after: bytes, on: parts.pool)
     } catch {
       throw .notRun(.cancelled)

@@ -95,7 +95,7 @@ struct NeedleScrub: Sendable {
     for volume in volumes {
       guard let shard = volume.state.withLock({ $0.shards[piece.shard] }) else { continue }
       var bytes = ByteBuffer(capacity: min(piece.count, shard.bytes))
-      do throws(FileError) {
+      do {
         try shard.file.read(exactly: piece.count, into: &bytes, at: piece.offset)
         return .bytes(bytes)
       } catch {

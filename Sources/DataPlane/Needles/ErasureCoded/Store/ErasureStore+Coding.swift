@@ -70,7 +70,7 @@ extension ErasureStore {
       let volume = try await lowPriorityParts.pool.perform(
         whenFull: .wait, refusal: { NeedleError.notRun($0) },
         { [lowPriorityParts] () throws(NeedleError) in try NeedleVolume.open(paths, lowPriorityParts) })
-      do throws(NeedleError) {
+      do {
         try await volume.compact()
         try await volume.commitCompaction()
       } catch {

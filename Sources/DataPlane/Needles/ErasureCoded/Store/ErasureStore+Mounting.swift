@@ -28,7 +28,7 @@ extension ErasureStore {
         try parts.files.sizeIfExists(paths.shardPath(shard)) ?? 0 > 0
       }
       guard exists else { continue }
-      do throws(ErasureError) {
+      do {
         var entry = try entry(in: location, paths)
         try entry.volume.mount(shard)
         if !diskType.isEmpty {

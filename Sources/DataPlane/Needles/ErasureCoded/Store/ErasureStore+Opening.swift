@@ -37,7 +37,7 @@ extension ErasureStore {
     for group in groups {
       let open = shards(of: group.paths.id).flatMap { $0.volume.shards.map(\.shard) }
       for shard in group.shards where !open.contains(shard) {
-        do throws(ErasureError) {
+        do {
           try await mount(group.paths.id, collection: group.paths.collection, shard)
         } catch {
           failures.append(Failure(paths: group.paths, error: error))
@@ -60,14 +60,14 @@ extension ErasureStore {
   /// Mounts the shards of a volume.
   private func openAll(_ groups: [DiscoveredShards]) -> [Failure] {
     let kept: [DiscoveredShards]
-    do throws(FileError) {
+    do {
       kept = try UnopenedShards(groups, locations, parts.files).cleanedUp()
     } catch {
       return groups.map { Failure(paths: $0.paths, error: .file(error)) }
     }
     var failures: [Failure] = []
     for group in kept {
-      do throws(ErasureError) {
+      do {
         let entry = try entry(in: group.location, group.paths)
         for shard in group.shards { try entry.volume.mount(shard) }
         put(entry)
@@ -100,7 +100,7 @@ private struct UnopenedShards {
         continue
       }
       guard let owner else { continue }
-      do throws(FileError) {
+      do {
         try group.paths.copyShardIndex(from: owner, files)
       } catch {
         // The shards are read with the index of the other directory.
@@ -128,7 +128,7 @@ private struct UnopenedShards {
   }
 
   private func info(of paths: VolumePaths) -> VolumeInfo? {
-    do throws(NeedleError) {
+    do {
       return try VolumeInfo.load(files, from: paths.path(.info))
     } catch {
       // An unreadable description is no reason to remove shards.

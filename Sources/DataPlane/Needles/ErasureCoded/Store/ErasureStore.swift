@@ -286,7 +286,7 @@ extension ErasureStore {
   }
 
   private func info(of paths: VolumePaths) -> VolumeInfo? {
-    do throws(NeedleError) {
+    do {
       return try paths.shardInfo(parts.files)
     } catch {
       // The shards are listed even if their description is unreadable.

@@ -36,7 +36,7 @@ extension ErasureVolume {
       }
       record = ByteBuffer(joining: found.compactMap(\.self))
     }
-    do throws(NeedleError) {
+    do {
       return try decode(record, row)
     } catch {
       guard error.isCorruption else { throw .needle(error) }
@@ -80,7 +80,7 @@ extension ErasureVolume {
 
   private func readCached(_ piece: ShardRange, _ file: File) -> ByteBuffer? {
     var bytes = ByteBuffer(capacity: piece.count)
-    do throws(FileError) {
+    do {
       try bytes.withWritableBytes(minimum: piece.count) { memory throws(FileError) in
         try file.readCached(
           into: UnsafeMutableRawBufferPointer(rebasing: memory[..<piece.count]), at: piece.offset)
@@ -96,7 +96,7 @@ extension ErasureVolume {
   /// An unreadable shard counts as missing, and is recorded as failed.
   private func readBlocking(_ piece: ShardRange, _ file: File) -> ByteBuffer? {
     var bytes = ByteBuffer(capacity: piece.count)
-    do throws(FileError) {
+    do {
       try file.read(exactly: piece.count, into: &bytes, at: piece.offset)
       return bytes
     } catch {
@@ -231,7 +231,7 @@ extension ErasureVolume {
   private func read(
     _ piece: ShardRange, of file: File, into target: UnsafeMutableRawBufferPointer, mayWait: Bool
   ) -> Bool {
-    do throws(FileError) {
+    do {
       if try file.readCached(into: target, at: piece.offset) == target.count { return true }
       guard mayWait else { return false }
       try file.read(exactly: target, at: piece.offset)

@@ -113,7 +113,7 @@ public final class ErasureVolume: Sendable {
   /// Mounts a shard. If it is mounted already, its current file is opened. Blocks.
   public func mount(_ shard: Int) throws(ErasureError) {
     let file: File
-    do throws(FileError) {
+    do {
       file = try parts.files.open(paths.shardPath(shard), .read)
     } catch {
       throw error.isNotFound ? .shardNotFound(id, shard: shard) : .file(error)
@@ -243,7 +243,7 @@ extension ErasureVolume {
   }
 
   private func isLive(_ needle: NeedleID) throws(ErasureError) -> Bool {
-    do throws(ErasureError) {
+    do {
       _ = try locate(needle)
       return true
     } catch {
@@ -254,7 +254,7 @@ extension ErasureVolume {
 
   /// True when this server knows that the needle was deleted. Does not block the caller's thread.
   public func hasDeletion(of needle: NeedleID) async throws(ErasureError) -> Bool {
-    do throws(ErasureError) {
+    do {
       _ = try await find(needle)
       return false
     } catch {

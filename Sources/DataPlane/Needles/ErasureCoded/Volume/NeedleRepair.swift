@@ -38,7 +38,7 @@ struct NeedleRepair<Others: ShardSource>: Sendable {
       repaired.append(bytes)
       corrupt.formUnion(suspects)
     }
-    do throws(NeedleError) {
+    do {
       let needle = try volume.decode(ByteBuffer(joining: repaired), row)
       volume.recordFailed(corrupt)
       return needle
@@ -62,7 +62,7 @@ struct NeedleRepair<Others: ShardSource>: Sendable {
   ) throws(ErasureError) -> (ByteBuffer, [Int]) {
     let volume = ranges.volume
     var (shards, corrupt) = (shards, [Int]())
-    do throws(ReedSolomonError) {
+    do {
       corrupt = try volume.code.wrongShards(among: shards) ?? []
     } catch {
       throw .needle(.malformed("shards of volume \(volume.id): \(error)"))
@@ -98,7 +98,7 @@ struct NeedleRepair<Others: ShardSource>: Sendable {
           record.append(try volume.reconstructNow(piece.shard, from: trusted))
         }
       }
-      do throws(NeedleError) {
+      do {
         return (try volume.decode(record, row), suspects)
       } catch {
         // Try the next combination.

@@ -21,7 +21,7 @@ public struct ShardJournal: Sendable {
     _ files: any FileSystem, at path: FilePath
   ) throws(FileError) -> (ShardJournal, Set<NeedleID>) {
     var content = ByteBuffer()
-    do throws(FileError) {
+    do {
       content = try files.contents(of: path, bytesMaximum: fileBytesMaximum)
     } catch {
       guard error.isNotFound else { throw error }
@@ -65,13 +65,13 @@ public struct ShardJournal: Sendable {
       self.file = file
     }
     let entries = Self.entries(for: ids)
-    do throws(FileError) {
+    do {
       try file.write(entries, at: bytes)
     } catch {
       rollBack(file)
       throw error
     }
-    do throws(FileError) {
+    do {
       try file.sync()
     } catch {
       failure = error
@@ -82,7 +82,7 @@ public struct ShardJournal: Sendable {
   }
 
   private mutating func rollBack(_ file: File) {
-    do throws(FileError) {
+    do {
       try file.truncate(to: bytes)
     } catch {
       // The entries may remain although the caller gets an error, so nothing may follow them.

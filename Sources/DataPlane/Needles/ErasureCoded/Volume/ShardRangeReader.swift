@@ -119,7 +119,7 @@ extension ErasureVolume {
   }
 
   func reconstructNow(_ shard: Int, from shards: [ByteBuffer?]) throws(ErasureError) -> ByteBuffer {
-    do throws(ReedSolomonError) {
+    do {
       return try code.shard(shard, from: shards)
     } catch {
       throw .needle(.malformed("shards of volume \(id): \(error)"))

@@ -98,7 +98,7 @@ final class ShardReconstructor: Sendable {
   private static func read(
     _ source: Source, at offset: Int, into target: UnsafeMutableRawBufferPointer, cachedOnly: Bool
   ) throws(ReconstructionError) -> Bool {
-    do throws(FileError) {
+    do {
       if cachedOnly { return try source.file.file.readCached(into: target, at: offset) == target.count }
       try source.file.file.read(exactly: target, at: offset)
       return true
@@ -112,7 +112,7 @@ final class ShardReconstructor: Sendable {
   ) throws(ReconstructionError) -> ReedSolomon.Recovery {
     let key = PlanKey(shard: shard, sources: sources)
     if let known = recoveries.withLock({ $0[key] }) { return known }
-    do throws(ReedSolomonError) {
+    do {
       let recovery = try code.recovery(of: [shard], from: sources)
       recoveries.withLock { $0[key] = recovery }
       return recovery
@@ -178,7 +178,7 @@ extension ErasureVolume {
     into target: UnsafeMutableRawBufferPointer,
     cachedOnly: Bool, mayBlock: Bool
   ) throws(ErasureError) -> Bool {
-    do throws(ReconstructionError) {
+    do {
       return try reconstructor.reconstruct(
         piece, of: sources, into: target, cachedOnly: cachedOnly, mayBlock: mayBlock)
     } catch {
@@ -238,6 +238,6 @@ final class ShardFile: Sendable {
   /// True when the file still reaches `end`. Behind the end of a truncated file, its last mapped page reads
   /// as zeros.
   func reaches(_ end: Int) -> Bool {
-    do throws(FileError) { return try file.status().bytes >= end } catch { return false }
+    do { return try file.status().bytes >= end } catch { return false }
   }
 }

@@ -49,7 +49,7 @@ public final class APIResponder: HTTPHandler {
       router = made
       return made
     }
-    do throws(HTTPError) {
+    do {
       try await router.respond(to: &exchange)
     } catch {
       var error = error

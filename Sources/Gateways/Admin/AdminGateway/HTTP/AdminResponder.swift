@@ -108,7 +108,7 @@ private struct NotFoundHint: Middleware {
   func respond(
     to exchange: inout Exchange, in context: inout RouteContext, next: Next
   ) async throws(HTTPError) -> HTTPResponse? {
-    do throws(HTTPError) {
+    do {
       return try await next.respond(to: &exchange, in: &context)
     } catch {
       var error = error

@@ -49,6 +49,6 @@ extension JSONWriter {
     key(name)
     if let whole = Int64(exactly: value) { return integer(whole) }
     // The difference of two large numbers may be infinite.
-    do throws(JSONError) { try float(value) } catch { null() }
+    do { try float(value) } catch { null() }
   }
 }

@@ -104,7 +104,7 @@ extension XMLNode {
   package init(parsing document: ByteBuffer) throws(HTTPError) {
     if document.count > Limit.bytes { throw .bodyTooLarge(limit: Limit.bytes) }
     let limits = Limits(depth: Limit.depth, names: Limit.names, nameBytes: Limit.nameBytes)
-    do throws(XMLError) {
+    do {
       try self.init(parsing: document, within: limits, resolvesNamespaces: true)
     } catch {
       throw .badRequest(code: "malformed_xml", "invalid XML: \(error.reason)")

@@ -58,7 +58,7 @@ extension FileRequest {
     var (offset, batch) = (start, ByteBuffer())
     while true {
       let piece: ByteBuffer?
-      do throws(HTTPError) { piece = try await exchange.nextChunk() } catch {
+      do { piece = try await exchange.nextChunk() } catch {
         try await write(batch, offset)
         throw error
       }

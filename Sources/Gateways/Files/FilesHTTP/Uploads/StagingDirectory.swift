@@ -81,7 +81,7 @@ struct StagingDirectory: Sendable {
 
   func remove(_ staged: StagedFile) async throws {
     for name in [staged.recordName, staged.contentName] {
-      do throws(FileOperationError) { try await files.unlink(name, in: staged.directory, as: .root) } catch {
+      do { try await files.unlink(name, in: staged.directory, as: .root) } catch {
         if error.number != .notFound { throw error }
       }
     }

@@ -83,7 +83,7 @@ extension FileRequest {
     }
     try checkRangeLocks(of: resource)
     // An empty directory need not be readable.
-    do throws(FileOperationError) { try await removeName() } catch {
+    do { try await removeName() } catch {
       guard error.number == .notEmpty && resource.isDirectory else { throw error }
       let before = failures.count
       try await forEachMember(of: resource, at: path, &failures) { member, failures in

@@ -201,7 +201,7 @@ extension FileRequest {
     guard document.count <= NamespaceLimits.extendedAttributeValueBytesMaximum,
       (try? XMLNode(parsing: document)) != nil
     else { return false }
-    do throws(FileOperationError) {
+    do {
       if new.isEmpty {
         try await files.removeExtendedAttribute(name, of: resource.inode, as: caller)
       } else {

@@ -96,7 +96,7 @@ public final class KafkaAuthenticator: Sendable {
   /// The next step of an exchange; nil if the client is refused.
   func step(_ exchange: SASLExchange, _ message: ByteBuffer) async -> (SASLExchange, reply: String)? {
     guard let text = String(validating: message) else { return nil }
-    do throws(SCRAM.Failure) {
+    do {
       switch exchange {
       case .begins(.plain):
         guard let rights = plain(text) else { return nil }

@@ -89,7 +89,7 @@ enum SCRAM {
         attributes[1] == "r=\(nonce)" || attributes[1] == "r=\(clientNonce)\(nonce)"
       else { throw .refused }
       var proof: ByteBuffer
-      do throws(TextError) {
+      do {
         proof = try Base64.standard.decode(String(message[proofStart.upperBound...]))
       } catch {
         throw .refused

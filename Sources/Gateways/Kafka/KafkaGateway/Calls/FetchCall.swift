@@ -62,7 +62,7 @@ extension KafkaBroker {
         $0.partition = partition.partition
         $0.records = ByteBuffer()
       }
-      do throws(CallFailure) {
+      do {
         let source = try self.partition(partition.partition, of: topic).get()
         try Self.check(partition.currentLeaderEpoch)
         try await fetch(partition, from: source, &read, &result, context)
@@ -107,7 +107,7 @@ extension KafkaBroker {
     let remaining = min(max(1, read.bytesMaximum), memory.fetchBytesMaximum) - read.bytes
     if remaining <= 0 || read.work >= Self.fetchWorkMaximum { return }
     let limit = min(remaining, Int(max(1, requested.partitionMaxBytes)))
-    do throws(LogError) {
+    do {
       guard let (records, next) = try await partition.batches(from: offset, before: end, bytesMaximum: limit)
       else { return }
       read.work += Self.readerWork + records.count
@@ -138,7 +138,7 @@ extension KafkaBroker {
       var listed = ListOffsetsResponse.Topic { $0.name = requested.name }
       for partition in requested.partitions {
         var result = ListOffsetsResponse.Topic.Partition { $0.partition = partition.partition }
-        do throws(CallFailure) {
+        do {
           let source = try self.partition(partition.partition, of: topic).get()
           try Self.check(partition.currentLeaderEpoch)
           let isCommitted = request.isolationLevel == IsolationLevel.readCommitted
@@ -169,7 +169,7 @@ extension KafkaBroker {
   private static func offset(
     at time: Int64, in partition: Partition, isCommitted: Bool
   ) async throws(CallFailure) -> TimedOffset? {
-    do throws(LogError) {
+    do {
       switch time {
       case SpecialTime.latest:
         let end = isCommitted ? partition.lastStableOffset : partition.extent().end

@@ -70,11 +70,11 @@ extension KafkaBroker {
   }
 
   private func createTopic(_ name: String) async -> Result<Topic, CallFailure> {
-    do throws(LogError) {
+    do {
       return .success(try await log.createTopic(TopicName(name), newTopicSettings))
     } catch .topicExists(let name) {
       // Another client was faster.
-      do throws(LogError) { return .success(try log.topic(name)) } catch {
+      do { return .success(try log.topic(name)) } catch {
         return .failure(CallFailure(error))
       }
     } catch {

@@ -54,7 +54,7 @@ extension KafkaBroker {
     for topic in topics {
       let found = self.topic(topic.name, context)
       for partition in topic.partitions {
-        do throws(CallFailure) { commits.append(try check(partition, of: found)) } catch {
+        do { commits.append(try check(partition, of: found)) } catch {
           outcome.refused[TopicPartition(topic: topic.name, partition: partition.partition)] = error.error
         }
       }

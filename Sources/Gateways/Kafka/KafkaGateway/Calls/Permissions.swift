@@ -132,7 +132,7 @@ extension KafkaBroker {
       return denial(.topic(topic.name.text), context).map { .failure($0) } ?? .success(topic)
     }
     if let failure = denial(.topic(name), context) { return .failure(failure) }
-    do throws(LogError) {
+    do {
       return .success(try log.topic(TopicName(name)))
     } catch {
       return .failure(CallFailure(error))

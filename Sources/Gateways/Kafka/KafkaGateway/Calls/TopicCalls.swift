@@ -30,7 +30,7 @@ extension KafkaBroker {
         let settings = try settings(of: requested, context)
         if !request.validateOnly {
           try allowance.take(settings.partitions)
-          do throws(LogError) {
+          do {
             result.topicID = try await log.createTopic(TopicName(requested.name), settings).id
           } catch {
             throw CallFailure(error)
@@ -86,7 +86,7 @@ extension KafkaBroker {
 
   /// - Parameter existing: the partitions that the topic has already.
   private func validate(_ settings: TopicSettings, of topic: String, existing: Int) throws(CallFailure) {
-    do throws(LogError) {
+    do {
       try settings.validate(topic: topic)
       // The operator has chosen the default.
       if settings.partitions > newTopicSettings.partitions {
@@ -118,7 +118,7 @@ extension KafkaBroker {
         result.name = topic.name.text
         result.topicID = topic.id
         try allowance.take(topic.partitions.count)
-        do throws(LogError) { try await log.deleteTopic(topic.name) } catch { throw CallFailure(error) }
+        do { try await log.deleteTopic(topic.name) } catch { throw CallFailure(error) }
       } catch {
         result.errorCode = error.error
         result.errorMessage = error.message
@@ -146,7 +146,7 @@ extension KafkaBroker {
         try validate(settings, of: requested.name, existing: topic.partitions.count)
         if !request.validateOnly {
           try allowance.take(count - topic.partitions.count)
-          do throws(LogError) {
+          do {
             try await log.alterTopic(topic.name) { $0.partitions = max($0.partitions, count) }
           } catch {
             throw CallFailure(error)
@@ -189,7 +189,7 @@ extension KafkaBroker {
     in partition: Partition, before offset: Int64
   ) async throws(CallFailure) -> LogOffset {
     if offset < -1 { throw CallFailure(.offsetOutOfRange) }
-    do throws(LogError) {
+    do {
       return try await log.deleteRecords(in: partition.id, before: offset == -1 ? nil : LogOffset(offset))
     } catch {
       throw CallFailure(error)

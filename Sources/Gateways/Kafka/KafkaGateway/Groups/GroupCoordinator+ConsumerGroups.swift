@@ -46,7 +46,7 @@ extension GroupCoordinator {
   }
 
   private func topic(_ name: String) -> PartitionAssignor.Topic? {
-    do throws(LogError) {
+    do {
       let topic = try log.topic(TopicName(name))
       return PartitionAssignor.Topic(id: topic.id, partitions: Int32(topic.partitions.count))
     } catch {

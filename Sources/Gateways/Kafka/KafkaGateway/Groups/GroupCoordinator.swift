@@ -51,7 +51,7 @@ final class GroupCoordinator: Sendable {
     self.logger = logger
     loop = group.next()
     timer = AsyncCondition(loop)
-    do throws(LogError) { try await load() } catch {
+    do { try await load() } catch {
       guard storage.isDamaged else { throw error }
       logger.error("consumer groups are unavailable", ["cause": .error(error)])
       loadFailure.withLock { $0 = error }
@@ -79,7 +79,7 @@ final class GroupCoordinator: Sendable {
     while failure != nil {
       if await timer.wait(until: loop.deadline(in: Self.sessionCheckInterval)) == .cancelled { return }
       if storage.isDamaged { continue }
-      do throws(LogError) { try await load() } catch { loadFailure.withLock { $0 = error } }
+      do { try await load() } catch { loadFailure.withLock { $0 = error } }
     }
   }
 
@@ -322,7 +322,7 @@ final class GroupCoordinator: Sendable {
     }
     defer { growth.resize(to: 0) }
     let batch: RecordBatch
-    do throws(LogError) {
+    do {
       batch = try RecordBatch(
         transactional: GroupStorage.records(commits, of: id), producerID: producerID,
         producerEpoch: producerEpoch, timestamp: time.wall.milliseconds)

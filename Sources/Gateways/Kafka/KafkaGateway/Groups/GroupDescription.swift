@@ -18,7 +18,7 @@ extension ClassicGroup {
     guard protocolType == "consumer",
       let metadata = protocols.first(where: { $0.name == protocolName })?.metadata
     else { return nil }
-    do throws(MessageCodingError) {
+    do {
       // The limits of requests do not reach into this field, and hashing long names can be slow.
       return try ConsumerProtocolSubscription(decoding: metadata).map { subscription in
         Set(subscription.topics.filter { $0.utf8.count <= TopicName.bytesMaximum })

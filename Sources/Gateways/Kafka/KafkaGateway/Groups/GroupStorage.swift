@@ -33,7 +33,7 @@ struct GroupStorage: Sendable {
   // MARK: Writing
 
   private func append(_ records: [Record], of group: String) async -> Result<AppendReceipt, LogError> {
-    do throws(LogError) {
+    do {
       return .success(try await partition(of: group).append(records))
     } catch {
       logger.error("storing consumer group failed", ["group": .string(group), "cause": .error(error)])

@@ -66,7 +66,7 @@ extension ConsumerGroup.Member {
     rackID = metadata.rackID
     (clientID, clientHost) = (metadata.clientID, metadata.clientHost)
     topics = Set(metadata.subscribedTopicNames)
-    do throws(CallFailure) {
+    do {
       pattern = try metadata.subscribedTopicRegex.map { text throws(CallFailure) in try TopicPattern(text) }
     } catch {
       // Kafka may have accepted it. The member sends it again when it joins the next time.

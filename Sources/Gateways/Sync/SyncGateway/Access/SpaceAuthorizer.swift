@@ -93,7 +93,7 @@ struct SpaceAuthorizer: Sendable {
     let request = UCANRequest(
       audience: credentials.identity.did, space: space.id, permission: .admin, rootKey: rootKey)
     let now = credentials.loop.time.wall.seconds
-    do throws(UCANError) {
+    do {
       _ = try caches[credentials.loop.index].withLock { cache throws(UCANError) in
         try request.check(ucan, now: now, cache: &cache)
       }
@@ -109,7 +109,7 @@ struct SpaceAuthorizer: Sendable {
   }
 
   private static func tokens(in ucan: String) -> [UCANIdentifier] {
-    do throws(UCANError) {
+    do {
       return try UCANRevocations.identifiers(in: ucan)
     } catch {
       return []  // an invalid UCAN grants nothing
@@ -123,7 +123,7 @@ struct SpaceAuthorizer: Sendable {
     _ id: SpaceID, toPeer ucan: String, for permission: SpacePermission, on loop: EventLoop
   ) async throws(AuthorizationError) -> Int64? {
     let audience: String?
-    do throws(UCANError) {
+    do {
       audience = try caches[loop.index].withLock { cache throws(UCANError) in
         try UCAN(parsing: ucan, cache: &cache).audience
       }
@@ -134,7 +134,7 @@ struct SpaceAuthorizer: Sendable {
   }
 
   private func find(_ id: SpaceID) async throws(AuthorizationError) -> StoredSpace? {
-    do throws(QueryError) {
+    do {
       return try await spaces.read { tables throws(DatabaseError) in try await SyncQueries(tables).space(id) }
     } catch {
       throw .unavailable
@@ -156,7 +156,7 @@ struct SpaceAuthorizer: Sendable {
   ) async throws(AuthorizationError) -> (space: StoredSpace, end: Int64?) {
     let tokens = Self.tokens(in: ucan)
     let found: (space: StoredSpace?, isRevoked: Bool)
-    do throws(QueryError) {
+    do {
       found = try await spaces.read { tables throws(DatabaseError) in
         let view = SyncQueries(tables)
         let space = try await view.space(id)
@@ -173,7 +173,7 @@ struct SpaceAuthorizer: Sendable {
     let request = UCANRequest(audience: audience, space: id, permission: permission, rootKey: rootKey)
     let now = loop.time.wall.seconds
     let end: Int64?
-    do throws(UCANError) {
+    do {
       end = try caches[loop.index].withLock { cache throws(UCANError) in
         try request.check(ucan, now: now, cache: &cache).expires
       }

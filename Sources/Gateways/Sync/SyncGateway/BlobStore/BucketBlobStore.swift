@@ -54,7 +54,7 @@ public struct BucketBlobStore: BlobStore {
   fileprivate static func wrapErrors<Output>(
     _ work: () async throws(ObjectStorageError) -> Output
   ) async throws(BlobError) -> Output {
-    do throws(ObjectStorageError) { return try await work() } catch { throw .service(error) }
+    do { return try await work() } catch { throw .service(error) }
   }
 }
 
@@ -78,7 +78,7 @@ extension BucketBlobStore {
       let part = buffer.split(count)
       if self.upload == nil { self.upload = try await begin() }
       guard var upload = self.upload else { return }
-      do throws(ObjectStorageError) {
+      do {
         try await upload.add(part)
       } catch {
         throw .service(error)
@@ -94,7 +94,7 @@ extension BucketBlobStore {
 
     mutating func finish() async throws(BlobError) -> Bool {
       if upload != nil, !buffer.isEmpty { try await sendPart(of: buffer.count) }
-      do throws(ObjectStorageError) {
+      do {
         if let upload {
           try await upload.complete(isNew: isNew)
         } else {

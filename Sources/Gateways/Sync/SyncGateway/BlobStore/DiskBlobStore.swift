@@ -112,7 +112,7 @@ public struct DiskBlobStore: BlobStore {
   fileprivate static func wrapErrors<Output>(
     _ work: () async throws(FileError) -> Output
   ) async throws(BlobError) -> Output {
-    do throws(FileError) { return try await work() } catch { throw .disk(error) }
+    do { return try await work() } catch { throw .disk(error) }
   }
 }
 
@@ -176,7 +176,7 @@ extension DiskBlobStore {
     mutating func abandon() async {
       buffer = ByteBuffer()
       let temporary = temporary
-      do throws(FileError) {
+      do {
         try await files.perform(.remove, temporary) { files throws(FileError) in try files.remove(temporary) }
       } catch {
         // The next start removes the file.

@@ -36,7 +36,7 @@ public final class FederationSigner: Sendable {
       last = max(now, last + 1)
       return last
     }
-    do throws(CryptoError) {
+    do {
       return try HTTPSignature(of: request, by: key, named: id, created: created)
     } catch {
       throw .unsigned("\(error)")
@@ -48,7 +48,7 @@ public final class FederationSigner: Sendable {
   /// - Throws: `.unsigned` when the key cannot be decrypted, or does not match its public key.
   public func primary() async throws(PeerError) -> (id: PeerKeyID, key: Ed25519.PrivateKey)? {
     let stored: StoredFederationKey?
-    do throws(QueryError) {
+    do {
       stored = try await spaces.read { tables throws(DatabaseError) in
         try await SyncQueries(tables).federationKeys().first(where: \.isPrimary)
       }

@@ -105,14 +105,14 @@ public struct TrustedPeers: Sendable {
   ) throws(PeerAuthenticationError) -> PeerDomain {
     guard let field = request.fields["signature-input"] else { throw .unsigned(.missingInput) }
     let input: SignatureInput
-    do throws(SignatureError) {
+    do {
       input = try SignatureInput(parsing: field)
     } catch {
       throw .unsigned(error)
     }
     guard let domain = input.keyID.domain else { throw .invalidKeyID }
     guard hosts.contains(domain) else { throw .untrusted }
-    do throws(SignatureError) {
+    do {
       try cache.use(HTTPSignature.check(request, now: now) { keys[$0] }, now: now)
     } catch {
       throw .unsigned(error)

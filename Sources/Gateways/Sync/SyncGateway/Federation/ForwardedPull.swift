@@ -68,7 +68,7 @@ final class ForwardedPull: @unchecked Sendable {
     _ data: ByteBuffer?, _ spaceField: WritableKeyPath<Chunk, String>
   ) throws(PeerError) -> ByteBuffer {
     var chunk: Chunk
-    do throws(MalformedMessage) { chunk = try Chunk(decoding: data ?? ByteBuffer()) } catch {
+    do { chunk = try Chunk(decoding: data ?? ByteBuffer()) } catch {
       throw .invalidChunk("\(Chunk.name) is malformed: \(error)")
     }
     guard SpaceID(named: chunk[keyPath: spaceField]) == space else {
@@ -85,7 +85,7 @@ final class ForwardedPull: @unchecked Sendable {
     while true {
       if let failure { throw failure }
       if let frame = takeFrame() {
-        do throws(RPCError) { try await chunks.send(frame: frame) } catch { fail(error) }
+        do { try await chunks.send(frame: frame) } catch { fail(error) }
       } else if isComplete {
         return
       } else if await changed.wait(until: .never) == .cancelled {

@@ -127,7 +127,7 @@ public struct HTTPSignature: Equatable, Sendable {
     guard text.utf8.count <= fieldBytesMaximum, text.hasPrefix("sig=:"), text.hasSuffix(":"),
       text.utf8.count > 6
     else { throw .malformedSignature }
-    do throws(TextError) {
+    do {
       return try Base64.standard.decode(String(text.dropFirst(5).dropLast()))
     } catch {
       throw .malformedSignature

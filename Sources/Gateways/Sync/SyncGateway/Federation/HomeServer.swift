@@ -108,7 +108,7 @@ public final class HomeServer: @unchecked Sendable {
       let id = "fed-\(number.wrappingAdd(1, ordering: .relaxed).newValue)"
       let frame = ByteBuffer.request(id: id, call)
       let result: Call.Result
-      do throws(PeerError) {
+      do {
         result = try await self.result(of: call, frame, id, client, relay)
       } catch {
         switch error {
@@ -137,7 +137,7 @@ public final class HomeServer: @unchecked Sendable {
         hasBegun = true
         try relay(name, data)
       case .response(let response):
-        do throws(RPCError) { return try response.result(of: Call.self) } catch { throw .refused(error) }
+        do { return try response.result(of: Call.self) } catch { throw .refused(error) }
       }
     }
     // Relayed chunks cannot be taken back, so the call is not repeated.
@@ -177,8 +177,8 @@ public final class HomeServer: @unchecked Sendable {
   private func restore() async {
     var backoff = Self.restoreBackoff
     while !confirmed.isEmpty, !isClosed {
-      do throws(CancellationError) { try await loop.sleep(for: backoff.next()) } catch { return }
-      do throws(PeerError) {
+      do { try await loop.sleep(for: backoff.next()) } catch { return }
+      do {
         let spaces = confirmed
         for start in stride(from: 0, to: spaces.count, by: SyncLimits.subscribedSpacesMaximum) {
           try await restore(Array(spaces[start...].prefix(SyncLimits.subscribedSpacesMaximum)))

@@ -63,7 +63,7 @@ final class PeerClient: @unchecked Sendable {
     let socket = try await connection()
     let events = AsyncChannel<CallEvent>()
     calls[id] = Call(events: events, lastEvent: loop.now)
-    do throws(WebSocketError) {
+    do {
       try await socket.send(binary: frame)
     } catch {
       calls[id] = nil
@@ -104,7 +104,7 @@ final class PeerClient: @unchecked Sendable {
 
   private func run(_ request: ClientHandshake.Request) async {
     var failure = PeerError.foreignProtocol
-    do throws(WebSocketError) {
+    do {
       _ = try await WebSocketClient.connect(
         toHost: address.host, port: address.port, request, on: loop,
         tls: address.isSecure ? configuration.tls : nil,
@@ -157,7 +157,7 @@ final class PeerClient: @unchecked Sendable {
 
   private static func frame(in message: WebSocketMessage) -> Frame? {
     guard message.kind == .binary else { return nil }
-    do throws(CloseReason) {
+    do {
       return try Frame(decoding: message.payload)
     } catch {
       return nil  // the caller closes the connection

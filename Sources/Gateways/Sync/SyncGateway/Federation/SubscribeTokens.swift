@@ -77,7 +77,7 @@ public struct SubscribeTokens: Sendable {
     _ text: String, from peer: PeerDomain, now: Int64
   ) throws(SubscribeTokenError) -> SubscribeToken {
     let token: ByteBuffer
-    do throws(TextError) {
+    do {
       token = try Base64.url.decode(text)
     } catch {
       throw .invalid
@@ -85,7 +85,7 @@ public struct SubscribeTokens: Sendable {
     guard token.count == Self.byteCount, token[0] == Self.version else { throw .invalid }
     var refusal = SubscribeTokenError.invalid
     for key in keys {
-      do throws(SubscribeTokenError) {
+      do {
         return try Self.check(token, key, peer, now)
       } catch {
         refusal = error

@@ -31,7 +31,7 @@ extension SyncService: PeerCalls {
     var refusals: [SubscribeResult.Refusal] = []
     var granted: Set<SpaceID> = []
     for entry in call.spaces where !granted.contains(named: entry.id) {
-      do throws(RPCError) {
+      do {
         let id = try SpaceID(parameter: entry.id)
         let end = try await subscriptionEnd(of: peer, to: id, entry, connection.loop)
         authorized.append((id, entry.id, end))
@@ -44,7 +44,7 @@ extension SyncService: PeerCalls {
     // Before the states are read, so that no change is missed in between.
     let added = try connection.subscribe(to: ids)
     let states: [SpaceID: StoredSpace]
-    do throws(RPCError) {
+    do {
       states = try await view { view throws(DatabaseError) in try await view.states(of: ids) }
     } catch {
       for space in added { connection.unsubscribe(from: space) }
@@ -74,7 +74,7 @@ extension SyncService: PeerCalls {
       throw RPCError(.badRequest, "neither a ucan nor a token")
     }
     guard let tokens = federation.tokens else { throw .internal }
-    do throws(SubscribeTokenError) {
+    do {
       let verified = try tokens.check(token, from: peer, now: loop.time.wall.seconds)
       if verified.space == space { return verified.expires }
     } catch {
@@ -86,7 +86,7 @@ extension SyncService: PeerCalls {
   private func open(
     _ space: SpaceID, toPeer ucan: String?, for permission: SpacePermission, on loop: EventLoop
   ) async throws(RPCError) -> Int64? {
-    do throws(AuthorizationError) {
+    do {
       return try await authorizer.open(space, toPeer: ucan ?? "", for: permission, on: loop)
     } catch {
       // Other servers may learn which spaces exist, since they name them to each other.
@@ -102,7 +102,7 @@ extension SyncService: PeerCalls {
   ) async throws(RPCError) -> PushResult {
     var result = PushResult()
     let space: SpaceID
-    do throws(RPCError) {
+    do {
       space = try SpaceID(parameter: call.space)
       _ = try await open(space, toPeer: call.ucan, for: .write, on: connection.loop)
     } catch {
@@ -112,7 +112,7 @@ extension SyncService: PeerCalls {
     let bytes = call.changes.reduce(0) { $0 + ($1.blob?.count ?? 0) + ($1.dek?.count ?? 0) }
     try await count(
       PeerUsage(of: peer.name, records: call.changes.count, bytes: bytes), "record push quota exceeded")
-    do throws(RPCError) {
+    do {
       result.cursor = try await push(call, to: space, by: Caller(connection: connection.id))
       result.isOK = true
     } catch {
@@ -128,7 +128,7 @@ extension SyncService: PeerCalls {
     var granted: Set<SpaceID> = []
     for entry in call.spaces where !granted.contains(named: entry.id) {
       let space: SpaceID
-      do throws(RPCError) {
+      do {
         space = try SpaceID(parameter: entry.id)
         _ = try await open(space, toPeer: entry.ucan, for: .read, on: connection.loop)
       } catch {
@@ -166,7 +166,7 @@ extension SyncService: PeerCalls {
     guard let peer = connection.peer, let name = notification.space, let space = SpaceID(named: name),
       hub.hasSubscribers(of: space)
     else { return }
-    do throws(RPCError) {
+    do {
       let state = try await view { view throws(DatabaseError) in try await view.space(space) }
       guard let home = state?.homeServer.flatMap({ PeerAddress($0) }), home.domain.host == peer else {
         return
@@ -203,7 +203,7 @@ extension SyncService {
     do throws(RPCError) {
       let server = try home(name)
       let result: SubscribeResult
-      do throws(PeerError) { result = try await server.subscribe(to: spaces) } catch {
+      do { result = try await server.subscribe(to: spaces) } catch {
         throw rpcError(for: error, name)
       }
       return (
@@ -223,7 +223,7 @@ extension SyncService {
       var random = SystemRandomNumberGenerator()
       identified.operation = UUID(version4: &random)
     }
-    do throws(PeerError) { return try await server.push(identified) } catch {
+    do { return try await server.push(identified) } catch {
       throw rpcError(for: error, name)
     }
   }
@@ -234,7 +234,7 @@ extension SyncService {
     _ chunks: inout ChunkWriter
   ) async throws(RPCError) {
     let server: HomeServer
-    do throws(RPCError) { server = try home(name) } catch { return }
+    do { server = try home(name) } catch { return }
     let pull = ForwardedPull(of: space, entry, call: chunks.id, on: connection)
     connection.loop.spawn {
       do throws(PeerError) { try await pull.receive(from: server) } catch {
@@ -255,7 +255,7 @@ extension SyncService {
       _ = try await submit(.countInvitation(by: actor)) { _ in nil }
     }
     let forwarded = ForwardInvitationCall { ($0.mailbox, $0.payload) = (call.mailbox, call.payload) }
-    do throws(PeerError) { try await server.invite(forwarded) } catch { throw rpcError(for: error, name) }
+    do { try await server.invite(forwarded) } catch { throw rpcError(for: error, name) }
     return Invitation { ($0.id, $0.payload) = (Invitation.forwardedID, call.payload) }
   }
 }

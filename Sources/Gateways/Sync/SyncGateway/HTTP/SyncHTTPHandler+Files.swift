@@ -37,7 +37,7 @@ extension SyncHTTPHandler {
     _ blob: BlobName, of space: SpaceID, _ files: any BlobStore, _ exchange: inout Exchange,
     _ credentials: SpaceAuthorizer.Credentials
   ) async throws(HTTPError) {
-    do throws(AuthorizationError) {
+    do {
       _ = try await service.authorizer.open(space, toRead: credentials)
     } catch {
       throw .refused(error, missing: "file not found")
@@ -138,14 +138,14 @@ extension SyncHTTPHandler {
     _ credentials: SpaceAuthorizer.Credentials
   ) async throws(HTTPError) {
     let caller: Caller
-    do throws(AuthorizationError) {
+    do {
       caller = try await service.authorizer.open(space, toChange: credentials)
     } catch {
       throw .refused(error, missing: "space not found")
     }
     let fields = exchange.request.fields
     let upload: FileUpload
-    do throws(FileUploadError) {
+    do {
       upload = try FileUpload(
         recordID: fields["x-record-id"], wrappedKey: fields["x-wrapped-dek"],
         contentLength: fields["content-length"])
@@ -189,7 +189,7 @@ extension SyncHTTPHandler {
   ) async throws(HTTPError) -> Bool {
     var writer = writer
     let existing: StoredFile?
-    do throws(HTTPError) {
+    do {
       existing = try await find(file.id, in: space)
     } catch {
       await writer.abandon()
@@ -228,7 +228,7 @@ extension SyncHTTPHandler {
   /// Stores a content. Returns false when another upload has finished first.
   private func finish(_ writer: any BlobWriter) async throws(HTTPError) -> Bool {
     var writer = writer
-    do throws(BlobError) {
+    do {
       return try await writer.finish()
     } catch {
       await writer.abandon()
@@ -268,7 +268,7 @@ extension SyncHTTPHandler {
   func read<Output: Sendable>(
     _ body: @escaping @Sendable (SyncQueries) async throws(DatabaseError) -> Output
   ) async throws(HTTPError) -> Output {
-    do throws(QueryError) {
+    do {
       return try await service.spaces.read { tables throws(DatabaseError) in
         try await body(SyncQueries(tables))
       }
@@ -280,7 +280,7 @@ extension SyncHTTPHandler {
   fileprivate static func wrapErrors<Output>(
     _ work: () async throws(BlobError) -> Output
   ) async throws(HTTPError) -> Output {
-    do throws(BlobError) {
+    do {
       return try await work()
     } catch {
       throw .refused(500, "internal error", cause: error)

@@ -43,7 +43,7 @@ public struct SyncHTTPHandler: HTTPHandler {
       return try await accounts.respond(to: &exchange)
     }
     exchange.fields.append(Self.fields)
-    do throws(HTTPError) {
+    do {
       try await route(&exchange)
     } catch {
       // Without these fields browsers hide the response from their pages.
@@ -78,7 +78,7 @@ public struct SyncHTTPHandler: HTTPHandler {
   // MARK: Without authentication
 
   private func respondWithHealth(_ exchange: inout Exchange) async throws(HTTPError) {
-    do throws(QueryError) {
+    do {
       // Any query will do.
       _ = try await service.spaces.read { tables throws(DatabaseError) in
         try await SyncQueries(tables).space(SpaceID(.zero))
@@ -112,7 +112,7 @@ public struct SyncHTTPHandler: HTTPHandler {
   /// Responds with the JWKS of this server's federation keys.
   private func respondWithKeys(_ exchange: inout Exchange) async throws(HTTPError) {
     let keys: [StoredFederationKey]
-    do throws(QueryError) {
+    do {
       keys = try await service.spaces.read { tables throws(DatabaseError) in
         try await SyncQueries(tables).federationKeys()
       }
@@ -121,7 +121,7 @@ public struct SyncHTTPHandler: HTTPHandler {
     }
     var published: [(id: PeerKeyID, key: Ed25519.PublicKey)] = []
     for key in keys {
-      do throws(CryptoError) {
+      do {
         published.append((PeerKeyID(key.id), try Ed25519.PublicKey(key.publicKey.readable)))
       } catch {
         throw .refused(500, "internal error", cause: error)
@@ -141,7 +141,7 @@ public struct SyncHTTPHandler: HTTPHandler {
     let token = try Self.wrapProblems { () throws(HTTPProblem) in
       try Authorization.token(in: request.fields["authorization"])
     }
-    do throws(AccessTokenError) {
+    do {
       identity = try await service.identity(of: token)
     } catch {
       // Clients end the session of the user after 401.
@@ -156,7 +156,7 @@ public struct SyncHTTPHandler: HTTPHandler {
   private static func wrapProblems<Output>(
     _ parse: () throws(HTTPProblem) -> Output
   ) throws(HTTPError) -> Output {
-    do throws(HTTPProblem) { return try parse() } catch { throw .refused(401, error.error) }
+    do { return try parse() } catch { throw .refused(401, error.error) }
   }
 }
 
@@ -179,7 +179,7 @@ extension SyncHTTPHandler {
     guard service.federation.isEnabled else { return try await exchange.respond(HTTPResponse(404)) }
     let now = exchange.loop.time.wall.seconds
     let peer: PeerDomain
-    do throws(PeerAuthenticationError) {
+    do {
       peer = try service.federation.peer(sending: exchange.request, now: now)
     } catch {
       var response = HTTPError(HTTPStatus(error.status), code: "peer", error.text, cause: error)

@@ -86,7 +86,7 @@ public struct ConnectionStateMachine: Sendable {
     // Messages after the reason to close are ignored.
     if phase == .closed || pendingClose != nil { return .wait }
     guard rateLimit.take(at: now) else { return end(.tooManyFrames) }
-    do throws(CloseReason) {
+    do {
       return phase == .awaitingToken ? try authenticate(payload, now) : try read(payload)
     } catch {
       // Earlier frames are handled first.

@@ -104,7 +104,7 @@ final class NotificationBroker: Sendable {
 extension PreparedMessage {
   /// A frame for many connections. It is not compressed, because its contents are encrypted.
   init(frame: ByteBuffer) {
-    do throws(WebSocketError) {
+    do {
       try self.init(.binary(frame))
     } catch {
       preconditionFailure("only compression can fail: \(error)")

@@ -115,7 +115,7 @@ public struct LoopbackURL: Sendable {
   public let origin: String
 
   public init?(_ text: String) {
-    do throws(HTTPClientError) {
+    do {
       let url = try HTTPClientURL(text)
       guard Self.isLoopback(host: url.host) else { return nil }
       origin = "\(url.scheme.rawValue)://\(url.authority)"

@@ -44,7 +44,7 @@ extension TrialAccounts {
   }
 
   private static func form(_ body: ByteBuffer) throws(HTTPError) -> HTTPQuery {
-    do throws(HTTPError) {
+    do {
       return try body.withReadableBytes { bytes throws(HTTPError) in try HTTPQuery(bytes, limit: 32) }
     } catch {
       throw .oauth("invalid_request", error.explanation)
@@ -84,7 +84,7 @@ extension TrialAccounts {
   ) throws(HTTPError) -> HTTPResponse {
     let parameters = try request.queryParameters(limit: 32)
     let login: AuthorizationRequest
-    do throws(AuthorizationRequest.Refusal) {
+    do {
       login = try AuthorizationRequest(parameters)
     } catch {
       switch error {
@@ -160,7 +160,7 @@ extension TrialAccounts {
   private func tokens(
     of user: String, in client: String, scope: String, keysFor recipient: P256.PublicKey?, now: Int64
   ) throws(HTTPError) -> HTTPResponse {
-    do throws(CryptoError) {
+    do {
       var members: [JSONObject.Member] = [
         .init(
           key: "access_token",
@@ -188,12 +188,12 @@ extension TrialAccounts {
 
   private func identity(_ request: HTTPRequestHead, now: Int64) throws(HTTPError) -> Identity {
     let token: String
-    do throws(HTTPProblem) {
+    do {
       token = try Authorization.token(in: request.fields["authorization"])
     } catch {
       throw .oauth("invalid_token", error.error, status: 401)
     }
-    do throws(AccessTokenError) {
+    do {
       let identity = try identity(in: token, now: now)
       if users[identity.user] != nil { return identity }
     } catch {
@@ -208,7 +208,7 @@ extension TrialAccounts {
   ) throws(HTTPError) -> HTTPResponse {
     let identity = try identity(request, now: now)
     let json: JSONValue
-    do throws(JSONError) {
+    do {
       json = try JSONValue(parsing: body.readable, limits: JSONLimits(depthMaximum: 8))
     } catch {
       throw .oauth("invalid_request", "the body is not JSON: \(error)")
@@ -236,7 +236,7 @@ extension TrialAccounts {
     guard let user = Self.name(segments[3]), let mailbox = users[user]?[client] else {
       throw .oauth("not_found", "the user has not logged in to this app yet", status: 404)
     }
-    do throws(CryptoError) {
+    do {
       let key = try keypair(of: user, in: client).publicKey
       return .json(
         200,

@@ -147,7 +147,7 @@ public struct TrialAccounts: Sendable {
 
   /// Returns the user, the app and the scope of a refresh token; nil if it is invalid or has expired.
   func grant(in refreshToken: String, now: Int64) -> (user: String, client: String, scope: String)? {
-    do throws(CryptoError) {
+    do {
       let token = try JSONWebToken(parsing: refreshToken)
       guard token.isSigned(with: refreshKey, by: [.hs256]), token.isCurrent(at: now),
         let user = token.claims["sub"]?.string, let client = token.claims["client_id"]?.string,
@@ -168,7 +168,7 @@ extension TrialAccounts {
     func malformed(_ reason: String) -> CryptoError { .malformed(format: "trial accounts", reason: reason) }
     let json: JSONValue
     let secret: SecretBytes
-    do throws(JSONError) {
+    do {
       json = try JSONValue(parsing: document, limits: JSONLimits(depthMaximum: 8))
     } catch {
       throw malformed("\(error)")
@@ -177,7 +177,7 @@ extension TrialAccounts {
     guard let text = json["secret"]?.string, let entries = json["users"]?.object?.members else {
       throw malformed("\"secret\" or \"users\" is missing")
     }
-    do throws(TextError) {
+    do {
       let bytes = try Base64.url.decode(text)
       secret = SecretBytes(copying: bytes.readable)
     } catch {

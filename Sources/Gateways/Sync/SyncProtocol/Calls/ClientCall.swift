@@ -70,7 +70,7 @@ public enum PeerCall: Equatable, Sendable {
 
 private func read<Call: SyncCall>(_ parameters: ByteBuffer?) throws(RPCError) -> Call {
   guard let parameters else { throw .invalidParameters(of: Call.method) }
-  do throws(MalformedMessage) {
+  do {
     return try Call(decoding: parameters)
   } catch {
     throw .invalidParameters(of: Call.method)

@@ -71,7 +71,7 @@ extension PeerNotification {
 
 private func read<Notification: SyncNotification>(_ parameters: ByteBuffer?) -> Notification? {
   guard let parameters else { return nil }
-  do throws(MalformedMessage) {
+  do {
     return try Notification(decoding: parameters)
   } catch {
     return nil  // dropped, as every notification that cannot be read

@@ -61,7 +61,7 @@ public struct HTTPProblem: Error, Equatable, Sendable {
 
   /// Parses a JSON body; nil when it has no `error`.
   public init?(parsing body: ByteBuffer) {
-    do throws(JSONError) {
+    do {
       guard let error = try JSONValue(parsing: body.readable)["error"]?.string else { return nil }
       self.error = error
     } catch {

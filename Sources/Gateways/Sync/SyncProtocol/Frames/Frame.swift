@@ -29,7 +29,7 @@ public enum Frame: Equatable, Sendable {
     private static func read<Message: SyncMessage>(
       _ type: Message.Type, _ item: ByteBuffer, _ method: StaticString
     ) throws(RPCError) -> Message {
-      do throws(MalformedMessage) {
+      do {
         return try Message(decoding: item)
       } catch {
         throw RPCError(.internal, "undecodable response to \(method): \(error)")
@@ -46,7 +46,7 @@ public enum Frame: Equatable, Sendable {
       self = .keepalive
       return
     }
-    do throws(CBORError) {
+    do {
       self = try Envelope(message).frame()
     } catch {
       throw .invalidFrame

@@ -75,7 +75,7 @@ public protocol StreamedMessage: SyncMessage {
 
 extension StreamedMessage {
   public init(decoding item: ByteBuffer) throws(MalformedMessage) {
-    do throws(CBORError) {
+    do {
       var reader = try CBORReader(item, options: .parameters)
       try self.init(from: &reader)
       try reader.finish()
@@ -86,7 +86,7 @@ extension StreamedMessage {
 
   public func append(to buffer: inout ByteBuffer) {
     var writer = CBORWriter(appendingTo: &buffer)
-    do throws(CBORError) {
+    do {
       try write(to: &writer)
     } catch {
       // Only a writer that sorts its maps finds duplicate keys.

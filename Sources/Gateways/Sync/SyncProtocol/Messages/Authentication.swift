@@ -14,7 +14,7 @@ public struct AuthenticationNotification: SyncNotification, Codable {
   public static func token(in message: ByteBuffer) throws(CloseReason) -> String {
     if message.isEmpty { throw .emptyAuthentication }
     let frame: Frame
-    do throws(CloseReason) {
+    do {
       frame = try Frame(decoding: message)
     } catch {
       throw .invalidAuthentication
@@ -23,7 +23,7 @@ public struct AuthenticationNotification: SyncNotification, Codable {
     guard case .notification("auth", let parameters) = frame else { throw .authenticationNotFirst }
     guard let parameters else { throw .invalidAuthentication }
     let notification: AuthenticationNotification
-    do throws(MalformedMessage) {
+    do {
       notification = try AuthenticationNotification(decoding: parameters)
     } catch {
       throw .invalidAuthentication

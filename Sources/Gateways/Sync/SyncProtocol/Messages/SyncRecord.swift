@@ -114,7 +114,7 @@ public struct RecordFrames: Sendable {
       writer.write(bytes: key)
     }
     if content == nil { writer.field("deleted", true) }
-    do throws(CBORError) {
+    do {
       try writer.end()
     } catch {
       // Only a writer that sorts its maps finds duplicate keys.

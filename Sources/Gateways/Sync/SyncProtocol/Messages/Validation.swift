@@ -5,7 +5,7 @@ public import Sync
 extension SpaceID {
   /// Parses the id of a space in the parameters of a call.
   public init(parameter text: String) throws(RPCError) {
-    do throws(TextError) {
+    do {
       try self.init(parsing: text)
     } catch {
       throw .invalidSpaceID
@@ -14,7 +14,7 @@ extension SpaceID {
 
   /// Parses the id of a space in a notification; nil for an invalid one.
   public init?(named text: String) {
-    do throws(TextError) {
+    do {
       try self.init(parsing: text)
     } catch {
       return nil  // notifications have no response
@@ -44,7 +44,7 @@ extension CreateSpaceCall {
     let id = try SpaceID(parameter: id)
     guard !id.isDerived else { throw .invalidSpaceID }
     guard rootPublicKey.count == 33 else { throw Self.invalidKey }
-    do throws(CryptoError) {
+    do {
       return (id, try P256.PublicKey(rootPublicKey.readable))
     } catch {
       throw Self.invalidKey
@@ -188,7 +188,7 @@ public struct FileUpload: Equatable, Sendable {
 
   private static func key(_ text: String) throws(FileUploadError) -> WrappedKey {
     let bytes: ByteBuffer
-    do throws(TextError) {
+    do {
       bytes = try Base64.standard.decode(text)
     } catch {
       throw FileUploadError(400, "X-Wrapped-DEK must be valid base64")

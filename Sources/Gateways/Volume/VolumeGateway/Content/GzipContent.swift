@@ -25,7 +25,7 @@ enum GzipContent {
   static func scan(
     _ data: ByteBuffer, bytesMaximum: Int, _ consume: (ByteBuffer) -> Void
   ) -> Result<Int, Failure> {
-    do throws(HTTPError) {
+    do {
       var (stream, piece) = (try GzipStream(data), ByteBuffer())
       while try stream.next(into: &piece) {
         guard stream.position <= bytesMaximum else { return .failure(.tooLong) }
@@ -121,7 +121,7 @@ enum CompressionRule {
   /// Compresses `data`; nil when the rule does not apply, or when that saves less than a tenth.
   static func compress(_ data: ByteBuffer, type: String, name: String) -> ByteBuffer? {
     guard applies(type: type, name: name, data: data) else { return nil }
-    do throws(HTTPError) {
+    do {
       let compressed = try ContentEncoder.encode(data, as: .gzip, level: 1)
       return compressed.count * 10 < data.count * 9 ? compressed : nil
     } catch {

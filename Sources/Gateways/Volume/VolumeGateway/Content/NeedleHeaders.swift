@@ -47,7 +47,7 @@ enum NeedleHeaders {
   /// field names are skipped.
   static func decode(_ json: ByteBuffer) -> [(name: HTTPFieldName, value: String)]? {
     let object: JSONObject?
-    do throws(JSONError) {
+    do {
       object = try JSONValue(parsing: json.readable, limits: JSONLimits(depthMaximum: 1)).object
     } catch {
       return nil

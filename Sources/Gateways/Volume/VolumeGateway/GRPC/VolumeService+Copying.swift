@@ -71,7 +71,7 @@ private struct VolumeCopy {
         try await server.store.delete(id, keepsRemoteData: isShared)
       }
     }
-    do throws(GRPCStatus) {
+    do {
       try await fetch(paths)
     } catch {
       await removeFiles(paths)
@@ -179,7 +179,7 @@ private struct VolumeCopy {
   /// Removes the files of an incomplete copy.
   private func removeFiles(_ paths: VolumePaths) async {
     let files = server.store.parts.files
-    do throws(GRPCStatus) {
+    do {
       try await service.onDisk { () throws(FileError) in
         // The marker goes last: the next start removes the files beside it.
         for file in [VolumeFile.data, .index, .info, .incomplete] where try files.exists(paths.path(file)) {
@@ -196,7 +196,7 @@ private struct VolumeCopy {
 extension Throttle {
   /// Waits until a transfer may go on after a total of `count` bytes.
   func wait(afterBytes count: Int) async throws(GRPCStatus) {
-    do throws(CancellationError) { try await wait(after: count) } catch {
+    do { try await wait(after: count) } catch {
       throw GRPCStatus(.cancelled, "the call was cancelled")
     }
   }

@@ -12,7 +12,7 @@ extension VolumeService {
     let id = VolumeID(rawValue: request.volumeID)
     let placement = try placement(request.replication)
     let ttl: TimeToLive
-    do throws(TimeToLiveError) {
+    do {
       ttl = try TimeToLive.parse(request.ttl)
     } catch {
       throw GRPCStatus(.invalidArgument, "\(error)")
@@ -28,7 +28,7 @@ extension VolumeService {
   }
 
   private func placement(_ text: String) throws(GRPCStatus) -> ReplicaPlacement {
-    do throws(ReplicaPlacementError) {
+    do {
       return try ReplicaPlacement(parsing: text)
     } catch {
       throw GRPCStatus(.invalidArgument, "\(error)")
@@ -102,7 +102,7 @@ extension VolumeService {
   private func attempt(
     notFound text: String, _ context: String = "", _ work: () async throws(NeedleError) -> Void
   ) async throws(GRPCStatus) {
-    do throws(NeedleError) {
+    do {
       try await work()
     } catch .volumeNotFound {
       throw GRPCStatus(.notFound, text)
@@ -153,7 +153,7 @@ extension VolumeService {
     guard let summary = server.store.summaries.first(where: { $0.id == volume.id }) else {
       throw GRPCStatus(.notFound, "volume \(volume.id) not found")
     }
-    do throws(MasterError) {
+    do {
       try await server.master.notify(
         readOnly: isReadOnly, MasterPb_VolumeInformationMessage(summary).short)
     } catch {
@@ -174,13 +174,13 @@ extension VolumeService {
     var response = VolumeServerPb_VolumeConfigureResponse()
     let context = "volume configure replication volume_id:\(id) replication:\"\(request.replication)\""
     let placement: ReplicaPlacement
-    do throws(ReplicaPlacementError) {
+    do {
       placement = try ReplicaPlacement(parsing: request.replication)
     } catch {
       response.error = "\(context): \(error)"
       return response
     }
-    do throws(NeedleError) {
+    do {
       try await server.store.configure(id, placement: placement)
     } catch .volumeNotFound {
       let missing = "volume \(id) not found on disk"

@@ -173,7 +173,7 @@ extension VolumeService {
     for text in request.fileIds {
       var result = VolumeServerPb_DeleteResult()
       result.fileID = text
-      do throws(FileIDError) {
+      do {
         let id = try FileID(parsing: text)
         (result.status, result.size, result.error) = await delete(id, checksCookie: !request.skipCookieCheck)
       } catch {
@@ -189,7 +189,7 @@ extension VolumeService {
       return await delete(id, fromShardsOf: volume, checksCookie: checksCookie)
     }
     var checksum: UInt32 = 0
-    do throws(NeedleError) {
+    do {
       let volume = try server.store.existingVolume(id.volume)
       if checksCookie {
         // The data of a long needle is not read for its cookie.
@@ -207,7 +207,7 @@ extension VolumeService {
     } catch {
       return (checksCookie ? 404 : 500, 0, "\(error)")
     }
-    do throws(NeedleError) {
+    do {
       let size = try await server.store.existingVolume(id.volume)
         .delete(id.needle, cookie: id.cookie, checksum: checksum)
       return size == 0 ? (304, 0, "") : (202, UInt32(bitPattern: size), "")
@@ -220,7 +220,7 @@ extension VolumeService {
     _ id: FileID, fromShardsOf volume: ErasureVolume, checksCookie: Bool
   ) async -> (Int32, UInt32, String) {
     let size: Int32
-    do throws(ErasureError) {
+    do {
       let entry = try await volume.find(id.needle)
       size = entry.size
       if checksCookie {
@@ -234,7 +234,7 @@ extension VolumeService {
       if !checksCookie, case .needle(.alreadyDeleted) = error { return (304, 0, "") }
       return (checksCookie ? 404 : 500, 0, "\(error)")
     }
-    do throws(RequestError) {
+    do {
       try await server.delete(id.needle, of: volume)
       return (202, UInt32(bitPattern: size), "")
     } catch {

@@ -16,7 +16,7 @@ extension VolumeService {
     let query = try await wrapRequestErrors { () async throws(RequestError) in try NeedleQuery(request) }
     for text in request.fromFileIds {
       let id: FileID
-      do throws(FileIDError) {
+      do {
         id = try FileID(parsing: text)
       } catch {
         throw GRPCStatus(.invalidArgument, "\(error)")
@@ -35,7 +35,7 @@ extension VolumeService {
     let isCompressed =
       (needle.flags.contains(.isCompressed) || query.isCompressed) && GzipContent.isGzip(needle.data)
     if isCompressed {
-      do throws(CancellationError) {
+      do {
         try await expansionPermits.acquire()
       } catch {
         throw GRPCStatus(.cancelled, "the query was cancelled")

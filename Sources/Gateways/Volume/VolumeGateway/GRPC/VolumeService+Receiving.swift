@@ -19,7 +19,7 @@ extension VolumeService {
     var iterator = requests.makeAsyncIterator()
     while true {
       let request: VolumeServerPb_ReceiveFileRequest?
-      do throws(GRPCStatus) {
+      do {
         request = try await iterator.next()
       } catch {
         await incoming?.discard()
@@ -44,7 +44,7 @@ extension VolumeService {
       }
     }
     if let incoming {
-      do throws(GRPCStatus) {
+      do {
         try await checkDescription(incoming)
         try await incoming.finish()
         response.bytesWritten = UInt64(incoming.count)
@@ -229,7 +229,7 @@ struct IncomingFile: Sendable {
   /// Removes the incomplete file.
   func discard() async {
     let (files, path) = (service.server.store.parts.files, path)
-    do throws(GRPCStatus) {
+    do {
       try await service.onDisk { () throws(FileError) in try files.remove(path) }
     } catch {
       service.server.logger.warning(

@@ -48,7 +48,7 @@ extension VolumeService {
   private func scrub(
     _ volume: NeedleVolume, _ depth: ScrubDepth, _ rateLimiter: inout BackgroundRateLimiter
   ) async throws(GRPCStatus) -> VolumeScrub? {
-    do throws(NeedleError) {
+    do {
       let scrub = try await volume.scrub(depth, &rateLimiter)
       server.store.recordChange(of: volume.id)
       if let first = scrub.faults.listed.first {
@@ -73,7 +73,7 @@ extension VolumeService {
   private func markReadOnly(_ volumes: [NeedleVolume]) async throws(GRPCStatus) -> [String] {
     var (marked, failures): ([String], [GRPCStatus]) = ([], [])
     for volume in volumes {
-      do throws(GRPCStatus) {
+      do {
         try await markReadOnly(volume, persists: true)
         marked.append("volume \(volume.id) is now read-only")
       } catch {
@@ -148,7 +148,7 @@ extension VolumeService {
   ) async throws(GRPCStatus) -> ShardScrub? {
     // Readers tolerate outdated locations of a shard, but a scrub would report it as lost.
     server.master.invalidateShards(of: volume.id.rawValue)
-    do throws(ErasureError) {
+    do {
       let scrub = try await server.shards.scrub(
         volume, depth, includesDeleted: includesDeleted,
         from: RemoteShardSource(server: server, volume: volume),

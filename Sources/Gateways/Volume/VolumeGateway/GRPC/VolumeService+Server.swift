@@ -24,7 +24,7 @@ extension VolumeService {
       response.state = server.state.current
       return response
     }
-    do throws(ServerState.StateError) {
+    do {
       response.state = try await server.state.change(to: request.state)
     } catch {
       switch error {
@@ -92,7 +92,7 @@ extension VolumeService {
         throw GRPCStatus(
           .invalidArgument, "unknown ping target \(request.target) of type \(request.targetType)")
       }
-      do throws(MasterError) {
+      do {
         response.remoteTimeNs = try await server.master.ping(target)
       } catch {
         throw GRPCStatus(.unavailable, "ping master \(target): \(error)")

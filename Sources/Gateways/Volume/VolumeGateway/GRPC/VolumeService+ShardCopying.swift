@@ -16,7 +16,7 @@ extension VolumeService {
     let errorPrefix = "invalid source data node \(request.sourceDataNode)"
     try await check(volumeServer: request.sourceDataNode, errorPrefix)
     let id = VolumeID(rawValue: request.volumeID)
-    do throws(GRPCStatus) {
+    do {
       let location = try await location(forShardsOf: id, request.collection, diskID: request.diskID)
       let bytesPerSecond =
         request.ioBytePerSecond > 0
@@ -46,7 +46,7 @@ extension VolumeService {
 
   /// Unmounts shards of an earlier encoding run, with which the new ones would be mixed.
   private func unmountShards(of id: VolumeID, olderThan info: ByteBuffer) async {
-    do throws(NeedleError) {
+    do {
       guard !info.isEmpty, let encodedAt = try VolumeInfo(json: info.readable).shards?.encodedAt,
         encodedAt > 0
       else {
@@ -91,7 +91,7 @@ struct ShardIndexRecovery {
   /// Recovers the index of one volume, or of all if `volume` is 0. Errors are only logged: mounting the
   /// shards reports that they have no index.
   func run(_ volume: UInt32) async {
-    do throws(ErasureError) {
+    do {
       let incomplete = try await server.shards.volumesWithoutIndex(
         volume == 0 ? nil : VolumeID(rawValue: volume))
       for (id, collection, location) in incomplete { await recover(id, collection, location) }
@@ -103,7 +103,7 @@ struct ShardIndexRecovery {
 
   private func recover(_ id: VolumeID, _ collection: String, _ location: DiskLocation) async {
     for address in await holders(of: id) {
-      do throws(GRPCStatus) {
+      do {
         try await service.withPeer(address, "invalid holder \(address)", admits: nil) {
           peer throws(GRPCStatus) in
           var incoming = IncomingShards(
@@ -127,7 +127,7 @@ struct ShardIndexRecovery {
 
   /// The addresses of the other servers with shards of a volume.
   private func holders(of id: VolumeID) async -> [String] {
-    do throws(MasterError) {
+    do {
       let holders = try await server.master.shardAddresses(
         of: id.rawValue, dataShards: ShardCounts.usual.data, allShards: ShardCounts.usual.all)
       var addresses: [String] = []
@@ -174,7 +174,7 @@ struct IncomingShards {
     let target = VolumePaths(id: id, collection: collection, directory: location.settings.path)
       .path(ending: ending, isIndex: false)
     var incoming = try await IncomingFile(service, inPlaceOf: target)
-    do throws(GRPCStatus) {
+    do {
       while let piece = try await pieces.next() {
         try await incoming.append(piece.fileContent)
         count += piece.fileContent.count

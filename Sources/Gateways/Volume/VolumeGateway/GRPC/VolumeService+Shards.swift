@@ -16,7 +16,7 @@ extension VolumeService {
     let id = VolumeID(rawValue: request.volumeID)
     if request.recoverMissingIndex { await ShardIndexRecovery(self).run(request.volumeID) }
     for shard in request.shardIds {
-      do throws(ErasureError) {
+      do {
         try await server.shards.mount(
           id, collection: request.collection, Int(shard), diskType: request.sourceDiskType)
       } catch {
@@ -229,7 +229,7 @@ extension VolumeService {
       try await attempt { () async throws(NeedleError) in try await server.store.unmount(id) }
     }
     let decodingError: GRPCStatus?
-    do throws(ErasureError) {
+    do {
       if let failure = try await server.shards.decode(id, collection: shards.collection) {
         server.logger.warning(
           "compacting decoded volume failed",
@@ -272,7 +272,7 @@ struct RebuildMetrics: Sendable {
       rebuilds.with(result).increment()
       seconds.with(result).observe(time.monotonic.since(start))
     }
-    do throws(Failure) {
+    do {
       let output = try await work()
       count("success")
       return output

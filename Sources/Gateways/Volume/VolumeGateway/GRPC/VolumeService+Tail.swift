@@ -40,7 +40,7 @@ extension VolumeService {
   }
 
   private func pause(_ call: GRPCCall) async throws(GRPCStatus) {
-    do throws(CancellationError) {
+    do {
       try await call.loop.time.sleep(for: Self.tailPause)
     } catch {
       throw GRPCStatus(.cancelled, "the call was cancelled")
@@ -159,7 +159,7 @@ extension VolumeService {
   ///
   /// - Parameter errorPrefix: the start of the error text.
   func check(volumeServer text: String, _ errorPrefix: String) async throws(GRPCStatus) {
-    do throws(RequestError) {
+    do {
       try await fetching.check(volumeServer: text)
     } catch {
       throw GRPCStatus(.invalidArgument, "\(errorPrefix): \(error.explanation)")
@@ -179,7 +179,7 @@ extension VolumeService {
       throw GRPCStatus(.invalidArgument, "\(errorPrefix): it is not host:port")
     }
     let channel = server.master.channels.open(address, admits: admits)
-    do throws(GRPCStatus) {
+    do {
       let output = try await work(VolumeServerPb_VolumeServerServiceClient(channel))
       await channel.close(within: .zero)
       return output

@@ -95,7 +95,7 @@ extension VolumeService {
   private static func notify<Response>(
     _ progress: Response, _ responses: GRPCResponseWriter<Response>
   ) async throws(NeedleError) {
-    do throws(GRPCStatus) {
+    do {
       try await responses.send(progress)
     } catch {
       // The caller has left.

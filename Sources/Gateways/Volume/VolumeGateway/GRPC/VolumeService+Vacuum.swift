@@ -56,7 +56,7 @@ extension VolumeService {
     var progress = VolumeServerPb_VacuumVolumeCompactResponse()
     progress.processedBytes = Int64(bytes)
     progress.loadAvg1M = load
-    do throws(GRPCStatus) {
+    do {
       try await responses.send(progress)
     } catch {
       throw .notRun(.cancelled)
@@ -135,7 +135,7 @@ struct VacuumMetrics: Sendable {
   ) async throws(Failure) -> Output {
     let start = time.monotonic
     let counter = step == .compact ? compactions : commits
-    do throws(Failure) {
+    do {
       let output = try await work()
       counter.with("true").increment()
       seconds.with(step.rawValue).observe(time.monotonic.since(start))

@@ -69,7 +69,7 @@ public struct VolumeService: VolumeServerPb_VolumeServerServiceProvider {
   func attempt<Output>(
     _ context: String = "", _ work: () async throws(NeedleError) -> Output
   ) async throws(GRPCStatus) -> Output {
-    do throws(NeedleError) {
+    do {
       return try await work()
     } catch {
       throw GRPCStatus(error, context)
@@ -82,7 +82,7 @@ public struct VolumeService: VolumeServerPb_VolumeServerServiceProvider {
   func onShards<Output>(
     _ context: String = "", _ work: () async throws(ErasureError) -> Output
   ) async throws(GRPCStatus) -> Output {
-    do throws(ErasureError) {
+    do {
       return try await work()
     } catch {
       throw GRPCStatus(error, context)
@@ -112,7 +112,7 @@ public struct VolumeService: VolumeServerPb_VolumeServerServiceProvider {
   func wrapRequestErrors<Output>(
     _ work: () async throws(RequestError) -> Output
   ) async throws(GRPCStatus) -> Output {
-    do throws(RequestError) {
+    do {
       return try await work()
     } catch {
       throw GRPCStatus(.invalidArgument, error.explanation)

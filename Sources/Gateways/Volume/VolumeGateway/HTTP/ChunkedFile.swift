@@ -23,7 +23,7 @@ struct ChunkedFile: Sendable {
 
   /// Parses the chunk manifest in `needle`; nil when it has none.
   init?(_ needle: Needle, _ context: VolumeHTTPContext) async {
-    do throws(RequestError) {
+    do {
       manifest = try await context.manifest(in: needle)
     } catch {
       // The needle is then served as it is.
@@ -37,7 +37,7 @@ struct ChunkedFile: Sendable {
   /// Reads the whole file, to transform an image; nil when a chunk is unavailable.
   func collect() async -> ByteBuffer? {
     var (data, reader) = (ByteBuffer(capacity: count), read(0..<count))
-    do throws(RequestError) {
+    do {
       while let piece = try await reader.next() { data.append(piece) }
     } catch {
       // The file is then sent unchanged, which meets the error again and reports it.
@@ -65,7 +65,7 @@ struct ChunkedFile: Sendable {
       while true {
         if let response, remaining > 0 {
           let bytes: ByteBuffer?
-          do throws(HTTPClientError) {
+          do {
             bytes = try await response.nextChunk()
           } catch {
             throw RequestError("\(error)")
@@ -110,7 +110,7 @@ extension VolumeHTTPContext {
   fileprivate func fetch(_ fileID: String, from offset: Int) async throws(RequestError) -> HTTPClientResponse
   {
     let id: FileID
-    do throws(FileIDError) {
+    do {
       id = try FileID(parsing: fileID)
     } catch {
       throw RequestError("Invalid fileId \(fileID)")
@@ -118,13 +118,13 @@ extension VolumeHTTPContext {
     let volume = id.volume
     var failure = RequestError("no server has volume \(volume)")
     let addresses: [VolumeAddress]
-    do throws(MasterError) {
+    do {
       addresses = try await server.master.locations(of: volume.rawValue)
     } catch {
       throw RequestError("\(error)")
     }
     for address in addresses.shuffled() {
-      do throws(HTTPClientError) {
+      do {
         // Manifests could name each other in a circle. With `cm=false` no server follows one, and with
         // `chunk=true` ours refuse it instead of sending its text.
         let url = "\(scheme)://\(address.url)/\(id)"
@@ -171,7 +171,7 @@ public struct ChunkManifest: Hashable, Sendable {
 
   public init(parsing json: ByteBuffer) throws(RequestError) {
     let value: JSONValue
-    do throws(JSONError) {
+    do {
       // A chunk is an object with three members.
       let limits = JSONLimits(
         documentBytesMaximum: Self.bytesMaximum, depthMaximum: 4, valuesMaximum: 4 * Self.chunksMaximum + 16)
@@ -241,7 +241,7 @@ extension VolumeHTTPContext {
   /// - Returns: the length of the file.
   func deleteChunks(of needle: Needle, isAuthorized: (String) -> Bool) async throws(RequestError) -> Int {
     let manifest: ChunkManifest
-    do throws(RequestError) {
+    do {
       manifest = try await self.manifest(in: needle)
     } catch {
       throw RequestError("Load chunks manifest error: \(error.explanation)")
@@ -251,7 +251,7 @@ extension VolumeHTTPContext {
         "Delete chunks error: the token is not valid for chunk \(foreign.fileID): delete the chunks with their own tokens, then the manifest with cm=false"
       )
     }
-    do throws(RequestError) {
+    do {
       for (address, chunks) in try await servers(of: manifest) { try await delete(chunks, at: address) }
     } catch {
       throw RequestError("Delete chunks error: \(error.explanation)")
@@ -267,12 +267,12 @@ extension VolumeHTTPContext {
     var locations: [VolumeID: [VolumeAddress]] = [:]
     for chunk in manifest.chunks {
       let id: FileID
-      do throws(FileIDError) {
+      do {
         id = try FileID(parsing: chunk.fileID)
       } catch {
         throw RequestError("chunk delete \(chunk.fileID): \(error)")
       }
-      do throws(MasterError) {
+      do {
         if locations[id.volume] == nil {
           locations[id.volume] = try await server.master.currentLocations(of: id.volume.rawValue)
         }
@@ -296,7 +296,7 @@ extension VolumeHTTPContext {
     var request = VolumeServerPb_BatchDeleteRequest()
     request.fileIds = chunks
     let result: Result<VolumeServerPb_BatchDeleteResponse, GRPCStatus>
-    do throws(GRPCStatus) {
+    do {
       result = .success(
         try await VolumeServerPb_VolumeServerServiceClient(channel).batchDelete(
           request, .betweenServers(Self.timeout)))

@@ -51,7 +51,7 @@ extension VolumeHTTPContext {
     let (id, copyCount) = (volume.id.rawValue, volume.placement.copyCount)
     if copyCount == 1 { return [] }
     let addresses: [VolumeAddress]
-    do throws(MasterError) {
+    do {
       addresses = try await server.master.currentLocations(of: id).filter(change.isAllowed)
     } catch {
       throw RequestError("replicating lookup failed for \(id): \(error)")
@@ -142,7 +142,7 @@ extension HTTPClient {
         .post, "\(scheme)://\(replica)\(write.target)", fields: write.fields, body: .bytes(write.body)))
     if response.status == 204 { return nil }
     let body = try await response.collect(limit: 64 << 10)
-    do throws(JSONError) {
+    do {
       let error = try JSONValue(parsing: body.readable)["error"]?.string ?? ""
       return error.isEmpty ? nil : ReplicationError(serverError: error)
     } catch {

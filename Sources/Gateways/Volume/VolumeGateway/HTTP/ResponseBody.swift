@@ -71,7 +71,7 @@ extension VolumeHTTPHandler {
       try await exchange.finish()
     case .chunks(let file):
       var (reader, first) = (file.read(part), ByteBuffer())
-      do throws(RequestError) {
+      do {
         // The first chunks are fetched before the response begins, so that an unavailable one can still be
         // reported.
         while first.count < min(part.count, Self.bytesFetchedFirst), let piece = try await reader.next() {
@@ -149,7 +149,7 @@ extension VolumeHTTPHandler {
   {
     while true {
       let piece: ByteBuffer?
-      do throws(RequestError) {
+      do {
         piece = try await reader.next()
       } catch {
         // The client must not take a partial body for the whole file: the connection is closed.
@@ -161,11 +161,11 @@ extension VolumeHTTPHandler {
   }
 
   private func readCached(_ part: Range<Int>, of file: NeedleBody) throws(HTTPError) -> ByteBuffer? {
-    do throws(NeedleError) { return try file.readCached(part) } catch { throw .internalFailure(error) }
+    do { return try file.readCached(part) } catch { throw .internalFailure(error) }
   }
 
   private func read(_ part: Range<Int>, of file: NeedleBody) async throws(HTTPError) -> ByteBuffer {
-    do throws(NeedleError) { return try await file.load(part) } catch { throw .internalFailure(error) }
+    do { return try await file.load(part) } catch { throw .internalFailure(error) }
   }
 
   /// Adds the detected media type when the response has none. The type of compressed data cannot be detected.

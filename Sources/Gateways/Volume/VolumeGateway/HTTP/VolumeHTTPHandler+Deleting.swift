@@ -23,7 +23,7 @@ extension VolumeHTTPHandler {
     }
     let query = RequestQuery(of: exchange.request)
     let (id, cookie): (NeedleID, NeedleCookie)
-    do throws(RequestError) {
+    do {
       (id, cookie) = try exchange.request.withDecodedPath { path throws(RequestError) in
         try NeedleName.needle(UnsafeRawBufferPointer(rebasing: path[NeedlePath(path).needle]))
       }
@@ -52,7 +52,7 @@ extension VolumeHTTPHandler {
       return try await respondWithError(&exchange, 400, "File Random Cookie does not match.")
     }
     let size: Int
-    do throws(RequestError) {
+    do {
       size = try await remove(needle, cookie, chunks, from: volume, exchange.request, query)
     } catch {
       return try await respondWithError(&exchange, 500, error.explanation)
@@ -66,7 +66,7 @@ extension VolumeHTTPHandler {
     fromShardsOf volume: ErasureVolume
   ) async throws(HTTPError) {
     let needle: Needle
-    do throws(ErasureError) {
+    do {
       needle = try await server.read(id, of: volume)
     } catch {
       switch NeedleError(error) {
@@ -79,7 +79,7 @@ extension VolumeHTTPHandler {
       return try await respondWithError(&exchange, 400, "File Random Cookie does not match.")
     }
     let size: Int
-    do throws(RequestError) {
+    do {
       size = try await deleteChunks(of: needle, chunks)
       try await server.delete(id, of: volume)
     } catch {
@@ -106,7 +106,7 @@ extension VolumeHTTPHandler {
   /// The volume and the needle that the path names; nil when either is missing or unreadable.
   private func find(_ id: NeedleID, _ request: HTTPRequestHead) async -> (NeedleVolume, Needle)? {
     guard let volume = request.volumeID.flatMap({ server.store.volume($0) }) else { return nil }
-    do throws(NeedleError) {
+    do {
       let location = try volume.locate(id)
       if let needle = try volume.readCached(location) { return (volume, needle) }
       let body = try await volume.openBody(location)
@@ -129,14 +129,14 @@ extension VolumeHTTPHandler {
     _ query: RequestQuery
   ) async throws(RequestError) -> Int {
     let replicas: [String]
-    do throws(RequestError) {
+    do {
       replicas =
         query["type"] == "replicate" ? [] : try await context.replicas(of: volume, for: .deletion)
     } catch {
       throw RequestError("Deletion Failed: \(error.explanation)")
     }
     let size = try await deleteChunks(of: needle, chunks)
-    do throws(NeedleError) {
+    do {
       _ = try await volume.delete(needle.id, cookie: cookie, checksum: needle.checksum)
     } catch {
       throw RequestError("Deletion Failed: \(error)")
@@ -151,7 +151,7 @@ extension VolumeHTTPHandler {
 extension HTTPRequestHead {
   /// The volume ID in the path; nil when it is malformed.
   var volumeID: VolumeID? {
-    do throws(RequestError) {
+    do {
       return try withDecodedPath { path throws(RequestError) in
         try NeedleName.volume(UnsafeRawBufferPointer(rebasing: path[NeedlePath(path).volume]))
       }

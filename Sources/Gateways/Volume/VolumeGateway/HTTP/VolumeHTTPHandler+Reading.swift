@@ -23,7 +23,7 @@ extension VolumeHTTPHandler {
       return try await respondWithError(&exchange, 401, "wrong jwt")
     }
     let address: NeedleAddress
-    do throws(RequestError) {
+    do {
       address = try exchange.request.needleAddress()
     } catch {
       return try await exchange.respond(HTTPResponse(400))
@@ -35,7 +35,7 @@ extension VolumeHTTPHandler {
       return try await readRemote(&exchange, request, address.volume)
     }
     let location: NeedleLocation
-    do throws(NeedleError) {
+    do {
       location = try volume.locate(address.needle, includingDeleted: request.wantsDeleted)
     } catch {
       return try await respond(&exchange, error)
@@ -44,7 +44,7 @@ extension VolumeHTTPHandler {
     context.downloads.enter(bytes)
     defer { context.downloads.leave(bytes) }
     let needle: Needle?
-    do throws(NeedleError) {
+    do {
       needle = bytes <= MemoryBudget.smallMessageBytes ? try volume.readCached(location) : nil
     } catch {
       return try await respond(&exchange, error)
@@ -66,7 +66,7 @@ extension VolumeHTTPHandler {
     _ location: NeedleLocation
   ) async throws(HTTPError) {
     let file: NeedleBody?
-    do throws(NeedleError) {
+    do {
       file = request.mayTransformImage ? nil : try await openBody(location, in: volume)
     } catch {
       return try await respond(&exchange, error)
@@ -76,7 +76,7 @@ extension VolumeHTTPHandler {
     defer { releaseMemory(bytes) }
     if let file { return try await respond(&exchange, request, address, file.needle, .file(file)) }
     let needle: Needle
-    do throws(NeedleError) {
+    do {
       needle = try await volume.read(at: location)
     } catch {
       return try await respond(&exchange, error)
@@ -102,7 +102,7 @@ extension VolumeHTTPHandler {
     _ exchange: inout Exchange, _ request: ReadRequest, _ address: NeedleAddress, _ volume: ErasureVolume
   ) async throws(HTTPError) {
     let entry: IndexEntry
-    do throws(ErasureError) {
+    do {
       entry = try await volume.find(address.needle)
     } catch {
       return try await respond(&exchange, NeedleError(error))
@@ -114,7 +114,7 @@ extension VolumeHTTPHandler {
     }
     defer { releaseMemory(Int(entry.size)) }
     let needle: Needle
-    do throws(ErasureError) {
+    do {
       needle = try await server.read(entry, of: volume)
     } catch {
       return try await respond(&exchange, NeedleError(error))
@@ -182,7 +182,7 @@ extension VolumeHTTPHandler {
     context.metrics.count(.downloadLimit)
     if request.query["proxied"] != "true" {
       let volume: VolumeID
-      do throws(RequestError) {
+      do {
         volume = try exchange.request.withDecodedPath { path throws(RequestError) in
           try NeedleName.volume(UnsafeRawBufferPointer(rebasing: path[NeedlePath(path).volume]))
         }
@@ -239,7 +239,7 @@ extension VolumeHTTPHandler: InlineHTTPHandler {
     let start = loop.now
     let number = path[1..<comma].reduce(0) { $0 &* 10 &+ UInt32($1 &- 0x30) }
     guard let volume = server.store.volume(VolumeID(rawValue: number)) else { return false }
-    do throws(NeedleError) {
+    do {
       guard let needle = try volume.readCached(try volume.locate(id)), needle.isPlain, needle.cookie == cookie
       else {
         return false

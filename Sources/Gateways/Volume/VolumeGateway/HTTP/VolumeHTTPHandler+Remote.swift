@@ -42,7 +42,7 @@ extension VolumeHTTPHandler {
   }
 
   private func otherServer(with volume: VolumeID, excluding tried: String? = nil) async -> String? {
-    do throws(MasterError) {
+    do {
       let addresses = try await server.master.locations(of: volume.rawValue)
       return addresses.shuffled().map(\.url).first { $0 != server.identity.address && $0 != tried }
     } catch {
@@ -93,7 +93,7 @@ extension VolumeHTTPHandler {
   /// Forwards a request to another server; nil when that fails.
   private func fetch(_ head: HTTPRequestHead, from other: String) async -> HTTPClientResponse? {
     let query = head.query.map { $0.isEmpty ? "" : "\($0)&" } ?? ""
-    do throws(HTTPClientError) {
+    do {
       return try await context.client.execute(
         try HTTPClientRequest(
           head.method, "\(context.scheme)://\(other)\(head.path)?\(query)proxied=true", fields: head.fields))
@@ -106,7 +106,7 @@ extension VolumeHTTPHandler {
   }
 
   private static func nextPiece(of response: HTTPClientResponse) async throws(HTTPError) -> ByteBuffer? {
-    do throws(HTTPClientError) {
+    do {
       return try await response.nextChunk()
     } catch {
       // A partial response must not look complete: the connection is closed.

@@ -30,7 +30,7 @@ extension VolumeHTTPHandler {
       bytesMaximum: server.configuration.uploadBytesMaximum,
       memory: MemoryBudget.Reservation(context.uploadMemory, user: nil))
     defer { reader.memory.resize(to: 0) }
-    do throws(UploadError) {
+    do {
       (uploaded, volume) = try await receive(&exchange, &query, reader, access.writeKey, isReplica: isReplica)
     } catch {
       switch error {
@@ -44,7 +44,7 @@ extension VolumeHTTPHandler {
       }
     }
     let result: NeedleWrite
-    do throws(RequestError) {
+    do {
       result = try await store(uploaded, in: volume, exchange.request, query, isReplica: isReplica)
     } catch {
       return try await respondWithError(&exchange, 500, error.explanation)
@@ -79,7 +79,7 @@ extension VolumeHTTPHandler {
   private static let parameterBytesMaximum = 10 << 20
 
   private static func type(of request: HTTPRequestHead) throws(UploadError) -> MediaTypeField {
-    do throws(RequestError) {
+    do {
       return try MediaTypeField(of: request.fields)
     } catch {
       throw .refused(error)
@@ -90,7 +90,7 @@ extension VolumeHTTPHandler {
   private static func readParameters(
     _ exchange: inout Exchange, into query: inout RequestQuery
   ) async throws(UploadError) {
-    do throws(HTTPError) {
+    do {
       let body = try await exchange.collect(limit: parameterBytesMaximum)
       body.withReadableBytes { query.prepend($0) }
     } catch {
@@ -99,7 +99,7 @@ extension VolumeHTTPHandler {
   }
 
   private static func volume(of request: HTTPRequestHead) throws(UploadError) -> VolumeID {
-    do throws(RequestError) {
+    do {
       return try request.withDecodedPath { path throws(RequestError) in
         try NeedleName.volume(UnsafeRawBufferPointer(rebasing: path[NeedlePath(path).volume]))
       }
@@ -155,7 +155,7 @@ extension VolumeHTTPHandler {
     let replicas = isReplica ? [] : try await context.replicas(of: volume, for: .write)
     let isDurable = query["fsync"] == "true"
     let result: NeedleWrite
-    do throws(NeedleError) {
+    do {
       result = try await volume.write(uploaded.needle, isDurable: isDurable)
     } catch {
       context.metrics.count(.writeFailed)

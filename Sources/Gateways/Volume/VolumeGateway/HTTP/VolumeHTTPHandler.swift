@@ -215,7 +215,7 @@ extension VolumeHTTPContext {
 
   /// Runs `work` on the pool; nil also during shutdown.
   func onPool<Output: Sendable>(_ work: @escaping @Sendable () -> Output?) async -> Output? {
-    do throws(PoolError) {
+    do {
       return try await server.store.parts.pool.run(whenFull: .wait, work)
     } catch {
       // The pool is shut down.
@@ -225,7 +225,7 @@ extension VolumeHTTPContext {
 
   /// Runs `work` when few enough other images are in memory; nil also when the request is cancelled.
   func withImagePermit<Output>(_ work: () async -> Output?) async -> Output? {
-    do throws(CancellationError) { try await imagePermits.acquire() } catch { return nil }
+    do { try await imagePermits.acquire() } catch { return nil }
     defer { imagePermits.release() }
     return await work()
   }

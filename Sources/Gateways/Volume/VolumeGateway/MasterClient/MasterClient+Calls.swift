@@ -25,7 +25,7 @@ extension MasterClient {
     request.volumeOrFileIds = [String(volume)]
     let master = current
     let response: MasterPb_LookupVolumeResponse
-    do throws(GRPCStatus) {
+    do {
       response = try await channels.master(master).lookupVolume(request, .betweenServers(Self.timeout))
     } catch {
       throw .call("LookupVolume", master: master, error)
@@ -66,7 +66,7 @@ extension MasterClient {
     request.volumeID = volume
     let master = current
     var addresses: [Int: [VolumeAddress]] = [:]
-    do throws(GRPCStatus) {
+    do {
       let response = try await channels.master(master).lookupEcVolume(request, .betweenServers(Self.timeout))
       for shard in response.shardIDLocations where !shard.locations.isEmpty {
         addresses[Int(shard.shardID)] = shard.locations.map { VolumeAddress($0) }
@@ -106,13 +106,13 @@ extension MasterClient {
     request.diskType = volume.diskType
     request.isReadonly = readOnly
     let master = current
-    do throws(GRPCStatus) {
+    do {
       _ = try await channels.master(master).volumeMarkReadonly(request, .betweenServers(Self.timeout))
     } catch {
       guard error.message.contains("Not current leader"), let leader = await leader() else {
         throw .call("VolumeMarkReadonly", master: master, error)
       }
-      do throws(GRPCStatus) {
+      do {
         _ = try await channels.master(leader).volumeMarkReadonly(request, .betweenServers(Self.timeout))
       } catch {
         throw .call("VolumeMarkReadonly", master: leader, error)
@@ -123,7 +123,7 @@ extension MasterClient {
   /// The leader according to the first master that knows it.
   private func leader() async -> ServerAddress? {
     for seed in seeds {
-      do throws(GRPCStatus) {
+      do {
         let response = try await channels.master(seed).getMasterConfiguration(
           .init(), .betweenServers(HeartbeatIntervals.configurationTimeout))
         if let leader = ServerAddress(response.leader) { return leader }
@@ -145,7 +145,7 @@ extension MasterClient {
   ///
   /// - Returns: its time, in nanoseconds since 1970.
   public func ping(_ master: ServerAddress) async throws(MasterError) -> Int64 {
-    do throws(GRPCStatus) {
+    do {
       return try await channels.master(master).ping(.init(), .betweenServers(Self.timeout)).startTimeNs
     } catch {
       throw .call("Ping", master: master, error)

@@ -72,7 +72,7 @@ public final class MasterClient: Sendable {
   public func configuration() async throws(MasterError) -> MasterPb_GetMasterConfigurationResponse {
     while true {
       for seed in seeds {
-        do throws(GRPCStatus) {
+        do {
           let response = try await channels.master(seed).getMasterConfiguration(
             .init(), .betweenServers(HeartbeatIntervals.configurationTimeout))
           shared.withLock { shared in

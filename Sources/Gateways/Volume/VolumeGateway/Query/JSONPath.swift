@@ -37,7 +37,7 @@ public struct JSONPath: Sendable {
   /// The JSON text of the value; nil when there is none.
   public func find(in document: ByteBuffer) -> ByteBuffer? {
     if steps.isEmpty { return nil }
-    do throws(JSONError) {
+    do {
       var reader = try JSONReader(document.readable, limits: .ofNeedles)
       for step in steps {
         switch try reader.peek() {
@@ -96,7 +96,7 @@ public struct JSONSequence: Sendable {
   public mutating func next() -> ByteBuffer? {
     while offset < data.count {
       let remaining = data.slice(from: offset, count: data.count - offset)
-      do throws(JSONError) {
+      do {
         var reader = try JSONReader(remaining.readable, limits: .ofNeedles)
         _ = try reader.peek()
         let start = reader.offset

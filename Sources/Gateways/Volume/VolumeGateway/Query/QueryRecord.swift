@@ -58,7 +58,7 @@ enum QueryRecord: Sendable {
 
   private static func members(of document: ByteBuffer) -> [(name: String, value: QueryValue?)]? {
     guard document[0] == UInt8(ascii: "{") else { return nil }
-    do throws(JSONError) {
+    do {
       var reader = try JSONReader(document.readable, limits: .ofNeedles)
       var members: [(name: String, value: QueryValue?)] = []
       try reader.beginObject()
@@ -114,7 +114,7 @@ enum QueryValue: Sendable {
 
   private static func characters(of json: ByteBuffer) -> ByteBuffer {
     var text = ByteBuffer(capacity: json.count)
-    do throws(JSONError) {
+    do {
       var reader = try JSONReader(json.readable, limits: .ofNeedles)
       try reader.readString(into: &text)
     } catch {

@@ -89,7 +89,7 @@ struct BucketStorage: RemoteStorage {
   private func wrapStorageErrors<Output>(
     _ work: () async throws(ObjectStorageError) -> Output
   ) async throws(NeedleError) -> Output {
-    do throws(ObjectStorageError) {
+    do {
       return try await work()
     } catch .cancelled {
       throw .notRun(.cancelled)
@@ -131,7 +131,7 @@ struct BucketStorage: RemoteStorage {
       completed.signal()
     }
     completed.wait()
-    do throws(ObjectStorageError) {
+    do {
       guard let result = outcome.withLock({ $0 }) else { preconditionFailure("the request has completed") }
       return try result.get()
     } catch {
@@ -229,7 +229,7 @@ public final class BucketStorages: Sendable {
     guard let bucket = text("bucket") else { throw StorageConfigurationError(backend, "bucket is not set") }
     let region = text("region") ?? "us-east-1"
     let address: BucketAddress
-    do throws(ObjectStorageError) {
+    do {
       address = try BucketAddress(
         bucket, endpoint: text("endpoint") ?? "", region: region,
         isInPath: text("force_path_style") != "false")

@@ -45,7 +45,7 @@ public final class RemoteObjectFetcher: Sendable {
   ) async throws(RequestError) -> Bucket {
     let errorPrefix = "get remote client: make remote storage client \(remote.name)"
     let service: S3Interface
-    do throws(RequestError) {
+    do {
       service = try S3Interface(remote)
     } catch {
       throw RequestError("\(errorPrefix): \(error.explanation)")
@@ -67,7 +67,7 @@ public final class RemoteObjectFetcher: Sendable {
   private func objectClient() async throws(RequestError) -> HTTPClient {
     if let existing = client.withLock({ $0 }) { return existing }
     let outcome: Result<HTTPClient, RequestError>
-    do throws(PoolError) {
+    do {
       outcome = try await group.pool.run(whenFull: .wait) { [self] in makeClient() }
     } catch {
       throw RequestError("\(error)")
@@ -79,7 +79,7 @@ public final class RemoteObjectFetcher: Sendable {
   private func makeClient() -> Result<HTTPClient, RequestError> {
     var admits: (@Sendable (IPAddress) -> Bool)?
     if !allowsAnyEndpoint { admits = { EndpointPolicy.kind(of: $0) == nil } }
-    do throws(TLSError) {
+    do {
       let new = try HTTPClient.forObjects(name: "volume-fetch", on: group, admits: admits, metrics: metrics)
       return client.withLock { client in
         let first = client ?? new
@@ -100,7 +100,7 @@ public final class RemoteObjectFetcher: Sendable {
   private func check(_ endpoint: String) async throws(RequestError) {
     if allowsAnyEndpoint { return }
     let url: HTTPClientURL
-    do throws(HTTPClientError) {
+    do {
       url = try HTTPClientURL(endpoint.contains("://") ? endpoint : "https://\(endpoint)")
     } catch {
       throw RequestError("reject remote endpoint: remote endpoint \"\(endpoint)\" must use http or https")

@@ -145,7 +145,7 @@ struct ImageRequest: Equatable, Sendable {
   /// Runs long: call it on the pool.
   func apply(to file: ByteBuffer) -> ByteBuffer? {
     guard let size = ImageLimits.sizeIfDecodable(file), allowedPlan(for: size) != nil else { return nil }
-    do throws(ImageError) {
+    do {
       var image = try Image(decoding: file)
       guard let plan = allowedPlan(for: image.size) else { return nil }
       if plan.part.size != image.size { image = try image.cropped(to: plan.part) }

@@ -93,7 +93,7 @@ enum NeedleName {
 
   static func needle(_ text: UnsafeRawBufferPointer) throws(RequestError) -> (NeedleID, NeedleCookie) {
     if let plain = plainNeedle(text) { return plain }
-    do throws(FileIDError) {
+    do {
       return try FileID.needle(parsing: Substring(String(decoding: text, as: UTF8.self)))
     } catch {
       throw RequestError(error.description)

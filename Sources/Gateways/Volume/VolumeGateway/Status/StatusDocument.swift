@@ -123,7 +123,7 @@ extension JSONWriter {
   private mutating func member(_ name: StaticString, percentage part: UInt64, of whole: UInt64) {
     key(name)
     let percentage = whole == 0 ? 0 : Float(Double(part) / Double(whole) * 100)
-    do throws(JSONError) {
+    do {
       try float(percentage)
     } catch {
       preconditionFailure("a part of a whole is a number: \(error)")

@@ -94,7 +94,7 @@ extension VolumeHTTPHandler {
 /// The icon and the logo, at the paths that clients of SeaweedFS request.
 enum StaticFiles {
   private static func file(_ type: String, _ base64: String) -> HTTPResponse {
-    do throws(TextError) {
+    do {
       return HTTPResponse(contentType: type, body: try Base64.standard.decode(base64))
     } catch {
       preconditionFailure("an embedded file is not Base64: \(error)")

@@ -30,7 +30,7 @@ struct UploadForm {
     limits.acceptsUnnamedParts = true
     // Counted here, so that the refusal has the words that clients know.
     limits.partBytesMaximum = .max
-    do throws(HTTPError) {
+    do {
       parser = try MultipartParser(boundary: type.boundary, limits: limits)
     } catch {
       throw .refused(RequestError(error.explanation))
@@ -46,7 +46,7 @@ struct UploadForm {
   ///
   /// - Returns: true when the file is not complete yet.
   mutating func needsMore() throws(UploadError) -> Bool {
-    do throws(HTTPError) {
+    do {
       while let event = try parser.next(from: &input) {
         if try take(event) { return false }
       }

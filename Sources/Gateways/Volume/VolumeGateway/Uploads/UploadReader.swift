@@ -80,7 +80,7 @@ struct UploadReader {
   }
 
   private static func nextPiece(of exchange: inout Exchange) async throws(UploadError) -> ByteBuffer? {
-    do throws(HTTPError) {
+    do {
       return try await exchange.nextChunk()
     } catch {
       throw .request(error)

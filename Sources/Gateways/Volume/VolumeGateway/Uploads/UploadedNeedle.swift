@@ -123,7 +123,7 @@ struct UploadedNeedle: Sendable {
     guard mime == "image/jpeg" || fileExtension == ".jpg" || fileExtension == ".jpeg" else { return nil }
     let orientation = data.withReadableBytes(ImageOrientation.init(ofJPEG:))
     guard orientation != .upright, ImageLimits.sizeIfDecodable(data) != nil else { return nil }
-    do throws(ImageError) {
+    do {
       return try Image(decoding: data).upright(from: orientation).encoded(as: .jpeg)
     } catch {
       // An image that cannot be decoded is stored unchanged.
