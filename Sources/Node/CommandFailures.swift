@@ -155,7 +155,7 @@ extension CommandFailure {
   private init(_ error: QueryError) {
     switch error {
     case .database(let error): self.init(EngineError.database(error))
-    case .tooEarly: self.init(.temporary, error.description)
+    case .tooEarly, .outdated: self.init(.temporary, error.description)
     case .foreignPosition: self.init(.usage, error.description)
     }
   }

@@ -148,7 +148,8 @@ struct AcknowledgedOffsets {
       var remaining = offsets[...]
       var missing: [Int64] = []
       let start = min(max(LogOffset(first), extent.first), extent.end)
-      var records = RecordReader(try partition.reader(from: .offset(start)), of: partition.id)
+      var records = RecordReader(
+        try partition.reader(from: .offset(start)), of: partition.id, snapshot: extent.end)
       while let last = remaining.last, let record = try records.next(), record.offset <= last {
         while let next = remaining.first, next < record.offset { missing.append(remaining.removeFirst()) }
         if remaining.first == record.offset { remaining.removeFirst() }

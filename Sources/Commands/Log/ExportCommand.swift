@@ -3,6 +3,7 @@ import CommandLine
 import Configuration
 import Core
 import Disk
+import Log
 import Node
 import RecordStreams
 
@@ -11,7 +12,7 @@ struct ExportCommand: DataCommand {
     "export", "Export the records of a topic as JSON lines, for `varve log import`.",
     purpose: """
       The first line describes the topic, the last contains the number of records; docs/operating/log.md describes the \
-      format. Exports the records that are durable at the start. Events are \
+      format. Exports the records that are durable at the start, except those of aborted and open transactions. Events are \
       not decoded.
       """,
     examples: [
@@ -42,15 +43,24 @@ struct ExportCommand: DataCommand {
     let progress = ProgressReporter(
       ProgressState("export", unit: .items("lines"), total: nil), console: console)
     defer { progress.stop() }
+    var lastLines = ByteBuffer()
     try await console.write(to: output) { write in
       try await selection.scan(console) { session in
         try await session.receive(RecordOperations.export, request) { lines in
           try write(lines)
+          lastLines = lines
           progress.advance(by: lines.lineCount)
         }
       }
     }
     progress.finish()
+    while let line = lastLines.takeLine() {
+      guard lastLines.isEmpty, case .end(_, let count) = try ExportLine(parsing: line, line: 1), count > 0
+      else {
+        continue
+      }
+      try console.note("records of aborted and open transactions left out: \(count)")
+    }
   }
 }
 

@@ -10,7 +10,8 @@ struct ImportCommand: DataCommand {
   static let about = CommandDescription(
     "import", "Import the records of an export into a topic.",
     purpose: """
-      Records keep their keys, headers, timestamps and partitions, and get new offsets. To resume an \
+      Records keep their keys, headers, timestamps and partitions, and get new offsets. The topic's \
+      limits of size, its need for keys and append-time do not apply to them. To resume an \
       interrupted import, repeat it with the same file and options: records that were already imported are \
       skipped, as long as the topic still tracks the import as a producer. An export can be imported into a \
       topic once. A topic that only the node writes must be empty, and the node \

@@ -13,7 +13,8 @@ struct CatCommand: DataCommand {
     "cat", "Print the records of a topic.",
     purpose: """
       Prints durable records, partition by partition. Events of known types \
-      are decoded to JSON. Without --to or --follow it stops at the end that the topic has at the start.
+      are decoded to JSON. Without --to or --follow it stops at the end that the topic has at the start. Records \
+      of aborted and open transactions are left out; --follow waits for the end of an open one.
       """,
     examples: [
       CommandExample("varve log cat jobs --data ./data", "Print all records, one per line."),
@@ -40,7 +41,7 @@ struct TailCommand: DataCommand {
   static let about = CommandDescription(
     "tail", "Print the last records of a topic, and new ones with --follow.",
     purpose: """
-      Prints durable records. Ctrl-C stops --follow.
+      Prints durable records, except those of aborted and open transactions. Ctrl-C stops --follow.
       """,
     examples: [
       CommandExample("varve log tail jobs --follow", "Follow new records."),
@@ -124,10 +125,10 @@ struct LogReader {
     let now = SystemTime().wall
     var readers = try partitions.map { partition in
       let extent = try partition.extent()
-      var ends = options.to?.readEnd(now: now).map { [$0] } ?? []
-      if !options.isFollowing { ends.append(.offset(extent.end)) }
+      let ends = options.to?.readEnd(now: now).map { [$0] } ?? []
       return RecordReader(
-        try partition.reader(from: from(extent).start(now: now)), of: partition.id, ends: ends)
+        try partition.reader(from: from(extent).start(now: now)), of: partition.id, ends: ends,
+        snapshot: options.isFollowing ? nil : extent.end)
     }
     if options.isFollowing && partitions.count > 1 { return try follow(readers) }
     for index in readers.indices {
@@ -140,7 +141,7 @@ struct LogReader {
   }
 
   private static func wait(_ partition: PartitionInspector, _ reader: RecordReader) throws(LogError) {
-    _ = try partition.waitForMore(from: reader.nextOffset, timeout: timeout)
+    _ = try partition.waitForMore(from: reader.awaitedOffset, timeout: timeout)
   }
 
   /// Follows several partitions with a thread each, until the first error or the limit. Waiting threads end with the

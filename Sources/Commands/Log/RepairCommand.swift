@@ -8,7 +8,7 @@ struct RepairCommand: DataCommand {
   static let about = CommandDescription(
     "repair", "Repair a damaged partition, or the topic list.",
     purpose: """
-      Keeps every intact batch at its offset, rebuilds indexes and removes leftover files. If records are lost, \
+      Keeps every intact batch at its offset, rebuilds indexes and removes leftover files. If records are lost or uncertain, \
       the command shows their offsets and changes nothing until it is repeated with --yes. The original of each \
       changed segment stays in the directory `aside` of the partition. A missing partition is created without \
       records. The repair of __varve also rebuilds the topic list from the partitions, \
@@ -35,7 +35,8 @@ struct RepairCommand: DataCommand {
     arguments.group(\.selection)
     arguments.flag("dry-run", \.isDryRun, "Show the repair without changes; needs no lock.")
     arguments.flag(
-      "yes", short: "y", \.isConfirmed, "Confirm that the records which the command names are lost.")
+      "yes", short: "y", \.isConfirmed,
+      "Confirm that the records which the command names are lost or uncertain.")
     arguments.flag("salvage", \.salvages, "The same as --yes, but never together with --truncate.")
     arguments.flag(
       "truncate", \.truncates,
@@ -51,13 +52,14 @@ struct RepairCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     let topic = try selection.topic.map { try TopicName(readable: $0) }
+    if topic == .metadata && !isDryRun { try createMissingTopicList(console) }
     let log = try topic.map { _ in try selection.location.directories(console).openForReading() }
     if let log, let topic, try !createMissing(of: topic, in: log, console) {
       return try requireConfirmation()
     }
     var options = PartitionRepair.Options()
     options.salvage = !truncates
-    var isComplete = true
+    var refused: [RepairPlan] = []
     for partition in try await selection.inspectors(console) {
       let mayHaveCopies = try !ignoresCopies && Self.belongsToFileSystem(partition)
       options.allowsLoss = allowsLoss && !mayHaveCopies
@@ -66,7 +68,7 @@ struct RepairCommand: DataCommand {
         try isDryRun ? repair.plan(progress: progress) : repair.run(progress: progress)
       }
       if isJSON { try write(plan, console) } else { try show(plan, console) }
-      if mayHaveCopies && !plan.lost.isEmpty && !isDryRun {
+      if mayHaveCopies && !plan.isExecuted && !isDryRun {
         throw CommandFailure(
           .data, "the disks of the file system may have these records, so the repair has not been made",
           hint:
@@ -74,9 +76,15 @@ struct RepairCommand: DataCommand {
         )
       }
       if let log, partition.id.topic.isInternal { try await repairTopicList(of: log, after: plan, console) }
-      isComplete = isComplete && plan.isExecuted
+      if !plan.isExecuted { refused.append(plan) }
     }
-    if !isComplete { try requireConfirmation() }
+    if refused.isEmpty || isDryRun { return }
+    guard refused.allSatisfy(\.lost.isEmpty) else { return try requireConfirmation() }
+    throw CommandFailure(
+      .data, "batches next to the damage may be bytes of a record, so the repair has not been made",
+      hint:
+        "restore the partition from a backup, or repeat the command with --yes and check the records around the named offsets"
+    )
   }
 
   private static func belongsToFileSystem(_ partition: PartitionInspector) throws -> Bool {
@@ -94,6 +102,15 @@ struct RepairCommand: DataCommand {
   }
 
   // MARK: Missing partitions and the topic list
+
+  private func createMissingTopicList(_ console: Console) throws {
+    let directories = try selection.location.directories(console)
+    try directories.requireLog()
+    guard try LogDirectory.createMissingTopicList(at: directories.log, files: LocalFileSystem()) else {
+      return
+    }
+    try console.note("the topic list was missing, so the positions of consumers are lost")
+  }
 
   /// Returns false if some partitions remain missing.
   private func createMissing(of topic: TopicName, in log: LogDirectory, _ console: Console) throws -> Bool {

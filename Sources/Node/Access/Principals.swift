@@ -32,6 +32,8 @@ package final class Principals: Sendable {
   private let locked = LockedValue<Set<String>>([])
   private let topicFound = AsyncStream.makeStream(of: Void.self, bufferingPolicy: .bufferingNewest(1))
   private let isLookingUp = LockedValue(false)
+  /// The table in memory has no principal that was revoked before this position.
+  private let revokedThrough = LockedValue<ConsistencyToken?>(nil)
 
   init(_ rules: LogAccess, isFollower: Bool, _ scope: FeatureScope) {
     self.rules = rules
@@ -57,7 +59,10 @@ package final class Principals: Sendable {
       throw AccessError.unknown(name)
     }
     try await commands().submit(.revoke(name: name, by: grantor))
-    try await refresh()
+    do { try await refresh() } catch QueryError.outdated {
+      // The revocation is durable, and in force without the tables.
+      return
+    }
   }
 
   private func commands() async throws -> DomainService<AccessDomain> {
@@ -86,7 +91,7 @@ package final class Principals: Sendable {
   }
 
   /// Applies the changes that other nodes make, from the time at which the topic is known to exist until the task is cancelled. While
-  /// that fails, the last table stays in use.
+  /// the tables fail, revocations still take effect.
   func follow() async {
     for await _ in topicFound.stream { break }
     var lastCause: String?
@@ -94,7 +99,7 @@ package final class Principals: Sendable {
       do {
         while var changes = try await load()?.changes {
           if lastCause.take() != nil { health.state = .ready }
-          _ = try await changes.next()
+          _ = try await changes.nextAppended()
         }
       } catch {
         if Task.isCancelled { return }
@@ -136,10 +141,27 @@ package final class Principals: Sendable {
     let reader: Reader = { tables throws(DatabaseError) in try await StoredPrincipal.all(in: tables) }
     if isFollower {
       let replica = try await projections.follow(domain)
+      try await applyRevocations(before: end) { try replica.events(from: $0) }
       return (try await replica.read(atLeast: end, reader), try replica.events(from: end))
     }
     let service = try await projections.open(domain)
+    try await applyRevocations(before: end) { try service.events(from: $0) }
     return (try await service.read(atLeast: end, reader), try service.events(from: end))
+  }
+
+  /// Removes the principals that the log has revoked since the last call. It does not need the tables, which lack these events while
+  /// their disk is full.
+  private func applyRevocations(
+    before end: ConsistencyToken, in events: (ConsistencyToken) throws -> EventFeed<AccessEvent>
+  ) async throws {
+    var feed = try events(revokedThrough.withLock { $0 } ?? end)
+    while feed.position.next < end.next {
+      for case .revoked(let event) in try await feed.nextAppended() {
+        let others = rules.principals.all.filter { $0.source == .log && $0.name != event.name }
+        rules.principals.replace(.log, with: others)
+      }
+    }
+    revokedThrough.withLock { $0 = end }
   }
 
   private func warn(ofLocked names: Set<String>) {

@@ -122,7 +122,7 @@ package enum RecordOperations {
       settings: settings.map { ExportHeader.Setting(key: $0.key, value: $0.text) })
     try await write(.header(header), to: call)
     try await write(&lines, to: call)
-    try await write(.end(records: lines.count), to: call)
+    try await write(.end(records: lines.count, uncommitted: lines.uncommitted), to: call)
     return Nothing()
   }
 
@@ -141,7 +141,7 @@ package enum RecordOperations {
         }
         return RecordLines.Range(
           partition, from: start ?? tail ?? .beginning,
-          ends: [end, follows ? nil : .offset(extent.end)].compactMap { $0 })
+          ends: end.map { [$0] } ?? [], snapshot: follows ? nil : extent.end)
       }
     }
   }
@@ -309,7 +309,7 @@ private struct ExportLines {
       case .record(let record):
         try await records.add(record)
         count += 1
-      case .end(let expected):
+      case .end(let expected, _):
         guard expected == count else { throw ExportError.wrongCount(expected: expected, got: count) }
         guard try await next() == nil else {
           throw ExportError.malformed(line: number, reason: "follows the last line of the export")

@@ -210,6 +210,10 @@ public final class FileService: Sendable {
         try await query(NamespaceQueries(tables))
       }
     } catch {
+      if case .outdated(_, let cause) = error {
+        // The projection has logged the cause.
+        throw FileOperationError(cause.isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
+      }
       logger.error("file system query failed", ["cause": .describing(error)])
       throw FileOperationError(.inputOutput, "\(error)")
     }

@@ -8,11 +8,16 @@ package struct RecordLines: Sendable {
     let partition: PartitionInspector
     var start: ReadStart
     let ends: [ReadEnd]
+    /// The end of the partition at the start; nil to follow it.
+    let snapshot: LogOffset?
 
-    package init(_ partition: PartitionInspector, from start: ReadStart, ends: [ReadEnd]) {
+    package init(
+      _ partition: PartitionInspector, from start: ReadStart, ends: [ReadEnd], snapshot: LogOffset?
+    ) {
       self.partition = partition
       self.start = start
       self.ends = ends
+      self.snapshot = snapshot
     }
   }
 
@@ -27,6 +32,8 @@ package struct RecordLines: Sendable {
   private var reader: RecordReader?
   private var failure: LogError?
   package private(set) var count = 0
+  /// The number of records that were left out, because their transaction is aborted or open.
+  package private(set) var uncommitted = 0
 
   /// - Parameter decodes: shows events as JSON, and names the topic. Otherwise the lines are those of an export.
   package init(_ ranges: [Range], decodes: Bool, limit: Int = .max) {
@@ -53,7 +60,8 @@ package struct RecordLines: Sendable {
     while lines.count < Self.blockBytes, count < limit, var range = unread.first {
       let id = range.partition.id
       if reader == nil {
-        reader = RecordReader(try range.partition.reader(from: range.start), of: id, ends: range.ends)
+        reader = RecordReader(
+          try range.partition.reader(from: range.start), of: id, ends: range.ends, snapshot: range.snapshot)
       }
       if let record = try reader?.next() {
         json.append(record, partition: id.index, topic: decodes ? id.topic : nil, to: &lines)
@@ -61,6 +69,7 @@ package struct RecordLines: Sendable {
         count += 1
         continue
       }
+      uncommitted += reader?.uncommitted ?? 0
       if let reader = reader.take(), !reader.isFinished {
         range.start = .offset(reader.nextOffset)
         unfinished.append(range)

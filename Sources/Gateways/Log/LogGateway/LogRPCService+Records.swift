@@ -172,6 +172,8 @@ extension LogRPCService {
     private var recordsLeft: UInt64
     /// The records of the last batch that did not fit into a response.
     private var pending: RecordCursor?
+    /// A batch that waits for the end of its transaction, with the end of the partition before it was found open.
+    private var held: (batch: RecordBatch, end: LogOffset)?
     private var position: Int64
     /// Covers `pending` and the last response, until the next one is asked for.
     private let memory: MemoryBudget.Reservation
@@ -215,6 +217,7 @@ extension LogRPCService {
 
     mutating func waitForMore(atMost timeout: Duration) async throws(GRPCStatus) -> Bool {
       do {
+        if let held { return try await partition.subscription(from: held.end).waitForMore(atMost: timeout) }
         return try await subscription.waitForMore(atMost: timeout)
       } catch {
         throw GRPCStatus(error)
@@ -264,6 +267,23 @@ extension LogRPCService {
       return response
     }
 
+    /// Skips aborted transactions; nil at the current end, or at a transaction that may be open.
+    private mutating func nextCommitted() async throws(LogError) -> RecordBatch? {
+      while !isDone {
+        var next = held.take()?.batch
+        if next == nil { next = try await subscription.nextIfAny() }
+        guard let batch = next, batch.header.attributes.isTransactional else { return next }
+        let end = partition.extent().end
+        if batch.header.nextOffset > partition.lastStableOffset.value {
+          held = (batch, end)
+          return nil
+        }
+        if !partition.isAborted(batch.header) { return batch }
+        position = min(batch.header.nextOffset, self.end)
+      }
+      return nil
+    }
+
     private mutating func nextRecords(_ size: Int) async throws(LogError) -> Varve_Log_V1_ReadResponse? {
       var (records, bytes) = ([Varve_Log_V1_Record](), 0)
       while !isDone && bytes < size {
@@ -273,7 +293,7 @@ extension LogRPCService {
         }
         guard let stored else {
           pending = nil
-          guard let batch = try await subscription.nextIfAny() else { break }
+          guard let batch = try await nextCommitted() else { break }
           do { pending = try RecordCursor(batch) } catch {
             throw .record(partition.id, LogOffset(batch.header.baseOffset), error)
           }

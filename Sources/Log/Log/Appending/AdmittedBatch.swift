@@ -13,6 +13,8 @@ public struct AdmittedBatch: Sendable {
   public let timestamps: ClosedRange<Int64>?
   /// The indexes of the first records without a key, if the topic is compacted. The append of such a batch is refused.
   public private(set) var keyless: [Int] = []
+  /// True for records of an export, to which the topic's limit of size does not apply.
+  var isImported = false
 
   /// Lists of records without a key end here, since they are sent to the client.
   static let keylessMaximum = 100

@@ -186,7 +186,8 @@ struct AppendQueue: ~Copyable {
       }
     }
     // No setting may keep a transaction from ending.
-    if header.totalBytes > settings.batchBytesMaximum && !header.attributes.isControl {
+    if header.totalBytes > settings.batchBytesMaximum && !header.attributes.isControl && !admitted.isImported
+    {
       return .refused(.batchTooLarge(bytes: header.totalBytes, bytesMaximum: settings.batchBytesMaximum))
     }
     if !arena.isEmpty && arena.usedBytes + header.totalBytes > settings.queueBytesMaximum {

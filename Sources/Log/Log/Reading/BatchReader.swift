@@ -231,18 +231,18 @@ public struct BatchReader: Sendable {
     let info = ReadableSegment(
       base: found.base, bytes: found.bytes == nil ? nil : status.bytes, activeIndex: found.activeIndex,
       version: found.version, isSwap: found.isSwap)
-    let entry = try indexEntry(in: info)
+    let entry = try lookup(in: info)?.confirmed(in: file)
     segment = OpenSegment(info: info, file: ReaderFile(file, in: source.readerFiles), inode: status.inode)
     (block, position, expected) = (ByteBuffer(), 0, info.base)
     return entry
   }
 
-  private func indexEntry(in found: ReadableSegment) throws(FileError) -> OffsetIndexEntry? {
+  private func lookup(in found: ReadableSegment) throws(FileError) -> IndexLookup? {
     if nextOffset.value <= found.base { return nil }
-    if let active = found.activeIndex { return active.entry(of: nextOffset.value) }
+    if let active = found.activeIndex { return active.lookup(nextOffset.value) }
     // The index files belong to the replaced segment.
     if found.isSwap { return nil }
-    return try SegmentIndexReader(directory: source.directory, base: found.base).entry(of: nextOffset.value)
+    return try SegmentIndexReader(directory: source.directory, base: found.base).lookup(nextOffset.value)
   }
 
   /// Moves to the batch that an entry of the index names. If that batch is not there, either of the two may be

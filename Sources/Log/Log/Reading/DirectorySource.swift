@@ -153,7 +153,8 @@ final class DirectorySource: BatchSource {
     let known = state.withLock { $0.tail }.flatMap { $0.base == last.base && $0.inode == inode ? $0 : nil }
     var tail = known ?? Tail(base: last.base, inode: inode, position: 0, nextOffset: last.base)
     if known == nil {
-      tail.position = try SegmentIndexReader(directory: directory, base: last.base).position(of: .max)
+      tail.position = try SegmentIndexReader(directory: directory, base: last.base).position(
+        of: .max, in: file)
     }
     let scanner = SegmentScanner(isContiguous: false)
     var end = try scanner.run(file, from: tail.position, offset: tail.nextOffset) { _, _ in }

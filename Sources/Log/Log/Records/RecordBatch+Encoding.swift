@@ -12,6 +12,15 @@ extension RecordBatch {
     self = try Self.encoded(records, header)
   }
 
+  /// A batch of an idempotent producer, whose records have timestamps.
+  init(_ records: [Record], by producer: ProducerSequence) throws(LogError) {
+    let timestamp = records.first?.timestamp ?? 0
+    let header = RecordBatchHeader(
+      baseOffset: 0, lastOffsetDelta: 0, baseTimestamp: timestamp, maxTimestamp: timestamp,
+      producerID: producer.id, producerEpoch: producer.epoch, baseSequence: producer.sequence, recordCount: 0)
+    self = try Self.encoded(records, header)
+  }
+
   /// The end marker of a transaction.
   public init(
     ending kind: ControlRecord.Kind, producerID: Int64, producerEpoch: Int16, coordinatorEpoch: Int32,

@@ -247,6 +247,11 @@ struct PartitionRecovery {
     if let cutPosition, let cut {
       end = SegmentScanner.End(position: cutPosition, nextOffset: cut, remainder: .zeros)
     }
+    if cut == nil, end.remainder != .nothing, let early = try shortenedBatch(in: file, active, before: end),
+      early.nextOffset < durableEnd
+    {
+      end = early
+    }
     var reason = "records before \(durableEnd) were durable"
     if cut == nil, end.remainder != .nothing, highWatermark == .missing || highWatermark == .damaged {
       // A power cut does not do this to the file, so nothing suggests that the rest was not durable.
@@ -289,6 +294,28 @@ struct PartitionRecovery {
     return RecoveredPartition(
       segments: segments, writer: writer, first: segments[0].base, end: end.nextOffset, producers: producers,
       aborted: aborted, damage: nil, hasMarker: false)
+  }
+
+  /// Finds a batch whose damaged length has ended it early. A client can make its checksum right even so, and the scan has then
+  /// gone on inside its records: what looks like a torn write after `end` is the rest of the log.
+  private func shortenedBatch(
+    in file: File, _ segment: SegmentInfo, before end: SegmentScanner.End
+  ) throws(FileError) -> SegmentScanner.End? {
+    // The rest of such a batch is followed by another header, so preallocated space need not be read further.
+    let reach = end.position + settings.batchBytesMaximum + RecordBatchHeader.byteCount
+    var bytes = SegmentFileReader(file, count: min(segment.bytes, reach))
+    if try bytes.firstNonzero(from: end.position) >= bytes.count { return nil }
+    bytes = SegmentFileReader(file, count: segment.bytes)
+    var iterator = SegmentIterator(
+      file, fileBytes: segment.bytes, SegmentIterator.Scope(base: segment.base, isContiguous: false))
+    while iterator.position < end.position, let step = try iterator.next() {
+      guard case .bad(let range, let expected, let error) = step,
+        let batch = try DamagedBatch(at: range.lowerBound, in: &bytes),
+        try batch.verifiedBytes(in: &bytes) ?? batch.statedBytes != batch.statedBytes
+      else { continue }
+      return SegmentScanner.End(position: range.lowerBound, nextOffset: expected, remainder: .broken(error))
+    }
+    return nil
   }
 
   /// The offset after the last valid batch that begins after a position; nil if there is none.
@@ -479,7 +506,8 @@ struct SealedSegmentCheck {
   /// Returns the first corruption. An invalid index is rebuilt.
   func run(nextBase: Int64) throws(FileError) -> Corruption? {
     let file = try directory.files.open(directory.log(segment.base), .read)
-    if let start = try lastIndexed(), let end = try scan(file, from: start.position, offset: start.offset),
+    if let start = try lastIndexed(in: file),
+      let end = try scan(file, from: start.position, offset: start.offset),
       end.remainder == .nothing
     {
       return corruption(at: end, nextBase)
@@ -507,11 +535,12 @@ struct SealedSegmentCheck {
 
   /// Position of the last indexed batch, or the segment's start without one; nil if the index is missing or
   /// invalid.
-  private func lastIndexed() throws(FileError) -> (position: Int, offset: Int64)? {
+  private func lastIndexed(in file: File) throws(FileError) -> (position: Int, offset: Int64)? {
     guard
       let index = try IndexFiles.load(directory, base: segment.base, segmentBytes: segment.bytes)
     else { return nil }
-    return (index.offsets.last.map { Int($0.position) } ?? 0, segment.base)
+    guard let last = index.lookup(.max) else { return (0, segment.base) }
+    return try last.confirmed(in: file).map { (Int($0.position), segment.base) }
   }
 
   private func corruption(at end: SegmentScanner.End, _ nextBase: Int64) -> Corruption? {

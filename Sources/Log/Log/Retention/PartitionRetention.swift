@@ -49,8 +49,8 @@ struct PartitionRetention {
     for segment in segments {
       let index = SegmentIndexReader(directory: table.directory, base: segment.base)
       guard let entry = try index.latest() else { continue }
-      let start = try index.position(of: segment.base + Int64(entry.relativeOffset))
       let file = try table.directory.files.open(table.directory.log(segment.base), .read)
+      let start = try index.position(of: segment.base + Int64(entry.relativeOffset), in: file)
       var latest = Int64.min
       _ = try SegmentScanner(isContiguous: false).run(file, from: start, offset: segment.base) { header, _ in
         latest = max(latest, header.maxTimestamp)

@@ -10,6 +10,8 @@ public struct IndexBuilder: Sendable {
   /// The latest timestamp and the offset of its batch; nil before the first batch.
   private(set) var latest: (timestamp: Int64, offset: Int64)?
   private var bytesSinceEntry = 0
+  /// The number of first entries that were read from a file, and may be damaged.
+  private var loadedOffsets = 0
 
   /// Bytes of batches between two entries.
   static let intervalBytes = 4096
@@ -37,6 +39,7 @@ public struct IndexBuilder: Sendable {
     self.base = base
     self.offsets = offsets
     self.times = times
+    loadedOffsets = offsets.count
     latest = times.last.map { ($0.timestamp, base + Int64($0.relativeOffset)) }
     // The distance to the last entry is unknown, so the next entry may come a little late.
     bytesSinceEntry = 0
@@ -75,9 +78,11 @@ public struct IndexBuilder: Sendable {
   }
 
   /// The entry from which a search for `offset` starts: at or before its batch.
-  func entry(of offset: Int64) -> OffsetIndexEntry? {
-    let index = offsets.partitionPoint { Int64($0.relativeOffset) + base <= offset }
-    return index == 0 ? nil : offsets[index - 1]
+  func lookup(_ offset: Int64) -> IndexLookup? {
+    let index = offsets.partitionPoint { Int64($0.relativeOffset) + base <= offset } - 1
+    if index < 0 { return nil }
+    if index >= loadedOffsets { return IndexLookup(offsets[index], after: offsets[index]) }
+    return IndexLookup(offsets[index], after: index == 0 ? nil : offsets[index - 1])
   }
 
   /// The offset from which a search for the first record at or after a time starts.
@@ -127,7 +132,7 @@ final class ActiveIndex: Sendable {
   /// The arrays are copied on write, so the files can be written from this without the lock.
   var entries: IndexBuilder { builder.withLock { $0 } }
 
-  func entry(of offset: Int64) -> OffsetIndexEntry? { builder.withLock { $0.entry(of: offset) } }
+  func lookup(_ offset: Int64) -> IndexLookup? { builder.withLock { $0.lookup(offset) } }
   func offset(before timestamp: Int64) -> Int64 { builder.withLock { $0.offset(before: timestamp) } }
   var latestTimestamp: Int64? { builder.withLock { $0.latest?.timestamp } }
 }

@@ -222,6 +222,38 @@ extension IndexFiles {
   }
 }
 
+/// An entry of the offset index that is not trusted yet. The index has no checksum, and a damaged position may lead into a record,
+/// where a client has put the bytes of a batch.
+struct IndexLookup {
+  private let entry: OffsetIndexEntry
+  private let start: Int
+
+  /// - Parameter previous: the entry before it; nil for the first. An entry that never was in a file confirms itself.
+  init(_ entry: OffsetIndexEntry, after previous: OffsetIndexEntry?) {
+    self.entry = entry
+    start = Int(previous?.position ?? 0)
+  }
+
+  /// The entry, if the lengths of the batches from the previous one on lead to it. Their headers are within one interval, so this
+  /// takes one small read however large the batches are.
+  func confirmed(in segment: File) throws(FileError) -> OffsetIndexEntry? {
+    let (target, prefixBytes) = (Int(entry.position), 12)
+    var position = start
+    while position < target {
+      let blockStart = position
+      var block = ByteBuffer()
+      try segment.read(into: &block, count: IndexBuilder.intervalBytes + prefixBytes, at: blockStart)
+      if block.count < prefixBytes { return nil }
+      while position < target, position - blockStart + prefixBytes <= block.count {
+        let length = block.bigEndianInt32(at: position - blockStart + 8)
+        if length < RecordBatchHeader.batchLengthMinimum { return nil }
+        position += prefixBytes + Int(length)
+      }
+    }
+    return position == target ? entry : nil
+  }
+}
+
 /// Looks up entries in a sealed segment's index files by binary search on disk, without caching. A missing or
 /// invalid index yields the start of the segment, which is slower but correct.
 struct SegmentIndexReader {
@@ -229,22 +261,22 @@ struct SegmentIndexReader {
   let base: Int64
 
   /// The entry from which a search for `offset` starts.
-  func entry(of offset: Int64) throws(FileError) -> OffsetIndexEntry? {
+  func lookup(_ offset: Int64) throws(FileError) -> IndexLookup? {
     try last(in: directory.index(base), of: OffsetIndexEntry.self) {
       Int64($0.relativeOffset) <= offset - base
-    }
+    }.map { IndexLookup($0.entry, after: $0.previous) }
   }
 
-  /// The position of that entry.
-  func position(of offset: Int64) throws(FileError) -> Int {
-    try entry(of: offset).map { Int($0.position) } ?? 0
+  /// The position of that entry, if the segment's file confirms it; otherwise 0.
+  func position(of offset: Int64, in segment: File) throws(FileError) -> Int {
+    Int(try lookup(offset)?.confirmed(in: segment)?.position ?? 0)
   }
 
   /// The offset from which a search for the first record at or after a time starts.
   func offset(before timestamp: Int64) throws(FileError) -> Int64 {
     let entry = try last(in: directory.timeIndex(base), of: TimeIndexEntry.self) {
       $0.timestamp < timestamp
-    }
+    }?.entry
     return base + Int64(entry?.relativeOffset ?? 0)
   }
 
@@ -253,14 +285,14 @@ struct SegmentIndexReader {
 
   /// The last entry of the time index.
   func latest() throws(FileError) -> TimeIndexEntry? {
-    try last(in: directory.timeIndex(base), of: TimeIndexEntry.self) { _ in true }
+    try last(in: directory.timeIndex(base), of: TimeIndexEntry.self) { _ in true }?.entry
   }
 
-  /// The last entry for which `isBefore` is true. The index is partitioned: those for which it is true come
-  /// first.
+  /// The last entry for which `isBefore` is true, and the one before it. The index is partitioned: those for which it is
+  /// true come first.
   private func last<Entry: IndexEntry>(
     in path: FilePath, of type: Entry.Type, _ isBefore: (Entry) -> Bool
-  ) throws(FileError) -> Entry? {
+  ) throws(FileError) -> (entry: Entry, previous: Entry?)? {
     let file: File
     do {
       file = try directory.files.open(path, .read)
@@ -278,7 +310,7 @@ struct SegmentIndexReader {
 
   private func last<Entry: IndexEntry>(
     in file: File, of type: Entry.Type, _ isBefore: (Entry) -> Bool
-  ) throws(FileError) -> Entry? {
+  ) throws(FileError) -> (entry: Entry, previous: Entry?)? {
     var low = 0
     var high = try file.status().bytes / Entry.byteCount
     var found: Entry?
@@ -292,8 +324,9 @@ struct SegmentIndexReader {
         high = middle
       }
     }
+    let previous = low >= 2 ? try entry(type, at: low - 2, in: file) : nil
     try file.close()
-    return found
+    return found.map { ($0, previous) }
   }
 
   private func entry<Entry: IndexEntry>(

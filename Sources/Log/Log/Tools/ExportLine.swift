@@ -51,7 +51,8 @@ public struct ExportedRecord: Equatable, Sendable {
 public enum ExportLine: Equatable, Sendable {
   case header(ExportHeader)
   case record(ExportedRecord)
-  case end(records: Int)
+  /// `uncommitted` counts the records of aborted and open transactions, which an export leaves out.
+  case end(records: Int, uncommitted: Int = 0)
 
   public static let version = 1
 
@@ -69,13 +70,17 @@ public enum ExportLine: Equatable, Sendable {
     case .record(let record):
       RecordJSON(showingEventsBy: nil).append(
         record.stored, partition: record.partition, topic: nil, to: &buffer)
-    case .end(let records):
+    case .end(let records, let uncommitted):
       buffer.appendJSON { (writer: inout JSONWriter) in
         writer.beginObject()
         writer.key("varve_export_end")
         writer.integer(Self.version)
         writer.key("records")
         writer.integer(records)
+        if uncommitted > 0 {
+          writer.key("uncommitted")
+          writer.integer(uncommitted)
+        }
         writer.endObject()
       }
     }
@@ -136,6 +141,7 @@ private struct ExportLineMembers {
   private var exportedAt: Int64?
   private var settings: [ExportHeader.Setting] = []
   private var records: Int?
+  private var uncommitted = 0
   private var partition: Int?
   private var offset: Int64?
   private var timestamp: Int64?
@@ -204,6 +210,8 @@ private struct ExportLineMembers {
       exportedAt = try reader.readInteger()
     } else if reader.textEquals("records") {
       records = try reader.readInteger()
+    } else if reader.textEquals("uncommitted") {
+      uncommitted = try reader.readInteger()
     } else if reader.textEquals("settings") {
       try reader.beginObject()
       while try reader.nextKey() {
@@ -255,7 +263,7 @@ private struct ExportLineMembers {
     if let endVersion {
       guard endVersion == ExportLine.version else { throw .unknownVersion(endVersion) }
       guard let records, records >= 0 else { throw malformed("has no number of records") }
-      return .end(records: records)
+      return .end(records: records, uncommitted: max(0, uncommitted))
     }
     return .record(try record())
   }

@@ -21,7 +21,30 @@ public struct LogDirectory: Sendable {
     } catch {
       throw .file(error)
     }
-    throw .malformedFile(path: path, reason: "is not a log: it has no \(metadata)")
+    if try partitionDirectories().isEmpty {
+      throw .malformedFile(path: path, reason: "is not a log: it has no \(metadata)")
+    }
+    throw .malformedFile(
+      path: path,
+      reason:
+        "has partitions, but its topic list \(metadata) is missing: restore that from a backup, or rebuild it "
+        + "without the positions of consumers with `varve log repair \(TopicName.metadata)`")
+  }
+
+  /// Creates an empty topic list beside partitions that have lost theirs, so that a repair can rebuild it.
+  ///
+  /// - Returns: false if the list exists, or there are no partitions.
+  public static func createMissingTopicList(at path: FilePath, files: any FileSystem) throws(LogError) -> Bool
+  {
+    let id = PartitionID(.metadata, 0)
+    let found = try partitionDirectories(at: path, files)
+    if found.isEmpty || found.contains(id) { return false }
+    let lock = try LogError.wrapFileErrors { () throws(FileError) in
+      try FileLock(files, at: path / lockName, as: .current(time: SystemTime()))
+    }
+    try TopicDirectories(path: path, files: files).createOrLabel(id, topicID: EventLogOpener.metadataID)
+    do throws(FileError) { try lock.release() } catch { throw .file(error) }
+    return true
   }
 
   // MARK: Topics and consumers
@@ -74,7 +97,13 @@ public struct LogDirectory: Sendable {
 
   /// Partitions with a directory, even if the internal topic does not list them.
   public func partitionDirectories() throws(LogError) -> [PartitionID] {
-    return try LogError.wrapFileErrors { () throws(FileError) in
+    try Self.partitionDirectories(at: path, files)
+  }
+
+  private static func partitionDirectories(
+    at path: FilePath, _ files: any FileSystem
+  ) throws(LogError) -> [PartitionID] {
+    try LogError.wrapFileErrors { () throws(FileError) in
       try files.list(path).filter { $0.kind == .directory }
         .compactMap { PartitionID(directoryName: $0.name) }.sorted()
     }

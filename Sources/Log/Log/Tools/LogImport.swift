@@ -5,6 +5,9 @@ import Core
 ///
 /// To this end every append is idempotent, with a producer ID derived from the export's id. That requires the
 /// same batches in each run, so their limits are fixed and depend only on the export.
+///
+/// The records were in a topic once, perhaps under other settings or compressed, so the topic's rules for new records do not
+/// apply: its limits of size, its need for keys, and the time of the append.
 public struct LogImport {
   /// The partition of an imported record.
   public enum Placement: Hashable, Sendable {
@@ -79,8 +82,8 @@ public struct LogImport {
     guard var batch = pending[index], !batch.records.isEmpty else { return }
     let sequence = ProducerSequence(id: producer, sequence: batch.sequence)
     do throws(LogError) {
-      let receipt = try await topic.partitions[index].append(
-        batch.records, AppendOptions(producer: sequence))
+      let partition = topic.partitions[index]
+      let receipt = try await partition.append(Self.encode(batch.records, by: sequence, for: partition))
       if receipt.isDuplicate {
         summary.duplicates += receipt.count
       } else {
@@ -95,6 +98,20 @@ public struct LogImport {
     batch.records.removeAll(keepingCapacity: true)
     batch.bytes = 0
     pending[index] = batch
+  }
+
+  private static func encode(
+    _ records: [Record], by producer: ProducerSequence, for partition: Partition
+  ) throws(LogError) -> AdmittedBatch {
+    let batch = try RecordBatch(records, by: producer)
+    do throws(RecordError) {
+      var admitted = try AdmittedBatch(
+        batch, needsKeys: false, payloadBytesMaximum: RecordLimits.payloadBytesMaximum)
+      admitted.isImported = true
+      return try admitted.compressed(partition.settings.compression)
+    } catch {
+      throw .record(partition.id, partition.nextOffset, error)
+    }
   }
 
   private func partition(for exported: ExportedRecord) throws(LogError) -> Int {

@@ -239,7 +239,7 @@ struct PartitionAnalysis {
       }
       report(analysis.path, at: iterator.position)
     }
-    analysis.misplaced = iterator.misplaced
+    (analysis.misplaced, analysis.uncertain) = (iterator.misplaced, iterator.uncertain)
     index?.finish()
     analysis.indexIssues = index?.issues ?? []
   }
@@ -335,11 +335,13 @@ extension PartitionAnalysis {
         }
         expected = run.offsets.upperBound
       case .bad(let range, let offset, let error):
+        let doubt = segment.uncertain.contains(range.lowerBound) ? ", and their end is uncertain" : ""
         issues.append(
           VerificationIssue(
             .damage, segment.path, at: range.lowerBound, expected: "a batch with offset \(offset) or after",
             found:
-              "\(error.description); \(range.count) bytes up to \(range.upperBound) are not a valid batch"))
+              "\(error.description); \(range.count) bytes up to \(range.upperBound) are not a valid batch\(doubt)"
+          ))
       case .zeros(let range):
         if !segment.isActive {
           issues.append(

@@ -166,7 +166,7 @@ extension DirectorySource {
     if entry.swap == nil, let last = try index.latest() {
       latest = last.timestamp
       if !isActive { return (0, latest) }
-      start = try index.position(of: entry.base + Int64(last.relativeOffset))
+      start = try index.position(of: entry.base + Int64(last.relativeOffset), in: file)
     }
     var bytes = start
     let scanner = SegmentScanner(checksums: false, isContiguous: false)

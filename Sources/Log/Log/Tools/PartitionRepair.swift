@@ -14,7 +14,7 @@ public struct PartitionRepair: Sendable {
     /// Keeps valid batches after the corruption, with a gap before them; otherwise the partition is
     /// truncated.
     public var salvage = true
-    /// False leaves the partition as it is if the repair would lose records.
+    /// False leaves the partition as it is if the repair would lose records, or keep uncertain ones.
     public var allowsLoss = true
     /// Treats all missing offsets as corruption, or none. By default those are that compaction does not explain.
     public var contiguous: Bool?
@@ -52,7 +52,7 @@ public struct PartitionRepair: Sendable {
     }
     let swaps = try finishSwaps()
     var plan = try plan(ownsLock: true, progress)
-    plan.isExecuted = options.allowsLoss || plan.lost.isEmpty
+    plan.isExecuted = options.allowsLoss || (plan.lost.isEmpty && !plan.isUncertain)
     let path = partition.directory.path
     if plan.isExecuted && !plan.lost.isEmpty && path.name == PartitionID(.metadata, 0).directoryName {
       // Any topic may have lost its newest settings. The holds come first, because the repair may be interrupted.
@@ -113,7 +113,8 @@ extension RepairPlan {
   func adding(_ earlier: [RepairStep]) -> RepairPlan {
     RepairPlan(
       partition: partition, issues: issues, steps: earlier + steps, aside: aside, lost: lost, doubts: doubts,
-      extent: extent, isExecuted: isExecuted, segmentActions: segmentActions, gaps: gaps,
+      isUncertain: isUncertain, extent: extent, isExecuted: isExecuted, segmentActions: segmentActions,
+      gaps: gaps,
       endBefore: endBefore, isCutting: isCutting, aborted: aborted)
   }
 }

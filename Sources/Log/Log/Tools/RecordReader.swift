@@ -7,40 +7,63 @@ public enum ReadEnd: Hashable, Sendable {
   case time(Int64)
 }
 
-/// Reads the records of a partition one by one, from a start to an end.
+/// Reads the records of a partition one by one, from a start to an end. Records of transactions are returned only if these are
+/// committed.
 public struct RecordReader: Sendable {
   public let partition: PartitionID
   /// True once an end was reached.
   public private(set) var isFinished = false
 
+  /// The number of records that were left out, because their transaction is aborted, or open at the snapshot.
+  public private(set) var uncommitted = 0
+
   private var batches: BatchReader
+  private var outcomes: TransactionOutcomes
+  /// A batch that waits for the end of its transaction.
+  private var held: RecordBatch?
   private let start: LogOffset
   private let ends: [ReadEnd]
   /// The remaining records of the current batch, the last one first.
   private var pending: [StoredRecord] = []
+  private var isCommitted = true
 
   /// - Parameters:
   ///   - batches: a reader at the start offset.
   ///   - ends: the first one that is reached counts; without any, reading can always continue.
-  public init(_ batches: BatchReader, of partition: PartitionID, ends: [ReadEnd] = []) {
+  ///   - snapshot: another end, the partition's at some moment. Transactions that were open then are left out. Without it, the
+  ///     reader waits at an open transaction.
+  public init(
+    _ batches: BatchReader, of partition: PartitionID, ends: [ReadEnd] = [], snapshot: LogOffset? = nil
+  ) {
     self.batches = batches
     self.partition = partition
-    self.ends = ends
+    self.ends = ends + (snapshot.map { [.offset($0)] } ?? [])
+    outcomes = TransactionOutcomes(batches.source, snapshot: snapshot)
     start = batches.nextOffset
   }
 
   /// All records before this offset were read.
-  public var nextOffset: LogOffset { batches.nextOffset }
+  public var nextOffset: LogOffset {
+    held.map { max(start, LogOffset($0.header.baseOffset)) } ?? batches.nextOffset
+  }
+
+  /// After `next` has returned nil, it returns more only once the partition has this offset.
+  public var awaitedOffset: LogOffset { (held == nil ? nil : outcomes.nextOffset) ?? batches.nextOffset }
 
   /// The next record; nil at the end, or if there is none at the moment.
   public mutating func next() throws(LogError) -> StoredRecord? {
     while !isFinished {
       guard let record = pending.popLast() else {
-        if isAtEndOffset(batches.nextOffset.value) {
+        if isAtEndOffset(nextOffset.value) {
           isFinished = true
           return nil
         }
-        guard let batch = try batches.next() else { return nil }
+        guard let batch = try nextBatch() else { return nil }
+        guard let outcome = try outcomes.isCommitted(batch.header) else {
+          held = batch
+          return nil
+        }
+        (held, isCommitted) = (nil, outcome)
         pending = try records(of: batch).reversed()
         continue
       }
@@ -49,9 +72,15 @@ public struct RecordReader: Sendable {
         isFinished = true
         return nil
       }
-      return record
+      if isCommitted { return record }
+      uncommitted += 1
     }
     return nil
+  }
+
+  private mutating func nextBatch() throws(LogError) -> RecordBatch? {
+    if let held { return held }
+    return try batches.next()
   }
 
   private func records(of batch: RecordBatch) throws(LogError) -> [StoredRecord] {
@@ -68,6 +97,46 @@ public struct RecordReader: Sendable {
 
   private func isAtEndTime(_ timestamp: Int64) -> Bool {
     ends.contains { if case .time(let end) = $0 { timestamp >= end } else { false } }
+  }
+}
+
+/// Reads ahead of another reader to the end markers of its transactions. The `.txnindex` files do not cover the active segment.
+private struct TransactionOutcomes: Sendable {
+  private let source: any BatchSource
+  private let snapshot: LogOffset?
+  /// Nil until the first transaction, so that other topics are read only once.
+  private var ahead: BatchReader?
+  /// The markers between the two readers, by producer.
+  private var markers: [Int64: ArraySlice<(offset: Int64, isAbort: Bool)>] = [:]
+
+  init(_ source: any BatchSource, snapshot: LogOffset?) {
+    self.source = source
+    self.snapshot = snapshot
+  }
+
+  /// The offset before which all markers are known.
+  var nextOffset: LogOffset? { ahead?.nextOffset }
+
+  /// Nil if the batch's transaction is open, and there is no snapshot. Batches must be asked for in their order.
+  mutating func isCommitted(_ header: RecordBatchHeader) throws(LogError) -> Bool? {
+    guard header.attributes.isTransactional else { return true }
+    if ahead == nil {
+      var options = BatchReader.Options()
+      options.controlBatches = true
+      ahead = try BatchReader(source, from: LogOffset(header.nextOffset), options: options)
+    }
+    while true {
+      if let marker = markers[header.producerID]?.first {
+        if marker.offset > header.baseOffset { return !marker.isAbort }
+        markers[header.producerID]?.removeFirst()
+        continue
+      }
+      if let snapshot, let nextOffset, nextOffset >= snapshot { return false }
+      guard let batch = try ahead?.next() else { return snapshot == nil ? nil : false }
+      guard batch.header.attributes.isControl, batch.header.recordCount > 0 else { continue }
+      let isAbort = batch.bytes.withReadableBytes { ControlRecord.isAbort($0) }
+      markers[batch.header.producerID, default: []].append((batch.header.baseOffset, isAbort))
+    }
   }
 }
 

@@ -14,6 +14,8 @@ public struct RepairPlan: Sendable {
   /// A sentence for each consequence of the loss, such as a transaction that may have lost its end marker, and whose outcome is
   /// therefore uncertain.
   public internal(set) var doubts: [String]
+  /// True if batches are kept that may be bytes of a damaged batch's records. `doubts` names them.
+  public let isUncertain: Bool
   /// The range of offsets after the repair.
   public let extent: OffsetRange
 

@@ -17,6 +17,8 @@ struct RepairPlanner {
   private(set) var cut: Int64?
   /// True if there were invalid bytes since the last batch kept.
   private var followsInvalidData = false
+  /// A sentence for each segment with kept batches that may be bytes of a record.
+  private(set) var doubts: [String] = []
 
   init(_ analysis: PartitionAnalysis, salvages: Bool) {
     self.analysis = analysis
@@ -62,6 +64,7 @@ struct RepairPlanner {
       return
     }
     let (kept, isWhole) = keep(segment)
+    noteDoubt(in: segment)
     if isWhole {
       end = max(end ?? segment.base, segment.end)
       return
@@ -72,6 +75,16 @@ struct RepairPlanner {
       ? "it has no batch to keep"
       : "\(kept.reduce(0) { $0 + $1.batches }) of its batches are kept"
     action.rebuildsIndex = !kept.isEmpty
+  }
+
+  private mutating func noteDoubt(in segment: SegmentAnalysis) {
+    for case .bad(let range, let offset, _) in segment.regions
+    where segment.uncertain.contains(range.lowerBound) && offset < cut ?? .max {
+      doubts.append(
+        "the end of the damage at \(range.lowerBound) of \(segment.path) is uncertain: the batches that are kept around "
+          + "offset \(offset) may be bytes that a client has put into a record")
+      return
+    }
   }
 
   /// The runs of a segment to keep; `isWhole` if that is all of it.
@@ -225,7 +238,8 @@ struct RepairPlanBuilder {
     let first = analysis.segments.isEmpty ? end : analysis.extent.first.value
     return RepairPlan(
       partition: analysis.partition.id, issues: analysis.issues + sideFileIssues, steps: unique(steps),
-      aside: nil, lost: planner.lost, doubts: transactions?.doubts ?? [],
+      aside: nil, lost: planner.lost, doubts: planner.doubts + (transactions?.doubts ?? []),
+      isUncertain: !planner.doubts.isEmpty,
       extent: OffsetRange(first: LogOffset(min(first, end)), end: LogOffset(end)),
       segmentActions: planner.segmentActions,
       gaps: gaps, endBefore: planner.endBefore, isCutting: isCutting,

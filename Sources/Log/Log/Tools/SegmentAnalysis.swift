@@ -34,6 +34,8 @@ struct SegmentAnalysis {
   var unreadable: [(position: Int, error: RecordError)] = []
   /// Batches of the runs whose base offsets have to be corrected.
   var misplaced: [SegmentIterator.Misplaced] = []
+  /// The positions of the invalid regions whose end is a guess.
+  var uncertain: Set<Int> = []
   var indexIssues: [VerificationIssue] = []
 
   /// Regions of one segment that are recorded.

@@ -48,6 +48,8 @@ struct SegmentIterator {
   /// True after invalid bytes, which explain missing offsets.
   private var followsInvalidData = false
   private(set) var misplaced: [Misplaced] = []
+  /// The positions of the invalid regions whose end is a guess. The batches next to one may be bytes of a record.
+  private(set) var uncertain: Set<Int> = []
 
   init(_ file: File, fileBytes: Int, _ scope: Scope) {
     self.scope = scope
@@ -199,16 +201,16 @@ struct SegmentIterator {
     }
     let begin = position
     var search = BatchSearch(expected: expected, bound: bound, fileBytes: bytes.count)
-    var next: Int?
-    // If the length is valid the next batch follows directly. This avoids false matches inside the records.
-    if let header = BatchDetector.header(try bytes.window(at: begin, minimum: RecordBatchHeader.byteCount)),
-      header.totalBytes <= bytes.count - begin,
-      try search.isBatch(&bytes, at: begin + header.totalBytes)
-    {
-      next = begin + header.totalBytes
+    let next: Int?
+    if let end = try DamagedBatch(at: begin, in: &bytes)?.end(in: &bytes, &search) {
+      next = end.position
+      if !end.isCertain { uncertain.insert(begin) }
     } else {
       next = try search.run(&bytes, from: start)
+      if next != nil { uncertain.insert(begin) }
     }
+    // An earlier batch has the offsets of this one, and may be the false one.
+    if case .offsetOutOfOrder = error { uncertain.insert(begin) }
     position = next ?? bytes.count
     followsInvalidData = true
     return .bad(begin..<position, expected: expected, error)
@@ -283,7 +285,7 @@ enum BatchDetector {
   }
 }
 
-/// Searches for the next batch after invalid bytes.
+/// Searches for the next batch after invalid bytes. What it finds may be part of a record, whose bytes a client has chosen.
 struct BatchSearch {
   /// The lowest valid base offset.
   let expected: Int64

@@ -230,7 +230,7 @@ extension CommandProcessor {
       logger.warning(
         "read model commit failed, recovering from the log",
         ["projection": .string(domain.name.text), "cause": .error(error)])
-      return await recoverTables()
+      return await recoverTables(through: decided.next)
     }
     if decided.records.isEmpty { return nil }
     precondition(decided.isAppended, "tables are committed only with events that are in the log")
@@ -246,7 +246,7 @@ extension CommandProcessor {
   }
 
   /// Applies a durable batch whose database transaction failed.
-  private func recoverTables() async -> EngineError? {
+  private func recoverTables(through end: Int64) async -> EngineError? {
     do throws(EngineError) {
       try await follower.value.catchUp()
       return nil
@@ -256,6 +256,7 @@ extension CommandProcessor {
         ["projection": .string(domain.name.text), "cause": .error(error)])
       // No command may be decided on outdated tables, and the callers of this batch can see why they lack its events.
       halt(error)
+      follower.value.notifier.recordMissing(before: end, because: error)
       return error
     }
   }

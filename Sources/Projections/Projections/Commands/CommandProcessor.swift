@@ -223,7 +223,20 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       } catch {
         damage.note(error)
         state.withLock { $0.refusal = error }
+        if case .database = error { await recordMissingEvents(because: error) }
       }
+    }
+  }
+
+  /// Keeps queries from tables that could not catch up. An earlier process may have acknowledged the events that they lack.
+  private func recordMissingEvents(because cause: EngineError) async {
+    let follower = follower.value
+    do {
+      let end = try await follower.source.extent(of: partition.id).end.value
+      follower.notifier.recordMissing(before: end, because: cause)
+    } catch {
+      // The tables have failed at one event at least.
+      follower.notifier.recordMissing(before: follower.next + 1, because: cause)
     }
   }
 

@@ -36,6 +36,22 @@ public struct EventFeed<Event: DomainEvent>: Sendable {
     }
   }
 
+  /// The position after the events that were returned.
+  public var position: ConsistencyToken { ConsistencyToken(partition, next: LogOffset(next)) }
+
+  /// Waits for the next batch of the log and returns its events, even if the tables lack them: for a change that must hold while
+  /// the tables cannot be written. An undecodable event is passed.
+  public mutating func nextAppended() async throws(EngineError) -> [Event] {
+    var batch = EventBatch<Event>(from: next)
+    do {
+      try await reader.read(into: &batch, maximum: 1, waiting: true)
+    } catch {
+      throw .log(error)
+    }
+    next = batch.failure.map { $0.offset + 1 } ?? batch.next
+    return batch.events
+  }
+
   private mutating func nextBatch() async throws(EngineError) -> [FeedEvent<Event>] {
     var batch = EventBatch<Event>(from: next)
     do {

@@ -108,9 +108,12 @@ final class ActiveReadModel: Sendable {
     if let position {
       guard let notifier = notifiers[position.partition] else { throw .foreignPosition(position) }
       guard await notifier.wait(for: position.next.value, timeout: timeout) else {
+        try requireCurrent()
         throw .tooEarly(position, reached: LogOffset(notifier.next))
       }
     }
+    // Before the snapshot is taken, since the tables may catch up right after it.
+    try requireCurrent()
     while true {
       let store = store
       let output: Output
@@ -126,6 +129,13 @@ final class ActiveReadModel: Sendable {
       guard let missing = await awaitDurable() else { return output }
       if Task.isCancelled { throw .database(.cancelled) }
       throw .tooEarly(missing, reached: LogOffset(notifier(missing.partition).next))
+    }
+  }
+
+  /// Tables that lack acknowledged events would hide a client's own write, or grant a right that was revoked.
+  private func requireCurrent() throws(QueryError) {
+    for (partition, notifier) in notifiers {
+      if let cause = notifier.causeOfMissing { throw .outdated(partition, cause: cause) }
     }
   }
 

@@ -199,6 +199,8 @@ public enum QueryError: Error, Equatable, Sendable {
   case database(DatabaseError)
   /// The tables did not reach the requested position in time.
   case tooEarly(ConsistencyToken, reached: LogOffset)
+  /// The tables have failed to take events of the log, and answer no query until they have them.
+  case outdated(PartitionID, cause: EngineError)
   /// The position belongs to another topic.
   case foreignPosition(ConsistencyToken)
 }
@@ -209,6 +211,7 @@ extension QueryError: CustomStringConvertible {
     case .database(let error): "\(error)"
     case .tooEarly(let position, let reached):
       "the tables are at \(position.partition)@\(reached) and have not reached \(position): retry later"
+    case .outdated(let partition, let cause): "the tables lack the newest events of \(partition): \(cause)"
     case .foreignPosition(let position): "\(position) is not a position of this read model"
     }
   }

@@ -1,5 +1,6 @@
 public import Log
 import Runtime
+import Synchronization
 
 /// A position in a partition for read-your-writes consistency: each reply carries one, and a read can require
 /// that the tables have reached it.
@@ -45,6 +46,8 @@ final class PositionNotifier: Sendable {
     var ahead: Int64
     /// True if the log failed to sync the events before `ahead`.
     var isStalled = false
+    /// The end of the events that the log has and the tables could not take, with the reason.
+    var missing: (end: Int64, cause: EngineError)?
     var isClosed = false
     var serial: UInt64 = 0
     var waiting: [UInt64: Waiting] = [:]
@@ -54,6 +57,8 @@ final class PositionNotifier: Sendable {
   static let waitersMaximum = 65_536
 
   private let state: LockedValue<State>
+  /// Spares reads the lock while nothing is missing.
+  private let isBehind = Atomic(false)
   private let time: any TimeSource
 
   init(_ next: Int64, time: any TimeSource) {
@@ -72,11 +77,31 @@ final class PositionNotifier: Sendable {
     let reached = state.withLock { state -> [Waiter<Bool>] in
       state.next = max(state.next, next)
       if state.next >= state.ahead { state.isStalled = false }
+      if let missing = state.missing, state.next >= missing.end {
+        state.missing = nil
+        isBehind.store(false, ordering: .releasing)
+      }
       let done = state.waiting.filter { $0.value.next <= state.next }
       for serial in done.keys { state.waiting[serial] = nil }
       return done.values.map(\.waiter)
     }
     EventLoop.coalescingWakeups { for waiter in reached { waiter.resume(returning: true) } }
+  }
+
+  // MARK: Tables behind the log
+
+  /// Records that the tables have failed to take the events before `end`. It holds until the position gets there.
+  func recordMissing(before end: Int64, because cause: EngineError) {
+    state.withLock { state in
+      if end <= state.next { return }
+      state.missing = (max(end, state.missing?.end ?? end), cause)
+      isBehind.store(true, ordering: .releasing)
+    }
+  }
+
+  /// The reason why the tables lack events of the log; nil unless they have failed to take them.
+  var causeOfMissing: EngineError? {
+    isBehind.load(ordering: .acquiring) ? state.withLock { $0.missing?.cause } : nil
   }
 
   // MARK: Tables ahead of the log

@@ -137,12 +137,16 @@ import Testing
         let accepted = try await accounts.submit(.open("b", balance: 7), id: ByteBuffer("b"))
         #expect(accepted.reply.balance == 7 && accepted.position.next == 2)
         #expect(try log.events(of: fixture.topic).count == 2)
-        #expect(try await accounts.balances() == ["a": 100])
-        await #expect(throws: QueryError.tooEarly(accepted.position, reached: 1)) {
-          try await accounts.read(atLeast: accepted.position, timeout: .milliseconds(1)) {
-            _ throws(DatabaseError) in
+        // The tables lack an acknowledged event, so they answer no query.
+        for position in [nil, accepted.position] {
+          let failure = await #expect(throws: QueryError.self) {
+            try await accounts.read(atLeast: position, timeout: .milliseconds(1)) { _ throws(DatabaseError) in
+            }
           }
+          #expect(failure?.description.contains("disk is full") == true)
         }
+        var feed = try accounts.events(from: accounts.positions[0])
+        #expect(try await feed.nextAppended().count == 1 && feed.position == accepted.position)
         // The tables lack account b, so no command may be refused because of that.
         for command in [
           AccountCommand.move(from: "b", to: "a", cents: 1), .open("b", balance: 9), .ensure("b"),

@@ -86,7 +86,7 @@ extension RPCError {
 }
 
 extension SyncService {
-  /// Handles a pull. Spaces that cannot be read are skipped.
+  /// Handles a pull. Spaces that the caller may not read are skipped.
   func pull(
     _ call: PullCall, _ connection: SyncConnection, _ chunks: inout ChunkWriter
   ) async throws(RPCError) -> PullResult {
@@ -100,6 +100,8 @@ extension SyncService {
         let state = try await authorizer.open(space, toRead: credentials)
         if entry.since > state.cursor { await renewCursors(of: space, after: entry.since, credentials) }
       } catch {
+        // Skipping the space would tell the client that it has everything.
+        if case .unavailable = error { throw RPCError(error) }
         if case .otherServer(let server) = error {
           granted.insert(space)
           try await pull(space, entry, at: server, connection, &chunks)

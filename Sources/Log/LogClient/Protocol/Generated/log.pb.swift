@@ -41,10 +41,10 @@ public enum Varve_Log_V1_AppendDurability: Protobuf.Enum, CaseIterable {
 /// Encoding of records in responses.
 public enum Varve_Log_V1_ReadForm: Protobuf.Enum, CaseIterable {
   public typealias RawValue = Int
-  /// Single records.
+  /// Single records. Those of aborted transactions are left out. At those of an open one Read ends, and Tail waits.
   case records // = 0
   /// Batches in the format of the log's segments (Kafka's record batch, version 2), encrypted and compressed as
-  /// stored.
+  /// stored. They include those of aborted and open transactions, which have the transactional attribute, but no end markers.
   case batches // = 1
   case UNRECOGNIZED(Int)
 

@@ -1,0 +1,86 @@
+"""Records that readers must not be shown, and events that they must not miss."""
+
+import json
+
+import pytest
+from confluent_kafka import Producer
+
+from ..harness import PATIENCE, Node, free_port, run
+from ..sync.accounts import IdentityProvider
+from .sweep_grpc import Log
+from .test_principals import access, api
+from .test_sync_server import Client, Server
+from .test_topics import fill_disk
+
+TEMPORARY_FAILURE = 75
+
+
+def mount_small_disk(node):
+    node.data.mkdir()
+    run(["mount", "-t", "tmpfs", "-o", "size=32m,mode=700", "tmpfs", node.data])
+
+
+@pytest.mark.needs("root")
+def test_a_revocation_holds_while_its_tables_are_on_a_full_disk(folder):
+    with Node(folder) as node:
+        mount_small_disk(node)
+        node.run("log", "topic", "create", "jobs")
+        node.start()
+        anna, ben = (access(node, "add", name, "--right=manage") for name in ("anna", "ben"))
+        fill_disk(node.data / "filler")
+        assert access(node, "revoke", "anna") == "revoked anna"
+        assert [api(node, token, path="/topics")[0] for token in (anna, ben)] == [401, 200]
+        assert "disk is full" in access(node, "list", code=TEMPORARY_FAILURE)
+        node.run("status", code=3)
+        node.run("log", "topic", "delete", "jobs", "--yes")
+        (node.data / "filler").unlink()
+        node.wait_until("the tables", lambda: api(node, ben)[0] == 200)
+        assert "anna" not in access(node, "list")
+
+
+@pytest.mark.needs("root")
+def test_a_pull_fails_while_the_tables_lack_an_acknowledged_push(folder):
+    provider = IdentityProvider()
+    provider.open()
+    with Server(folder, provider.url) as server, server.sockets:
+        mount_small_disk(server)
+        alice = Client(server.start(), "alice")
+        assert alice.push(b"one")["ok"]
+        fill_disk(server.data / "filler")
+        assert alice.push(b"two")["ok"]
+        assert alice.call("pull", spaces=[{"id": alice.space, "since": 0}]) == "internal"
+        (server.data / "filler").unlink()
+        server.wait_until("both records", lambda: alice.pull() == [b"one", b"two"])
+    provider.close()
+
+
+def test_readers_leave_out_aborted_and_open_transactions(folder):
+    kafka, grpc = free_port(), free_port()
+    settings = {"kafka.listen": f"127.0.0.1:{kafka}", "grpc.listen": f"127.0.0.1:{grpc}", "access.anonymous": "manage"}
+    with Node(folder, settings).start() as node:
+        node.run("log", "topic", "create", "jobs")
+        producer = Producer(
+            {"bootstrap.servers": f"127.0.0.1:{kafka}", "transactional.id": "one", "transaction.timeout.ms": 900_000}
+        )
+        producer.init_transactions(PATIENCE)
+        for value, end in [("committed", producer.commit_transaction), ("aborted", producer.abort_transaction), ("open", None)]:
+            producer.begin_transaction()
+            producer.produce("jobs", value)
+            assert producer.flush(PATIENCE) == 0
+            if end:
+                end(PATIENCE)
+
+        export = node.run("log", "export", "jobs")
+        assert "transactions left out: 2" in export.stderr
+        assert [json.loads(line)["value"] for line in export.stdout.splitlines()[1:-1]] == ["committed"]
+        assert node.run("log", "cat", "jobs", "--value-only").stdout.split() == ["committed"]
+        log = Log(grpc)
+
+        def values(name, **request):
+            responses = log.responses(name, {"topic": "jobs", "beginning": True} | request, PATIENCE, None)
+            return [record.value for response in responses for record in response.records]
+
+        assert values("Read") == [b"committed"]
+        producer.commit_transaction(PATIENCE)
+        assert values("Tail", records_maximum=2) == [b"committed", b"open"]
+        log.close()
