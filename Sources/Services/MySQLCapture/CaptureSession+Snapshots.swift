@@ -31,7 +31,14 @@ extension CaptureSession {
       lockedTable == nil || Name($0.database, $0.name) == lockedTable
     }) {
       do {
-        try await read(next, in: view, &connection)
+        guard let table = try await server.table(next.database, next.name) else {
+          // It was dropped, and the binlog will say so.
+          forget(Name(next.database, next.name))
+          continue
+        }
+        // The table has become due while the binlog was read up to the view. The next round locks it.
+        if table.needsLock && lockedTable == nil { break }
+        try await read(table, next, in: view, &connection)
       } catch {
         guard let cause = error.tableFailure else { throw error }
         fail(Name(next.database, next.name), cause: cause)
@@ -44,24 +51,19 @@ extension CaptureSession {
     await connection.quit()
   }
 
-  /// The first table that has neither transactions nor a key. It has to be locked: changes that are read twice could not be
-  /// recognized.
+  /// The first table that is due and needs a lock.
   private func unprotectedTable() async throws(CaptureError) -> MySQLTable? {
     let due = Set(snapshots.map { Name($0.database, $0.name) })
     return try await server.tables(configuration.tables).first {
-      due.contains(Name($0.database, $0.name)) && !$0.isTransactional && $0.key.isEmpty
+      due.contains(Name($0.database, $0.name)) && $0.needsLock
     }
   }
 
   private func read(
-    _ pending: Varve_Canal_V1_PendingSnapshot, in view: SourceServer.Position,
+    _ table: MySQLTable, _ pending: Varve_Canal_V1_PendingSnapshot, in view: SourceServer.Position,
     _ connection: inout MySQLConnection
   ) async throws(CaptureError) {
     let name = Name(pending.database, pending.name)
-    guard let table = try await server.table(name.database, name.table) else {
-      // It was dropped, and the binlog will say so.
-      return forget(name)
-    }
     guard let id = try describe(table) else { return }
     let reader = TextRowReader(table.columns)
     var query =
@@ -183,4 +185,9 @@ extension CaptureSession {
     }
     return alternatives.map { "(\($0))" }.joined(separator: " OR ")
   }
+}
+
+extension MySQLTable {
+  /// Without transactions, a snapshot may contain changes that the binlog brings again. Without a key, these would add rows.
+  fileprivate var needsLock: Bool { !isTransactional && key.isEmpty }
 }

@@ -51,6 +51,23 @@ def test_tables_without_transactions_are_captured(folder, server, seed, duration
 
 
 @pytest.mark.parametrize("release", [MARIADB])
+def test_a_table_without_transactions_and_key_is_locked_even_if_it_becomes_due_during_a_snapshot(folder, server):
+    def locks():
+        return int(server.sql("SHOW GLOBAL STATUS LIKE 'Com_lock_tables'")[0][1])
+
+    tables = ["CREATE TABLE shop.first (id int PRIMARY KEY, a int)", "CREATE TABLE shop.second (a int) ENGINE=MyISAM"]
+    server.sql("CREATE DATABASE shop", *tables, "INSERT INTO shop.second VALUES (1)")
+    node = CaptureNode(folder / "node", server, ["shop.*"]).start_streaming()
+    node.stop()
+    server.sql("ALTER TABLE first MODIFY a varchar(20)", "ALTER TABLE second MODIFY a varchar(20)", database="shop")
+    before = locks()
+    node.start()
+    catch_up(server, node)
+    assert locks() == before + 1
+    compare(server, node)
+
+
+@pytest.mark.parametrize("release", [MARIADB])
 def test_a_transaction_goes_on_after_a_rollback_to_a_savepoint(folder, server):
     tables = {"undone": "InnoDB", "kept": "MyISAM", "later": "InnoDB"}
     server.sql(
