@@ -41,22 +41,26 @@ struct FileStoreCommand: DataCommand {
     }
     let file = try LocalFileSystem().open(FilePath(source), .read)
     let bytes = try file.status().bytes
-    // A pipe has no size, and would be stored as an empty file.
+    // A pipe cannot be read at an offset, and its end may be the failure of its writer.
     if try file.status().kind != .file { throw CommandFailure(.data, "\(source) is not a regular file") }
-    if bytes == 0 && rejectsEmpty { throw CommandFailure(.data, "\(source) is empty") }
+    // The size is only an estimate: the files of /proc have none.
+    var first = ByteBuffer()
+    try file.read(into: &first, count: 1, at: 0)
+    if first.isEmpty && rejectsEmpty { throw CommandFailure(.data, "\(source) is empty") }
     let progress = ProgressReporter(ProgressState("storing", unit: .bytes, total: bytes), console: console)
     let stored = try await options.connect(console, about: path) { client in
       try await client.storeFile { requests throws(GRPCStatus) in
         var request = Wormfs_StoreFileRequest()
-        (request.path, request.exclusive, request.size) = (path, !replaces, UInt64(bytes))
-        var offset = 0
+        (request.path, request.exclusive) = (path, !replaces)
+        var (offset, isAtEnd) = (0, false)
         repeat {
           request.data = try Self.read(file, at: offset, of: bytes)
           try await requests.send(request)
           offset += request.data.count
-          progress.advance(to: offset)
+          isAtEnd = request.data.count < Self.partBytes
+          progress.advance(to: min(offset, bytes))
           request = Wormfs_StoreFileRequest()
-        } while offset < bytes
+        } while !isAtEnd
       }
     }
     progress.finish()
@@ -74,12 +78,19 @@ struct FileStoreCommand: DataCommand {
     let size: UInt64
   }
 
+  private static let partBytes = 1 << 20
+
+  /// - Parameter bytes: the size that the file had at first.
   private static func read(_ file: File, at offset: Int, of bytes: Int) throws(GRPCStatus) -> ByteBuffer {
     var part = ByteBuffer()
-    do { try file.read(into: &part, count: min(1 << 20, bytes - offset), at: offset) } catch {
+    let hasShrunk: Bool
+    do {
+      try file.read(into: &part, count: partBytes, at: offset)
+      hasShrunk = try file.status().bytes < bytes
+    } catch {
       throw GRPCStatus(.cancelled, "reading the file failed: \(error)")
     }
-    if part.isEmpty && offset < bytes { throw GRPCStatus(.cancelled, "the file became shorter") }
+    if hasShrunk { throw GRPCStatus(.cancelled, "the file became shorter") }
     return part
   }
 }

@@ -9,8 +9,12 @@ extension FileSystem {
   ) throws(FileError) -> (names: [ChunkFileName], folders: [String]) {
     var (names, folders): ([ChunkFileName], [String]) = ([], [])
     let entries = try FileError.nilIfNotFound { () throws(FileError) in try list(root / directory) }
+    // If another disk has its root here, the numbered directories are its own.
+    let isDisk = entries?.contains { $0.name == DiskMarker.fileName } ?? false
     for entry in entries ?? [] {
-      if entry.kind == .directory { folders.append("\(directory)/\(entry.name)") }
+      if entry.kind == .directory && !(isDisk && entry.name.count <= 4 && Int(entry.name) != nil) {
+        folders.append("\(directory)/\(entry.name)")
+      }
       guard entry.kind == .file else { continue }
       if let name = ChunkName(entry.name) {
         names.append(ChunkFileName(folder: directory, name: name))

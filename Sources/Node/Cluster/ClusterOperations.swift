@@ -4,6 +4,7 @@ import Cluster
 import CommandLine
 import Database
 import Disk
+import FileService
 import HTTP
 import Log
 import Projections
@@ -123,7 +124,11 @@ package enum ClusterOperations {
     "cluster disk add", .post, "/nodes/{node}/disks", right: .manage, "Add a disk to a node.",
     example: ClusterAPI.DiskAddition(node: "alpha", disk: ClusterAPI.NewDisk(name: "main", path: "/srv/main"))
   ) { request, call in
-    try await call.submit(.addDisk(try await call.target(request.node).id, try newDisk(request.disk)))
+    let (node, disk) = (try await call.target(request.node).id, try newDisk(request.disk))
+    if call.node.configuration.files.isEnabled {
+      try await call.withFiles { try await $0.administrator.check(disk, for: node) }
+    }
+    return try await call.submit(.addDisk(node, disk))
   }
 
   package static let listDisks = NodeOperation(

@@ -47,15 +47,18 @@ package struct FilesFeature: NodeFeature {
         .configuration, "the recovery of the file system was interrupted",
         hint: "run again: varve files recover")
     }
+    let data = try FilePath(absolute: scope.data.string)
+    var fileDisks = try configuration.fileDisks()
+    fileDisks.reserved = [data / DataDirectory.logDirectoryName, data / ReadModelStorage.directoryName]
     let (registry, disks) = try await FileDisks(
-      try configuration.fileDisks(), cluster: cluster, namespace: namespace, log: log, time: time,
+      fileDisks, cluster: cluster, namespace: namespace, log: log, time: time,
       logger: logger
     ).register()
     let chunks = try await openChunks(on: disks, of: registry, scope)
     let user = Caller.process
     _ = try await namespace.submit(.createRoot(mode: 0o755, user: user.user, group: user.group))
     let logCopies = try LogCopies(
-      of: log, data: try FilePath(absolute: scope.data.string), on: chunks, group: scope.loops, time: time,
+      of: log, data: data, on: chunks, group: scope.loops, time: time,
       logger: logger)
     let service = FileService(
       try configuration.service(), namespace: namespace, cluster: cluster, chunks: chunks,

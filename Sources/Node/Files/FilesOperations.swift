@@ -232,7 +232,7 @@ extension FilesFeature.Running {
 
 extension NodeCall {
   /// Runs `body` on the file system, which a command opens for it.
-  fileprivate func withFiles<Output>(
+  func withFiles<Output>(
     about subject: String? = nil, _ body: (FilesFeature.Running) async throws -> Output
   ) async throws -> Output {
     try node.configuration.files.requireEnabled()

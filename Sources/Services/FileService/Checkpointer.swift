@@ -154,9 +154,12 @@ final class Checkpointer: Sendable {
     let known = state.withLock { $0 }
     if known.recorded >= end { return }
     var record = SyncRecord(offset: end, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
-    // After a sync that failed or left out a stalled disk too, the next start examines all that was written since.
-    if known.hasUnverifiedWrites || chunks.syncFailures > 0 || chunks.hasUnsyncedChunks {
+    if known.hasUndecidedWrites || chunks.syncFailures > 0 {
+      // Content may be lost, so the next start examines all that was written since, and undoes what is torn.
       (record.offset, record.kept) = (known.verified, known.start..<max(known.start, end))
+    } else if !known.uncheckedStripes.isEmpty || chunks.hasUnsyncedChunks {
+      // All content is durable, and a disk that is away or stalled costs only redundancy. The next start restores that.
+      (record.offset, record.kept) = (known.verified, 0..<end)
     }
     let (verified, next) = (record.offset, try await submit(record).next.value)
     // If nothing lies between the synced events and their record, any write that a power failure can tear follows the record

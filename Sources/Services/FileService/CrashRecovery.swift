@@ -30,12 +30,24 @@ struct CrashRecovery {
     }
     // A feed waits for further events, so this record marks the end.
     let end = try await checkpointer.recordStart(after: verified)
-    var events = UnsyncedEvents()
-    try await service.readEvents(min(verified, end)..<end) { events.add($0, at: $1.offset) }
+    var (events, firstWrites) = (UnsyncedEvents(), [InodeNumber: Int64]())
+    try await service.readEvents(min(verified, end)..<end) { event, position in
+      events.add(event, at: position.offset)
+      if case .written(let event) = event, firstWrites[InodeNumber(event.inode)] == nil {
+        firstWrites[InodeNumber(event.inode)] = position.time
+      }
+    }
     if isLogCurrent { checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end } }
     try await skipLostNumbers(hasCrashed: events.leaksFrom != nil, isRecovery: isRecovery)
 
-    let plan = try await examine(events)
+    let conditions = try await examine(events, firstWrites: firstWrites)
+    if events.syncedUntil > verified {
+      // The plan cannot undo what it does not see.
+      let unsynced = min(events.syncedUntil, end)..<end
+      events = UnsyncedEvents()
+      try await service.readEvents(unsynced) { events.add($0, at: $1.offset) }
+    }
+    let plan = try await plan(for: events, conditions)
     checkpointer.hasUndecidedWrites = !plan.undecided.isEmpty
     try await changeNames(plan.names)
     for (inode, rollback) in plan.files.sorted(by: { $0.key < $1.key }) {
@@ -80,28 +92,67 @@ struct CrashRecovery {
 
   // MARK: Examining
 
-  private func examine(_ events: UnsyncedEvents) async throws(FileOperationError) -> RollbackPlan {
+  /// Examines the stripes that the events have left in their files.
+  ///
+  /// - Parameter firstWrites: the time of the first of these events for each file, in milliseconds since 1970.
+  private func examine(_ events: UnsyncedEvents, firstWrites: [InodeNumber: Int64])
+    async throws(FileOperationError) -> Conditions
+  {
     var conditions = Conditions()
-    for (inode, history) in events.files { try await examine(history.stripes, of: inode, into: &conditions) }
-    // A draft tells whose former stripes matter. Their damage can only keep files from going back.
-    let draft = RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
-    for (inode, history) in events.files where draft.affected.contains(inode) {
-      try await examine(history.formerStripes, of: inode, into: &conditions)
+    if events.files.isEmpty { return conditions }
+    let initialized = try await initializationTimes()
+    for (inode, history) in events.files {
+      let replaced = Set(initialized.filter { $0.value > firstWrites[inode] ?? .max }.keys)
+      try await examine(history.stripes, of: inode, replacedDisks: replaced, into: &conditions)
     }
-    return RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
+    return conditions
   }
 
-  private func examine(_ stripes: [FileStripe], of inode: InodeNumber, into conditions: inout Conditions)
-    async throws(FileOperationError)
+  /// The times at which the disks that are online got their markers, in milliseconds since 1970.
+  private func initializationTimes() async throws(FileOperationError) -> [DiskNumber: Int64] {
+    var times: [DiskNumber: Int64] = [:]
+    for disk in service.chunks.disks where disk.state != .offline && !disk.isStalled {
+      let marker = disk.configuration.path / DiskMarker.fileName
+      do {
+        let status = try await readUnlessStalled { try? LocalFileSystem().status(of: marker) }
+        times[disk.number] = status??.modified.milliseconds
+      } catch {
+        throw FileOperationError(error)
+      }
+    }
+    return times
+  }
+
+  private func plan(for events: UnsyncedEvents, _ known: Conditions) async throws(FileOperationError)
+    -> RollbackPlan
   {
+    var conditions = known
+    // A draft tells whose former stripes matter. Their damage can keep files from going back, which gives others their turn.
+    var examined: Set<InodeNumber> = []
+    while true {
+      let draft = RollbackPlan(events) { conditions[$0]?[$1] ?? .unknown }
+      if draft.affected.isSubset(of: examined) { return draft }
+      for (inode, history) in events.files where draft.affected.contains(inode) {
+        guard examined.insert(inode).inserted else { continue }
+        try await examine(history.formerStripes, of: inode, replacedDisks: [], into: &conditions)
+      }
+    }
+  }
+
+  private func examine(
+    _ stripes: [FileStripe], of inode: InodeNumber, replacedDisks: Set<DiskNumber>,
+    into conditions: inout Conditions
+  ) async throws(FileOperationError) {
     let file = try await service.inode(inode)
     for stripe in stripes where conditions[inode]?[stripe] == nil {
-      let found = await condition(of: stripe, in: file)
+      let found = await condition(of: stripe, in: file, replacedDisks: replacedDisks)
       conditions[inode, default: [:]][stripe] = found
     }
   }
 
-  private func condition(of stripe: FileStripe, in file: StoredInode) async -> StripeCondition {
+  private func condition(of stripe: FileStripe, in file: StoredInode, replacedDisks: Set<DiskNumber>) async
+    -> StripeCondition
+  {
     // A stripe that the recovery of metadata has found lost stays as it is.
     if stripe.isPlaceholder { return .readable }
     let (inode, location) = (file.attributes.inode, service.location(of: stripe, in: file))
@@ -113,11 +164,15 @@ struct CrashRecovery {
         "examining a stripe failed", ["inode": .describing(inode), "cause": .error(error)])
       return .unknown
     }
-    if damage.count(where: { !$0.mayBeIntact }) > stripe.parityChunks { return .torn }
+    let (id, gone) = (StripeID(inode: inode, index: stripe.index), damage.filter { !$0.mayBeIntact })
+    if gone.count > stripe.parityChunks {
+      // That an empty disk lacks a chunk is no sign of a tear. The stripe stays, since the former disks may return.
+      return gone.allSatisfy { $0.disk.map(replacedDisks.contains) ?? true } && !replacedDisks.isEmpty
+        ? .readable : .torn
+    }
+    if damage.count > gone.count { checkpointer.uncheckedStripes.append(id) }
     if damage.count > stripe.parityChunks { return .unknown }
-    let id = StripeID(inode: inode, index: stripe.index)
-    if damage.contains(where: \.mayBeIntact) { checkpointer.uncheckedStripes.append(id) }
-    if damage.contains(where: { !$0.mayBeIntact }) { service.repairs.queue.add(id) }
+    if !gone.isEmpty { service.repairs.queue.add(id) }
     return .readable
   }
 

@@ -2,10 +2,10 @@ public import Chunks
 public import Cluster
 import Core
 import Database
-public import Disk
+import Disk
 import FileInterface
 public import Namespace
-public import Projections
+import Projections
 import Runtime
 
 /// The disks of a node as the cluster knows them, with the numbers by which stripes refer to them.
@@ -14,14 +14,13 @@ public struct DiskRegistry: Sendable {
   private let namespace: DomainService<NamespaceDomain>
   public let node: NodeID
   public let clusterID: ClusterID
-  /// The directories in which the node mounts the file system.
-  private let mounts: [FilePath]
+  private let places: DiskPlaces
 
-  public init(
+  init(
     cluster: DomainService<ClusterDomain>, namespace: DomainService<NamespaceDomain>, node: NodeID,
-    clusterID: ClusterID, mounts: [FilePath]
+    clusterID: ClusterID, places: DiskPlaces
   ) {
-    self.mounts = mounts
+    self.places = places
     self.cluster = cluster
     self.namespace = namespace
     self.node = node
@@ -40,14 +39,11 @@ public struct DiskRegistry: Sendable {
   @discardableResult
   public func add(_ disk: NewDisk, adopts: Bool = false) async throws(FileOperationError) -> ClusterDisk {
     let marker = DiskMarker(diskID: disk.name, nodeID: "\(node.uuid)", clusterID: "\(clusterID.uuid)")
-    do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
+    try await check(disk, adopts: adopts)
     let prepared: Result<Void, FileOperationError>?
     do {
       prepared = try await writeUnlessStalled {
-        Result { () throws(FileOperationError) in
-          try checkOutsideMounts(FilePath(disk.path))
-          try Self.prepare(disk, with: marker, adopts: adopts)
-        }
+        Result { () throws(FileOperationError) in try Self.prepare(disk, with: marker, adopts: adopts) }
       }
     } catch {
       throw FileOperationError(error)
@@ -62,23 +58,14 @@ public struct DiskRegistry: Sendable {
     }
   }
 
-  /// Refuses a disk whose chunks would be files of the file system itself. Blocks.
-  private func checkOutsideMounts(_ path: FilePath) throws(FileOperationError) {
-    let files = LocalFileSystem()
-    // The directories that do not exist yet have no status.
-    let above = sequence(first: path) { $0.parent == $0 ? nil : $0.parent }.compactMap {
-      try? files.status(of: $0)
-    }
-    for mount in mounts {
-      guard let root = try? files.status(of: mount) else { continue }
-      // A symbolic link may lead past the root of a mount, which has a device of its own.
-      let isMounted = (try? files.status(of: FilePath("\(mount)/..")))?.device != root.device
-      if above.contains(where: { $0.device == root.device && (isMounted || $0.inode == root.inode) }) {
-        throw FileOperationError(
-          .invalid,
-          "\(path) is inside \(mount), where the node mounts the file system: choose another directory")
-      }
-    }
+  /// Refuses a disk that is invalid, or in a place where it cannot be. Every way of adding a disk to this node passes here.
+  public func check(_ disk: NewDisk, adopts: Bool = false) async throws(FileOperationError) {
+    do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
+    let (path, known) = (FilePath(disk.path), try await disks())
+    try await places.requireOutsideMounts(path)
+    // A disk that exists already may be replaced and recovered, wherever it is.
+    if adopts || known.contains(where: { $0.name == disk.name }) { return }
+    try await places.requireApart(path, from: known)
   }
 
   /// Blocks.

@@ -132,6 +132,11 @@ public struct FileAdministrator: FileAdministration {
 
   // MARK: Disks
 
+  /// Refuses a disk that `addDisk` would refuse for its place, if it is meant for this node.
+  public func check(_ disk: NewDisk, for node: NodeID) async throws(FileOperationError) {
+    if node == disks.node { try await disks.check(disk) }
+  }
+
   public func addDisk(_ disk: NewDisk) async throws(FileOperationError) {
     let used = service.chunks.disks
     let known = used.first { $0.id == disk.name || $0.configuration.path == FilePath(disk.path) }

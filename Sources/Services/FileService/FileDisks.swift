@@ -23,6 +23,8 @@ package struct FileDisks {
     let disks: [NewDisk]
     /// The absolute paths at which the node mounts the file system.
     let mounts: [FilePath]
+    /// The absolute paths of the log and the tables.
+    package var reserved: [FilePath] = []
     /// Takes over the disks of a lost data directory.
     let adoptsDisks: Bool
 
@@ -67,7 +69,8 @@ package struct FileDisks {
     }
     let registry = DiskRegistry(
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
-      mounts: configuration.mounts)
+      places: DiskPlaces(
+        mounts: configuration.mounts, reserved: configuration.reserved, configured: configuration.paths))
     let known = try await registry.disks(includingRetired: true)
     for disk in configuration.disks {
       try await register(disk, known.filter { $0.name == disk.name }, in: registry)

@@ -9,6 +9,11 @@ struct UnsyncedEvents {
   private(set) var leaksFrom: Int64?
   /// The ends of the ranges that were synced nevertheless, by their starts.
   private var kept: [Int64: Int64] = [:]
+  /// The ends of the log at these syncs, in ascending order.
+  private var syncs: [Int64] = []
+
+  /// All events before this offset were synced beyond doubt. They are here only because some of their chunks were not examined.
+  var syncedUntil: Int64 { kept[0] ?? 0 }
 
   mutating func add(_ event: NamespaceEvent, at offset: Int64) {
     switch event {
@@ -18,7 +23,10 @@ struct UnsyncedEvents {
     case .removed(let event): for inode in event.inodes { files[InodeNumber(inode)] = nil }
     case .chunksSynced(let event):
       let record = SyncRecord(event)
-      if !record.kept.isEmpty { kept[record.kept.lowerBound] = record.kept.upperBound }
+      if !record.kept.isEmpty {
+        kept[record.kept.lowerBound] = record.kept.upperBound
+        syncs.append(record.kept.upperBound)
+      }
       leaksFrom = record.leaksFrom.map { min($0, leaksFrom ?? $0) }
     default: break
     }
@@ -27,10 +35,14 @@ struct UnsyncedEvents {
 
   /// True for an event that a sync has covered, so that it must not be undone.
   func isKept(_ offset: Int64) -> Bool { kept.contains { $0.key <= offset && offset < $0.value } }
+
+  /// The end of the log at the last sync before an event.
+  func lastSync(before offset: Int64) -> Int64 { syncs.last { $0 <= offset } ?? 0 }
 }
 
 /// The result of reading the chunks of a stripe.
 enum StripeCondition: Hashable {
+  /// Also a stripe that has to stay as it is, because something other than a power failure has taken its chunks.
   case readable
   case torn
   /// Disks that may have the missing chunks are offline, or fail to read.
@@ -44,6 +56,9 @@ enum StripeCondition: Hashable {
 /// that one gets it back. If that one was written in the meantime, it goes back too, or the name would get a content that it
 /// has never had. It may in turn have taken a name, and so on. Nothing changes unless a stripe is torn.
 ///
+/// A tear never reaches behind the last sync that precedes the torn write. That is the last sync of all, unless an earlier start
+/// has lacked the disks to decide. A plan goes back to one sync only, so files that were torn before it wait for the next start.
+///
 /// A plan is applied with ordinary events, the names first. If the power fails again, the next plan finds these events among
 /// the unsynced ones, and leads to the same state.
 struct RollbackPlan: Equatable {
@@ -56,27 +71,47 @@ struct RollbackPlan: Equatable {
 
   /// - Parameter condition: is called for the `stripes` of each file, and for the `formerStripes` of the `affected` ones.
   init(_ events: UnsyncedEvents, condition: (InodeNumber, FileStripe) -> StripeCondition) {
-    var undone: Set<InodeNumber> = []
-    var pending = events.files.filter { inode, history in
-      history.needsRollback(isKept: events.isKept) { condition(inode, $0) }
+    var torn: [Int64: [InodeNumber: ContentHistory]] = [:]
+    for (inode, history) in events.files {
+      guard let offset = history.tornWrite(isKept: events.isKept, condition: { condition(inode, $0) }) else {
+        continue
+      }
+      torn[events.lastSync(before: offset), default: [:]][inode] = history
     }
+    for (sync, files) in torn.sorted(by: { $0.key > $1.key }) {
+      if self.files.isEmpty && names.isEmpty {
+        undo(files, backTo: sync, in: events, condition: condition)
+      } else {
+        undecided.formUnion(files.keys)
+      }
+    }
+    for (inode, history) in events.files where !affected.contains(inode) {
+      if history.stripes.contains(where: { condition(inode, $0) == .unknown }) { undecided.insert(inode) }
+    }
+  }
+
+  private mutating func undo(
+    _ torn: [InodeNumber: ContentHistory], backTo sync: Int64, in events: UnsyncedEvents,
+    condition: (InodeNumber, FileStripe) -> StripeCondition
+  ) {
+    var (pending, undone) = (torn, Set<InodeNumber>())
     while !pending.isEmpty {
       for (inode, history) in pending {
-        let decision = history.decide(isKept: events.isKept) { condition(inode, $0) }
+        // Every sync has covered a file that is intact.
+        let limit = torn[inode] == nil ? events.lastSync(before: .max) : sync
+        let decision = history.decide(
+          isKept: { $0 < limit || events.isKept($0) }, condition: { condition(inode, $0) })
         affected.insert(inode)
         files[inode] = decision.rollback
         if decision.isUndone { undone.insert(inode) }
         if decision.isUndecided { undecided.insert(inode) }
       }
-      let reversal = events.names.reversal(for: undone, isKept: events.isKept)
+      let reversal = events.names.reversal(for: undone) { $0 < sync || events.isKept($0) }
       names = reversal.changes
       pending = events.files.filter { inode, history in
         guard !affected.contains(inode), let lost = reversal.returning[inode] else { return false }
         return history.isWritten(after: lost)
       }
-    }
-    for (inode, history) in events.files where !affected.contains(inode) {
-      if history.stripes.contains(where: { condition(inode, $0) == .unknown }) { undecided.insert(inode) }
     }
   }
 }
@@ -127,10 +162,14 @@ struct ContentHistory {
 
   func isWritten(after offset: Int64) -> Bool { writes.last.map { $0.offset > offset } ?? false }
 
-  /// True if a stripe is torn, or if the power has failed again during a rollback.
-  func needsRollback(isKept: (Int64) -> Bool, condition: (FileStripe) -> StripeCondition) -> Bool {
-    stripes.contains { condition($0) == .torn }
-      || writes.contains { $0.event.isRollback && !isKept($0.offset) }
+  /// Returns the offset of the last write with a torn stripe; nil if there is nothing to undo. If the power has failed again during
+  /// a rollback, it is the last write before that.
+  func tornWrite(isKept: (Int64) -> Bool, condition: (FileStripe) -> StripeCondition) -> Int64? {
+    if writes.contains(where: { $0.event.isRollback && !isKept($0.offset) }) {
+      return (writes.last { !$0.event.isRollback } ?? writes.first)?.offset
+    }
+    let torn = Set(stripes.filter { condition($0) == .torn }.map(\.index))
+    return writes.last { $0.event.stripes.contains { torn.contains($0.index) } }?.offset
   }
 
   /// Takes the file back to its state at the last sync, or as near to it as can be read.
@@ -143,7 +182,7 @@ struct ContentHistory {
       remaining.removeLast()
     }
     // An intact file is never given up for a damaged one.
-    if !needsRollback(isKept: isKept, condition: condition),
+    if tornWrite(isKept: isKept, condition: condition) == nil,
       content.stripes.values.contains(where: { condition($0) == .torn })
     {
       return (nil, false, stripes.contains { condition($0) == .unknown })

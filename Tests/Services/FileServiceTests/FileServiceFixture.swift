@@ -80,10 +80,10 @@ final class FileServiceFixture {
   }
 
   /// Runs the service, and ends it without a checkpoint or closing its files.
-  func crash(after body: (FileService) async throws -> Void) async throws {
+  func crash(creatingDisks: Bool = true, after body: (FileService) async throws -> Void) async throws {
     struct Crash: Error {}
     do {
-      try await withService { service in
+      try await withService(creatingDisks: creatingDisks) { service in
         try await body(service)
         throw Crash()
       }

@@ -123,7 +123,7 @@ private struct Script {
     case .sync: log = []
     case .keep(let from):
       var event = Varve_Files_V1_ChunksSynced()
-      (event.keptFrom, event.keptUntil) = (from, Int64(log.count))
+      (event.keptFrom, event.keptUntil) = (from, Int64(log.count) + 1)
       log.append(.chunksSynced(event))
     case .unlisted: listsFormer = false
     }
@@ -257,6 +257,10 @@ private struct RandomHistory {
     Case(
       "a later run has synced the file", [.write("f", [0]), .write("f", [1]), .keep(from: 1)], torn: [3],
       ["f": [1, 4]]),
+    Case(
+      "a later run has synced what an earlier one wrote",
+      [.write("f", [0]), .keep(from: 1), .write("f", [1])],
+      torn: [4], ["f": [3, 2]]),
     Case("the old content is gone too", [.write("f", [0, 1])], torn: [1, 4], ["f": [3, 2]]),
     Case("neither version can be read", [.write("f", [0])], torn: [1, 3]),
     Case("neither can be read after a truncation", [.truncate("f", 0), .write("f", [0])], torn: [1, 2, 3]),
@@ -289,6 +293,9 @@ private struct RandomHistory {
     Case(
       "a later run has synced the name",
       [.write("t", [0]), .rename("t", "f"), .rename("f", "g"), .keep(from: 3)], torn: [3], ["g": []]),
+    Case(
+      "a later run has synced a rename of an earlier one",
+      [.write("t", [0]), .rename("t", "f"), .keep(from: 3), .write("f", [0])], torn: [4], ["f": [3]]),
     Case("the old file is purged", [.write("t", [0]), .rename("t", "f"), .purge], torn: [3], ["f": []]),
     Case(
       "the old file is written under another name",
@@ -331,6 +338,18 @@ private struct RandomHistory {
       #expect(script.state == row.expected, "after \(limit) events")
       if isComplete { break }
     }
+  }
+
+  @Test func aFileThatHasWaitedGoesBackAtTheNextStart() {
+    var script = Script([
+      .write("f", [0]), .sync, .write("f", [0]), .write("g", [0]), .keep(from: 3), .write("g", [0]),
+    ])
+    let first = script.plan(torn: [2, 4], unknown: [])
+    script.apply(first)
+    #expect(script.state == ["f": [2], "g": [3]] && first.undecided.count == 1)
+    script.take(.keep(from: 5))
+    script.apply(script.plan(torn: [2, 4], unknown: []))
+    #expect(script.state == ["f": [1], "g": [3]])
   }
 
   @Test func eachNameGetsAContentThatItHasHad() throws {

@@ -128,6 +128,11 @@ def test_failed_commands_leave_nothing_behind(node):
     assert node.retrieve("/new") == b""
 
 
+def test_a_file_without_a_size_is_stored_to_its_end(node):
+    node.files("store", "/proc/version", "/version", "--reject-empty")
+    assert node.retrieve("/version") == read("/proc/version")
+
+
 def test_retrieving_keeps_pipes_links_and_modes(node):
     node.store("/new", b"")
     pipe, link, private = (f"{node.folder}/{name}" for name in ("pipe", "link", "private"))

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import errno
+import json
 import os
 import shutil
 import threading
@@ -340,6 +341,36 @@ def test_a_disk_inside_the_mount_of_its_node_is_refused(folder):
         node.stop()
         assert "is inside" in node.command("files", "disk", "add", "new", folder / "mnt/chunks", code=None).stderr
         node.files("disk", "add", "new", folder / "mnt2")
+
+
+def test_a_new_disk_overlaps_with_no_other(folder):
+    with start(folder, 3) as node:
+        os.symlink(folder / "d0", folder / "alias")
+        os.symlink(folder / "d0/001", folder / "deep")
+        [member] = node.command("cluster", "node", "list", "--json").stdout.splitlines()
+        for way in (["files", "disk", "add"], ["cluster", "disk", "add", json.loads(member)["name"]]):
+            for path, reason in [
+                (folder, "contains"),
+                (folder / "alias", "the directory of disk d0"),
+                (folder / "d0/001", "is inside"),
+                (folder / "deep/new", "is inside"),
+                (f"{node.data}/log", "is inside"),
+                (folder / "mnt/new", "is inside"),
+            ]:
+                assert reason in node.command(*way, "new", path, code=None).stderr, (way, path)
+
+
+def test_chunks_of_a_nested_disk_are_no_orphans(folder):
+    with start(folder, 3) as node:
+        write(f"{folder}/mnt/file", randbytes(2 * STRIPE))
+        node.stop()
+        shutil.copytree(folder / "d1", folder / "d0/1000", dirs_exist_ok=True)
+        nested = set((folder / "d0/1000").glob("[0-9][0-9][0-9]*/*.dat"))
+        assert nested
+        for chunk in nested:
+            os.utime(chunk, (0, 0))
+        node.files("repair", "--orphans")
+        assert all(map(os.path.exists, nested))
 
 
 def test_repair_advises_a_restart_for_disks_that_were_mounted_again(folder):

@@ -1,0 +1,88 @@
+import Chunks
+import Cluster
+import Disk
+import FileInterface
+import Namespace
+
+/// The directories with which a new disk must not overlap, under whatever names they are reached.
+struct DiskPlaces: Sendable {
+  /// The directories in which the node mounts the file system.
+  let mounts: [FilePath]
+  /// The directories whose content other parts of the node manage.
+  let reserved: [FilePath]
+  /// The directories of the disks in the configuration, which may have moved since the cluster learned of them.
+  let configured: [String: FilePath]
+
+  /// Refuses a disk whose chunks would be files of the file system itself.
+  func requireOutsideMounts(_ path: FilePath) async throws(FileOperationError) {
+    if mounts.isEmpty { return }
+    let place = try await Place(path)
+    for mount in mounts where try await Place(mount).contains(place) {
+      throw FileOperationError(
+        .invalid,
+        "\(path) is inside \(mount), where the node mounts the file system: choose another directory")
+    }
+  }
+
+  /// Refuses a disk that would take the files of another for its own, or the other way round.
+  func requireApart(_ path: FilePath, from disks: [ClusterDisk]) async throws(FileOperationError) {
+    let place = try await Place(path)
+    for directory in reserved where try await Place(directory).contains(place) {
+      throw FileOperationError(
+        .invalid, "\(path) is inside \(directory), where the node has other data: choose another directory")
+    }
+    for disk in disks {
+      let other = try await Place(configured[disk.name] ?? FilePath(disk.path))
+      let (isInside, isAround) = (other.contains(place), place.contains(other))
+      guard isInside || isAround else { continue }
+      let relation = isInside && isAround ? "is" : isInside ? "is inside" : "contains"
+      throw FileOperationError(
+        .invalid, "\(path) \(relation) \(other.path), the directory of disk \(disk.name): choose another one")
+    }
+  }
+}
+
+/// A directory, which need not exist.
+private struct Place: Sendable {
+  private struct Identity: Equatable {
+    let device, inode: UInt64
+  }
+
+  let path: FilePath
+  /// Nil if it is missing or does not respond.
+  private var identity: Identity?
+  /// The directories from this one up to the root, as far as they exist.
+  private var lineage: [Identity] = []
+
+  init(_ path: FilePath) async throws(FileOperationError) {
+    do {
+      self = try await readUnlessStalled { Place(examining: path) } ?? Place(named: path)
+    } catch {
+      throw FileOperationError(error)
+    }
+  }
+
+  private init(named path: FilePath) { self.path = path }
+
+  /// Blocks.
+  private init(examining path: FilePath) {
+    func identify(_ path: FilePath) -> Identity? {
+      (try? LocalFileSystem().status(of: path)).map {
+        Identity(device: UInt64($0.device), inode: UInt64($0.inode))
+      }
+    }
+    (self.path, identity) = (path, identify(path))
+    var directory = path
+    while identify(directory) == nil && directory.parent != directory { directory = directory.parent }
+    // Unlike the path, `..` leads to the real parent of a symbolic link's target.
+    while let found = identify(directory), found != lineage.last {
+      lineage.append(found)
+      directory = FilePath("\(directory)/..")
+    }
+  }
+
+  /// Also true for the same directory.
+  func contains(_ other: Place) -> Bool {
+    other.path.components.starts(with: path.components) || identity.map(other.lineage.contains) ?? false
+  }
+}
