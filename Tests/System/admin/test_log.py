@@ -16,8 +16,9 @@ STORY = [
     (0, "log topic create jobs --partitions 2 --cleanup compact"),
     (65, "log topic create jobs"),
     (0, "log topic alter jobs --retention-age 7d"),
-    (0, "log append jobs first --key a --header source=test"),
-    (0, "log append jobs --key-separator : --batch 2 --durability written"),
+    (0, "log append jobs first --key a --header source=test --durability written"),
+    # Queued appends may share a batch, and `log stat` counts the batches: these are durable one by one.
+    (0, "log append jobs --key-separator : --batch 2"),
     (65, "log append jobs lost --key a --partition 2"),
     (0, "log cat jobs --value-only"),
     (0, "log cat jobs --value-only --key b"),
