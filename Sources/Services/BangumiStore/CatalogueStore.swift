@@ -93,6 +93,18 @@ public enum StoreError: Error {
   case failed(any Error)
 }
 
+extension StoreError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .refused(let refusal): refusal.description
+    case .readOnly: "this server only reads, because another one has the database"
+    case .overloaded: "too many requests are waiting for the database"
+    case .unavailable(let cause): "the database is not available: \(cause)"
+    case .failed(let cause): "\(cause)"
+    }
+  }
+}
+
 /// Bangumi's tables, for the queries of one request.
 public struct CatalogueTables: BangumiTables {
   enum Source {

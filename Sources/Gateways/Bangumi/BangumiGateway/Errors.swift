@@ -9,8 +9,7 @@ extension StoreError: HTTPErrorConvertible {
   public var asHTTPError: HTTPError {
     switch self {
     case .refused(let refusal): HTTPError(refusal)
-    case .readOnly: .unavailable("this server only reads, because another one has the database")
-    case .overloaded: .unavailable("too many requests are waiting for the database")
+    case .readOnly, .overloaded: .unavailable(description)
     case .unavailable(let cause): .unavailable("the database is not available", cause: cause)
     case .failed(let cause): .internalFailure(cause)
     }

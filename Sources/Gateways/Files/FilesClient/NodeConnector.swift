@@ -227,7 +227,7 @@ final class NodeConnector: Sendable {
       state.withLock { if case .connecting = $0.stage { $0.stage = .unconfirmed(session) } }
       return true
     } catch {
-      let cause = "\(nodes[node]): \(error.reason)"
+      let cause = "\(nodes[node]): \(error)"
       state.withLock { $0.failure = cause }
       logger.debug("connecting failed", ["cause": .string(cause)])
       return false
@@ -253,16 +253,6 @@ final class NodeConnector: Sendable {
   private func wakeWaiting() {
     for (loop, condition) in state.withLock({ Array($0.waiting.values) }) {
       loop.post { _ in condition.wake() }
-    }
-  }
-}
-
-extension CallError {
-  var reason: String {
-    switch self {
-    case .failed(let error): "\(error)"
-    case .sessionEnded: "the session has ended"
-    case .disconnected(let status, _): "\(status)"
     }
   }
 }

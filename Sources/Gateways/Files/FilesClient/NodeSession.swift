@@ -24,6 +24,16 @@ enum CallError: Error {
   }
 }
 
+extension CallError: CustomStringConvertible {
+  var description: String {
+    switch self {
+    case .failed(let error): error.description
+    case .sessionEnded: "the session has ended"
+    case .disconnected(let status, _): status.description
+    }
+  }
+}
+
 /// A session with a node: the context of calls.
 final class NodeSession: Sendable {
   /// Index of the node's address.

@@ -81,6 +81,16 @@ public enum PeerAuthenticationError: Error, Equatable, Sendable {
   }
 }
 
+extension PeerAuthenticationError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .unsigned(let cause): cause.description
+    case .invalidKeyID: "the ID of the key names no domain"
+    case .untrusted: "the peer is not trusted"
+    }
+  }
+}
+
 /// The servers that may connect, with their configured keys. No keys are fetched.
 public struct TrustedPeers: Sendable {
   private let keys: [PeerKeyID: Ed25519.PublicKey]

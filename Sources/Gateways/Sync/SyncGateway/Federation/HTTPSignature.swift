@@ -21,6 +21,23 @@ public enum SignatureError: Error, Equatable, Sendable {
   case replayed
 }
 
+extension SignatureError: CustomStringConvertible {
+  public var description: String {
+    switch self {
+    case .missingInput: "the field Signature-Input is missing"
+    case .missingSignature: "the field Signature is missing"
+    case .malformedInput(let reason): "the field Signature-Input is malformed: \(reason)"
+    case .malformedSignature: "the field Signature has no signature named sig"
+    case .unsupportedAlgorithm: "the algorithm is not Ed25519"
+    case .expired: "the signature has expired, or is from the future"
+    case .uncovered(let component): "the signature does not cover \(component)"
+    case .unknownKey: "the key is unknown"
+    case .verificationFailed: "the signature does not match the request"
+    case .replayed: "the signature was replayed"
+    }
+  }
+}
+
 /// The signed parts of an HTTP request.
 public struct SignedRequest: Sendable {
   public var method: String

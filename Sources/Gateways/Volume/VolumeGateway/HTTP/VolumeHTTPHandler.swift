@@ -256,8 +256,9 @@ final class AmzRequestIDGenerator: Sendable {
 }
 
 /// An error in a request, with the text for its client. Clients match some of these texts.
-public struct RequestError: Error, Hashable, Sendable {
+public struct RequestError: Error, Hashable, Sendable, CustomStringConvertible {
   public let explanation: String
+  public var description: String { explanation }
 
   init(_ explanation: String) { self.explanation = explanation }
 }
