@@ -126,19 +126,14 @@ public struct CatalogueTables: BangumiTables {
 /// The users whose changes may not have come back from the MySQL server yet. They read from the server.
 private final class RecentWriters: Sendable {
   private static let keptSeconds = Duration.seconds(10)
-  private static let usersMaximum = 100_000
 
   private let time: any TimeSource
-  private let users = LockedValue<[Int64: MonotonicInstant]>([:])
+  private let users = LockedValue(BoundedCache<Int64, MonotonicInstant>(capacity: 200_000))
 
   init(time: any TimeSource) { self.time = time }
 
   func add(_ user: Int64) {
-    let now = time.monotonic
-    users.withLock { users in
-      if users.count >= Self.usersMaximum { users = users.filter { $0.value > now } }
-      users[user] = now.advanced(by: Self.keptSeconds)
-    }
+    users.withLock { $0[user] = time.monotonic.advanced(by: Self.keptSeconds) }
   }
 
   func contains(_ user: Int64) -> Bool { users.withLock { $0[user] }.map { $0 > time.monotonic } ?? false }
