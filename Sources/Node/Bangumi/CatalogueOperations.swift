@@ -51,7 +51,10 @@ package enum CatalogueOperations {
     // The dumps arrive before the API's changes are paused, so that those do not wait for a slow client.
     let dumps = try await ReceivedDumps(beginningWith: lines, call)
     let summary = try await withCleanup {
-      try await service.withCommandsPaused { try await dumps.append(to: partition, database: database) }
+      try await dumps.check(database: database)
+      return try await service.withCommandsPaused {
+        try await dumps.append(to: partition, database: database)
+      }
     } cleanup: {
       try await node.blocking { try dumps.spool.close() }
     }
@@ -228,18 +231,23 @@ private struct ReceivedDumps: Sendable {
       hint: "nothing was imported; dump the database again")
   }
 
+  /// Parses the dumps without importing them. New columns take effect before the rows do, so a mistake must be found earlier.
+  func check(database: String) async throws {
+    try await TemporaryEventLoop.with { loop in try await loop.run { try await read(database) { _ in } } }
+  }
+
   func append(to partition: Partition, database: String) async throws -> DumpImport.Summary {
     // Reading and parsing block the thread.
     try await TemporaryEventLoop.with { loop in
       try await loop.run {
-        try await DumpImport.run(to: partition, on: loop, time: SystemTime()) {
-          try await read(database, into: $0)
+        try await DumpImport.run(to: partition, on: loop, time: SystemTime()) { target in
+          try await read(database) { try await target.append($0) }
         }
       }
     }
   }
 
-  private func read(_ database: String, into target: DumpImport) async throws {
+  private func read(_ database: String, _ body: (DumpReader.Item) async throws -> Void) async throws {
     let now = SystemTime().wall.description.prefix(19).replacing("T", with: " ")
     var reader = DumpReader(database: database, now: String(now))
     for dump in dumps {
@@ -253,7 +261,7 @@ private struct ReceivedDumps: Sendable {
         return block
       }
       do {
-        while let item = try reader.next() { try await target.append(item) }
+        while let item = try reader.next() { try await body(item) }
       } catch let error as DumpError {
         throw CommandFailure(.data, "\(dump.name), \(error)", hint: "nothing was imported")
       }

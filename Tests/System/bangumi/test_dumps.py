@@ -39,6 +39,20 @@ def test_a_dump_that_is_cut_between_statements_is_refused(folder, opening, closi
     assert "'new'" in node.run("bangumi", "export").stdout
 
 
+def test_a_dump_with_a_mistake_changes_no_columns(folder):
+    node = BangumiNode(folder)
+    load(node, TABLE + rows("old"))
+    before = node.run("bangumi", "export").stdout
+    # So many rows that some would be appended before the mistake is reached.
+    many = ",".join(f"({number},'{'x' * 200}')" for number in range(1, 30_000))
+    dump = (
+        TABLE.replace("subject_name", "title")
+        + f"INSERT INTO chii_subjects VALUES {many};\nINSERT INTO chii_subjects VALUES (;\n"
+    )
+    assert "nothing was imported" in load(node, dump, code=65).stderr
+    assert node.run("bangumi", "export").stdout == before
+
+
 def test_an_export_has_the_events_that_the_tables_lack(folder):
     node = BangumiNode(folder)
     load(node, TABLE + rows("old"))
