@@ -124,7 +124,8 @@ struct FileCheckRun: ArgumentGroup {
   var isDeep = false
   var file: String?
 
-  private static let remountHint = "if disks were mounted again while the node was running, restart it"
+  private static let remountHint =
+    "if disks were mounted again, have returned or were replaced while the node was running, restart it"
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)

@@ -103,7 +103,9 @@ struct CrashRecovery {
     let initialized = try await initializationTimes()
     for (inode, history) in events.files {
       let replaced = Set(initialized.filter { $0.value > firstWrites[inode] ?? .max }.keys)
-      try await examine(history.stripes, of: inode, replacedDisks: replaced, into: &conditions)
+      try await examine(
+        history.stripes, of: inode, unsynced: history.unsyncedStripes(isKept: events.isKept),
+        replacedDisks: replaced, into: &conditions)
     }
     return conditions
   }
@@ -134,25 +136,26 @@ struct CrashRecovery {
       if draft.affected.isSubset(of: examined) { return draft }
       for (inode, history) in events.files where draft.affected.contains(inode) {
         guard examined.insert(inode).inserted else { continue }
-        try await examine(history.formerStripes, of: inode, replacedDisks: [], into: &conditions)
+        try await examine(history.formerStripes, of: inode, into: &conditions)
       }
     }
   }
 
   private func examine(
-    _ stripes: [FileStripe], of inode: InodeNumber, replacedDisks: Set<DiskNumber>,
-    into conditions: inout Conditions
+    _ stripes: [FileStripe], of inode: InodeNumber, unsynced: Set<UInt64> = [],
+    replacedDisks: Set<DiskNumber> = [], into conditions: inout Conditions
   ) async throws(FileOperationError) {
     let file = try await service.inode(inode)
     for stripe in stripes where conditions[inode]?[stripe] == nil {
-      let found = await condition(of: stripe, in: file, replacedDisks: replacedDisks)
+      let found = await condition(
+        of: stripe, in: file, isUnsynced: unsynced.contains(stripe.index), replacedDisks: replacedDisks)
       conditions[inode, default: [:]][stripe] = found
     }
   }
 
-  private func condition(of stripe: FileStripe, in file: StoredInode, replacedDisks: Set<DiskNumber>) async
-    -> StripeCondition
-  {
+  private func condition(
+    of stripe: FileStripe, in file: StoredInode, isUnsynced: Bool, replacedDisks: Set<DiskNumber>
+  ) async -> StripeCondition {
     // A stripe that the recovery of metadata has found lost stays as it is.
     if stripe.isPlaceholder { return .readable }
     let (inode, location) = (file.attributes.inode, service.location(of: stripe, in: file))
@@ -165,11 +168,14 @@ struct CrashRecovery {
       return .unknown
     }
     let (id, gone) = (StripeID(inode: inode, index: stripe.index), damage.filter { !$0.mayBeIntact })
+    // That an empty disk lacks a chunk is no sign of a tear.
+    let hasTornChunk = gone.contains { $0.disk.map { !replacedDisks.contains($0) } ?? false }
     if gone.count > stripe.parityChunks {
-      // That an empty disk lacks a chunk is no sign of a tear. The stripe stays, since the former disks may return.
-      return gone.allSatisfy { $0.disk.map(replacedDisks.contains) ?? true } && !replacedDisks.isEmpty
-        ? .readable : .torn
+      // The stripe stays if the former disks may return.
+      return hasTornChunk || replacedDisks.isEmpty ? .torn : .readable
     }
+    // A disk that is away might complete the stripe. But nobody was promised this write, and waiting would hold up all others.
+    if isUnsynced && hasTornChunk && damage.count > stripe.parityChunks { return .torn }
     if damage.count > gone.count { checkpointer.uncheckedStripes.append(id) }
     if damage.count > stripe.parityChunks { return .unknown }
     if !gone.isEmpty { service.repairs.queue.add(id) }
@@ -240,6 +246,20 @@ extension FileService {
       }
     } catch {
       throw FileOperationError(.inputOutput, "reading the last events failed: \(error)")
+    }
+  }
+}
+
+extension NamespaceCommand {
+  /// False for the commands that maintain the file system without changing names or content.
+  var changesFiles: Bool {
+    switch self {
+    case .create, .link, .unlink, .removeDirectory, .removeReplaced, .rename, .setAttributes, .write,
+      .setExtendedAttribute, .removeExtendedAttribute, .restore:
+      true
+    case .createRoot, .access, .moveStripes, .recodeStripe, .removeDeleted, .expireNames, .numberDisk,
+      .skipNumbers, .recordSync, .recordScrub, .recordLockHolder:
+      false
     }
   }
 }

@@ -160,6 +160,8 @@ public struct FileAdministrator: FileAdministration {
     guard let disk = chunks.disks.first(where: { $0.id == name }),
       let id = try await disks.disks().first(where: { $0.name == name })?.id
     else { throw FileOperationError(.notFound, "there is no disk \(name)") }
+    // The former content of a file that may be torn would stay behind.
+    if !isForced, let refusal = service.refusal { throw refusal }
     if disk.isDraining { throw FileOperationError(.wouldBlock, "disk \(name) is being drained") }
     if chunks.disks.count == 1 { throw FileOperationError(.invalid, "\(name) is the last disk") }
     chunks.setDraining(disk.number, true)

@@ -51,6 +51,8 @@ public final class FileService: Sendable {
     var lastVersion: UInt64 = 0
     /// All changes before this time are synced, and all older chunks are those of earlier runs.
     var started = Timestamp(nanoseconds: 0)
+    /// True if the start has lacked the disks to tell whether writes are torn. Changes would get in the way of their rollback.
+    var isReadOnly = false
   }
 
   private static let closedMaximum = 1024
@@ -116,7 +118,8 @@ public final class FileService: Sendable {
     logCopies?.follow(policies)
     await logCopies?.update()
     try await CrashRecovery(self).run(isRecovery: isRecovery)
-    state.withLock { $0.started = time.wall }
+    let isReadOnly = checkpointer.hasUndecidedWrites && !isRecovery
+    state.withLock { ($0.started, $0.isReadOnly) = (time.wall, isReadOnly) }
     gracePeriod.begin(
       awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
   }
@@ -131,12 +134,22 @@ public final class FileService: Sendable {
   /// The source of all times that files get.
   var clock: FileClock { namespace.domain.clock }
 
+  /// The reason why files and their names cannot be changed in this run; nil if they can.
+  var refusal: FileOperationError? {
+    guard state.withLock({ $0.isReadOnly }) else { return nil }
+    return FileOperationError(
+      .readOnly,
+      "files are read-only, because writes may be torn: restart the node when its disks are back, "
+        + "or after giving them up with `varve files disk retire NAME --force`")
+  }
+
   /// Submits a command.
   ///
   /// - Parameter client: is bound by the path locks of others; nil for the service's own commands.
   func submit(_ command: NamespaceCommand, by client: UUID? = nil) async throws(FileOperationError)
     -> NamespaceDomain.Reply
   {
+    if command.changesFiles, let refusal { throw refusal }
     do { try await commands.acquire() } catch {
       throw FileOperationError(.interrupted)
     }
@@ -261,6 +274,7 @@ public final class FileService: Sendable {
   func open(
     _ inode: StoredInode, isNew: Bool = false, writes: Bool
   ) async throws(FileOperationError) -> OpenFile {
+    if writes, let refusal { throw refusal }
     let coding = writes ? try await coding(of: inode, isNew: isNew) : nil
     let number = inode.attributes.inode
     let folder = folder(of: inode)

@@ -86,7 +86,7 @@ public struct RedundancyMonitor: Sendable {
 
   /// Returns the reasons why files are less safe than their policies demand, or cannot be stored.
   public func problems() async -> [String] {
-    var problems: [String] = []
+    var problems = service.refusal?.reason.map { [$0] } ?? []
     do { try await refresh(isExact: false) } catch {
       problems.append("the redundancy of the files is not known: \(error)")
     }

@@ -160,6 +160,11 @@ struct ContentHistory {
     }
   }
 
+  /// The indexes of the stripes that were written since the last sync.
+  func unsyncedStripes(isKept: (Int64) -> Bool) -> Set<UInt64> {
+    Set(writes.reversed().prefix { !isKept($0.offset) }.flatMap { $0.event.stripes.map(\.index) })
+  }
+
   func isWritten(after offset: Int64) -> Bool { writes.last.map { $0.offset > offset } ?? false }
 
   /// Returns the offset of the last write with a torn stripe; nil if there is nothing to undo. If the power has failed again during

@@ -32,8 +32,13 @@ import Testing
     let fixture = try FileServiceFixture(disks: 3)
     var synced: Set<String> = []
     try await crash(of: fixture, losing: away)
-    try await fixture.crash(creatingDisks: false) { service in
+    if away.count > 1 {
+      // Such a start cannot examine the write, and takes no changes.
+      try await fixture.withService(creatingDisks: false) { await $0.checkpoint() }
       try bringBack(away, of: fixture)
+    }
+    try await fixture.crash(creatingDisks: false) { service in
+      if away.count == 1 { try bringBack(away, of: fixture) }
       _ = try await service.check(.quick) { _ in }
       await service.checkpoint()
       synced = Set(fixture.chunkPaths())

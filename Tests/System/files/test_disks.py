@@ -378,4 +378,4 @@ def test_repair_advises_a_restart_for_disks_that_were_mounted_again(folder):
         write(folder / "mnt/file", b"content")
         os.rename(folder / "d0", folder / "away")
         os.mkdir(folder / "d0")
-        assert "mounted again while the node was running, restart it" in node.files("repair", code=ISSUES_FOUND)
+        assert "or were replaced while the node was running, restart it" in node.files("repair", code=ISSUES_FOUND)

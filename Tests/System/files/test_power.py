@@ -235,6 +235,11 @@ def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
         node.settings["files.checkpoint_interval"] = "100ms"
         node.start().wait_for_lines("a write may be torn", path="/by_rename")
         assert node.lines("torn write rolled back") == []
+        for change in (lambda path: open(path, "w"), os.remove, lambda path: os.rename(path, f"{path}.new")):
+            with pytest.raises(OSError, match="Read-only"):
+                change(folder / "mnt/by_rename")
+        assert "files are read-only" in node.run("files", "health-check", code=None).stderr
+        assert "files are read-only" in node.run("files", "disk", "retire", "d2", code=None).stderr
         node.stop()
         for disk in ("d0", "d1"):
             os.rename(folder / f"away-{disk}", folder / disk)
@@ -242,6 +247,30 @@ def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
         assert contents(node) == {save.__name__: old for save in WAYS}
         assert {line["path"] for line in node.lines("torn write rolled back")} == {f"/{save.__name__}" for save in WAYS}
         node.verify_and_stop()
+
+
+def test_a_save_that_is_torn_on_one_disk_while_another_is_away_is_undone_at_once(folder):
+    with start(folder) as node:
+        old, _, chunks = save_in_all_ways(node)
+        for chunk in chunks:
+            if "/d1/" in chunk:
+                os.truncate(chunk, 0)
+        os.rename(folder / "d0", folder / "away")
+        assert contents(node.start()) == {save.__name__: old for save in WAYS}
+        assert node.lines("a write may be torn") == []
+
+
+def test_files_are_writable_again_when_the_missing_disks_are_given_up(folder):
+    with FilesNode.with_disks(folder, 5, SETTINGS | {"files.data_chunks": 4}) as node:
+        os.makedirs(folder / "mnt", exist_ok=True)
+        save_in_all_ways(node.start())
+        for disk in ("d0", "d1"):
+            shutil.rmtree(folder / disk)
+        node.start().wait_for_lines("a write may be torn")
+        for disk in ("d0", "d1"):
+            node.run("files", "disk", "retire", disk, "--force", code=None)
+        node.stop()
+        os.mkdir(node.start().folder / "mnt/new")
 
 
 @pytest.mark.parametrize("is_away_at_first", [False, True])
