@@ -54,10 +54,15 @@ package final class Principals: Sendable {
 
   /// Revokes a principal. No port of this node serves it when this returns.
   func revoke(_ name: String, by grantor: Grantor) async throws {
-    // A mistyped name must not create the topic.
-    guard try await refresh().contains(where: { $0.principal.name == name }) else {
-      throw AccessError.unknown(name)
+    let stored: [StoredPrincipal]
+    do { stored = try await refresh() } catch let error as QueryError {
+      guard case .outdated = error else { throw error }
+      throw CommandFailure(
+        .temporary, "\(name) has not been revoked: \(error)",
+        hint: "remove the cause, such as a full disk, and repeat the command")
     }
+    // A mistyped name must not create the topic.
+    guard stored.contains(where: { $0.principal.name == name }) else { throw AccessError.unknown(name) }
     try await commands().submit(.revoke(name: name, by: grantor))
     do { try await refresh() } catch QueryError.outdated {
       // The revocation is durable, and in force without the tables.

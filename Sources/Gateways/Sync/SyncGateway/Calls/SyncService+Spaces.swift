@@ -122,6 +122,14 @@ extension SyncService {
     let caller = try await open(space, toChange: call.ucan, with: .admin, for: connection)
     guard let token = UCANIdentifier(call.tokenID) else { throw RPCError(.badRequest, "invalid ucan cid") }
     _ = try await submit(.change(space, .revoke(token), by: caller)) { _ in nil }
+    do throws(RPCError) {
+      _ = try await view { view throws(DatabaseError) in try await view.space(space) }
+    } catch {
+      // `ChangeNotifier` waits for the tables, and the subscriptions must end even while those cannot be written.
+      var notification = RevocationNotification()
+      notification.space = "\(space)"
+      hub.broadcast(notification, of: token, in: space, except: connection.id)
+    }
     return EmptyResult()
   }
 }
