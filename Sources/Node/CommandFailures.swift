@@ -112,11 +112,11 @@ extension CommandFailure {
   private static func hint(for error: ExportError) -> String? {
     switch error {
     case .endsEarly, .wrongCount:
-      "import the complete file; records that were already imported are skipped"
+      "nothing was imported; import the complete file"
     case .fewerPartitions: "add partitions with `varve log topic alter`, or use --by-key"
     case .unknownVersion: "use the release that wrote the export, or a newer one"
     case .notJSON, .malformed:
-      "fix the line and import the file again; records that were already imported are skipped"
+      "fix the line and import the file again"
     }
   }
 

@@ -11,7 +11,8 @@ struct ImportCommand: DataCommand {
     "import", "Import the records of an export into a topic.",
     purpose: """
       Records keep their keys, headers, timestamps and partitions, and get new offsets. The topic's \
-      limits of size, its need for keys and append-time do not apply to them. To resume an \
+      limits of size, its need for keys and append-time do not apply to them. The whole export is \
+      checked before its first record is imported. To resume an \
       interrupted import, repeat it with the same file and options: records that were already imported are \
       skipped, as long as the topic still tracks the import as a producer. An export can be imported into a \
       topic once. A topic that only the node writes must be empty, and the node \
@@ -29,6 +30,7 @@ struct ImportCommand: DataCommand {
   var topic: String?
   var creates = false
   var isByKey = false
+  var acceptsLoss = false
   var isJSON = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
@@ -39,6 +41,9 @@ struct ImportCommand: DataCommand {
     arguments.flag(
       "by-key", \.isByKey,
       "Choose partitions by the hash of the key, for a topic with another number of partitions.")
+    arguments.flag(
+      "accept-loss", \.acceptsLoss,
+      "Import events of the node although some are missing, and give up their effects.")
     arguments.flag("json", \.isJSON, "Print the result as JSON.")
   }
 
@@ -49,7 +54,8 @@ struct ImportCommand: DataCommand {
     else {
       throw CommandFailure(.data, "\(input.name) is not an export: its first line is not a header")
     }
-    let request = LogAPI.Import(topic: topic ?? header.topic.text, create: creates, byKey: isByKey)
+    let request = LogAPI.Import(
+      topic: topic ?? header.topic.text, create: creates, byKey: isByKey, acceptLoss: acceptsLoss)
     let progress = ProgressReporter(
       ProgressState("import", unit: .items("lines"), total: nil), console: console)
     defer { progress.stop() }

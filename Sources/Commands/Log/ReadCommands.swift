@@ -85,15 +85,16 @@ struct LogReader {
 
   /// Prints records from files or from a node of `--node`.
   ///
-  /// - Parameter last: without `--from`, the number of offsets before the end of each partition to begin at.
+  /// - Parameter last: without `--from`, the number of records before the end of each partition to begin at.
   static func run(_ options: ReadOptions, last: Int?, _ console: Console) async throws {
+    let target = options.selection.location
+    if target.node.url == nil { return try await LogReader(options, console).run(last: last) }
+    if target.grpcAddress == nil { return try await receive(options, last: last, console) }
+    // The gRPC port does not tell which offsets have records.
     @Sendable func start(in extent: OffsetRange) -> ReadBound {
       options.from ?? last.map { .offset(max(extent.first.value, extent.end.value - Int64($0))) }
         ?? .beginning
     }
-    let target = options.selection.location
-    if target.node.url == nil { return try await LogReader(options, console).run(from: start) }
-    if target.grpcAddress == nil { return try await receive(options, last: last, console) }
     try await target.withGRPC(console) { try await RemoteLogReader(options, $0, console).run(from: start) }
   }
 
@@ -121,13 +122,15 @@ struct LogReader {
     }
   }
 
-  private func run(from: (OffsetRange) -> ReadBound) throws {
+  private func run(last: Int?) throws {
     let now = SystemTime().wall
     var readers = try partitions.map { partition in
       let extent = try partition.extent()
       let ends = options.to?.readEnd(now: now).map { [$0] } ?? []
+      let start: ReadStart? =
+        options.from?.start(now: now) ?? last.map { .offset(partition.offset(ofLast: $0, in: extent)) }
       return RecordReader(
-        try partition.reader(from: from(extent).start(now: now)), of: partition.id, ends: ends,
+        try partition.reader(from: start ?? .beginning), of: partition.id, ends: ends,
         snapshot: options.isFollowing ? nil : extent.end)
     }
     if options.isFollowing && partitions.count > 1 { return try follow(readers) }

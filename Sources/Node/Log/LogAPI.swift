@@ -262,9 +262,11 @@ package enum LogAPI {
     let topic: String
     let create: Bool
     let byKey: Bool
+    let acceptLoss: Bool?
 
-    package init(topic: String, create: Bool, byKey: Bool) {
+    package init(topic: String, create: Bool, byKey: Bool, acceptLoss: Bool) {
       (self.topic, self.create, self.byKey) = (topic, create, byKey)
+      self.acceptLoss = acceptLoss ? true : nil
     }
   }
 

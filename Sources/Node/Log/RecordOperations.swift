@@ -25,7 +25,7 @@ package enum RecordOperations {
     let name = try TopicName(request.topic)
     if case .remote = call.node.separateLog {
       // The other node checks this itself.
-    } else if call.node.configuration.reservedNames.contains(topic: name.text) {
+    } else if call.node.configuration.reservedNames.isWrittenByNode(name) {
       throw CommandFailure(
         .usage, "only the node writes the topic \(name): a record that is not one of its events would stop it"
       )
@@ -114,6 +114,14 @@ package enum RecordOperations {
     let partitions = try await call.node.inspectors(of: request.topic, partition: request.partition)
     var lines = RecordLines(
       try await ranges(of: partitions, from: request.from, to: request.to, call), decodes: false)
+    // A response carries its warnings before its first line.
+    for partition in partitions {
+      let gaps = try await call.node.blocking { try KnownGaps.load(partition.directory).gaps.ranges }
+      guard let first = gaps.first else { continue }
+      call.warn(
+        "\(partition.id) has lost records in a repair, the first at offset \(first.lowerBound); no export has them"
+      )
+    }
     var random = SystemRandomNumberGenerator()
     let settings = partitions.first?.settings.map { TopicChange($0).texts } ?? []
     let header = ExportHeader(
@@ -136,11 +144,9 @@ package enum RecordOperations {
     return try await call.node.blocking {
       try partitions.map { partition in
         let extent = try partition.extent()
-        let tail = last.map {
-          ReadStart.offset(LogOffset(max(extent.first.value, extent.end.value - Int64($0))))
-        }
         return RecordLines.Range(
-          partition, from: start ?? tail ?? .beginning,
+          partition,
+          from: start ?? last.map { .offset(partition.offset(ofLast: $0, in: extent)) } ?? .beginning,
           ends: end.map { [$0] } ?? [], snapshot: follows ? nil : extent.end)
       }
     }
@@ -169,35 +175,71 @@ package enum RecordOperations {
   package static let `import` = NodeOperation(
     "log import", .post, "/topics/{topic}/import", right: .manage,
     "Import an export. Repeating it appends no record twice.",
-    example: LogAPI.Import(topic: "jobs", create: false, byKey: false), kind: .readsLines
+    example: LogAPI.Import(topic: "jobs", create: false, byKey: false, acceptLoss: false), kind: .readsLines
   ) { request, call in
     let name = try TopicName(request.topic)
     if name.isInternal { throw LogError.internalTopic(name) }
     try call.node.requireStopped(toChange: name)
-    var lines = ExportLines(call)
+    var lines = ExportLines(from: call.read)
     guard case .header(let header) = try await lines.next() else {
       throw CommandFailure(.data, "the input is not an export: its first line is not a header")
     }
     let log = try await call.node.segments(mayCreate: request.create)
-    if request.create && !log.hasTopic(name) {
-      try await log.createTopic(name, try settings(of: header, for: name, call))
+    if !request.create { _ = try log.topic(name) }
+    let export = try await SpooledExport(in: log.path, call.node)
+    return try await withCleanup {
+      let needsAll = Features.completeTopics.contains(name.text) && request.acceptLoss != true
+      try await export.receive(lines, withoutGaps: needsAll)
+      if request.create && !log.hasTopic(name) {
+        try await log.createTopic(name, try settings(of: header, for: name, call))
+      }
+      var records = try await begin(header, into: log.topic(name), byKey: request.byKey, call)
+      try await export.add(to: &records)
+      return LogAPI.Imported(
+        topic: name.text, appended: records.summary.appended, alreadyThere: records.summary.duplicates)
+    } cleanup: {
+      try await export.close()
     }
-    let topic = try log.topic(name)
-    // The events of a node depend on those before them. Only the maps of volume servers are made to be merged.
-    if call.node.configuration.reservedNames.contains(topic: name.text), name.text != "volumes",
-      topic.partitions.contains(where: { $0.nextOffset.value > 0 })
-    {
+  }
+
+  /// Begins or resumes an import. A run is recognized by its producer, and skips as many records of each partition as the earlier
+  /// ones have appended. So each way to place the records has a producer of its own, and does not continue another.
+  private static func begin(_ header: ExportHeader, into topic: Topic, byKey: Bool, _ call: NodeCall)
+    async throws -> LogImport
+  {
+    func run(keyedOver partitions: Int) throws -> LogImport {
+      var header = header
+      header.id = UUID(high: header.id.high, low: header.id.low ^ UInt64(partitions) << 32)
+      return try LogImport(of: header, into: topic, placement: byKey ? .byKey : .samePartition)
+    }
+    let records = try run(keyedOver: byKey ? topic.partitions.count : 0)
+    let producers = topic.partitions.map(\.producers)
+    let known = Set(producers.joined().map(\.producerID))
+    for partitions in 0...topic.partitions.count {
+      let other = try run(keyedOver: partitions).producer
+      guard other != records.producer, known.contains(other) else { continue }
+      let way = partitions == 0 ? "without --by-key" : "with --by-key over \(partitions) partitions"
       throw CommandFailure(
-        .usage, "only the node writes the topic \(name): records after the events that it has would stop it",
-        hint: "import into a new data directory, or into another topic with --topic")
+        .usage, "this export has been imported into \(topic.name) \(way), in whole or in part",
+        hint: "resume it in the same way, or import into another topic with --topic")
     }
-    var records = try LogImport(of: header, into: topic, placement: request.byKey ? .byKey : .samePartition)
-    if let denial = await call.caller.rights?.claim(producerID: records.producer, in: name) {
+    // The events of a node depend on those before them. Only the maps of volume servers are made to be merged.
+    if call.node.configuration.reservedNames.contains(topic: topic.name.text), topic.name.text != "volumes" {
+      for (partition, producers) in zip(topic.partitions, producers) {
+        let imported = producers.first { $0.producerID == records.producer }.map {
+          Int64($0.lastSequence) + 1
+        }
+        if partition.nextOffset.value == imported ?? 0 { continue }
+        throw CommandFailure(
+          .usage,
+          "only the node writes the topic \(topic.name): records after the events that it has would stop it",
+          hint: "import into a new data directory, or into another topic with --topic")
+      }
+    }
+    if let denial = await call.caller.rights?.claim(producerID: records.producer, in: topic.name) {
       throw CommandFailure(.permission, denial.description)
     }
-    try await lines.add(to: &records)
-    return LogAPI.Imported(
-      topic: name.text, appended: records.summary.appended, alreadyThere: records.summary.duplicates)
+    return records
   }
 
   private static func settings(of header: ExportHeader, for name: TopicName, _ call: NodeCall) throws
@@ -285,39 +327,9 @@ package enum RecordOperations {
   }
 }
 
-/// Parses the lines of an export from a request.
-private struct ExportLines {
-  private let call: NodeCall
-  private var pending = ByteBuffer()
-  private var number = 0
-
-  init(_ call: NodeCall) { self.call = call }
-
-  mutating func next() async throws -> ExportLine? {
-    if pending.isEmpty { pending = try await call.read() ?? ByteBuffer() }
-    guard let line = pending.takeLine() else { return nil }
-    number += 1
-    return try ExportLine(parsing: line, line: number)
-  }
-
-  /// Imports all records, and validates the last line. Incomplete batches are appended only then: with other boundaries, a
-  /// repeated import would not recognize the batches.
-  mutating func add(to records: inout LogImport) async throws {
-    var count = 0
-    while let line = try await next() {
-      switch line {
-      case .record(let record):
-        try await records.add(record)
-        count += 1
-      case .end(let expected, _):
-        guard expected == count else { throw ExportError.wrongCount(expected: expected, got: count) }
-        guard try await next() == nil else {
-          throw ExportError.malformed(line: number, reason: "follows the last line of the export")
-        }
-        return try await records.finish()
-      case .header: throw ExportError.malformed(line: number, reason: "is a second header")
-      }
-    }
-    throw ExportError.endsEarly(records: count)
+extension ReservedNames {
+  /// True for the topics of the node's events, and for those in which it keeps the state of its clients.
+  func isWrittenByNode(_ topic: TopicName) -> Bool {
+    contains(topic: topic.text) || internalTopics.contains(topic.text)
   }
 }

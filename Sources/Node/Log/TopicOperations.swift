@@ -208,7 +208,7 @@ extension TopicChange {
 extension OperatedNode {
   /// Throws if a running node may be using the topic for itself.
   func requireStopped(toChange topic: TopicName) throws {
-    guard serving != nil, configuration.reservedNames.contains(topic: topic.text) else { return }
+    guard serving != nil, configuration.reservedNames.isWrittenByNode(topic) else { return }
     throw CommandFailure(
       .temporary, "the running node uses the topic \(topic) itself", hint: "stop the node first",
       reason: "running")

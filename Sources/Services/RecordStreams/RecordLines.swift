@@ -85,6 +85,32 @@ package struct RecordLines: Sendable {
   }
 }
 
+extension PartitionInspector {
+  /// The offset from which a reader gets the last `count` records. Transactions and compaction leave offsets without one. It blocks.
+  package func offset(ofLast count: Int, in extent: OffsetRange) -> LogOffset {
+    var span = Int64(count)
+    while span > 0 {
+      let start = LogOffset(max(extent.first.value, extent.end.value - span))
+      do throws(LogError) {
+        var counter = RecordReader(try reader(from: .offset(start)), of: id, snapshot: extent.end)
+        var found = 0
+        while try counter.next() != nil { found += 1 }
+        if found > count {
+          var skipper = RecordReader(try reader(from: .offset(start)), of: id, snapshot: extent.end)
+          for _ in count..<found { _ = try skipper.next() }
+          return try skipper.next().map { LogOffset($0.offset) } ?? start
+        }
+        if found == count || start == extent.first { return start }
+      } catch {
+        // The caller's reader reports the damage, after the records before it.
+        return start
+      }
+      span *= 2
+    }
+    return extent.end
+  }
+}
+
 extension [Record] {
   /// The records as JSON lines, which `Record(parsing:line:)` reads.
   package var jsonLines: ByteBuffer {

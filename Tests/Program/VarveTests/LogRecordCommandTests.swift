@@ -129,6 +129,9 @@ import Testing
     let first = try bench.log("import", "--topic", "copy", "--create", input: Data(cut.utf8))
     #expect(first.code == 65)
     #expect(first.errors.contains("the export is truncated"))
+    // The state after an interruption: some whole batches.
+    let start = export.split(separator: "\n").prefix(1001) + [#"{"varve_export_end":1,"records":1000}"#]
+    try bench.must("import", "--topic", "copy", "--create", input: Data(start.joined(separator: "\n").utf8))
     let second = try bench.must("import", "--topic", "copy", "--json", input: Data(export.utf8)).objects()[0]
     let (appended, there) = (second["appended"] as? Int ?? 0, second["already_there"] as? Int ?? 0)
     #expect(appended + there == 4000 && there > 0 && appended > 0)

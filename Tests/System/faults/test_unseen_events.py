@@ -1,10 +1,14 @@
 """Records that readers must not be shown, and events that they must not miss."""
 
+import hashlib
 import json
+import uuid
 
+import cbor2
 import pytest
 from confluent_kafka import Producer
 
+from ..clients.sync_client_peer import compressed
 from ..harness import PATIENCE, Node, free_port, run
 from ..sync.accounts import IdentityProvider
 from .sweep_grpc import Log
@@ -31,6 +35,7 @@ def test_a_revocation_holds_while_its_tables_are_on_a_full_disk(folder):
         assert access(node, "revoke", "anna") == "revoked anna"
         assert [api(node, token, path="/topics")[0] for token in (anna, ben)] == [401, 200]
         assert "disk is full" in access(node, "list", code=TEMPORARY_FAILURE)
+        assert "ben has not been revoked" in access(node, "revoke", "ben", code=TEMPORARY_FAILURE)
         node.run("status", code=3)
         node.run("log", "topic", "delete", "jobs", "--yes")
         (node.data / "filler").unlink()
@@ -54,6 +59,24 @@ def test_a_pull_fails_while_the_tables_lack_an_acknowledged_push(folder):
     provider.close()
 
 
+@pytest.mark.needs("root")
+def test_a_revoked_subscription_ends_while_the_tables_are_on_a_full_disk(folder):
+    provider = IdentityProvider()
+    provider.open()
+    with Server(folder, provider.url) as server, server.sockets:
+        mount_small_disk(server)
+        alice, eve, space = Client(server.start(), "alice"), Client(server, "eve"), str(uuid.uuid4())
+        alice.call("space.create", id=space, root_public_key=compressed(alice.key))
+        own, given = alice.gives(alice, "/space/admin", space), alice.gives(eve, "/space/write", space)
+        assert eve.call("subscribe", spaces=[{"id": space, "ucan": given, "since": 0}])["spaces"]
+        fill_disk(server.data / "filler")
+        assert alice.call("membership.revoke", space=space, ucan=own, ucan_cid=hashlib.sha256(given.encode()).hexdigest()) == {}
+        while (cbor2.loads(eve.socket.recv(PATIENCE)) or {}).get("method") != "revoked":
+            pass
+        (server.data / "filler").unlink()
+    provider.close()
+
+
 def test_readers_leave_out_aborted_and_open_transactions(folder):
     kafka, grpc = free_port(), free_port()
     settings = {"kafka.listen": f"127.0.0.1:{kafka}", "grpc.listen": f"127.0.0.1:{grpc}", "access.anonymous": "manage"}
@@ -74,6 +97,7 @@ def test_readers_leave_out_aborted_and_open_transactions(folder):
         assert "transactions left out: 2" in export.stderr
         assert [json.loads(line)["value"] for line in export.stdout.splitlines()[1:-1]] == ["committed"]
         assert node.run("log", "cat", "jobs", "--value-only").stdout.split() == ["committed"]
+        assert node.run("log", "tail", "jobs", "-n", "1", "--value-only").stdout.split() == ["committed"]
         log = Log(grpc)
 
         def values(name, **request):
@@ -84,3 +108,5 @@ def test_readers_leave_out_aborted_and_open_transactions(folder):
         producer.commit_transaction(PATIENCE)
         assert values("Tail", records_maximum=2) == [b"committed", b"open"]
         log.close()
+        for count, last in enumerate([[], ["open"], ["committed", "open"], ["committed", "open"]]):
+            assert node.run("log", "tail", "jobs", "-n", str(count), "--value-only").stdout.split() == last

@@ -1,0 +1,68 @@
+"""Imports of faulty exports, and their repetition, neither lose nor double a record."""
+
+import json
+
+from ..files.files_node import BAD_DATA, USAGE
+from ..harness import Node
+from .test_flipped_bits import RECORD, flip_batch, segment
+
+TEMPORARY_FAILURE = 75
+VALUES = [str(number) for number in range(1200)]
+
+
+def export(node, topic):
+    return node.run("log", "export", topic).stdout.splitlines()
+
+
+def load(node, lines, *options, code=0):
+    return node.run("log", "import", "--create", *options, input="\n".join(lines), code=code)
+
+
+def beginning(lines, records):
+    """An export that leaves a topic as an interrupted import does."""
+    return [*lines[: records + 1], json.dumps({"varve_export_end": 1, "records": records})]
+
+
+def test_a_faulty_export_imports_nothing_and_a_repetition_keeps_its_placement(folder):
+    with Node(folder).start() as node:
+        node.run("log", "topic", "create", "jobs")
+        node.run("log", "append", "jobs", input="\n".join(VALUES))
+        lines = export(node, "jobs")
+        for faulty in (lines[:100] + lines[101:], lines[:-1], [*lines[:900], "{", *lines[901:]]):
+            load(node, faulty, "--topic=copy", code=BAD_DATA)
+        node.run("log", "topic", "describe", "copy", code=BAD_DATA)
+        for topic, first, other in [("copy", [], ["--by-key"]), ("keyed", ["--by-key"], [])]:
+            load(node, beginning(lines, 500), "--topic", topic, *first)
+            assert "resume it in the same way" in load(node, lines, "--topic", topic, *other, code=USAGE).stderr
+            assert "500 already imported" in load(node, lines, "--topic", topic, *first).stdout
+            assert node.run("log", "cat", topic, "--value-only").stdout.split() == VALUES
+
+
+def test_an_import_into_a_topic_of_the_node_is_resumed(folder):
+    with Node(folder) as node:
+        node.run("log", "topic", "create", "jobs")
+        node.run("log", "append", "jobs", input="\n".join(VALUES))
+        lines = export(node, "jobs")
+        load(node, beginning(lines, 500), "--topic=sync")
+        assert "700 records imported" in load(node, lines, "--topic=sync").stdout
+
+
+def test_a_gap_in_the_events_of_a_node_must_be_accepted(folder):
+    with Node(folder / "old") as old, Node(folder / "new") as new:
+        for words in (["add", "anna"], ["revoke", "anna"], ["add", "ben"]):
+            old.run("access", *words)
+        flip_batch(segment(old, "varve.access"), 1, RECORD)
+        old.run("log", "repair", "varve.access", "--yes")
+        exported = old.run("log", "export", "varve.access")
+        assert "has lost records in a repair, the first at offset 1" in exported.stderr
+        lines = exported.stdout.splitlines()
+        assert "lacks the event at offset 1" in load(new, lines, code=BAD_DATA).stderr
+        assert "2 records imported" in load(new, lines, "--accept-loss").stdout
+
+
+def test_the_state_of_kafka_clients_is_not_written_beside_a_node(folder):
+    with Node(folder).start() as node:
+        node.run("log", "topic", "create", "jobs")
+        for topic in ("__consumer_offsets", "__transaction_state"):
+            assert "only the node writes" in node.run("log", "append", topic, "x", code=USAGE).stderr
+            assert "stop the node" in load(node, export(node, "jobs"), "--topic", topic, code=TEMPORARY_FAILURE).stderr
