@@ -167,12 +167,15 @@ struct CrashRecovery {
         "examining a stripe failed", ["inode": .describing(inode), "cause": .error(error)])
       return .unknown
     }
-    let (id, gone) = (StripeID(inode: inode, index: stripe.index), damage.filter { !$0.mayBeIntact })
-    // That an empty disk lacks a chunk is no sign of a tear.
-    let hasTornChunk = gone.contains { $0.disk.map { !replacedDisks.contains($0) } ?? false }
+    let id = StripeID(inode: inode, index: stripe.index)
+    // Nobody waits for a disk that was given up. That it or an empty one lacks a chunk is no sign of a tear.
+    let givenUp = Set(damage.compactMap(\.disk)).subtracting(service.chunks.disks.map(\.number))
+    let gone = damage.filter { !$0.mayBeIntact || $0.disk.map(givenUp.contains) == true }
+    let excused = replacedDisks.union(givenUp)
+    let hasTornChunk = gone.contains { $0.disk.map { !excused.contains($0) } ?? false }
     if gone.count > stripe.parityChunks {
       // The stripe stays if the former disks may return.
-      return hasTornChunk || replacedDisks.isEmpty ? .torn : .readable
+      return hasTornChunk || excused.isEmpty ? .torn : .readable
     }
     // A disk that is away might complete the stripe. But nobody was promised this write, and waiting would hold up all others.
     if isUnsynced && hasTornChunk && damage.count > stripe.parityChunks { return .torn }

@@ -228,7 +228,7 @@ def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
     with start(folder, {"files.keep_deleted": "1s"}) as node:
         old, _, chunks = save_in_all_ways(node)
         for chunk in chunks:
-            if "chunk_1_" in chunk:
+            if "chunk_1_" in chunk and "/d2/" not in chunk:
                 os.truncate(chunk, 0)
         for disk in ("d0", "d1"):
             os.rename(folder / disk, folder / f"away-{disk}")
