@@ -115,9 +115,9 @@ package struct NodeOverview: Codable, Sendable {
         switch service.state {
         case .failed: "remove the cause, and restart the node"
         case .degraded: "the rest of the service works; repair what the message names"
-        default: "the node goes on by itself when the cause is gone"
+        default: "remove the cause that the message names, and the node goes on"
         }
-      add(service.state == .failed ? .error : .warning, service.name, reason, remedy: remedy)
+      add(service.state == .degraded ? .warning : .error, service.name, reason, remedy: remedy)
     }
     if freeBytes < totalBytes / 20 && freeBytes < 20 << 30 {
       add(
