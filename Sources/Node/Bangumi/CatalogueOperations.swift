@@ -231,9 +231,18 @@ private struct ReceivedDumps: Sendable {
       hint: "nothing was imported; dump the database again")
   }
 
-  /// Parses the dumps without importing them. New columns take effect before the rows do, so a mistake must be found earlier.
+  /// Reads the dumps without importing them.
   func check(database: String) async throws {
-    try await TemporaryEventLoop.with { loop in try await loop.run { try await read(database) { _ in } } }
+    let hasTables = try await TemporaryEventLoop.with { loop in
+      try await loop.run {
+        let check = DumpCheck()
+        try await read(database) { try check.add($0) }
+        return check.hasTables
+      }
+    }
+    if !hasTables {
+      throw CommandFailure(.data, "the input has no CREATE TABLE", hint: "nothing was imported")
+    }
   }
 
   func append(to partition: Partition, database: String) async throws -> DumpImport.Summary {
@@ -262,7 +271,7 @@ private struct ReceivedDumps: Sendable {
       }
       do {
         while let item = try reader.next() { try await body(item) }
-      } catch let error as DumpError {
+      } catch let error where error is DumpError || error is DumpCheck.Mistake {
         throw CommandFailure(.data, "\(dump.name), \(error)", hint: "nothing was imported")
       }
     }

@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from ..harness import ROOT
 from .servers import BangumiNode
 
 TABLE = "CREATE TABLE chii_subjects (subject_id int NOT NULL, subject_name text, PRIMARY KEY (subject_id));\n"
@@ -51,6 +52,27 @@ def test_a_dump_with_a_mistake_changes_no_columns(folder):
     )
     assert "nothing was imported" in load(node, dump, code=65).stderr
     assert node.run("bangumi", "export").stdout == before
+
+
+def test_a_dump_that_the_tables_could_not_take_is_refused(folder):
+    node = BangumiNode(folder)
+    load(node, TABLE + rows("old"))
+    columns = ["`a\0b` int", "`` int", "x int, X int", ", ".join(f"c{number} int" for number in range(2500))]
+    dumps = [TABLE.replace("subject_name text", column) for column in columns]
+    for dump in [*dumps, TABLE + "INSERT INTO chii_subjects VALUES ('abc','new');\n", "mysqldump: access denied;\n"]:
+        assert "nothing was imported" in load(node, dump, code=65).stderr
+    assert "'old'" in node.run("bangumi", "export").stdout
+
+
+def test_a_token_that_an_import_removes_stops_working(folder):
+    node, dump = BangumiNode(folder), (ROOT / "docs/examples/catalogue.sql").read_text()
+    load(node, dump)
+    with node.start():
+        node.client.status(200, "GET", "/v0/me", token="example-token")
+        load(node, dump.replace("example-token", "another-token"))
+        node.wait_until(
+            "the refusal", lambda: node.client.status(401, "GET", "/v0/me", token="example-token"), ignoring=AssertionError
+        )
 
 
 def test_an_export_has_the_events_that_the_tables_lack(folder):

@@ -37,7 +37,8 @@ enum ViewerKey: RouteContextKey { typealias Value = Viewer }
 
 /// Finds the user of each request.
 struct AccessTokenMiddleware: Middleware {
-  private static let cacheSeconds: Int64 = 600
+  /// Short, because a token that is removed or has expired goes on working for this long.
+  private static let cacheSeconds: Int64 = 2
   private static let cachedMaximum = 10_000
   private static let headerBytesMaximum = 1024
 
