@@ -219,14 +219,12 @@ public final class FileService: Sendable {
     _ query: @escaping @Sendable (NamespaceQueries) async throws(DatabaseError) -> Output
   ) async throws(FileOperationError) -> Output {
     do {
-      return try await namespace.read(isBrief: isBrief) { tables throws(DatabaseError) in
+      // Files stay readable on a full disk: `submit` confirms no change that the tables lack.
+      return try await namespace.read(isBrief: isBrief, acceptsOutdated: true) {
+        tables throws(DatabaseError) in
         try await query(NamespaceQueries(tables))
       }
     } catch {
-      if case .outdated(_, let cause) = error {
-        // The projection has logged the cause.
-        throw FileOperationError(cause.isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
-      }
       logger.error("file system query failed", ["cause": .describing(error)])
       throw FileOperationError(.inputOutput, "\(error)")
     }

@@ -103,6 +103,7 @@ final class ActiveReadModel: Sendable {
   /// content is durable.
   func read<Output: Sendable>(
     atLeast position: ConsistencyToken?, timeout: Duration, isBrief: Bool = false,
+    acceptsOutdated: Bool = false,
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
     if let position {
@@ -113,7 +114,7 @@ final class ActiveReadModel: Sendable {
       }
     }
     // Before the snapshot is taken, since the tables may catch up right after it.
-    try requireCurrent()
+    if !acceptsOutdated { try requireCurrent() }
     while true {
       let store = store
       let output: Output

@@ -128,11 +128,15 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   ///   - position: a position that the snapshot must include, such as that of a reply.
   ///   - timeout: how long to wait for the position.
   ///   - isBrief: true for a few lookups by key, which may then run on the caller's thread.
+  ///   - acceptsOutdated: true to read even tables that have failed to take events. It is for callers that report such commands
+  ///     as failed.
   public func read<Output: Sendable>(
     atLeast position: ConsistencyToken? = nil, timeout: Duration = .seconds(2), isBrief: Bool = false,
+    acceptsOutdated: Bool = false,
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
-    try await tables.read(atLeast: position, timeout: timeout, isBrief: isBrief, body)
+    try await tables.read(
+      atLeast: position, timeout: timeout, isBrief: isBrief, acceptsOutdated: acceptsOutdated, body)
   }
 
   /// Returns the changes of the read model from `position` on.
