@@ -1,6 +1,7 @@
 """A node with few descriptors: many partitions, floods of idle connections, and a time without any."""
 
 import base64
+import contextlib
 import http.client
 import os
 import resource
@@ -51,8 +52,12 @@ class LimitedNode(FilesNode):
 
     def open_files(self):
         """The targets of the process's descriptors."""
-        folder = f"/proc/{self.process.pid}/fd"
-        return [os.path.realpath(f"{folder}/{name}") for name in os.listdir(folder)]
+        folder, targets = f"/proc/{self.process.pid}/fd", []
+        for name in os.listdir(folder):
+            # The node may have closed it in the meantime.
+            with contextlib.suppress(FileNotFoundError):
+                targets.append(os.readlink(f"{folder}/{name}"))
+        return targets
 
     def create_topics(self, topics, partitions):
         client = AdminClient(self.kafka)

@@ -1,7 +1,9 @@
 """A clock that tests can move, by libfaketime."""
 
+import contextlib
 import glob
 import time
+from pathlib import Path
 
 
 class Clock:
@@ -16,6 +18,11 @@ class Clock:
 
     def control(self, speed=1):
         """Takes over the clock of a server that starts later. On a slow clock, no client misses a deadline of the server."""
+        # The library leaves these files behind, and a process that gets the same ID as their creator fails to start.
+        for leftover in Path("/dev/shm").glob("*faketime_s[eh]m_*"):
+            if not Path("/proc", leftover.name.rpartition("_")[2]).exists():
+                with contextlib.suppress(FileNotFoundError, PermissionError):
+                    leftover.unlink()
         self.speed = speed
         self.environment = {
             "LD_PRELOAD": glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0],
