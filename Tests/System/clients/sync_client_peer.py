@@ -451,8 +451,8 @@ async def away(port, alice, bob):
     a, entry = await Connection.open(port, alice.token()), {"space": alice.space, "ucan": "x"}
     assert await a.call("push", space=alice.space, changes=[change(0, b"x")]) == {"ok": False, "error": "internal"}
     assert (await a.call("subscribe", spaces=[{"id": alice.space, "since": 0}]))["errors"][0]["error"] == "internal"
-    assert await a.call("pull", spaces=[{"id": alice.space, "since": 0}]) == {"_chunks": 0}
     for method, params in [
+        ("pull", {"spaces": [{"id": alice.space, "since": 0}]}),
         ("space.create", {"id": str(uuid.uuid4()), "root_public_key": compressed(alice.key)}),
         ("membership.revoke", entry | {"ucan_cid": "0" * 64}),
         ("membership.list", entry),
