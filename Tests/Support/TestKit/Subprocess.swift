@@ -1,8 +1,12 @@
 public import Foundation
 import Glibc
+import Runtime
 
 /// A program that a test has started. It is killed with the last reference. Every wait blocks the thread, and has a
 /// limit.
+///
+/// Foundation's `Process` is not used: it reads past the end of a buffer when it lists more than about 1,300 open descriptors,
+/// which now and then ends a process full of concurrent tests.
 ///
 /// `@unchecked Sendable`: one thread at a time reads and writes; any thread may signal it and wait for its end.
 public final class Subprocess: @unchecked Sendable {
@@ -22,13 +26,11 @@ public final class Subprocess: @unchecked Sendable {
     case signalled(Int32)
   }
 
-  /// Foundation detects the end of a process by a descriptor, which a second process would inherit if it were started
-  /// at the same time. The first one would then seem to run as long as the second.
-  private static let starting = NSLock()
-
+  public let pid: Int32
   private let name: String
-  private let process = Process()
-  private let ended = DispatchSemaphore(value: 0)
+  /// Nil while the process runs. The process is reaped under this lock, so no signal goes to the next owner of its id.
+  private let ending = LockedValue<Ending?>(nil)
+  private let ended = DispatchGroup()
   private var input: FileHandle?
   private var output: FileHandle?
   private var pending = Data()
@@ -44,20 +46,10 @@ public final class Subprocess: @unchecked Sendable {
     input: Stream = .pipe, output: Stream = .pipe, errors: Stream = .descriptor(2)
   ) throws {
     name = String(([program] + arguments).joined(separator: " ").prefix(200))
-    // A process inherits ignored and blocked signals: a shell ignores SIGINT in a background job, and the threads of
-    // a pool block everything. env resets both, and replaces itself by the program.
-    process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    process.arguments = ["--default-signal", program] + arguments
-    process.environment = base.merging(environment) { $1 }
-    if let folder { process.currentDirectoryURL = URL(fileURLWithPath: folder) }
-    process.terminationHandler = { [ended] _ in ended.signal() }
-
-    Self.starting.lock()
-    defer { Self.starting.unlock() }
     // The child's descriptors, of which this process must keep no copy.
     var theirs: [Int32] = []
     defer { for descriptor in theirs { close(descriptor) } }
-    func handle(_ stream: Stream, _ flags: Int32, ours: inout FileHandle?) throws -> FileHandle {
+    func connect(_ stream: Stream, _ flags: Int32, ours: inout FileHandle?) throws -> Int32 {
       let descriptor: Int32
       switch stream {
       case .null: descriptor = open("/dev/null", flags | O_CLOEXEC)
@@ -73,46 +65,89 @@ public final class Subprocess: @unchecked Sendable {
       }
       guard descriptor >= 0 else { throw TestFailure("opening \(stream) failed with \(errno)") }
       theirs.append(descriptor)
-      return FileHandle(fileDescriptor: descriptor, closeOnDealloc: false)
+      return descriptor
     }
     let writing = O_WRONLY | O_CREAT | O_APPEND
-    process.standardInput = try handle(input, O_RDONLY, ours: &self.input)
-    process.standardOutput = try handle(output, writing, ours: &self.output)
+    var streams = [
+      try connect(input, O_RDONLY, ours: &self.input), try connect(output, writing, ours: &self.output),
+    ]
     if case (.pipe, .pipe) = (output, errors) {
-      process.standardError = process.standardOutput
+      streams.append(streams[1])
     } else {
-      process.standardError = try handle(errors, writing, ours: &self.output)
+      streams.append(try connect(errors, writing, ours: &self.output))
     }
-    try process.run()
+    // A process inherits ignored and blocked signals: a shell ignores SIGINT in a background job, and the threads of
+    // a pool block everything. env resets both, and replaces itself by the program.
+    pid = try Self.spawn(
+      ["/usr/bin/env", "--default-signal", "--chdir=\(folder ?? ".")", program] + arguments,
+      environment: base.merging(environment) { $1 }, streams: streams)
+    ended.enter()
+    Thread.detachNewThread { [pid, ending, ended] in
+      Self.reap(pid, into: ending)
+      ended.leave()
+    }
   }
 
   deinit { kill() }
 
+  /// Starts a process in a group of its own, with `streams` as its only descriptors.
+  private static func spawn(_ command: [String], environment: [String: String], streams: [Int32]) throws
+    -> Int32
+  {
+    var actions = posix_spawn_file_actions_t()
+    posix_spawn_file_actions_init(&actions)
+    defer { posix_spawn_file_actions_destroy(&actions) }
+    for (number, stream) in streams.enumerated() {
+      posix_spawn_file_actions_adddup2(&actions, stream, Int32(number))
+    }
+    _ = addCloseFrom(&actions, Int32(streams.count))
+    var attributes = posix_spawnattr_t()
+    posix_spawnattr_init(&attributes)
+    defer { posix_spawnattr_destroy(&attributes) }
+    posix_spawnattr_setflags(&attributes, Int16(POSIX_SPAWN_SETPGROUP))
+    let arguments = command.map { strdup($0) }
+    let variables = environment.map { strdup("\($0)=\($1)") }
+    defer { for text in arguments + variables { free(text) } }
+    var pid: Int32 = 0
+    let error = posix_spawn(&pid, command[0], &actions, &attributes, arguments + [nil], variables + [nil])
+    guard error == 0 else { throw TestFailure("starting \(command) failed with \(error)") }
+    return pid
+  }
+
+  /// Blocks until the process has ended.
+  private static func reap(_ pid: Int32, into ending: LockedValue<Ending?>) {
+    var info = siginfo_t()
+    while waitid(P_PID, id_t(pid), &info, WEXITED | WNOWAIT) < 0 {
+      precondition(errno == EINTR, "nothing else waits for the process")
+    }
+    ending.withLock { ending in
+      var status: Int32 = 0
+      waitpid(pid, &status, 0)
+      let signal = status & 0x7F
+      ending = signal == 0 ? .exited(status >> 8) : .signalled(signal)
+    }
+  }
+
   // MARK: Signals and the end
 
-  public var pid: Int32 { process.processIdentifier }
-
-  public var isRunning: Bool { process.isRunning }
+  public var isRunning: Bool { ending.withLock { $0 == nil } }
 
   public func signal(_ number: Int32) {
-    if process.isRunning { Glibc.kill(pid, number) }
+    ending.withLock { if $0 == nil { Glibc.kill(pid, number) } }
   }
 
   /// Waits for the end of the process.
   @discardableResult
   public func wait(seconds: Int = Patience.seconds) throws -> Ending {
-    guard ended.wait(timeout: .now() + .seconds(seconds)) == .success else {
+    guard ended.wait(timeout: .now() + .seconds(seconds)) == .success, let ending = ending.withLock({ $0 })
+    else {
       throw TestFailure("\(name) did not end within \(seconds) seconds")
     }
-    // For the next wait.
-    ended.signal()
-    let status = process.terminationStatus
-    return process.terminationReason == .exit ? .exited(status) : .signalled(status)
+    return ending
   }
 
   /// Ends the process by a signal, and waits for that. For cleaning up, where nothing can be thrown.
   public func kill(_ number: Int32 = SIGKILL) {
-    guard process.isRunning else { return }
     signal(number)
     do { try wait() } catch { print("after signal \(number): \(error)") }
   }
@@ -206,3 +241,8 @@ public final class Subprocess: @unchecked Sendable {
     guard count > 0 else { throw TestFailure("\(name) \(complaint) for \(Patience.seconds) seconds") }
   }
 }
+
+/// A GNU extension, which Swift's Glibc module lacks.
+@_silgen_name("posix_spawn_file_actions_addclosefrom_np")
+private func addCloseFrom(_ actions: UnsafeMutablePointer<posix_spawn_file_actions_t>, _ first: Int32)
+  -> Int32
