@@ -45,7 +45,8 @@ struct SyncServeCommand: Command {
       Supports TRUSTED_ISSUERS, LISTEN_ADDR, DATABASE_URL, AUDIENCES, IDENTITY_HASH_KEY, \
       FILE_STORAGE_BACKEND, FILE_S3_…, FEDERATION_… and the others. The server is a node with its event log \
       in the data directory; without DATABASE_URL its read models are there too. --set and --config override \
-      the variables.
+      the variables. Like every node it also opens an admin port, 127.0.0.1:7070 unless METRICS_ADDR or \
+      admin.listen names another.
       """,
     examples: [
       CommandExample(

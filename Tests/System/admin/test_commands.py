@@ -43,6 +43,7 @@ def test_every_command_is_an_operation_or_says_why_not(folder):
     assert len(pages) > 90
     local = [name for name, text in pages.items() if not re.search(r"^ +--node URL", text, re.MULTILINE)]
     assert sorted(local) == sorted(name for names in CLASSES.values() for name in names)
+    assert "admin.listen" in pages["sync serve"]
     offline = [name for name, text in pages.items() if "must be stopped" in " ".join(text.split())]
     assert sorted(offline) == sorted(CLASSES["needs the node stopped"])
     with FilesNode.with_disks(folder, 3).start() as node:
