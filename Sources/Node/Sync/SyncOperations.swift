@@ -255,8 +255,13 @@ package enum SyncOperations {
     let kek = try await call.keyEncryptionKey()
     return try await PostgresSession.with(settings, on: call.node.loop, for: .reading) { session in
       let tables = BetterbaseDatabase(session)
-      let progress = call.progress(
-        ProgressState("import", unit: .items("rows"), total: try await tables.size()))
+      let size: Int
+      do { size = try await tables.size() } catch DatabaseError.statement(_, let reason) {
+        throw CommandFailure(
+          .data, "the tables of betterbase-sync cannot be read in \(settings.target): \(reason)",
+          hint: "nothing was imported; name the database that its DATABASE_URL names")
+      }
+      let progress = call.progress(ProgressState("import", unit: .items("rows"), total: size))
       var importer = BetterbaseImporter(of: tables, into: spaces, under: kek) {
         progress.advance(to: $0.total)
       }

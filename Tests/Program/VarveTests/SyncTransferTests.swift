@@ -161,6 +161,7 @@ import Testing
     let (bench, server) = (try PostgresFixture(isUsed: false), try PostgresServer.shared.get())
     let refused = try bench.run("sync", "import", "--from-database", server.address())
     #expect(refused.code != 0 && refused.errors.contains("spaces"), "\(refused.errors)")
+    #expect(!refused.errors.contains("SELECT"), "\(refused.errors)")
     let unreachable = try bench.run("sync", "import", "--from-database", "postgres://nobody@127.0.0.1:1/none")
     #expect(unreachable.code == 69, "\(unreachable.errors)")
   }
