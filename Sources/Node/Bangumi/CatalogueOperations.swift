@@ -56,7 +56,7 @@ package enum CatalogueOperations {
         try await dumps.append(to: partition, database: database)
       }
     } cleanup: {
-      try await node.blocking { try dumps.spool.close() }
+      try await dumps.spool.close()
     }
     let missing = service.domain.missingTables
     if !missing.isEmpty { call.warn("the API also needs the tables \(missing.joined(separator: ", "))") }
@@ -187,17 +187,12 @@ private struct ReceivedDumps: Sendable {
   private static let filesMaximum = 10_000
   private static let blockBytes = 256 << 10
 
-  let spool: File
+  private(set) var spool: Spool
   private var dumps: [(name: String, start: Int, end: Int)] = []
 
   /// Receives the rest of the request. Throws if a dump is cut off.
   init(beginningWith first: ByteBuffer, _ call: NodeCall) async throws {
-    let spool = try await call.node.blocking { [data = call.node.dataPath] in
-      let (file, path) = try LocalFileSystem().createTemporaryFile(in: data, for: "dump")
-      try LocalFileSystem().remove(path)
-      return file
-    }
-    self.spool = spool
+    spool = try await Spool(in: call.node.dataPath, call.node)
     var (next, frame, end) = (Optional(first), DumpFrame(), 0)
     while var lines = next {
       var block = ByteBuffer()
@@ -218,7 +213,7 @@ private struct ReceivedDumps: Sendable {
           dumps[dumps.count - 1].end = end
         }
       }
-      try await call.node.blocking { [block, end] in try spool.write(block, at: end - block.count) }
+      try await spool.append(block)
       next = try await call.read()
     }
     try requireClosed(frame)
@@ -264,8 +259,7 @@ private struct ReceivedDumps: Sendable {
       reader.begin {
         try Task.checkCancellation()
         if offset == dump.end { return nil }
-        var block = ByteBuffer()
-        try spool.read(exactly: min(Self.blockBytes, dump.end - offset), into: &block, at: offset)
+        let block = try spool.read(offset..<min(offset + Self.blockBytes, dump.end))
         offset += block.count
         return block
       }

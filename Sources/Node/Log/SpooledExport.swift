@@ -25,21 +25,17 @@ struct ExportLines {
 /// The records of an export in a file without a name. All are checked before the first is imported: a repeated import skips records by
 /// their number, so after a faulty copy of the export it would skip the wrong ones.
 final class SpooledExport {
-  private let file: File
+  private var spool: Spool
   private let node: OperatedNode
   /// The places of the blocks of whole lines in the file.
   private var blocks: [Range<Int>] = []
 
   init(in directory: FilePath, _ node: OperatedNode) async throws {
     self.node = node
-    file = try await node.blocking {
-      let (file, path) = try LocalFileSystem().createTemporaryFile(in: directory, for: "import")
-      try LocalFileSystem().remove(path)
-      return file
-    }
+    spool = try await Spool(in: directory, node)
   }
 
-  func close() async throws { try await node.blocking { [file] in try file.close() } }
+  func close() async throws { try await spool.close() }
 
   /// Stores and checks the lines after the header.
   ///
@@ -79,21 +75,17 @@ final class SpooledExport {
 
   private func store(_ block: ByteBuffer) async throws {
     if block.isEmpty { return }
-    let start = blocks.last?.upperBound ?? 0
-    try await node.blocking { [file] in try file.write(block, at: start) }
-    blocks.append(start..<start + block.count)
+    let start = spool.byteCount
+    try await spool.append(block)
+    blocks.append(start..<spool.byteCount)
   }
 
   func add(to records: inout LogImport) async throws {
     var unread = blocks[...]
-    var lines = ExportLines { [file, node] in
+    var lines = ExportLines { [spool, node] in
       guard let place = unread.popFirst() else { return nil }
       try Task.checkCancellation()
-      return try await node.blocking {
-        var block = ByteBuffer()
-        try file.read(exactly: place.count, into: &block, at: place.lowerBound)
-        return block
-      }
+      return try await node.blocking { try spool.read(place) }
     }
     while case .record(let record) = try await lines.next() { try await records.add(record) }
     try await records.finish()
