@@ -95,6 +95,18 @@ def test_zero_bytes_are_replaced_in_text_and_kept_in_binary_strings(folder, serv
     compare(server, node)
 
 
+@pytest.mark.parametrize("release", [MARIADB])
+def test_surrogates_are_replaced_in_text(folder, server):
+    server.sql("CREATE DATABASE shop CHARACTER SET utf8mb4", "CREATE TABLE shop.notes (id int PRIMARY KEY, a varchar(20))")
+    # The first row comes with the snapshot, and the second from the binlog.
+    insert = "INSERT INTO shop.notes VALUES ({}, x'61eda08062')"
+    server.sql(insert.format(1))
+    node = CaptureNode(folder / "node", server, ["shop.*"]).start_streaming()
+    server.sql(insert.format(2))
+    catch_up(server, node)
+    assert node.tables("canal").execute("SELECT a FROM notes").fetchall() == [("a\ufffd\ufffd\ufffdb",)] * 2
+
+
 def check_workload(folder, server, seed, seconds, victims, engines):
     create_database(server)
     node, stopped = CaptureNode(folder / "node", server, ["shop.*", "!shop.ignored*"]), threading.Event()

@@ -62,7 +62,8 @@ def value(kind, rng):
     if name == "set":
         return rng.choice(["''", "'x'", "'x,z'", "'y,z'"])
     if name in ("varbinary", "blob"):
-        return "x'" + rng.randbytes(rng.randint(1, 20)).hex() + "'"
+        # If the column becomes text, the server takes a surrogate (ED A0 80) for UTF-8, and PyMySQL cannot read the table.
+        return "x'" + rng.randbytes(rng.randint(1, 20)).replace(b"\xed", b"\xec").hex() + "'"
     if name == "json":
         return "'" + json.dumps({"k" * rng.randint(1, 9): rng.choice([1, 1.5, "x", None, [1, 2, {}]])}) + "'"
     text = "".join(
