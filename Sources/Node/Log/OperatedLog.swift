@@ -66,6 +66,7 @@ extension OperatedNode {
 
   func segmentFiles() throws -> LogDirectory {
     if case .files(let directory) = separateLog { return directory }
+    if case .open(let log) = separateLog { return try LogDirectories(log: log.path).openForReading() }
     guard separateLog == nil else { throw Self.needsAdminPort }
     return try configuration.segmentDirectories().openForReading()
   }

@@ -184,6 +184,11 @@ package enum RecordOperations {
     guard case .header(let header) = try await lines.next() else {
       throw CommandFailure(.data, "the input is not an export: its first line is not a header")
     }
+    if header.topic != name, Features.completeTopics.isSuperset(of: [header.topic.text, name.text]) {
+      throw CommandFailure(
+        .usage, "the events of \(header.topic) would stop the tables that are computed from \(name)",
+        hint: "leave out --topic")
+    }
     let log = try await call.node.segments(mayCreate: request.create)
     if !request.create { _ = try log.topic(name) }
     let export = try await SpooledExport(in: log.path, call.node)
@@ -195,6 +200,7 @@ package enum RecordOperations {
       }
       var records = try await begin(header, into: log.topic(name), byKey: request.byKey, call)
       try await export.add(to: &records)
+      try await warnOfRemovedRecords(records.summary, in: name, call)
       return LogAPI.Imported(
         topic: name.text, appended: records.summary.appended, alreadyThere: records.summary.duplicates)
     } cleanup: {
@@ -240,6 +246,26 @@ package enum RecordOperations {
       throw CommandFailure(.permission, denial.description)
     }
     return records
+  }
+
+  /// A topic remembers that it has imported a record even after the record is gone. An operator who is told only that all records
+  /// are imported might delete the last complete copy.
+  private static func warnOfRemovedRecords(
+    _ summary: LogImport.Summary, in topic: TopicName, _ call: NodeCall
+  )
+    async throws
+  {
+    if summary.duplicates == 0 { return }
+    let counts = try await inspect(topic.text, nil, "count", call) { partition, progress in
+      try PartitionStatistics.collect(partition, progress: progress).total.records
+    }
+    let (kept, exported) = (counts.reduce(0, +), summary.appended + summary.duplicates)
+    if kept >= exported { return }
+    call.warn(
+      """
+      \(topic) has only \(kept) records, and the export \(exported): a repair, retention or compaction has removed some that \
+      were imported earlier. To get all of them, import into another topic with --topic
+      """)
   }
 
   private static func settings(of header: ExportHeader, for name: TopicName, _ call: NodeCall) throws

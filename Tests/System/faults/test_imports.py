@@ -38,6 +38,24 @@ def test_a_faulty_export_imports_nothing_and_a_repetition_keeps_its_placement(fo
             assert node.run("log", "cat", topic, "--value-only").stdout.split() == VALUES
 
 
+def test_a_repeated_import_warns_of_records_that_are_gone(folder):
+    with Node(folder) as node:
+        node.run("log", "topic", "create", "jobs")
+        node.run("log", "append", "jobs", input="\n".join(VALUES))
+        lines = export(node, "jobs")
+        load(node, lines, "--topic=copy")
+        assert "has only" not in load(node, lines, "--topic=copy").stderr
+        flip_batch(segment(node, "copy"), 1, RECORD)
+        node.run("log", "repair", "copy", "--yes")
+        assert "copy has only 700 records, and the export 1200" in load(node, lines, "--topic=copy").stderr
+
+
+def test_the_events_of_one_domain_are_not_imported_into_another(folder):
+    with Node(folder) as node:
+        node.run("access", "add", "anna")
+        assert "would stop the tables" in load(node, export(node, "varve.access"), "--topic=sync", code=USAGE).stderr
+
+
 def test_an_import_into_a_topic_of_the_node_is_resumed(folder):
     with Node(folder) as node:
         node.run("log", "topic", "create", "jobs")
