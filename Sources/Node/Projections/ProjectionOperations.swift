@@ -98,6 +98,7 @@ package enum ProjectionOperations {
       }
       return try await withCleanup {
         try await model.read { reader throws(DatabaseError) in
+          try await projection.prepare(reading: reader)
           let dynamic = try await projection.dynamicTables(reading: reader)
           return try await body(reader, try SchemaShape(of: [projection.schema]).tables + dynamic)
         }
