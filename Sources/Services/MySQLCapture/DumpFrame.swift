@@ -5,27 +5,41 @@ public import Core
 ///
 /// The beginnings of lines suffice, because mysqldump escapes line breaks in values.
 public struct DumpFrame {
-  private static let openings = ["-- MySQL dump ", "-- MariaDB dump ", "/*!40101 SET @OLD_SQL_MODE="]
+  private static let titles = ["-- MySQL dump ", "-- MariaDB dump "]
+  private static let settings = ["/*!40101 SET @OLD_SQL_MODE="]
   private static let closings = ["/*!40101 SET SQL_MODE=", "-- Dump completed"]
   private static let keptBytesMaximum = 32
 
+  private enum State {
+    case closed, afterTitle, afterSettings
+    /// Another dump has begun before the end of one.
+    case interrupted
+  }
+
   /// The beginning of the current line.
   private var line: [UInt8] = []
-  private var wasOpen = false
+  private var stateBeforeLine = State.closed
 
   public init() {}
 
-  /// True if the bytes so far have an opening line without a closing one after it.
-  public var isOpen: Bool {
-    if Self.openings.contains(where: { line.starts(with: $0.utf8) }) { return true }
-    return wasOpen && !Self.closings.contains { line.starts(with: $0.utf8) }
+  /// True if the bytes so far have the opening lines of a dump without its closing ones.
+  public var isOpen: Bool { state != .closed }
+
+  private var state: State {
+    func begins(with texts: [String]) -> Bool { texts.contains { line.starts(with: $0.utf8) } }
+    if stateBeforeLine == .interrupted { return .interrupted }
+    if begins(with: Self.titles) { return stateBeforeLine == .closed ? .afterTitle : .interrupted }
+    if begins(with: Self.settings) {
+      return stateBeforeLine == .afterSettings ? .interrupted : .afterSettings
+    }
+    return begins(with: Self.closings) ? .closed : stateBeforeLine
   }
 
   public mutating func add(_ block: ByteBuffer) {
     block.withReadableBytes { bytes in
       for byte in bytes {
         if byte == UInt8(ascii: "\n") {
-          wasOpen = isOpen
+          stateBeforeLine = state
           line.removeAll(keepingCapacity: true)
         } else if line.count < Self.keptBytesMaximum {
           line.append(byte)

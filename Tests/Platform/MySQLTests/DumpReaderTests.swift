@@ -69,6 +69,16 @@ import Testing
       "DELIMITER ;;\nCREATE TRIGGER a BEFORE INSERT ON t FOR EACH ROW BEGIN INSERT INTO t VALUES (NEW.id); END;;\nDELIMITER ;\nINSERT INTO t (id) VALUES (3);",
       [["3", "it's", "x", nil, "2026-12-24 00:00:00"]]
     ),
+    (
+      "events, each of which sets the delimiter",
+      "DELIMITER ;;\nCREATE EVENT a DO\nINSERT INTO t VALUES (1);;\nDELIMITER ;;\nCREATE EVENT b DO SET @a = delimiter;;\nDELIMITER ;\nDELIMITER ;\nINSERT INTO t (id) VALUES (3);",
+      [["3", "it's", "x", nil, "2026-12-24 00:00:00"]]
+    ),
+    (
+      "a byte order mark, the sandbox line and a view",
+      "/*M!999999\\- enable the sandbox mode */ \n/*!50001 CREATE VIEW v AS SELECT\nREPLACE(a, 'b', 'c') */;\u{feff}INSERT INTO t (id) VALUES (3);",
+      [["3", "it's", "x", nil, "2026-12-24 00:00:00"]]
+    ),
   ]
 
   @Test("Rows have the values of all columns", arguments: dumps)
@@ -103,6 +113,27 @@ import Testing
     ("CREATE TABLE `u` (`a` int", DumpError(line: 9, reason: "the dump ends within the table u")),
     ("CREATE TABLE `u` (`a`);", DumpError(line: 9, reason: "the column a has no type")),
   ]
+
+  @Test(
+    "Damage before rows is an error, and does not hide them",
+    arguments: [
+      ("\0\0\0", 9, "text that is not a statement of a dump"),
+      ("LOCK TABLES t\0\0\0", 9, "text that is not a statement of a dump"),
+      ("mysqldump: [Warning] Using a password\n", 9, "text that is not a statement of a dump"),
+      ("INSERU INTO t (id) VALUES (1);\n", 9, "text that is not a statement of a dump"),
+      ("LOCK TABLES t WRITE:\n", 10, "the statement before this line lacks its semicolon"),
+      ("USE shop\n", 10, "the statement before this line lacks its semicolon"),
+      ("CREATE TABLE u (a int) ENGINE=InnoDB:\n", 10, "the statement before this line lacks its semicolon"),
+      ("DROP TABLE u:\nCREATE TABLE u (a int);\n", 10, "the statement before this line lacks its semicolon"),
+      ("DELIMITER ;;\nDELIMITER :\n", 9, "a DELIMITER that is not set back to the semicolon"),
+      ("/* a\n", 9, "a comment without an end"),
+      ("/*!40000 SET @a = 1;\n", 9, "a comment without an end"),
+    ])
+  func damage(_ damage: (text: String, line: Int, reason: String)) {
+    #expect(throws: DumpError(line: damage.line, reason: damage.reason)) {
+      try rows(Self.table + damage.text + "INSERT INTO t (id) VALUES (2);\n")
+    }
+  }
 
   @Test("Errors name the line", arguments: malformed)
   func errors(_ statement: String, _ error: DumpError) {

@@ -35,8 +35,10 @@ def test_a_dump_that_is_cut_between_statements_is_refused(folder, opening, closi
     for cut in (TABLE + "LOCK TABLES chii_subjects WRITE;\n", TABLE + rows("cut")):
         refusal = load(node, opening + cut, code=65).stderr
         assert "is cut off" in refusal and "nothing was imported" in refusal
+    whole = opening + TABLE + rows("new") + closing
+    assert "is cut off" in load(node, opening + TABLE + whole, code=65).stderr
     assert "'old'" in node.run("bangumi", "export").stdout
-    load(node, opening + TABLE + rows("new") + closing)
+    load(node, whole + "\n" + whole)
     assert "'new'" in node.run("bangumi", "export").stdout
 
 
@@ -62,6 +64,21 @@ def test_a_dump_that_the_tables_could_not_take_is_refused(folder):
     for dump in [*dumps, TABLE + "INSERT INTO chii_subjects VALUES ('abc','new');\n", "mysqldump: access denied;\n"]:
         assert "nothing was imported" in load(node, dump, code=65).stderr
     assert "'old'" in node.run("bangumi", "export").stdout
+
+
+def test_stray_text_before_rows_does_not_empty_their_table(folder):
+    node = BangumiNode(folder)
+    load(node, TABLE + rows("old"))
+    dump = TABLE + "mysqldump: [Warning] Using a password\nINSERT INTO chii_subjects VALUES (1,'new');\n"
+    assert "line 2: text that is not a statement" in load(node, dump, code=65).stderr
+    assert "'old'" in node.run("bangumi", "export").stdout
+
+
+def test_imported_tables_are_shown(folder):
+    node = BangumiNode(folder)
+    load(node, TABLE + rows("shown"))
+    assert "chii_subjects" in node.run("projections", "show", "catalogue").stdout
+    assert "shown" in node.run("projections", "show", "catalogue", "chii_subjects").stdout
 
 
 def test_a_token_that_an_import_removes_stops_working(folder):

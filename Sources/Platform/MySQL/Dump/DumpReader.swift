@@ -24,7 +24,9 @@ enum DumpToken: Equatable {
   case symbol(Character)
 }
 
-/// Reads the tables and rows of a SQL dump, as mysqldump and mariadb-dump write it. Other statements are skipped.
+/// Reads the tables and rows of a SQL dump, as mysqldump and mariadb-dump write it.
+///
+/// The other statements of dumps are skipped. Any other text is an error: skipping it could drop rows, and so empty a table.
 public struct DumpReader {
   public enum Item: Sendable {
     case table(DumpedTable)
@@ -34,12 +36,20 @@ public struct DumpReader {
 
   private static let keptBytesMaximum = 1 << 20
   private static let valueBytesMaximum = 64 << 20
+  private static let skippedKeywords: Set = [
+    "ALTER", "ANALYZE", "BEGIN", "CALL", "CHANGE", "COMMIT", "DEALLOCATE", "DELETE", "DO", "DROP", "EXECUTE",
+    "FLUSH",
+    "GRANT", "INSTALL", "LOCK", "PREPARE", "RESET", "SELECT", "SET", "START", "STOP", "TRUNCATE", "UNLOCK",
+    "UPDATE",
+  ]
 
   private var read: () throws -> ByteBuffer? = { nil }
   private let now: String
   private var bytes: [UInt8] = []
   private var position = 0
   private var line = 1
+  /// The line of the `/*!` whose end has not been read.
+  private var versionCommentLine: Int?
   private var database: String
   private var tables: [String: DumpedTable] = [:]
   /// The next numbers of the tables whose rows are counted.
@@ -67,10 +77,16 @@ public struct DumpReader {
   /// - Parameter read: returns the next bytes; nil at the end.
   public mutating func begin(_ read: @escaping () throws -> ByteBuffer?) {
     self.read = read
-    (bytes, position, line, insertion) = ([], 0, 1, nil)
+    (bytes, position, line, insertion, versionCommentLine) = ([], 0, 1, nil, nil)
   }
 
   private func failure(_ reason: String) -> DumpError { DumpError(line: line, reason: reason) }
+
+  private var unknownStatement: DumpError { failure("text that is not a statement of a dump") }
+
+  private static func unclosedComment(at line: Int) -> DumpError {
+    DumpError(line: line, reason: "a comment without an end")
+  }
 
   // MARK: Statements
 
@@ -81,11 +97,14 @@ public struct DumpReader {
         if let row = try nextRow(insertion) { return .row(row, of: insertion.table) }
         continue
       }
-      guard let token = try token() else { return nil }
-      guard case .word(let word) = token else {
-        if token != .symbol(";") { try skipStatement() }
-        continue
+      // Editors may begin a file with a byte order mark.
+      if try peek() == 0xef && peek(1) == 0xbb && peek(2) == 0xbf { position += 3 }
+      guard let token = try token() else {
+        if let versionCommentLine { throw Self.unclosedComment(at: versionCommentLine) }
+        return nil
       }
+      if token == .symbol(";") { continue }
+      guard case .word(let word) = token else { throw unknownStatement }
       switch word.uppercased() {
       case "CREATE":
         if try accept("TABLE") { return .table(try tableDefinition()) }
@@ -95,22 +114,47 @@ public struct DumpReader {
         if let name = try identifier() { database = name }
         try skipStatement()
       case "DELIMITER": try skipRoutines()
-      default: try skipStatement()
+      case let keyword where Self.skippedKeywords.contains(keyword): try skipStatement()
+      default: throw unknownStatement
       }
     }
   }
 
   private mutating func skipStatement() throws {
-    while let token = try token(), token != .symbol(";") {}
+    while try tokenOfStatement() != nil {}
   }
 
-  /// Triggers and procedures have another delimiter, because they contain semicolons.
-  private mutating func skipRoutines() throws {
-    while let token = try token() {
-      guard case .word(let word) = token, word.uppercased() == "DELIMITER" else { continue }
-      _ = try accept(symbol: ";")
-      return
+  /// The next token of a statement without rows; nil at its end. Throws if that end is lost, so that it would swallow rows.
+  private mutating func tokenOfStatement() throws -> DumpToken? {
+    if try skipSpaceToNewLine() {
+      // INSERT and REPLACE are also the names of functions.
+      let beginsRows = try (accept("INSERT") || accept("REPLACE")) && peek() != UInt8(ascii: "(")
+      if try beginsRows || accept("DELIMITER") || (accept("CREATE") && accept("TABLE")) {
+        throw failure("the statement before this line lacks its semicolon")
+      }
     }
+    let token = try token()
+    if token == .symbol("\0") { throw unknownStatement }
+    return token == .symbol(";") ? nil : token
+  }
+
+  /// Triggers and procedures have another delimiter, because they contain semicolons. It may be set again for each of them.
+  private mutating func skipRoutines() throws {
+    let start = line
+    while try !accept(symbol: ";") || peek() == UInt8(ascii: ";") {
+      repeat {
+        guard try token() != nil else {
+          throw DumpError(line: start, reason: "a DELIMITER that is not set back to the semicolon")
+        }
+      } while try !(skipSpaceToNewLine() && accept("DELIMITER"))
+    }
+  }
+
+  /// Skips spaces and comments. True if the next token is the first of its line.
+  private mutating func skipSpaceToNewLine() throws -> Bool {
+    let previous = line
+    try skipSpace()
+    return line > previous
   }
 
   private mutating func accept(symbol: Character) throws -> Bool {
@@ -159,7 +203,7 @@ public struct DumpReader {
       part.append(token)
     }
     var options: [DumpToken] = []
-    while let token = try token(), token != .symbol(";") { options.append(token) }
+    while let token = try tokenOfStatement() { options.append(token) }
     let table = parser.finish(options: options)
     tables["\(database).\(name)"] = table
     return table
@@ -324,6 +368,7 @@ public struct DumpReader {
       case UInt8(ascii: "*"):
         guard try peek(1) == UInt8(ascii: "/") else { return }
         position += 2
+        versionCommentLine = nil
       case UInt8(ascii: "/"):
         guard try peek(1) == UInt8(ascii: "*") else { return }
         position += 2
@@ -334,6 +379,8 @@ public struct DumpReader {
         }
         position += 1
         while let digit = try peek(), (0x30...0x39).contains(digit) { position += 1 }
+        // mariadb-dump begins with a command for the client, which has no semicolon.
+        if try peek() == UInt8(ascii: "\\") { try skipComment() } else { versionCommentLine = line }
       default: return
       }
     }
@@ -344,6 +391,7 @@ public struct DumpReader {
   }
 
   private mutating func skipComment() throws {
+    let start = line
     while let byte = try peek() {
       if byte == UInt8(ascii: "\n") { line += 1 }
       position += 1
@@ -352,6 +400,7 @@ public struct DumpReader {
         return
       }
     }
+    throw Self.unclosedComment(at: start)
   }
 
   private static func isWordPart(_ byte: UInt8) -> Bool {
