@@ -38,9 +38,8 @@ public struct DumpReader {
   private static let valueBytesMaximum = 64 << 20
   private static let skippedKeywords: Set = [
     "ALTER", "ANALYZE", "BEGIN", "CALL", "CHANGE", "COMMIT", "DEALLOCATE", "DELETE", "DO", "DROP", "EXECUTE",
-    "FLUSH",
-    "GRANT", "INSTALL", "LOCK", "PREPARE", "RESET", "SELECT", "SET", "START", "STOP", "TRUNCATE", "UNLOCK",
-    "UPDATE",
+    "FLUSH", "GRANT", "INSTALL", "LOCK", "PREPARE", "RESET", "SELECT", "SET", "START", "STOP", "TRUNCATE",
+    "UNLOCK", "UPDATE",
   ]
 
   private var read: () throws -> ByteBuffer? = { nil }
