@@ -77,6 +77,8 @@ extension FileService {
   private func diskIssues(repairs: Bool) async throws(FileOperationError) -> [FileIssue] {
     var issues: [FileIssue] = []
     if repairs {
+      // With empty disks in the place of the missing ones, the next start would see no tear, and never roll back.
+      if let refusal { throw refusal }
       do {
         for disk in try await chunks.initializeDeletedDisks() {
           let text = "disk \(disk.id): \(disk.configuration.path) was deleted, and is a new disk now"

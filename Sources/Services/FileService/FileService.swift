@@ -140,7 +140,8 @@ public final class FileService: Sendable {
     return FileOperationError(
       .readOnly,
       "files are read-only, because writes may be torn: restart the node when its disks are back, "
-        + "or after giving them up with `varve files disk retire NAME --force`")
+        + "or after giving them up with `varve files disk retire NAME --force`, "
+        + "which also gives up the synced content of the files that were being rewritten")
   }
 
   /// Submits a command.

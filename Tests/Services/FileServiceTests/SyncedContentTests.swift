@@ -1,7 +1,9 @@
 import Core
+import Disk
 import FileInterface
 import FileService
 import Foundation
+import Namespace
 import Testing
 
 /// In each test the node has crashed after a write, and starts again while disks are away.
@@ -48,6 +50,33 @@ import Testing
     try #require(!torn.isEmpty)
     for path in torn { try FileManager.default.removeItem(atPath: path) }
     try await fixture.expect(Self.new, in: "file")
+  }
+
+  @Test("A repair does not replace the disks that a rollback waits for", arguments: [[1, 2], [2]])
+  func repairWhileUndecided(returning: [Int]) async throws {
+    let fixture = try FileServiceFixture(disks: 3)
+    try await fixture.withService { try await $0.connect(as: Self.client).write(Self.old, as: "file") }
+    let synced = Set(fixture.chunkPaths())
+    try await fixture.crash { try await $0.connect(as: Self.client).write(Self.new, as: "file") }
+    for path in Set(fixture.chunkPaths()).subtracting(synced) where !path.hasPrefix(fixture.disk(3)) {
+      try FileManager.default.removeItem(atPath: path)
+    }
+    for disk in [1, 2] { try move(fixture.disk(disk), to: "\(fixture.disk(disk)).away") }
+    var repair = FileCheckOptions.quick
+    repair.repairs = true
+    try await fixture.withService(creatingDisks: false) { service in
+      let error = await #expect(throws: FileOperationError.self) { try await service.check(repair) { _ in } }
+      #expect(error?.number == .readOnly)
+    }
+    #expect(![1, 2].contains { FileManager.default.fileExists(atPath: fixture.disk($0)) })
+    try bringBack(returning, of: fixture)
+    try await fixture.withService(creatingDisks: false) { service in
+      // This replaces a disk that has not returned.
+      let report = try await service.check(repair) { _ in }
+      #expect(report.lostStripes == 0)
+    }
+    #expect(FileManager.default.fileExists(atPath: fixture.disk(1)))
+    try await fixture.expect(Self.old, in: "file")
   }
 
   @Test("Empty disks stand in for two others for a while", arguments: [[1], [1, 2]])

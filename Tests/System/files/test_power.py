@@ -240,6 +240,9 @@ def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
                 change(folder / "mnt/by_rename")
         assert "files are read-only" in node.run("files", "health-check", code=None).stderr
         assert "files are read-only" in node.run("files", "disk", "retire", "d2", code=None).stderr
+        for replacing in (["repair"], ["disk", "add", "d0", str(folder / "d0")]):
+            assert "files are read-only" in node.run("files", *replacing, code=None).stderr
+        assert not (folder / "d0").exists()
         node.stop()
         for disk in ("d0", "d1"):
             os.rename(folder / f"away-{disk}", folder / disk)
