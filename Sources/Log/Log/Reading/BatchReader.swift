@@ -426,14 +426,9 @@ extension BatchReader {
   ) throws(LogError) -> TimedOffset? {
     let extent = try source.extent(options.isolation)
     guard let segment = try source.segment(notBefore: timestamp) else { return nil }
-    let start: Int64
-    if let active = segment.activeIndex {
-      start = active.offset(before: timestamp)
-    } else {
-      start = try LogError.wrapFileErrors { () throws(FileError) in
-        try SegmentIndexReader(directory: source.directory, base: segment.base)
-          .offset(before: timestamp)
-      }
+    let start = try LogError.wrapFileErrors { () throws(FileError) in
+      try SegmentIndexReader(directory: source.directory, base: segment.base)
+        .offset(before: timestamp, in: segment.activeIndex)
     }
     var reader = try BatchReader(
       source, from: min(max(LogOffset(start), extent.first), extent.end), options: options)

@@ -66,7 +66,6 @@ final class DirectorySource: BatchSource {
       let listing = try refresh()
       for entry in listing.entries {
         let readable = Self.readable(entry, in: listing)
-        // Segments without a time index are scanned.
         guard readable.bytes != nil, !readable.isSwap else { return readable }
         let index = SegmentIndexReader(directory: directory, base: entry.base)
         guard let latest = try index.latestTimestamp() else { return readable }

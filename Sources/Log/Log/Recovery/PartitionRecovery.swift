@@ -174,9 +174,12 @@ struct PartitionRecovery {
     _ clean: CleanShutdown, _ segments: ContiguousArray<SegmentInfo>
   ) throws(FileError) -> RecoveredPartition? {
     guard
-      let index = try IndexFiles.load(directory, base: clean.activeBase, segmentBytes: clean.activeBytes),
+      var index = try IndexFiles.load(directory, base: clean.activeBase, segmentBytes: clean.activeBytes),
       let snapshot = try producerSnapshot(at: clean.nextOffset)
     else { return nil }
+    // New entries continue from the last timestamp. If that were too low, they would look right and hide later records.
+    let reader = SegmentIndexReader(directory: directory, base: clean.activeBase)
+    if let last = index.times.last, try !reader.confirms(last) { index = try reader.scan().index }
     let file = try files.open(directory.log(clean.activeBase), [.read, .write])
     let writer = SegmentWriter(
       directory, file: file, index: ActiveIndex(index), bytes: clean.activeBytes,
@@ -539,6 +542,8 @@ struct SealedSegmentCheck {
     guard
       let index = try IndexFiles.load(directory, base: segment.base, segmentBytes: segment.bytes)
     else { return nil }
+    let reader = SegmentIndexReader(directory: directory, base: segment.base)
+    if let latest = index.times.last, try !reader.confirms(latest) { return nil }
     guard let last = index.lookup(.max) else { return (0, segment.base) }
     return try last.confirmed(in: file).map { (Int($0.position), segment.base) }
   }

@@ -40,8 +40,7 @@ struct PartitionRetention {
       lowestPosition: force ? nil : lowest?.position.value)
   }
 
-  /// Rebuilds the time indexes that make their segments look older than they are. They have no checksum, and one
-  /// changed bit must not delete a segment.
+  /// Rebuilds the time indexes that make their segments look older than they are, because they have lost their last entries.
   ///
   /// - Returns: true if there was such an index.
   private func rebuildTimeIndexes(of segments: [SegmentInfo]) throws(FileError) -> Bool {
@@ -129,19 +128,16 @@ extension SegmentTable {
     }
   }
 
-  /// The latest timestamp in a sealed segment. A missing index is rebuilt.
-  func latestTimestamp(_ segment: SegmentInfo) throws(FileError) -> Int64? {
+  /// The latest timestamp in a sealed segment. A missing or damaged index is rebuilt.
+  func latestTimestamp(_ segment: SegmentInfo) throws(FileError) -> Int64 {
     let index = SegmentIndexReader(directory: directory, base: segment.base)
-    if let latest = try index.latestTimestamp() { return latest }
-    return try rebuildIndex(of: segment).latest?.timestamp
+    if let latest = try index.latest() { return latest.timestamp }
+    // A segment without a valid batch expires like one whose records have no timestamps.
+    return try rebuildIndex(of: segment).latest?.timestamp ?? -1
   }
 
   fileprivate func rebuildIndex(of segment: SegmentInfo) throws(FileError) -> IndexBuilder {
-    var builder = IndexBuilder(base: segment.base)
-    let file = try directory.files.open(directory.log(segment.base), .read)
-    _ = try SegmentScanner(isContiguous: false).run(file, offset: segment.base) { builder.note($0, at: $1) }
-    try file.close()
-    builder.seal()
+    let builder = try SegmentIndexReader(directory: directory, base: segment.base).scan().index
     try IndexFiles.replace(directory, with: builder)
     return builder
   }

@@ -85,10 +85,10 @@ public struct IndexBuilder: Sendable {
     return IndexLookup(offsets[index], after: index == 0 ? nil : offsets[index - 1])
   }
 
-  /// The offset from which a search for the first record at or after a time starts.
-  func offset(before timestamp: Int64) -> Int64 {
-    let index = times.partitionPoint { $0.timestamp < timestamp }
-    return index == 0 ? base : base + Int64(times[index - 1].relativeOffset)
+  /// The last entry before a time.
+  func lookup(before timestamp: Int64) -> TimeLookup? {
+    let index = times.partitionPoint { $0.timestamp < timestamp } - 1
+    return index < 0 ? nil : (times[index], index == 0 ? nil : times[index - 1])
   }
 }
 
@@ -133,6 +133,6 @@ final class ActiveIndex: Sendable {
   var entries: IndexBuilder { builder.withLock { $0 } }
 
   func lookup(_ offset: Int64) -> IndexLookup? { builder.withLock { $0.lookup(offset) } }
-  func offset(before timestamp: Int64) -> Int64 { builder.withLock { $0.offset(before: timestamp) } }
+  func lookup(before timestamp: Int64) -> TimeLookup? { builder.withLock { $0.lookup(before: timestamp) } }
   var latestTimestamp: Int64? { builder.withLock { $0.latest?.timestamp } }
 }

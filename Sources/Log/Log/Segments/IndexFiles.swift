@@ -254,6 +254,9 @@ struct IndexLookup {
   }
 }
 
+/// An entry of the time index that is not trusted yet, with the one before it.
+typealias TimeLookup = (entry: TimeIndexEntry, previous: TimeIndexEntry?)
+
 /// Looks up entries in a sealed segment's index files by binary search on disk, without caching. A missing or
 /// invalid index yields the start of the segment, which is slower but correct.
 struct SegmentIndexReader {
@@ -269,23 +272,89 @@ struct SegmentIndexReader {
 
   /// The position of that entry, if the segment's file confirms it; otherwise 0.
   func position(of offset: Int64, in segment: File) throws(FileError) -> Int {
-    Int(try lookup(offset)?.confirmed(in: segment)?.position ?? 0)
+    guard let entry = try lookup(offset)?.confirmed(in: segment),
+      let header = try header(reaching: base, from: Int(entry.position), in: segment),
+      header.baseOffset <= offset
+    else { return 0 }
+    return Int(entry.position)
+  }
+
+  /// The header of the first batch from `start` on that ends at or after `offset`; nil if invalid data comes first.
+  private func header(reaching offset: Int64, from start: Int, in segment: File) throws(FileError)
+    -> RecordBatchHeader?
+  {
+    var (position, block) = (start, ByteBuffer())
+    while true {
+      if block.count < RecordBatchHeader.byteCount {
+        block.clear()
+        try segment.read(into: &block, count: IndexBuilder.intervalBytes, at: position)
+      }
+      guard let header = BatchDetector.header(block) else { return nil }
+      if header.lastOffset >= offset { return header }
+      position += header.totalBytes
+      block.consume(min(header.totalBytes, block.count))
+    }
+  }
+
+  /// True if the batch that an entry of the time index names has the entry's timestamp as its latest.
+  func confirms(_ entry: TimeIndexEntry) throws(FileError) -> Bool {
+    // Retention or compaction may have removed the file.
+    guard let segment = try FileError.nilIfNotFound(openSegment) else { return false }
+    let offset = base + Int64(entry.relativeOffset)
+    return try header(reaching: offset, from: try position(of: offset, in: segment), in: segment)?
+      .maxTimestamp
+      == entry.timestamp
   }
 
   /// The offset from which a search for the first record at or after a time starts.
-  func offset(before timestamp: Int64) throws(FileError) -> Int64 {
-    let entry = try last(in: directory.timeIndex(base), of: TimeIndexEntry.self) {
-      $0.timestamp < timestamp
-    }?.entry
-    return base + Int64(entry?.relativeOffset ?? 0)
+  ///
+  /// - Parameter active: the index in memory, whose first entries may have been read from the file too.
+  func offset(before timestamp: Int64, in active: ActiveIndex?) throws(FileError) -> Int64 {
+    let found: TimeLookup? =
+      if let active {
+        active.lookup(before: timestamp)
+      } else {
+        try last(in: directory.timeIndex(base), of: TimeIndexEntry.self) { $0.timestamp < timestamp }
+      }
+    // A damaged offset may name a later batch with the same timestamp, so the search begins one entry earlier.
+    guard let (entry, previous) = found, let previous, try confirms(entry) else { return base }
+    return base + Int64(min(entry.relativeOffset, previous.relativeOffset))
   }
 
-  /// Nil if the index is missing or empty.
-  func latestTimestamp() throws(FileError) -> Int64? { try latest()?.timestamp }
+  /// The latest timestamp of a sealed segment; nil if it is empty, or if damage hides the timestamp.
+  func latestTimestamp() throws(FileError) -> Int64? {
+    if let entry = try latest() { return entry.timestamp }
+    let scanned = try FileError.nilIfNotFound { () throws(FileError) in try scan() }
+    return scanned?.isIntact == true ? scanned?.index.latest?.timestamp : nil
+  }
 
-  /// The last entry of the time index.
+  /// The last entry of the time index, if its batch confirms it.
   func latest() throws(FileError) -> TimeIndexEntry? {
-    try last(in: directory.timeIndex(base), of: TimeIndexEntry.self) { _ in true }?.entry
+    let found = try last(in: directory.timeIndex(base), of: TimeIndexEntry.self) { _ in true }
+    guard let entry = found?.entry, try confirms(entry) else { return nil }
+    return entry
+  }
+
+  /// Reads the whole segment, and indexes its valid batches, also those after invalid data.
+  func scan() throws(FileError) -> (index: IndexBuilder, isIntact: Bool) {
+    var (index, isIntact) = (IndexBuilder(base: base), true)
+    let segment = try openSegment()
+    var iterator = SegmentIterator(
+      segment, fileBytes: try segment.status().bytes,
+      SegmentIterator.Scope(base: base, isContiguous: false, records: false))
+    while let step = try iterator.next() {
+      switch step {
+      case .batch(let batch, let position), .unreadable(let batch, let position, _):
+        index.note(batch.header, at: position)
+      case .bad, .zeros: isIntact = false
+      }
+    }
+    index.seal()
+    return (index, isIntact)
+  }
+
+  private func openSegment() throws(FileError) -> File {
+    try directory.files.open(directory.log(base), .read)
   }
 
   /// The last entry for which `isBefore` is true, and the one before it. The index is partitioned: those for which it is

@@ -121,7 +121,7 @@ final class SegmentTable: BatchSource {
     for info in segments {
       guard let segment = segment(of: info.base) else { continue }
       let latest = try latestTimestamp(of: segment)
-      // A segment whose time index is unavailable must be scanned.
+      // If damage hides the timestamp, the reader must meet that damage.
       if latest.map({ $0 >= timestamp }) ?? (info.bytes > 0) { return segment }
     }
     return nil
