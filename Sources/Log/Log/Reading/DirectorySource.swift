@@ -3,9 +3,11 @@ import Glibc
 import Runtime
 
 /// Reads the segments of a partition that this process does not write, without locks. The end is the writer's
-/// published high watermark or, in directories of Kafka's, the end of the last valid batch.
+/// published high watermark. Without a writer, and in directories of Kafka's, it is the end of the last valid batch.
 final class DirectorySource: BatchSource {
   let directory: SegmentDirectory
+  /// The lock that a writer would hold; nil if this process is the writer.
+  private let lockPath: FilePath?
   private let state = LockedValue(State())
 
   private struct State {
@@ -13,6 +15,8 @@ final class DirectorySource: BatchSource {
     /// The last valid high watermark.
     var highWatermark: Int64?
     var tail: Tail?
+    /// The first high watermark that was read, and the end of the partition while the file has it.
+    var recovered: (highWatermark: Int64, end: Int64)?
     /// A watch that is not in use.
     var watch: FileWatch?
   }
@@ -28,7 +32,10 @@ final class DirectorySource: BatchSource {
   /// Attempts to read files that change meanwhile.
   private static let attemptsMaximum = 64
 
-  init(_ directory: SegmentDirectory) { self.directory = directory }
+  init(_ directory: SegmentDirectory, lockPath: FilePath?) {
+    self.directory = directory
+    self.lockPath = lockPath
+  }
 
   var batchBytesMaximum: Int { RecordLimits.batchBytesMaximum }
 
@@ -113,12 +120,40 @@ final class DirectorySource: BatchSource {
   private func end(_ listing: SegmentListing) throws(FileError) -> Int64 {
     let durable = try highWatermark()
     // The file is never synced, so after a power failure the marker of a clean shutdown may be ahead of it.
-    var closedEnd: Int64?
     if let marker = try CleanShutdown.read(directory), try fits(marker, listing) {
-      closedEnd = marker.nextOffset
+      return max(marker.nextOffset, durable ?? 0)
     }
-    if let known = [durable, closedEnd].compactMap({ $0 }).max() { return known }
-    return try wholeEnd(SegmentListing(directory))
+    guard let durable else { return try wholeEnd(SegmentListing(directory)) }
+    // Only a writer adds batches, and it then publishes another high watermark, so one scan is enough.
+    if let known = state.withLock({ $0.recovered }) {
+      return known.highWatermark == durable ? known.end : durable
+    }
+    let end = try recoveredEnd(after: durable, listing)
+    state.withLock { $0.recovered = (durable, end) }
+    return end
+  }
+
+  /// The end that the next start will find. After a power cut, acknowledged batches may follow the high watermark. Beside a writer,
+  /// the batches that follow it are not durable yet.
+  private func recoveredEnd(after highWatermark: Int64, _ listing: SegmentListing) throws(FileError) -> Int64
+  {
+    guard let lockPath, let last = listing.last else { return highWatermark }
+    let file = try directory.files.open(last.swap ?? directory.log(last.base), .read)
+    // A segment is durable before the next one begins.
+    var end = max(highWatermark, last.base)
+    let start = try SegmentIndexReader(directory: directory, base: last.base).position(of: end, in: file)
+    let scanner = SegmentScanner(isContiguous: false, blockBytes: 64 << 10)
+    _ = try scanner.run(file, from: start, offset: last.base) { header, _ in
+      if header.baseOffset == end { end = header.nextOffset }
+    }
+    // The lock is checked last, because the kernel takes milliseconds to list its locks.
+    guard end > highWatermark, try FileLock.holder(directory.files, of: lockPath) == nil else {
+      return highWatermark
+    }
+    // A writer that was killed, or whose lock is hidden in another container, may not have synced these batches. Read-only media
+    // and failing disks refuse the sync, and must still be readable.
+    try? file.syncData()
+    return end
   }
 
   private func fits(_ marker: CleanShutdown, _ listing: SegmentListing) throws(FileError) -> Bool {

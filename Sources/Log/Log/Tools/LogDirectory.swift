@@ -7,6 +7,8 @@ import Runtime
 public struct LogDirectory: Sendable {
   public let path: FilePath
   public let files: any FileSystem
+  /// The log, if this process has it open.
+  private let log: EventLog?
 
   public static let lockName = EventLog.lockName
 
@@ -14,6 +16,7 @@ public struct LogDirectory: Sendable {
   public init(path: FilePath, files: any FileSystem) throws(LogError) {
     self.path = path
     self.files = files
+    log = nil
     let metadata = PartitionID(.metadata, 0).directoryName
     do throws(FileError) {
       _ = try files.status(of: path)
@@ -30,6 +33,13 @@ public struct LogDirectory: Sendable {
         "has partitions, but its topic list \(metadata) is missing: restore that from a backup, or rebuild it "
         + "without the positions of consumers with `varve log repair \(TopicName.metadata)`")
   }
+
+  /// The files of a log that this process has open. Topics and consumers are taken from its memory.
+  public init(of log: EventLog) {
+    (path, files, self.log) = (log.path, log.shared.files, log)
+  }
+
+  var isOwn: Bool { log != nil }
 
   /// Creates an empty topic list beside partitions that have lost theirs, so that a repair can rebuild it.
   ///
@@ -75,8 +85,9 @@ public struct LogDirectory: Sendable {
     do throws(FileError) { return try directories.isBeingDeleted(entry) } catch { throw .file(error) }
   }
 
-  /// Replays the durable part of the internal topic.
+  /// Replays the durable part of the internal topic, unless this process has it in memory.
   private func catalogue() throws(LogError) -> EventLogCatalogue {
+    if let log { return log.state.withLock { $0.catalogue } }
     let metadata = try PartitionInspector(PartitionID(.metadata, 0), in: self, topic: nil)
     return try EventLogCatalogue(replaying: metadata.reader(from: .beginning))
   }

@@ -29,7 +29,7 @@ public struct PartitionInspector: Sendable {
       _ = try files.list(path)
       let shared = path.parent / LogDirectory.lockName
       let lock = try files.exists(shared) ? shared : path / LogDirectory.lockName
-      self.init(id, path: path, files: files, settings: nil, topicID: nil, lockPath: lock)
+      self.init(id, path: path, files: files, settings: nil, topicID: nil, lockPath: lock, isOwn: false)
     } catch {
       throw .file(error)
     }
@@ -39,19 +39,20 @@ public struct PartitionInspector: Sendable {
   init(_ id: PartitionID, in log: LogDirectory, topic: TopicDescription?) throws(LogError) {
     self.init(
       id, path: log.path / id.directoryName, files: log.files, settings: topic?.settings,
-      topicID: topic?.id, lockPath: log.lockPath)
+      topicID: topic?.id, lockPath: log.lockPath, isOwn: log.isOwn)
     try refresh()
   }
 
   private init(
     _ id: PartitionID, path: FilePath, files: any FileSystem, settings: TopicSettings?, topicID: UUID?,
-    lockPath: FilePath
+    lockPath: FilePath, isOwn: Bool
   ) {
     self.id = id
     self.settings = settings
     self.topicID = topicID
     self.lockPath = lockPath
-    source = DirectorySource(SegmentDirectory(files: files, path: path, partition: id))
+    source = DirectorySource(
+      SegmentDirectory(files: files, path: path, partition: id), lockPath: isOwn ? nil : lockPath)
   }
 
   public var directory: SegmentDirectory { source.directory }

@@ -1,5 +1,6 @@
 import Core
 import Disk
+import Runtime
 import SimulatedDisk
 import Testing
 
@@ -110,12 +111,15 @@ struct ChangingDirectoryTests {
       try directory.files.replace(atomically: directory.highWatermark, with: content)
       #expect(try inspector.extent().end == 300)
     }
+    // Without a writer, the high watermark would not be the end in any case.
+    let lock = try FileLock(directory.files, at: inspector.lockPath, as: .current(time: SystemTime()))
     try HighWatermark.replace(with: 17, in: directory)
     #expect(try inspector.extent().end == 300)
     try directory.files.remove(directory.cleanShutdown)
     #expect(try inspector.extent().end == 17)
     try directory.files.remove(directory.highWatermark)
     #expect(try inspector.extent().end == 300)
+    try lock.release()
   }
 }
 

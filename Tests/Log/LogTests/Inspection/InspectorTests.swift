@@ -58,6 +58,39 @@ struct InspectorTests {
     }
   }
 
+  /// A power cut can leave any earlier content in `durable-end`, and invalid data after the last batch that was synced.
+  @Test(arguments: [0, 1, 150, 299], [false, true])
+  func withoutWriterShowsWhatTheNextStartKeeps(highWatermark: Int64, isTorn: Bool) async throws {
+    let (running, id) = (SimulatedFileSystem(), PartitionID(try TopicName("events"), 0))
+    let files = try await LogFixture(running).withLog { log in
+      let partition = try await log.createTopic(id.topic, smallSegments(16384)).partitions[0]
+      for index in 0..<300 { try await partition.append(Record("value \(index)")) }
+      return running.afterCrash(.everything)
+    }
+    for (partition, end) in [(PartitionID(.metadata, 0), 0), (id, highWatermark)] {
+      try HighWatermark.replace(
+        with: end, in: TopicDirectories(path: "/log", files: files).directory(of: partition))
+    }
+    let inspector = try LogDirectory(path: "/log", files: files).partition(id)
+    if isTorn {
+      let last = try #require(try inspector.segmentFiles().last).path
+      try files.flipBit(in: last, at: try #require(try files.batchPositions(in: last).last) + 65)
+    }
+    let shown = try inspector.contents()
+    #expect(shown.count == (isTorn ? 299 : 300))
+    #expect(try await LogFixture(files).withLog { try $0.partition(id).contents() } == shown)
+  }
+
+  @Test func directoryOfAnOpenLogDoesNotReadTheTopicList() async throws {
+    let (files, name) = (SimulatedFileSystem(), try TopicName("events"))
+    try await LogFixture(files).withLog { log in
+      try await log.createTopic(name).partitions[0].append(Record("value"))
+      let rule = files.faults.add(FaultRule(.fail(.inputOutput), on: [.list], of: .suffix("__varve-0")))
+      defer { files.faults.remove(rule) }
+      #expect(try LogDirectory(of: log).partition(PartitionID(name, 0)).contents().map(\.text) == ["value"])
+    }
+  }
+
   @Test func readerContinuesOverRollsAndSeeksByTime() async throws {
     let fixture = try LogFixture()
     let name = try TopicName("events")
