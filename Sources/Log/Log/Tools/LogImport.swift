@@ -1,4 +1,5 @@
 import Core
+import Disk
 
 /// Imports an export into a topic. An interrupted import can be repeated from the beginning without
 /// duplicates.
@@ -131,6 +132,18 @@ public struct LogImport {
   private static func bytes(of record: Record) -> Int {
     record.headers.reduce((record.key?.count ?? 0) + (record.value?.count ?? 0)) {
       $0 + $1.key.utf8.count + ($1.value?.count ?? 0)
+    }
+  }
+}
+
+extension Partition {
+  /// False if the partition still has every record that was appended, as far as its side files show. It blocks.
+  public func mayHaveRemovedRecords() throws(LogError) -> Bool {
+    if extent().first > .zero || damage != nil { return true }
+    return try LogError.wrapFileErrors { () throws(FileError) in
+      let loaded = try KnownGaps.load(directory)
+      if loaded == .malformed || !loaded.gaps.ranges.isEmpty { return true }
+      return try PartitionManifest.read(directory)?.compactedEnd != 0
     }
   }
 }
