@@ -196,7 +196,7 @@ extension Partition {
           if let immediate = resolve(result) { waiter.resume(returning: immediate) }
         }
       case .written:
-        assert(onWritten == nil, "only an append that waits for its write is told of it")
+        assert(onWritten == nil, "onWritten is only for durable appends")
         let result = records.withUnsafeBufferPointer { self.attempt($0, options, waiter: nil) }
         outcome = resolve(result) ?? .capacityAvailable
       }

@@ -35,7 +35,7 @@ public final class KafkaAuthenticator: Sendable {
 
   let access: LogAccess
   private let verifyToken: TokenVerifier?
-  /// SCRAM's keys exist only in memory: with the stored key and one overheard exchange, anybody could sign in.
+  /// SCRAM's keys exist only in memory: the stored key and one recorded exchange are enough for an attacker to sign in.
   private let users = LockedValue<[String: User]>([:])
   /// Credentials of users that do not exist, whose passwords nobody knows. Checking them takes as long as others.
   private let unknown256 = SCRAM.Credentials<SHA256>(password: KafkaAuthenticator.nonce)
