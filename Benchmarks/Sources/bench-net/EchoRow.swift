@@ -3,6 +3,7 @@ import Foundation
 import Measure
 import Runtime
 import Synchronization
+import TestKit
 import WebSocket
 
 /// A WebSocket row: CPU time per echoed message, compared with Python's most common server on its fastest event loop,
@@ -89,44 +90,27 @@ final class EchoLoad {
   static let connections = 1000
   static let messageBytes = 100
 
-  private let process = Process()
-  private let questions = Pipe()
-  private let answers = Pipe()
+  private let process: Subprocess
 
   /// Returns once every client has received its first echo.
   init(port: Int) throws {
     let program = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath().path
-    process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    process.arguments = [
-      "taskset", "-c", ProcessInfo.processInfo.activeProcessorCount > 1 ? "1" : "0", program, "echo-load",
-      "\(port)",
-    ]
-    process.standardInput = questions
-    process.standardOutput = answers
-    try process.run()
+    process = try .load([program, "echo-load", "\(port)"])
     // The process reports only after all clients have connected.
     while try echoed() < Self.connections { usleep(10_000) }
   }
 
   /// The number of echoes so far.
   func echoed() throws -> Int {
-    try questions.fileHandleForWriting.write(contentsOf: Data("\n".utf8))
-    var text = ""
-    while !text.hasSuffix("\n") {
-      let bytes = answers.fileHandleForReading.availableData
-      if bytes.isEmpty { throw BenchmarkFailure("the load process has ended") }
-      text += String(decoding: bytes, as: UTF8.self)
-    }
-    guard let count = Int(text.dropLast()) else {
+    try process.say("")
+    let text = try process.next()
+    guard let count = Int(text) else {
       throw BenchmarkFailure("unexpected output of the load process: \(text)")
     }
     return count
   }
 
-  func stop() {
-    process.terminate()
-    process.waitUntilExit()
-  }
+  func stop() { process.kill(SIGTERM) }
 
   /// Runs in the load process.
   static func run(port: String) throws {

@@ -1,5 +1,6 @@
 import Foundation
 import Measure
+import TestKit
 
 /// An HTTP row: CPU time per request with HTTP/1.1, HTTP/1.1 over TLS 1.3, or HTTP/2.
 struct Row {
@@ -101,19 +102,11 @@ struct WrkLoad {
   let p99Microseconds: Double
 
   static func run(url: String, connections: Int, seconds: Int) throws -> WrkLoad {
-    let process = Process()
-    process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    process.arguments = [
-      "taskset", "-c", ProcessInfo.processInfo.activeProcessorCount > 1 ? "1" : "0", "wrk", "-t1",
-      "--latency", "-c\(connections)", "-d\(seconds)s", "-H", "User-Agent: wrk", "-H", "Accept: */*", url,
-    ]
-    let output = Pipe()
-    process.standardOutput = output
-    try process.run()
-    let text = String(decoding: output.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
-    process.waitUntilExit()
-    guard process.terminationStatus == 0,
-      let match = text.firstMatch(of: /(\d+) requests in/), let requests = Int(match.1), requests > 0
+    let text = try Subprocess.load([
+      "wrk", "-t1", "--latency", "-c\(connections)", "-d\(seconds)s", "-H", "User-Agent: wrk", "-H",
+      "Accept: */*", url,
+    ]).rest()
+    guard let match = text.firstMatch(of: /(\d+) requests in/), let requests = Int(match.1), requests > 0
     else { throw BenchmarkFailure("wrk failed: \(text)") }
     // Error responses and failed connections would be fast and meaningless.
     if text.contains("Non-2xx") || text.contains("Socket errors") { throw BenchmarkFailure(text) }
@@ -133,22 +126,12 @@ struct H2Load {
   static func run(
     url: String, connections: Int, streams: Int, seconds: Int, body: String? = nil, fields: [String] = []
   ) throws -> H2Load {
-    let process = Process()
-    process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    process.arguments =
-      [
-        "taskset", "-c", ProcessInfo.processInfo.activeProcessorCount > 1 ? "1" : "0", "h2load", "-t1",
-        "-c\(connections)", "-m\(streams)", "--duration=\(seconds)",
-      ] + (body.map { ["-d", $0] } ?? []) + fields.flatMap { ["-H", $0] } + [url]
-    let output = Pipe()
-    process.standardOutput = output
-    try process.run()
-    let text = String(decoding: output.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
-    process.waitUntilExit()
+    let command = ["h2load", "-t1", "-c\(connections)", "-m\(streams)", "--duration=\(seconds)"]
+    let options = (body.map { ["-d", $0] } ?? []) + fields.flatMap { ["-H", $0] }
+    let text = try Subprocess.load(command + options + [url]).rest()
     // Error responses would be fast and meaningless. (h2load may count the last response in only one of its two
     // totals.)
-    guard process.terminationStatus == 0,
-      let match = text.firstMatch(of: /(\d+) succeeded, 0 failed/), let succeeded = Int(match.1),
+    guard let match = text.firstMatch(of: /(\d+) succeeded, 0 failed/), let succeeded = Int(match.1),
       succeeded > 0,
       text.contains(" 2xx, 0 3xx, 0 4xx, 0 5xx")
     else { throw BenchmarkFailure("h2load failed: \(text)") }

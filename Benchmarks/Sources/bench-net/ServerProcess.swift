@@ -15,7 +15,7 @@ final class ServerProcess {
   let http2Port: Int
   let tlsPort: Int
   let grpcPort: Int
-  private let process: Process
+  private let process: Subprocess
 
   /// Starts a program on the servers' core and waits until it listens.
   init(
@@ -26,11 +26,9 @@ final class ServerProcess {
     self.http2Port = http2Port ?? port
     self.tlsPort = tlsPort ?? port
     self.grpcPort = grpcPort ?? port
-    process = Process()
-    process.executableURL = URL(fileURLWithPath: "/usr/bin/env")
     // taskset replaces itself with the program, so the process id is the server's.
-    process.arguments = ["taskset", "-c", Self.core, program] + arguments
-    try process.run()
+    process = try Subprocess(
+      "taskset", ["-c", Self.core, program] + arguments, input: .null, output: .descriptor(1))
     try waitUntilListening()
   }
 
@@ -66,7 +64,7 @@ final class ServerProcess {
 
   /// CPU time of all threads, as the scheduler reports it.
   func cpuNanoseconds() throws -> UInt64 {
-    let tasks = "/proc/\(process.processIdentifier)/task"
+    let tasks = "/proc/\(process.pid)/task"
     return try FileManager.default.contentsOfDirectory(atPath: tasks).reduce(0) { sum, task in
       let text = try String(contentsOfFile: "\(tasks)/\(task)/schedstat", encoding: .utf8)
       guard let first = text.split(separator: " ").first, let time = UInt64(first) else {
@@ -78,23 +76,20 @@ final class ServerProcess {
 
   /// The number of allocations of our server's process so far.
   func allocations() throws -> Int {
-    let curl = Process()
-    curl.executableURL = URL(fileURLWithPath: "/usr/bin/env")
-    curl.arguments = ["curl", "-sS", "http://127.0.0.1:\(port)/allocations"]
-    let output = Pipe()
-    curl.standardOutput = output
-    try curl.run()
-    let text = String(decoding: output.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
-    curl.waitUntilExit()
+    let text = try Subprocess("curl", ["-sS", "http://127.0.0.1:\(port)/allocations"]).rest()
     guard let count = Int(text) else { throw BenchmarkFailure("no count of allocations: \(text)") }
     return count
   }
 
   /// Resident memory.
-  func residentBytes() throws -> Int { try IdleClientsProcess.residentBytes(of: process.processIdentifier) }
+  func residentBytes() throws -> Int { try IdleClientsProcess.residentBytes(of: process.pid) }
 
-  func stop() {
-    process.terminate()
-    process.waitUntilExit()
+  func stop() { process.kill(SIGTERM) }
+}
+
+extension Subprocess {
+  /// Starts a load generator on core 1, if there is one.
+  static func load(_ command: [String]) throws -> Subprocess {
+    try Subprocess("taskset", ["-c", ProcessInfo.processInfo.activeProcessorCount > 1 ? "1" : "0"] + command)
   }
 }
