@@ -15,7 +15,9 @@ import pytest
 
 from ..harness import PATIENCE, VARVE, Process, free_port, get, wait
 from ..harness.clock import Clock
-from ..harness.seaweedfs import Master
+from ..harness.disks import LoopDisk, cut_power
+from ..harness.seaweedfs import Master, VolumeServer
+from .test_tables import request
 
 KEY = "secret"
 MINE, THEIRS, THIRD = "1,0111111111", "1,0222222222", "1,0333333333"
@@ -167,6 +169,41 @@ def test_received_files_cannot_destroy_an_open_volume(folder):
     server.process.stop()
     server.start()
     assert server.ask("GET", THEIRS) == (200, b"safe")
+
+
+@pytest.mark.needs("loop")
+@pytest.mark.parametrize("method", ["VolumeTailReceiver", "WriteNeedleBlob"])
+def test_needles_from_another_server_survive_a_power_failure(folder, method):
+    disk, source = LoopDisk(folder / "disk"), Server(folder / "source")
+    flags = [f"-dir={disk.path}", "-volume.allowUntrustedRemoteEndpoints"]
+    target = Server(folder / "target", *flags)
+    source.put(MINE, b"moved")
+    if method == "VolumeTailReceiver":
+        target.call(method, message((1, 1), (3, 1), (4, f"127.0.0.1:{source.port}")))
+    else:
+        record = (source.folder / "1.dat").read_bytes()[8:]
+        target.call(method, message((1, 1), (2, 1), (3, int.from_bytes(record[12:16])), (4, record)))
+    cut_power([disk], [target.process])
+    disk.remount()
+    target.start(*flags)
+    assert target.ask("GET", MINE) == (200, b"moved")
+
+
+@pytest.mark.needs("loop")
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_deletion_with_fsync_survives_a_power_failure_on_all_replicas(folder, is_repeated):
+    master, disks = Master(folder / "master"), [LoopDisk(folder / name) for name in "ab"]
+    servers = [VolumeServer(disk.path / "server", [VARVE, "volume"], master, "-minFreeSpace=0") for disk in disks]
+    fid = master.ask("/dir/assign?replication=001")["fid"]
+    assert request(servers[0].port, "PUT", f"/{fid}?fsync=true", b"secret")[0] == 201
+    if is_repeated:
+        assert request(servers[0].port, "DELETE", f"/{fid}")[0] == 202
+    assert request(servers[0].port, "DELETE", f"/{fid}?fsync=true")[0] == (404 if is_repeated else 202)
+    cut_power(disks, [server.process for server in servers])
+    for disk, server in zip(disks, servers, strict=True):
+        disk.remount()
+        # The last row of the index has the size of a tombstone.
+        assert (server.disk / f"{fid.split(',')[0]}.idx").read_bytes().endswith(b"\xff" * 4)
 
 
 def test_a_bit_in_the_ttl_of_a_volume_does_not_delete_it(folder):

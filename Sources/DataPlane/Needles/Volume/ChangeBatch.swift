@@ -45,7 +45,7 @@ struct ChangeBatch {
     let id: NeedleID
     switch change {
     case .write(let needle, _, _): id = needle.id
-    case .writeRecord(_, let other, _), .delete(let other, _, _): id = other
+    case .writeRecord(_, let other, _), .delete(let other, _, _, _): id = other
     case .exclusive: return false
     }
     return !scratch.planned.contains { $0.row?.id == id }
@@ -62,7 +62,7 @@ struct ChangeBatch {
         case .write(let needle, _, let checksCookie):
           try plan(needle, checksCookie: checksCookie, content)
         case .writeRecord(let record, let id, let size): try plan(record, as: id, size: size, content)
-        case .delete(let id, let cookie, let checksum):
+        case .delete(let id, let cookie, let checksum, _):
           try planDeletion(of: id, cookie: cookie, checksum: checksum, content)
         case .exclusive: preconditionFailure("exclusive changes are not batched")
         }

@@ -8,14 +8,16 @@ enum Change {
   /// Stores an encoded record under an ID that may differ from the record's own.
   case writeRecord(ByteBuffer, id: NeedleID, size: Int32)
   /// Cookie and checksum are stored in the tombstone.
-  case delete(NeedleID, cookie: NeedleCookie, checksum: UInt32)
+  case delete(NeedleID, cookie: NeedleCookie, checksum: UInt32, isDurable: Bool)
   /// Runs without concurrent changes. An error as argument means that the work must not be done.
   case exclusive((NeedleError?) -> Void)
 
   /// True when the caller waits until the change would survive a power failure.
   var isDurable: Bool {
-    if case .write(_, let isDurable, _) = self { return isDurable }
-    return false
+    switch self {
+    case .write(_, let isDurable, _), .delete(_, _, _, let isDurable): isDurable
+    case .writeRecord, .exclusive: false
+    }
   }
 
   /// Counts towards the length of a batch.
@@ -107,7 +109,7 @@ final class ChangeWriter {
       switch pending.change {
       // A needle is compared with the one that it replaces.
       case .write(let needle, let isDurable, _): if isDurable || volume.hasRow(of: needle.id) { return false }
-      case .delete: break
+      case .delete(_, _, _, let isDurable): if isDurable { return false }
       case .writeRecord, .exclusive: return false
       }
       bytes += pending.change.bytes

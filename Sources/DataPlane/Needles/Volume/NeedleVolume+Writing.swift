@@ -56,11 +56,12 @@ extension NeedleVolume {
   /// - Parameters:
   ///   - cookie: cookie of the tombstone: the needle's own, if the caller knows it.
   ///   - checksum: checksum of the tombstone, likewise.
+  ///   - isDurable: returns only when the deletion would survive a power failure.
   /// - Returns: the size of the needle's record; 0 without one.
   public func delete(
-    _ id: NeedleID, cookie: NeedleCookie = 0, checksum: UInt32 = 0
+    _ id: NeedleID, cookie: NeedleCookie = 0, checksum: UInt32 = 0, isDurable: Bool = false
   ) async throws(NeedleError) -> Int32 {
-    switch try await change(.delete(id, cookie: cookie, checksum: checksum)) {
+    switch try await change(.delete(id, cookie: cookie, checksum: checksum, isDurable: isDurable)) {
     case .written(let size), .unchanged(let size), .deleted(let size): size
     }
   }

@@ -54,7 +54,7 @@ extension VolumeService {
     return Int(offset)
   }
 
-  /// Appends a raw record. Only its timestamp changes.
+  /// Appends a raw record. Only its timestamp changes. It is synced, because the caller may delete the original.
   public func writeNeedleBlob(
     _ request: VolumeServerPb_WriteNeedleBlobRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> VolumeServerPb_WriteNeedleBlobResponse {
@@ -72,9 +72,10 @@ extension VolumeService {
         "\(context): needle \(request.needleID) size \(request.size) does not match its blob header size \(header.size)"
       )
     }
-    _ = try await attempt(context) { () async throws(NeedleError) in
-      try await volume.write(
+    try await attempt(context) { () async throws(NeedleError) in
+      _ = try await volume.write(
         record: request.needleBlob, as: NeedleID(rawValue: request.needleID), size: request.size)
+      try await volume.sync()
     }
     return VolumeServerPb_WriteNeedleBlobResponse()
   }

@@ -213,7 +213,7 @@ struct IncomingFile: Sendable {
     count += piece.count
   }
 
-  /// Makes the file durable, and renames it to its final name.
+  /// Makes the file durable under its final name.
   ///
   /// - Parameter modified: the modification time of the original, if known.
   func finish(modified: Timestamp? = nil) async throws(GRPCStatus) {
@@ -222,7 +222,11 @@ struct IncomingFile: Sendable {
       if let modified { try file.setModified(modified) }
       try file.sync()
       try file.close()
-      if let target { try files.renameDurably(path, to: target) }
+      if let target {
+        try files.renameDurably(path, to: target)
+      } else {
+        try files.syncDirectory(path.parent)
+      }
     }
   }
 

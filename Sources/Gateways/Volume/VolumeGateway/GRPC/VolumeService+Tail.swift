@@ -139,6 +139,8 @@ extension VolumeService {
         }
       }
     }
+    // The caller of a move deletes the source next.
+    try await attempt { () async throws(NeedleError) in try await volume.sync() }
     return VolumeServerPb_VolumeTailReceiverResponse()
   }
 

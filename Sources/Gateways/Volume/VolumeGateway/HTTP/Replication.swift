@@ -80,12 +80,15 @@ extension VolumeHTTPContext {
   }
 
   /// Deletes a needle on all replicas in parallel.
-  func sendDeletion(_ path: String, _ token: String?, to replicas: [String]) async throws(RequestError) {
+  func sendDeletion(_ path: String, _ token: String?, isDurable: Bool, to replicas: [String])
+    async throws(RequestError)
+  {
+    let target = "\(path)?type=replicate\(isDurable ? "&fsync=true" : "")"
     var fields = HTTPFields()
     if let token { fields.append("Authorization", "Bearer \(token)") }
     let requestFields = fields
     let failure = await replicate("delete", at: replicas) { [self] (replica) throws(HTTPClientError) in
-      let response = try await sendRequest(.delete, replica, "\(path)?type=replicate", requestFields, .none)
+      let response = try await sendRequest(.delete, replica, target, requestFields, .none)
       await response.cancel()
       let isDeleted = [200, 202, 204, 404].contains(response.status.code)
       return isDeleted ? nil : ReplicationError(serverError: "\(response.status)")

@@ -45,6 +45,11 @@ extension VolumeHTTPHandler {
       return try await delete(&exchange, id, cookie, chunks, fromShardsOf: volume)
     }
     guard let (volume, needle) = await find(id, exchange.request) else {
+      if query.isDurable, let volume = exchange.request.volumeID.flatMap({ server.store.volume($0) }) {
+        do { try await syncDeletion(from: volume, exchange.request, query) } catch {
+          return try await respondWithError(&exchange, 500, error.explanation)
+        }
+      }
       return try await respond(&exchange, 404, json: Self.receipt(0))
     }
     // A needle without data has no cookie.
@@ -128,23 +133,41 @@ extension VolumeHTTPHandler {
     _ request: HTTPRequestHead,
     _ query: RequestQuery
   ) async throws(RequestError) -> Int {
-    let replicas: [String]
-    do {
-      replicas =
-        query["type"] == "replicate" ? [] : try await context.replicas(of: volume, for: .deletion)
-    } catch {
-      throw RequestError("Deletion Failed: \(error.explanation)")
-    }
+    let replicas = try await replicas(of: volume, query)
     let size = try await deleteChunks(of: needle, chunks)
     do {
-      _ = try await volume.delete(needle.id, cookie: cookie, checksum: needle.checksum)
+      _ = try await volume.delete(
+        needle.id, cookie: cookie, checksum: needle.checksum, isDurable: query.isDurable)
     } catch {
       throw RequestError("Deletion Failed: \(error)")
     }
-    if !replicas.isEmpty {
-      try await context.sendDeletion(request.path, AccessToken.text(of: request.fields, query), to: replicas)
-    }
+    try await forward(request, query, to: replicas)
     return size
+  }
+
+  /// Makes the absence of a needle durable here and on the replicas: an earlier request may have deleted it without a sync.
+  private func syncDeletion(
+    from volume: NeedleVolume, _ request: HTTPRequestHead, _ query: RequestQuery
+  ) async throws(RequestError) {
+    let replicas = try await replicas(of: volume, query)
+    do { try await volume.sync() } catch { throw RequestError("Deletion Failed: \(error)") }
+    try await forward(request, query, to: replicas)
+  }
+
+  private func replicas(of volume: NeedleVolume, _ query: RequestQuery) async throws(RequestError) -> [String]
+  {
+    if query["type"] == "replicate" { return [] }
+    do { return try await context.replicas(of: volume, for: .deletion) } catch {
+      throw RequestError("Deletion Failed: \(error.explanation)")
+    }
+  }
+
+  private func forward(
+    _ request: HTTPRequestHead, _ query: RequestQuery, to replicas: [String]
+  ) async throws(RequestError) {
+    if replicas.isEmpty { return }
+    let token = AccessToken.text(of: request.fields, query)
+    try await context.sendDeletion(request.path, token, isDurable: query.isDurable, to: replicas)
   }
 }
 

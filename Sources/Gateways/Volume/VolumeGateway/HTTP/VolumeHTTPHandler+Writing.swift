@@ -153,10 +153,9 @@ extension VolumeHTTPHandler {
       throw RequestError("volume \(id) not found on \(server.identity.address)")
     }
     let replicas = isReplica ? [] : try await context.replicas(of: volume, for: .write)
-    let isDurable = query["fsync"] == "true"
     let result: NeedleWrite
     do {
-      result = try await volume.write(uploaded.needle, isDurable: isDurable)
+      result = try await volume.write(uploaded.needle, isDurable: query.isDurable)
     } catch {
       context.metrics.count(.writeFailed)
       throw RequestError("failed to write to local disk: \(error)")
@@ -164,7 +163,7 @@ extension VolumeHTTPHandler {
     if !replicas.isEmpty {
       let token = AccessToken.text(of: request.fields, query)
       try await context.send(
-        ReplicaWrite(uploaded, request, token, isDurable: isDurable), of: id, to: replicas)
+        ReplicaWrite(uploaded, request, token, isDurable: query.isDurable), of: id, to: replicas)
     }
     return result
   }

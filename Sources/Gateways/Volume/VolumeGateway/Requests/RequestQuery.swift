@@ -72,6 +72,9 @@ public struct RequestQuery: Sendable {
   /// The first value of a parameter; empty when it is missing.
   public subscript(name: String) -> String { parameters.first { $0.name == name }?.value ?? "" }
 
+  /// True if the change must survive a power failure before it is confirmed.
+  var isDurable: Bool { self["fsync"] == "true" }
+
   /// Returns whether a parameter has one of the values that Go's `strconv.ParseBool` takes for true.
   func isTrue(_ name: String) -> Bool {
     switch self[name] {
