@@ -23,6 +23,10 @@ extension CommandFailure {
       self.init(
         .temporary, DumpImportError.interrupted.description,
         hint: "keep the users of the following nodes away, and repeat the import")
+    case DumpImportError.notAppended(let cause, let effect):
+      self.init(
+        Self.code(of: cause), cause.description, hint: Self.hint(for: effect), reason: Self.reason(for: cause)
+      )
     case let error as DumpImportError: self.init(.data, error.description)
     case let error as BridgeError: self.init(error)
     case let error as KafkaClientError: self.init(BridgeError.kafka(error))
@@ -117,6 +121,14 @@ extension CommandFailure {
     case .unknownVersion: "use the release that wrote the export, or a newer one"
     case .notJSON, .malformed:
       "fix the line and import the file again"
+    }
+  }
+
+  private static func hint(for effect: DumpImportError.Effect) -> String {
+    switch effect {
+    case .nothing: "nothing was imported"
+    case .columns: "no rows were imported, but the tables may have the columns of the dump: repeat the import"
+    case .unknown: "either all rows were imported or none: repeat the import before the tables are used"
     }
   }
 

@@ -45,22 +45,39 @@ package enum CatalogueOperations {
     try requireImportable(node)
     guard let lines = try await call.read() else { throw CommandFailure(.usage, "the request has no dump") }
     let service = try await catalogue().service(call, mayCreate: true)
-    // If the log has lost events that the tables have, the import would take their offsets.
-    if let refusal = service.refusal { throw refusal }
     let partition = try await node.log().topic(service.domain.topic).partitions[0]
-    // The dumps arrive before the API's changes are paused, so that those do not wait for a slow client.
-    let dumps = try await ReceivedDumps(beginningWith: lines, call)
+    let dumps = try await beforeAnyChange {
+      // If the log has lost events that the tables have, the import would take their offsets.
+      if let refusal = service.refusal { throw refusal }
+      // The dumps arrive before the API's changes are paused, so that those do not wait for a slow client.
+      return try await ReceivedDumps(beginningWith: lines, call)
+    }
     let summary = try await withCleanup {
-      try await dumps.check(database: database)
+      try await beforeAnyChange { try await dumps.check(database: database) }
       return try await service.withCommandsPaused {
         try await dumps.append(to: partition, database: database)
       }
     } cleanup: {
       try await dumps.spool.close()
     }
-    let missing = service.domain.missingTables
-    if !missing.isEmpty { call.warn("the API also needs the tables \(missing.joined(separator: ", "))") }
+    if let refusal = service.refusal {
+      call.warn(
+        "the import has taken effect in the log, and the tables will follow once this is resolved: \(refusal)"
+      )
+    } else if case let missing = service.domain.missingTables, !missing.isEmpty {
+      call.warn("the API also needs the tables \(missing.joined(separator: ", "))")
+    }
     return Imported(tables: summary.tables, rows: summary.rows)
+  }
+
+  /// Runs a step of an import that changes no table, and says so in its errors.
+  private static func beforeAnyChange<Output>(_ step: () async throws -> Output) async throws -> Output {
+    do { return try await step() } catch {
+      guard let failure = error as? CommandFailure ?? CommandFailure(describing: error) else { throw error }
+      throw CommandFailure(
+        failure.code, messages: failure.messages,
+        hint: "nothing was imported" + (failure.hint.map { "; \($0)" } ?? ""), reason: failure.reason)
+    }
   }
 
   private static func requireImportable(_ node: OperatedNode) throws {
@@ -91,15 +108,17 @@ package enum CatalogueOperations {
   ) { (request, call) -> Nothing in
     let (tables, output) = (request.tables, SQLOutput(call))
     let others = tables.filter { $0 != TimelineExport.table }
+    let hasCatalogue = tables.isEmpty || !others.isEmpty
+    let hasTimeline = tables.isEmpty ? call.node.configuration.follow.node == nil : others != tables
+    // A stream carries only the warnings from before its first line.
+    if hasCatalogue { try catalogue().warnOfStall(call) }
+    if hasTimeline { try timeline().warnOfStall(call) }
     if tables.isEmpty, let leader = call.node.configuration.follow.node {
-      // A stream carries only the warnings from before its first line.
       call.warn("the timeline is left out, because only \(leader) can export it")
     }
     do {
-      if tables.isEmpty || !others.isEmpty { try await exportCatalogue(others, to: output, call) }
-      if tables.isEmpty ? call.node.configuration.follow.node == nil : others != tables {
-        try await exportTimeline(isRequired: !tables.isEmpty, to: output, call)
-      }
+      if hasCatalogue { try await exportCatalogue(others, to: output, call) }
+      if hasTimeline { try await exportTimeline(isRequired: !tables.isEmpty, to: output, call) }
     } catch {
       throw output.failure.withLock { $0 } ?? error
     }
@@ -127,19 +146,23 @@ package enum CatalogueOperations {
     if names.isEmpty { throw noTables }
   }
 
-  private static func exportTimeline(isRequired: Bool, to output: SQLOutput, _ call: NodeCall) async throws {
-    struct NoTimeline: Error {}
-    try call.node.configuration.requireOwnEvents()
-    let creation = "a node with bangumi.timeline keeps it"
-    let timeline = DomainAccess(
-      domain: try TimelineDomain(), name: "the tables of the timeline", creation: creation,
+  private struct NoTimeline: Error {}
+  private static let timelineCreation = "a node with bangumi.timeline keeps it"
+
+  private static func timeline() throws -> DomainAccess<TimelineDomain> {
+    DomainAccess(
+      domain: try TimelineDomain(), name: "the tables of the timeline", creation: timelineCreation,
       updater: "a node with bangumi.timeline", missing: NoTimeline())
+  }
+
+  private static func exportTimeline(isRequired: Bool, to output: SQLOutput, _ call: NodeCall) async throws {
+    try call.node.configuration.requireOwnEvents()
     do {
-      try await timeline.export(call) { reader throws(DatabaseError) in
+      try await timeline().export(call) { reader throws(DatabaseError) in
         try await TimelineExport.run(reading: reader, write: output.write)
       }
     } catch is NoTimeline {
-      if isRequired { throw CommandFailure(.data, "the log has no timeline", hint: creation) }
+      if isRequired { throw CommandFailure(.data, "the log has no timeline", hint: timelineCreation) }
     }
   }
 }
@@ -188,12 +211,12 @@ private struct ReceivedDumps: Sendable {
   private static let blockBytes = 256 << 10
 
   private(set) var spool: Spool
-  private var dumps: [(name: String, start: Int, end: Int)] = []
+  private var dumps: [(name: String, start: Int)] = []
 
   /// Receives the rest of the request. Throws if a dump is cut off.
   init(beginningWith first: ByteBuffer, _ call: NodeCall) async throws {
     spool = try await Spool(in: call.node.dataPath, call.node)
-    var (next, frame, end) = (Optional(first), DumpFrame(), 0)
+    var (next, frame) = (Optional(first), DumpFrame())
     while var lines = next {
       var block = ByteBuffer()
       while let line = lines.takeLine() {
@@ -203,14 +226,12 @@ private struct ReceivedDumps: Sendable {
           guard dumps.count < Self.filesMaximum else {
             throw CommandFailure(.usage, "an import has at most \(Self.filesMaximum) files")
           }
-          dumps.append((name, end, end))
+          dumps.append((name, spool.byteCount + block.count))
           frame = DumpFrame()
         case .sql(let bytes):
-          if dumps.isEmpty { dumps.append(("the dump", end, end)) }
+          if dumps.isEmpty { dumps.append(("the dump", 0)) }
           frame.add(bytes)
           block.append(bytes)
-          end += bytes.count
-          dumps[dumps.count - 1].end = end
         }
       }
       try await spool.append(block)
@@ -223,7 +244,7 @@ private struct ReceivedDumps: Sendable {
     guard frame.isOpen, let name = dumps.last?.name else { return }
     throw CommandFailure(
       .data, "\(name) is cut off: it begins as mysqldump does, but lacks the closing lines",
-      hint: "nothing was imported; dump the database again")
+      hint: "dump the database again")
   }
 
   /// Reads the dumps without importing them.
@@ -235,9 +256,7 @@ private struct ReceivedDumps: Sendable {
         return check.hasTables
       }
     }
-    if !hasTables {
-      throw CommandFailure(.data, "the input has no CREATE TABLE", hint: "nothing was imported")
-    }
+    if !hasTables { throw CommandFailure(.data, "the input has no CREATE TABLE") }
   }
 
   func append(to partition: Partition, database: String) async throws -> DumpImport.Summary {
@@ -254,19 +273,21 @@ private struct ReceivedDumps: Sendable {
   private func read(_ database: String, _ body: (DumpReader.Item) async throws -> Void) async throws {
     let now = SystemTime().wall.description.prefix(19).replacing("T", with: " ")
     var reader = DumpReader(database: database, now: String(now))
-    for dump in dumps {
+    for (dump, end) in zip(dumps, dumps.dropFirst().map(\.start) + [spool.byteCount]) {
       var offset = dump.start
       reader.begin {
         try Task.checkCancellation()
-        if offset == dump.end { return nil }
-        let block = try spool.read(offset..<min(offset + Self.blockBytes, dump.end))
+        if offset == end { return nil }
+        let block = try spool.read(offset..<min(offset + Self.blockBytes, end))
         offset += block.count
         return block
       }
       do {
         while let item = try reader.next() { try await body(item) }
-      } catch let error where error is DumpError || error is DumpCheck.Mistake {
-        throw CommandFailure(.data, "\(dump.name), \(error)", hint: "nothing was imported")
+      } catch let error as DumpError {
+        throw CommandFailure(.data, "\(dump.name), \(error)")
+      } catch let error as DumpCheck.Mistake {
+        throw CommandFailure(.data, "\(dump.name), line \(reader.line): \(error)")
       }
     }
   }

@@ -98,6 +98,12 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     return try await open(call.node) { model, _ in try await model.read(query) }
   }
 
+  /// Warns if the tables have stopped following the log, in which case `export` reads them as they are.
+  package func warnOfStall(_ call: NodeCall) {
+    guard let refusal = (opened(in: call.node) as? DomainService<Decider>)?.refusal else { return }
+    call.warn("\(name) have stopped, so the export may lack the newest changes: \(refusal)")
+  }
+
   /// The service of the domain, if this process has opened it.
   private func opened(in node: OperatedNode) -> (any Sendable)? {
     node.presentFeatures?.started(ProjectionsFeature.self)?.opened(domain.name)

@@ -117,8 +117,6 @@ import Testing
   @Test(
     "Damage before rows is an error, and does not hide them",
     arguments: [
-      ("\0\0\0", 9, "text that is not a statement of a dump"),
-      ("LOCK TABLES t\0\0\0", 9, "text that is not a statement of a dump"),
       ("mysqldump: [Warning] Using a password\n", 9, "text that is not a statement of a dump"),
       ("INSERU INTO t (id) VALUES (1);\n", 9, "text that is not a statement of a dump"),
       ("LOCK TABLES t WRITE:\n", 10, "the statement before this line lacks its semicolon"),
@@ -133,6 +131,18 @@ import Testing
     #expect(throws: DumpError(line: damage.line, reason: damage.reason)) {
       try rows(Self.table + damage.text + "INSERT INTO t (id) VALUES (2);\n")
     }
+  }
+
+  @Test(
+    "A zero byte is an error wherever it is",
+    arguments: [
+      "\n\0", "\nLOCK TABLES t\0", "\n-- a\0", "\n# a\0", "/* a\n\0 */", "SET @a = '\n\0';",
+      "DROP TABLE\n`\0`;",
+      "INSERT INTO t (note) VALUES ('\\\n\\\0');", "DELIMITER ;;\n\0\nDELIMITER ;\n",
+    ], [1, 7, 4096])
+  func zeros(_ damage: String, block: Int) {
+    let error = #expect(throws: DumpError.self) { try rows(Self.table + damage, block: block) }
+    #expect(error?.description.hasPrefix("line 10: a zero byte") == true)
   }
 
   @Test("Errors name the line", arguments: malformed)

@@ -1,10 +1,14 @@
 """Imports and exports are complete, or they fail."""
 
+import base64
+import os
 import shutil
 
 import pytest
 
-from ..harness import ROOT
+from ..faults.test_topics import fill_disk
+from ..faults.test_unseen_events import mount_small_disk
+from ..harness import ROOT, wait
 from .servers import BangumiNode
 
 TABLE = "CREATE TABLE chii_subjects (subject_id int NOT NULL, subject_name text, PRIMARY KEY (subject_id));\n"
@@ -72,6 +76,80 @@ def test_stray_text_before_rows_does_not_empty_their_table(folder):
     dump = TABLE + "mysqldump: [Warning] Using a password\nINSERT INTO chii_subjects VALUES (1,'new');\n"
     assert "line 2: text that is not a statement" in load(node, dump, code=65).stderr
     assert "'old'" in node.run("bangumi", "export").stdout
+
+
+def test_a_dump_that_would_lose_rows_is_refused_with_the_line(folder):
+    node, first = BangumiNode(folder), "INSERT INTO chii_subjects VALUES (1,'new');\n"
+    load(node, TABLE + rows("old"))
+    for damage, reason in [
+        ("-- Dumping da" + "\0" * 512 + "(2,'lost');\n", "a zero byte"),
+        ("INSERT INTO chii_subjects VALUES (2,'a" + "\0" * 512 + "b');\n", "a zero byte"),
+        ("INSERT INTO chii_subjects VALUES (65,'a'),('01','b');\n", "has the key of an earlier row"),
+        ("INSERT INTO chii_subjects VALUES (NULL,'a');\n", "has NULL in its key"),
+    ]:
+        refusal = load(node, TABLE + first + damage, code=65).stderr
+        assert "line 3: " in refusal and reason in refusal and "nothing was imported" in refusal
+    assert "'old'" in node.run("bangumi", "export").stdout
+
+
+def test_keys_differ_by_any_byte_of_any_column(folder):
+    node, table = BangumiNode(folder), "CREATE TABLE t (a text NOT NULL, b int NOT NULL, PRIMARY KEY (a, b));\n"
+    keys = [(text, number) for text in ("a", "A", "\u00e9", "e\u0301") for number in range(-65, 66)]
+    dump = table + f"INSERT INTO t VALUES {','.join(map(str, keys))}"
+    assert f"{len(keys)} rows" in load(node, dump).stdout
+    assert "the key of an earlier row" in load(node, dump + ",('A',-64)", code=65).stderr
+
+
+def random_dump():
+    """A dump of 4 MB, which takes as much again in the log."""
+    values = ",".join(f"({number},'new {base64.b64encode(os.urandom(600)).decode()}')" for number in range(1, 5000))
+    return TABLE + f"INSERT INTO chii_subjects VALUES {values};\n"
+
+
+def expanding_dump():
+    """A short dump whose rows are compressed in the log, but take 5 MB in the tables."""
+    table = TABLE.replace("text", f"text DEFAULT 'new {'x' * 1000}'")
+    return table + f"INSERT INTO chii_subjects (subject_id) VALUES {','.join(f'({number})' for number in range(1, 5000))};\n"
+
+
+def load_with_free_space(node, dump, megabytes):
+    filler = node.data / "filler"
+    fill_disk(filler)
+    os.truncate(filler, filler.stat().st_size - megabytes * 1_000_000)
+    return load(node, dump, code=None)
+
+
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("is_running", [False, True], ids=["stopped", "running"])
+@pytest.mark.parametrize(
+    ("dump", "megabytes", "code", "message"),
+    [
+        (random_dump, 2, 74, "nothing was imported"),
+        (random_dump, 5, 74, "nothing was imported"),
+        (expanding_dump, 2, 0, "the tables will follow"),
+    ],
+    ids=["spool", "log", "tables"],
+)
+def test_an_import_on_a_full_disk_says_whether_it_took_effect(folder, is_running, dump, megabytes, code, message):
+    with BangumiNode(folder) as node:
+        mount_small_disk(node)
+        node.import_dumps(ROOT / "docs/examples/catalogue.sql")
+        load(node, TABLE + rows("old"))
+        if is_running:
+            node.start()
+        result = load_with_free_space(node, dump(), megabytes)
+        assert result.returncode == code and message in result.stderr, result.stderr
+        (node.data / "filler").unlink()
+        wait("the tables", lambda: ("'old'" if code else "'new ") in node.run("bangumi", "export").stdout)
+
+
+@pytest.mark.needs("root")
+def test_an_export_warns_of_tables_that_have_stopped(folder):
+    with BangumiNode(folder) as node:
+        mount_small_disk(node)
+        node.import_dumps(ROOT / "docs/examples/catalogue.sql")
+        load_with_free_space(node.start(), expanding_dump(), 2)
+        assert "may lack the newest changes" in node.run("bangumi", "export").stderr
 
 
 def test_imported_tables_are_shown(folder):

@@ -46,7 +46,8 @@ public struct DumpReader {
   private let now: String
   private var bytes: [UInt8] = []
   private var position = 0
-  private var line = 1
+  /// The line of the file in which the last item ends.
+  public private(set) var line = 1
   /// The line of the `/*!` whose end has not been read.
   private var versionCommentLine: Int?
   private var database: String
@@ -133,7 +134,6 @@ public struct DumpReader {
       }
     }
     let token = try token()
-    if token == .symbol("\0") { throw unknownStatement }
     return token == .symbol(";") ? nil : token
   }
 
@@ -348,6 +348,12 @@ public struct DumpReader {
         position = 0
       }
       more.withReadableBytes { bytes.append(contentsOf: $0) }
+      // Dumps escape this byte, also in binary values. Within a comment or a text, a zeroed sector would swallow rows unnoticed.
+      if let zero = bytes.suffix(more.count).firstIndex(of: 0) {
+        throw DumpError(
+          line: line + bytes[position..<zero].count { $0 == UInt8(ascii: "\n") },
+          reason: "a zero byte, which dumps write as \\0: the file is damaged, or is not SQL in UTF-8")
+      }
     }
     return bytes[position + ahead]
   }
@@ -442,6 +448,7 @@ public struct DumpReader {
         position += 1
       } else if byte == UInt8(ascii: "\\"), quote != UInt8(ascii: "`"), let escaped = try peek() {
         position += 1
+        if escaped == UInt8(ascii: "\n") { line += 1 }
         text.append(Self.unescaped(escaped))
         continue
       }

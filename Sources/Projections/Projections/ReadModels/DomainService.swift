@@ -107,6 +107,8 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
 
   /// Runs `body`, which appends events to the domain's topic itself, and then applies them. Commands wait meanwhile, and queries
   /// go on. `body` must leave no append unfinished, even if it throws.
+  ///
+  /// It is no error if the tables cannot take the events yet, since these are in the log: `refusal` has the reason then.
   public func withCommandsPaused<Output: Sendable>(_ body: () async throws -> Output) async throws -> Output {
     await mutex.lock()
     defer { mutex.unlock() }
@@ -115,9 +117,7 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     await endProcessors()
     let result = await Result<Output, any Error> { try await body() }
     await tables.loop.runUncancelled { [self] in await start() }
-    let output = try result.get()
-    if let refusal { throw refusal }
-    return output
+    return try result.get()
   }
 
   // MARK: Queries
