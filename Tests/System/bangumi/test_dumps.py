@@ -170,6 +170,17 @@ def test_a_token_that_an_import_removes_stops_working(folder):
         )
 
 
+def test_a_change_does_not_overwrite_states_of_episodes_that_cannot_be_read(folder):
+    node, states = BangumiNode(folder), "a:2:{i:2;a:1:{s:4:type;i:2;}"
+    dump = (ROOT / "docs/examples/catalogue.sql").read_text()
+    load(node, dump + f"INSERT INTO chii_ep_status VALUES (1,1,1,0,'{states}',0);\n")
+    with node.start():
+        node.client.status(202, "POST", "/v0/users/-/collections/1", {"type": 3}, token="example-token")
+        refusal = node.client.status(400, "PUT", "/v0/users/-/collections/-/episodes/1", {"type": 2}, token="example-token")
+        assert "ep_stt_status" in refusal["description"]
+        assert states in node.run("bangumi", "export").stdout
+
+
 def test_an_export_has_the_events_that_the_tables_lack(folder):
     node = BangumiNode(folder)
     load(node, TABLE + rows("old"))

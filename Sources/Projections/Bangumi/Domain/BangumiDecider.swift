@@ -136,7 +136,13 @@ public struct BangumiDecider<Tables: BangumiTables> {
     let stored = try await tables.rows(
       "SELECT ep_stt_id, ep_stt_status FROM chii_ep_status WHERE ep_stt_uid = \(user) AND ep_stt_sid = \(subject.id)\(.lock)"
     ).first
-    var states = EpisodeStates(stored?.text(.ep_stt_status) ?? "")
+    let text = stored?.text(.ep_stt_status) ?? ""
+    do { _ = try PHPValue(stored: text) } catch {
+      // The change would replace the states of all other episodes, which an operator may be able to repair.
+      return .refused(
+        .invalidValue(reason: "the stored states of the episodes (ep_stt_status) are malformed"))
+    }
+    var states = EpisodeStates(text)
     for episode in episodes { states.set(state, of: episode, at: now) }
 
     var transaction = BangumiTransaction()
