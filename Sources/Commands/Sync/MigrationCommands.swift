@@ -9,7 +9,8 @@ struct SyncImportCommand: DataCommand {
       Reads its PostgreSQL database without changing it. Stop that server first, because later changes are \
       not imported. Clients continue without changes. File contents are not copied: configure the same \
       directory or bucket in sync.files. Repeat an interrupted import. Let clients connect \
-      only afterwards, because a space that exists here is skipped.
+      only afterwards, because a space that exists here is skipped. With --node, the node connects to the database, \
+      which must ask for the password in the URL.
       """,
     examples: [
       CommandExample(
@@ -44,7 +45,8 @@ struct SyncExportCommand: DataCommand {
     purpose: """
       Create the tables with betterbase-sync's `migrate` first; they must be empty. Everything is written in \
       one transaction. Ids and sequence numbers are kept, so clients continue without changes. Nothing is \
-      written if a client changes a space meanwhile.
+      written if a client changes a space meanwhile. With --node, the node connects to the database, which must ask \
+      for the password in the URL. A server with signing keys for federation is exported only on its own machine.
       """,
     examples: [
       CommandExample(

@@ -147,6 +147,10 @@ package enum SyncOperations {
     package init(id: String) { self.id = id }
   }
 
+  private static let privateKeysRefusal = CommandFailure(
+    .permission, "only the owner of the data directory may see or export a private signing key",
+    hint: "run the command on the node's machine, with --data")
+
   package static let listKeys = NodeOperation(
     "sync federation-keys", .get, "/sync/keys", right: .describe, "List the signing keys for federation.",
     example: Nothing()
@@ -167,11 +171,7 @@ package enum SyncOperations {
     guard let domain = PeerDomain(canonicalizing: request.domain) else {
       throw CommandFailure(.usage, "\(Quoting.quoted(request.domain)) is not a domain")
     }
-    if request.showsPrivateKey && call.caller.rights != nil {
-      throw CommandFailure(
-        .permission, "only the owner of the data directory may see a private key",
-        hint: "run the command on the node's machine, with --data")
-    }
+    if request.showsPrivateKey && call.caller.rights != nil { throw privateKeysRefusal }
     let now = SystemTime().wall.nanoseconds
     let id = PeerKeyID(
       domain: domain, fragment: request.name ?? "fed-\(now / 1_000_000_000)-\(now % 1_000_000_000)")
@@ -223,16 +223,19 @@ package enum SyncOperations {
     package init(url: String) { self.url = url }
 
     /// Has long timeouts, because much work may be done between two statements.
-    fileprivate func settings() throws -> PostgresSettings {
-      do {
-        var settings = try PostgresSettings(url)
-        settings.idleTransactionTimeout = .seconds(3600)
-        settings.statementTimeout = .seconds(600)
-        settings.answerTimeout = .seconds(615)
-        return settings
-      } catch {
-        throw CommandFailure(.usage, "the URL of the database is invalid: \(error)")
+    fileprivate func settings(for call: NodeCall) async throws -> PostgresSettings {
+      var settings: PostgresSettings
+      if call.caller.rights != nil {
+        settings = try await ForeignDatabase(url).settings(on: call.node.loop)
+      } else {
+        do { settings = try PostgresSettings(url) } catch {
+          throw CommandFailure(.usage, "the URL of the database is invalid: \(error)")
+        }
       }
+      settings.idleTransactionTimeout = .seconds(3600)
+      settings.statementTimeout = .seconds(600)
+      settings.answerTimeout = .seconds(615)
+      return settings
     }
   }
 
@@ -244,13 +247,11 @@ package enum SyncOperations {
     package let skippedSpaces: Int
   }
 
-  // Both move private keys, and their URL may name files of the node's machine, so only the owner may use them.
-
   package static let importDatabase = NodeOperation(
-    "sync import", .post, "/sync/import", right: .owner, "Import the database of a betterbase-sync server.",
-    example: Database(url: "postgres://sync@db/sync"), kind: .job
+    "sync import", .post, "/sync/import", right: .node, "Import the database of a betterbase-sync server.",
+    example: Database(url: "postgres://sync:password@db/sync"), kind: .job
   ) { (request, call) -> Transfer in
-    let settings = try request.settings()
+    let settings = try await request.settings(for: call)
     let spaces = try await call.spaces.service(call, mayCreate: true)
     let kek = try await call.keyEncryptionKey()
     return try await PostgresSession.with(settings, on: call.node.loop, for: .reading) { session in
@@ -271,13 +272,17 @@ package enum SyncOperations {
   }
 
   package static let exportDatabase = NodeOperation(
-    "sync export", .post, "/sync/export", right: .owner, "Export all data to a database of betterbase-sync.",
-    example: Database(url: "postgres://sync@db/sync"), kind: .job
+    "sync export", .post, "/sync/export", right: .node, "Export all data to a database of betterbase-sync.",
+    example: Database(url: "postgres://sync:password@db/sync"), kind: .job
   ) { (request, call) -> Transfer in
-    let settings = try request.settings()
+    let settings = try await request.settings(for: call)
     let spaces = try await call.spaces.service(call)
-    let file = call.kekFile
-    let kek = try await call.node.blocking { try file.load() }
+    let (file, isOwner) = (call.kekFile, call.caller.rights == nil)
+    let keys = try await spaces.read { tables throws(DatabaseError) in
+      try await SyncQueries(tables).federationKeys()
+    }
+    if !isOwner && !keys.isEmpty { throw privateKeysRefusal }
+    let kek = isOwner ? try await call.node.blocking { try file.load() } : nil
     return try await PostgresSession.with(settings, on: call.node.loop, for: .writing) { session in
       let progress = call.progress(ProgressState("export", unit: .items("rows"), total: nil))
       var exporter = BetterbaseExporter(of: spaces, into: BetterbaseDatabase(session), under: kek) {
