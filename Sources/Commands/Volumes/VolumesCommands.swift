@@ -11,7 +11,8 @@ enum VolumesCommands {
     purpose: """
       The volume map is built from the events that `varve volume -eventLog=DIRECTORY` records: name that \
       directory with --data. Sizes are those of the last event. The commands work beside the \
-      running server, on its machine. --node is for a map that was imported into a node.
+      running server, on its machine. --node takes the URL of its -metricsPort, if it has -adminTokenFile, or that \
+      of a node into which a map was imported.
       """,
     [
       .command(VolumesListCommand.self), .command(VolumesShowCommand.self),

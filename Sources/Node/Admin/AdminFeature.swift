@@ -43,9 +43,9 @@ struct AdminFeature: NodeFeature {
     }
     let closeSocket = CommandSocket(in: scope.data).serve(responder(.owner), scope)
     scope.onStop { [time = scope.time] in await closeSocket(min(.seconds(1), $0.since(time.monotonic) / 2)) }
+    let remote = responder(.tokens { try await features.running(AccessFeature.self).rules(for: $0) })
     try scope.serveStatusPages(
-      http, as: Self.listener, share: 0.9,
-      api: responder(.tokens { try await features.running(AccessFeature.self).rules(for: $0) }),
+      http, as: Self.listener, share: 0.9, api: remote,
       servicesOff: Features.all.filter { !$0.isEnabled(in: configuration) }.map { $0.name })
     // After a start that has failed, commands are still waiting for it.
     scope.onStop { _ in await api.close() }
@@ -70,7 +70,7 @@ extension FeatureScope {
   /// Opens a port with the pages for health, metrics and version.
   func serveStatusPages(
     _ http: HTTPServer.Configuration, as listener: ListenerStatus? = nil, share: Double,
-    api: APIResponder? = nil, servicesOff: [String] = []
+    api: @autoclosure @escaping @Sendable () -> APIResponder? = nil, servicesOff: [String] = []
   )
     throws
   {
@@ -79,7 +79,7 @@ extension FeatureScope {
     let responder = AdminResponder(
       for: http, health: context.health, metrics: metrics,
       version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: time,
-      api: api, servicesOff: servicesOff,
+      api: api(), servicesOff: servicesOff,
       certificates: { [context] in context.provided(ListenerTLS.self).flatMap(\.report) })
     try listen(http, as: listener, share: share, handler: responder)
   }

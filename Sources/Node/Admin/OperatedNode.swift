@@ -104,9 +104,13 @@ package final class OperatedNode: Sendable {
   }
 
   private func flushAudit(to log: EventLog) async throws {
-    // A log that only commands have used belongs to no node yet, and gets no topics that nobody has asked for.
+    // A log that only commands have used belongs to no node yet, and gets no topics that nobody has asked for. A volume
+    // server's log gets the audit with the first request that has a token.
     let own = [AuditTopic.text, ClusterDomain.topicText]
-    guard configuration.logPlace != .ownLog || log.topics.contains(where: { own.contains($0.name.text) })
+    let isRemote = pendingEntries.withLock { $0.contains { $0.right != OperationRight.owner.rawValue } }
+    guard
+      isRemote || configuration.logPlace != .ownLog
+        || log.topics.contains(where: { own.contains($0.name.text) })
     else { return }
     for entry in pendingEntries.withLock({ exchange(&$0, with: []) }) {
       try await AuditTopic.append(entry, to: log)

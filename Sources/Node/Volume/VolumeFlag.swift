@@ -82,6 +82,10 @@ package struct VolumeFlag: Sendable {
       "eventLog", "",
       "Data directory for an event log of volume changes and the volume map; default: none."),
     VolumeFlag(
+      "adminTokenFile", "",
+      "File with a token, with which `varve volumes --node URL` reaches the map on -metricsPort; default: none."
+    ),
+    VolumeFlag(
       "ec.layout", "striped",
       "Layout of new erasure-coded volumes: striped, which all servers read, or oneRow, as written since SeaweedFS 4.48."
     ),

@@ -18,6 +18,7 @@ struct VolumeMapFeature: Feature {
   /// A data directory like that of a node.
   let directory: FilePath
   let reporter: VolumeChangeReporter
+  let remote: VolumeMapAPI?
 
   func start(_ scope: FeatureScope) async throws {
     let server = try await scope.need(VolumesFeature.self)
@@ -47,13 +48,14 @@ private final class VolumeMapRecorder: Sendable {
 
   private let directory: FilePath
   private let reporter: VolumeChangeReporter
+  private let remote: VolumeMapAPI?
   private let scope: FeatureScope
   private let (ended, end) = AsyncStream.makeStream(of: Never.self)
   /// The last logged error, so that a repeated one is logged once.
   private let lastError = LockedValue<String?>(nil)
 
   init(_ feature: VolumeMapFeature, _ scope: FeatureScope) {
-    (directory, reporter, self.scope) = (feature.directory, feature.reporter, scope)
+    (directory, reporter, remote, self.scope) = (feature.directory, feature.reporter, feature.remote, scope)
   }
 
   private var isStopping: Bool { scope.isStopping }
@@ -124,14 +126,14 @@ private final class VolumeMapRecorder: Sendable {
     let map = try await projections.open(try VolumesDomain())
     let api = AdminAPI(for: node, logger: logger)
     api.open()
-    let responder = APIResponder(api, .owner, time: time, logger: logger) {
-      VolumeOperations.all.map { $0.bound(to: node) }
-    }
+    remote?.serve(api, of: node)
+    let responder = APIResponder(ofMapIn: node, api, .owner, logger)
     let closeSocket = CommandSocket(in: directory, ofVolumeMap: true).serve(responder, scope)
     logger.info("volume map opened", ["directory": .string(directory.string)])
     try await withCleanup {
       try await report(server, to: map, in: projections.engine)
     } cleanup: {
+      if !isStopping { remote?.suspend() }
       await api.close()
       await closeSocket(.seconds(1))
     }

@@ -22,6 +22,7 @@ package struct VolumeNode: Sendable {
   private let heartbeat: HeartbeatFeature
   /// Reloaded on SIGHUP.
   private let certificates: [TLSServerContext]
+  private let api: VolumeMapAPI?
 
   package init(_ options: VolumeOptions, environment: [String: String], files: any FileSystem) throws {
     (self.options, self.environment, self.files) = (options, environment, files)
@@ -45,9 +46,10 @@ package struct VolumeNode: Sendable {
         master: master, reporter: reporter,
         credentials: StorageCredentials(environment: environment, files: files))
     ]
+    api = try options.adminTokenFile.map { try VolumeMapAPI(tokenFile: $0, context) }
     // It stops after the ports, when volumes no longer change, and before the volumes are closed.
     if let directory = options.eventLog, let reporter {
-      features.append(VolumeMapFeature(directory: directory, reporter: reporter))
+      features.append(VolumeMapFeature(directory: directory, reporter: reporter, remote: api))
     }
     if let settings = try disks.diskProbe() { features.append(DiskProbeFeature(settings: settings)) }
 
@@ -65,7 +67,7 @@ package struct VolumeNode: Sendable {
     features.append(VolumeHTTPFeature(options: options, tls: httpTLS, peers: peers, scheme: scheme))
     if let address = options.metrics {
       // It opens first and closes last, so that probes get a response while volumes are loaded or closed.
-      features.insert(VolumeMetricsFeature(address: address), at: 0)
+      features.insert(VolumeMetricsFeature(address: address, api: api), at: 0)
     }
     heartbeat = HeartbeatFeature(master: master, stopDelay: options.stopDelay)
     self.features = Features(features + [heartbeat], in: context)
@@ -82,6 +84,9 @@ package struct VolumeNode: Sendable {
       let security = try Self.security(options, environment, files)
       let server = try await features.running(VolumesFeature.self)
       server.access = try Self.access(options, security, context.logger("volume"))
+    }
+    if let api {
+      node.onReload("admin-token") { try await context.loops.pool.perform { try api.loadToken() } }
     }
     node.onReload("volumes") { try await features.running(VolumesFeature.self).discoverVolumes() }
     // `run` blocks the main thread, which receives the signals.

@@ -38,6 +38,8 @@ package struct VolumeOptions: Sendable {
   package let verbosity: Int
   /// The data directory of the volume map; nil: none.
   package let eventLog: FilePath?
+  /// The file with the token for the admin API; nil: no API.
+  let adminTokenFile: FilePath?
 
   /// - Parameter directory: the working directory, for relative paths.
   package init(
@@ -67,6 +69,10 @@ package struct VolumeOptions: Sendable {
     securityFile = flags.text("securityFile")
     verbosity = try flags.number("v", 0...4)
     eventLog = flags.text("eventLog").map { directory.resolving($0) }
+    adminTokenFile = flags.text("adminTokenFile").map { directory.resolving($0) }
+    if adminTokenFile != nil && (eventLog == nil || metrics == nil) {
+      throw CommandFailure(.usage, "-adminTokenFile needs -eventLog and -metricsPort")
+    }
   }
 
   // MARK: Parsing

@@ -103,8 +103,10 @@ struct VolumeMetricsFeature: Feature {
   static let name = "volume-metrics"
   static let loggingModule = "metrics"
   let address: SocketAddress
+  let api: VolumeMapAPI?
 
   func start(_ scope: FeatureScope) async throws {
-    try scope.serveStatusPages(HTTPServer.Configuration(name: Self.name, address: address), share: 0.5)
+    try scope.serveStatusPages(
+      HTTPServer.Configuration(name: Self.name, address: address), share: 0.5, api: api?.responder)
   }
 }

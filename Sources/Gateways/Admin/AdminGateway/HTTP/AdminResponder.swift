@@ -39,16 +39,17 @@ public struct CertificateReport: Sendable {
 /// The pages are read-only, and need no authentication.
 public struct AdminResponder: HTTPHandler {
   private let router: Router
-  private let api: APIResponder?
+  private let api: @Sendable () -> APIResponder?
   /// True if only programs on this machine are meant to reach the port.
   private let isLocal: Bool
 
   /// - Parameters:
-  ///   - api: nil for a process that is not a node.
+  ///   - api: evaluated for each request; nil for a process without operations.
   ///   - servicesOff: the names of the services that the configuration does not enable.
   public init(
     for listener: HTTPServer.Configuration, health: Health, metrics: MetricRegistry, version: BuildVersion,
-    time: some TimeSource, api: APIResponder? = nil, servicesOff: [String] = [],
+    time: some TimeSource, api: @autoclosure @escaping @Sendable () -> APIResponder? = nil,
+    servicesOff: [String] = [],
     certificates: @escaping @Sendable () -> [CertificateReport] = { [] }
   ) {
     let pages = AdminPages(
@@ -58,7 +59,7 @@ public struct AdminResponder: HTTPHandler {
     var routes = pages.routes
     let document = LockedValue<ByteBuffer?>(nil)
     routes.get("/openapi.json") { _, _ in
-      let body = try document.withLock { $0 } ?? pages.document(with: api?.operations() ?? [])
+      let body = try document.withLock { $0 } ?? pages.document(with: api()?.operations() ?? [])
       document.withLock { $0 = body }
       return HTTPResponse(contentType: "application/json", body: body)
     }
@@ -77,7 +78,9 @@ public struct AdminResponder: HTTPHandler {
         403, code: "foreign_host",
         "an admin port on the loopback interface must be called localhost or by its address")
     }
-    if let api, exchange.request.path.hasPrefix("/api/") { return try await api.respond(to: &exchange) }
+    if exchange.request.path.hasPrefix("/api/"), let api = api() {
+      return try await api.respond(to: &exchange)
+    }
     if exchange.bodyLength != .none { _ = try await exchange.collect(limit: 0) }
     try await router.respond(to: &exchange)
   }

@@ -84,6 +84,7 @@ extension CommandFailure {
     reason: "stopping")
 
   public static let nodeIsStarting = CommandFailure(
-    .temporary, "the node is starting", hint: "`varve status` shows what it is waiting for",
+    .temporary, "the node is starting",
+    hint: "`varve status`, or the page /readyz, shows what it is waiting for",
     reason: "starting")
 }

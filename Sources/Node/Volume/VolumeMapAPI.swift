@@ -1,0 +1,64 @@
+import AdminGateway
+import CommandLine
+import Core
+import Disk
+import Log
+import Observability
+import Runtime
+
+/// The admin API on the metrics port of a volume server: the operations of its map, for those who have its one token.
+final class VolumeMapAPI: Sendable {
+  private static let tokenBytes = 16...4096
+
+  private let tokenFile: FilePath
+  private let access = LogAccess()
+  private let logger: Logger
+  /// Stands in while the map is not open. It is never opened itself, so it responds that the server is starting.
+  private let closed: APIResponder
+  private let open = LockedValue<APIResponder?>(nil)
+
+  init(tokenFile: FilePath, _ context: NodeContext) throws {
+    (self.tokenFile, logger) = (tokenFile, context.logger("admin"))
+    let node = OperatedNode(NodeConfiguration(), on: context.loops.next())
+    closed = APIResponder(
+      ofMapIn: node, AdminAPI(for: node, logger: logger), .tokens { [access] _ in access }, logger)
+    try loadToken()
+  }
+
+  var responder: APIResponder { open.withLock { $0 } ?? closed }
+
+  func serve(_ api: AdminAPI, of node: OperatedNode) {
+    open.withLock { $0 = APIResponder(ofMapIn: node, api, .tokens { [access] _ in access }, logger) }
+  }
+
+  func suspend() { open.withLock { $0 = nil } }
+
+  /// After an error the previous token stays valid.
+  func loadToken() throws {
+    let content: ByteBuffer
+    do {
+      content = try LocalFileSystem().contents(of: tokenFile, bytesMaximum: Self.tokenBytes.upperBound + 2)
+    } catch {
+      throw CommandFailure(.configuration, "-adminTokenFile: \(error)")
+    }
+    let lines = String(validating: content)?.split(whereSeparator: \.isNewline) ?? []
+    guard lines.count == 1, Self.tokenBytes.contains(lines[0].utf8.count) else {
+      throw CommandFailure(
+        .configuration,
+        "-adminTokenFile: \(tokenFile) must have one line of \(Self.tokenBytes.lowerBound) to \(Self.tokenBytes.upperBound) bytes",
+        hint: "`openssl rand -hex 32` generates a token")
+    }
+    access.principals.replace(
+      .configuration, with: [Principal(.manage, name: "admin", token: String(lines[0]))])
+  }
+}
+
+extension APIResponder {
+  convenience init(
+    ofMapIn node: OperatedNode, _ api: AdminAPI, _ authentication: Authentication, _ logger: Logger
+  ) {
+    self.init(api, authentication, time: SystemTime(), logger: logger) {
+      (VolumeOperations.all + [NodeOperations.audit]).map { $0.bound(to: node) }
+    }
+  }
+}
