@@ -9,6 +9,7 @@ import HTTPClient
 import JSON
 import Node
 import Observability
+import RecordStreams
 import Runtime
 import Synchronization
 
@@ -105,6 +106,16 @@ final class NodeSession {
     _ operation: NodeOperation<Request, Nothing>, _ request: Request, lines: (ByteBuffer) async throws -> Void
   ) async throws {
     _ = try await perform(operation, request, output: lines)
+  }
+
+  /// Runs an operation that writes a value on each line.
+  func receiveItems<Request, Item: Decodable>(
+    _ operation: NodeOperation<Request, Nothing>, _ request: Request, each show: (Item) throws -> Void
+  ) async throws {
+    try await receive(operation, request) { block in
+      var lines = block
+      while let line = lines.takeLine() { try show(try decode(try JSONValue(parsing: line.readable))) }
+    }
   }
 
   /// Runs an operation only if a node is running; nil otherwise.

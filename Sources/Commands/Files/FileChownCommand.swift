@@ -4,6 +4,7 @@ import Core
 import FilesProtocol
 import GRPC
 import Namespace
+import Node
 
 /// Changes owners through the API, where the role admin is enough. In a mount only root can do that.
 struct FileChownCommand: DataCommand {
@@ -37,7 +38,18 @@ struct FileChownCommand: DataCommand {
       throw CommandFailure(
         .usage, "\(owner) is not a user and a group", hint: "use numbers, such as 1000:1000")
     }
-    let count = try await options.connect(console, about: file) { client in
+    let request = FilesAPI.NewOwner(file: file, user: numbers[0], group: numbers[1], recursive: isRecursive)
+    let result =
+      options.node.hasURL
+      ? try await options.node.call(ContentOperations.changeOwner, request, console)
+      : try await change(to: numbers, console)
+    if options.isJSON { return try console.printJSON(result) }
+    try console.print("Files and directories changed: \(result.changed)")
+  }
+
+  /// Makes the changes through the gRPC API.
+  private func change(to numbers: [UInt32], _ console: Console) async throws -> FilesAPI.ChangedFiles {
+    try await options.connect(console, about: file) { client in
       var lookup = Wormfs_GetAttrRequest()
       lookup.ref = try Wormfs_Ref(naming: file)
       var (remaining, count) = ([try await client.getAttr(lookup).attr], 0)
@@ -50,10 +62,8 @@ struct FileChownCommand: DataCommand {
         }
         if isRecursive && next.kind == .dir { remaining += try await Self.members(of: next.ino, client) }
       }
-      return count
+      return FilesAPI.ChangedFiles(changed: count)
     }
-    if !options.isJSON { return try console.print("Files and directories changed: \(count)") }
-    try console.printJSON(["changed": count])
   }
 
   private static func members(

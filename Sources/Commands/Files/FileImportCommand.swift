@@ -3,7 +3,6 @@ import CommandLine
 import Configuration
 import Core
 import Disk
-import FilesProtocol
 import GRPC
 import Node
 import Runtime
@@ -39,10 +38,10 @@ struct FileImportCommand: DataCommand {
       ProgressState("importing", unit: .items("files"), total: folders.count), console: console)
     var counts: [FolderImport.Outcome: Int] = [:]
     var bytes: UInt64 = 0
-    try await options.connect(console) { client in
+    try await options.transfer(console) { transfer in
       defer { progress.stop() }
       for folder in folders {
-        for report in try await FolderImport(source: source, client: client).run(folder) {
+        for report in try await FolderImport(source: source, transfer: transfer).run(folder) {
           counts[report.outcome, default: 0] += 1
           if report.outcome == .imported { bytes += report.bytes }
           try print(report, folder, console)
@@ -97,10 +96,8 @@ private struct FolderImport {
     var note: String?
   }
 
-  private static let partBytes = 1 << 20
-
   let source: WormFSDirectory
-  let client: Wormfs_WormFSServiceClient
+  let transfer: FileTransfer
 
   /// Throws only what would fail the other files too.
   func run(_ name: String) async throws -> [Report] {
@@ -115,10 +112,8 @@ private struct FolderImport {
     } catch {
       // The node refuses the content of a file that was not read to its end.
       if report.note == nil {
-        guard
-          [.alreadyExists, .invalidArgument, .failedPrecondition].contains(error.code) || error.isFileTooBig
-        else { throw error }
-        (report.outcome, report.note) = (.refused, error.message)
+        guard let failure = Self.failure(error), failure.code == .data else { throw error }
+        (report.outcome, report.note) = (.refused, failure.messages.first)
       }
     }
     // Paths with the same hash share a folder, where the later file has overwritten the earlier one.
@@ -133,11 +128,13 @@ private struct FolderImport {
     "/" + path.split(separator: "/").filter { $0 != "." }.joined(separator: "/")
   }
 
-  private func isPresent(_ id: UUID) async throws(GRPCStatus) -> Bool {
-    var request = Wormfs_GetAttrRequest()
-    request.ref.target = .fileID(id.bytes)
-    do { _ = try await client.getAttr(request) } catch {
-      if error.code == .notFound { return false }
+  private static func failure(_ error: any Error) -> CommandFailure? {
+    (error as? GRPCStatus).map { CommandFailure($0) } ?? error as? CommandFailure
+  }
+
+  private func isPresent(_ id: UUID) async throws -> Bool {
+    do { _ = try await transfer.size(of: id.description) } catch {
+      if Self.failure(error)?.reason == "not_found" { return false }
       throw error
     }
     return true
@@ -157,7 +154,7 @@ private struct FolderImport {
     return nil
   }
 
-  private func copy(_ folder: WormFSDirectory.Folder, _ report: inout Report) async throws(GRPCStatus) {
+  private func copy(_ folder: WormFSDirectory.Folder, _ report: inout Report) async throws {
     guard let id = report.fileID ?? read(0, folder, &report)?.fileID else { return }
     (report.fileID, report.path) = (id, report.path ?? "/lost+found/\(id)")
     if try await isPresent(id) {
@@ -165,31 +162,23 @@ private struct FolderImport {
       return
     }
     guard let first = read(0, folder, &report) else { return }
-    var request = Wormfs_StoreFileRequest()
-    (request.path, request.fileID) = (report.path ?? "", id.bytes)
-    (request.exclusive, request.crc32) = (true, first.fileChecksum)
-    if let index = folder.index {
-      (request.size, request.mtime) = (index.fileBytes, Wormfs_Time(index.modified))
-    }
-    var damaged = 0
-    let stored = try await client.storeFile { requests throws(GRPCStatus) in
-      try await requests.send(request)
-      var (index, bytes, checksum) = (UInt64(0), UInt64(0), CRC32())
-      let last = folder.stripes.last ?? 0
-      while folder.index.map({ bytes < $0.fileBytes }) ?? (index <= last) {
-        guard let stripe = index == 0 ? first : read(index, folder, &report) else { return }
-        var content = stripe.content
+    var file = FilesAPI.NewFile(path: report.path ?? "")
+    (file.fileId, file.crc32) = (id.description, first.fileChecksum)
+    (file.size, file.modified) = (folder.index?.fileBytes, folder.index?.modified)
+    var (index, bytes, checksum, damaged) = (UInt64(0), UInt64(0), CRC32(), 0)
+    var content = ByteBuffer()
+    let stored = try await transfer.store(file) {
+      while content.isEmpty && (file.size.map { bytes < $0 } ?? (index <= folder.stripes.last ?? 0)) {
+        guard let stripe = index == 0 ? first : read(index, folder, &report) else { return nil }
+        content = stripe.content
         content.withReadableBytes { checksum.update($0) }
         (index, bytes, damaged) = (index + 1, bytes + UInt64(content.count), damaged + stripe.damagedChunks)
-        while !content.isEmpty {
-          var part = Wormfs_StoreFileRequest()
-          part.data = content.split(min(content.count, Self.partBytes))
-          try await requests.send(part)
-        }
       }
-      if checksum.value != request.crc32 || request.hasSize && bytes != request.size {
+      if !content.isEmpty { return content.split(min(content.count, FileTransfer.partBytes)) }
+      if checksum.value != file.crc32 || bytes != file.size ?? bytes {
         report.note = "the content does not have the size and checksum that WormFS has noted"
       }
+      return nil
     }
     var notes = folder.index == nil ? ["its \(ChunkIndex.fileName) is missing or malformed"] : []
     if damaged > 0 { notes.append("\(damaged) chunks were missing or corrupt") }

@@ -3,7 +3,6 @@ import CommandLine
 import Core
 import FilesProtocol
 import GRPC
-import JSON
 import Node
 import Runtime
 
@@ -66,13 +65,8 @@ struct FileRestoreCommand: DataCommand {
         file.fileId, file.size.sizeText, file.deleted.brief, TerminalText.sanitized(file.path ?? ""))
     }
     if options.usesOperations {
-      try await options.node.with(console) { session in
-        try await session.receive(FilesOperations.listDeleted, Nothing()) { lines in
-          for line in lines.withReadableBytes({ Array($0) }).split(separator: UInt8(ascii: "\n")) {
-            let json = try JSONValue(parsing: String(decoding: line, as: UTF8.self))
-            try show(try json.decoded(as: FilesAPI.DeletedFile.self))
-          }
-        }
+      try await options.node.with(console) {
+        try await $0.receiveItems(FilesOperations.listDeleted, Nothing(), each: show)
       }
     } else {
       try await options.connect(console) { client in

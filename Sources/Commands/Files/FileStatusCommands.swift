@@ -2,20 +2,14 @@ import AdminGateway
 import CommandLine
 import Configuration
 import Core
-import Database
-import Disk
 import FilesProtocol
 import GRPC
-import Log
-import Namespace
 import Node
-import Projections
-import Runtime
 
 struct FileListCommand: DataCommand {
   static let about = CommandDescription(
     "list", "List files by path.",
-    purpose: "--as-of replays the event log of the data directory, also beside a running node.",
+    purpose: "--as-of replays the event log into temporary tables.",
     examples: [
       CommandExample("varve files list --prefix /videos/", "List the files under a directory."),
       CommandExample("varve files list --as-of 2h", "List the files of two hours ago."),
@@ -31,65 +25,38 @@ struct FileListCommand: DataCommand {
     arguments.option("prefix", \.prefix, .string(bytes: 0...4095), "Beginning of the paths.")
     arguments.option(
       "as-of", \.end, .readBound, "List the files before this time, or offset of the topic files.")
-    arguments.rule("--as-of excludes --node") { $0.end == nil || $0.options.node.url == nil }
+    arguments.rule("--as-of excludes --node HOST:PORT") {
+      $0.end == nil || $0.options.node.url == nil || $0.options.node.hasURL
+    }
   }
 
   func execute(_ console: Console) async throws {
     var isFirst = true
-    func show(_ files: [Wormfs_FileInfo]) throws {
-      for file in files {
-        if isFirst && !options.isJSON { try console.print(Self.head) }
-        isFirst = false
-        try print(file, console)
-      }
+    func show(_ file: FilesAPI.ListedFile) throws {
+      if options.isJSON { return try console.printJSON(file) }
+      if exchange(&isFirst, with: false) { try console.print(Self.head) }
+      try console.print(
+        Self.row(
+          TerminalText.sanitized(file.fileId), TerminalText.sanitized(file.path), file.size.sizeText,
+          "\(file.stripes)", "\(file.chunks)"))
     }
-    if let end {
-      try await list(before: end.replayEnd(now: SystemTime().wall), console, show)
+    if end != nil || options.node.hasURL {
+      try await options.node.with(console) { session in
+        // On the node's machine, the node is spared the replay.
+        if !options.node.hasURL { try await session.stayLocal() }
+        let listing = FilesAPI.Listing(prefix: prefix, asOf: end?.text)
+        try await session.receiveItems(ContentOperations.list, listing, each: show)
+      }
     } else {
       try await options.connect(console) { client in
         var request = Wormfs_ListFilesRequest()
         (request.prefix, request.pageSize) = (prefix, 1000)
-        for try await response in try await client.listFiles(request) { try show(response.files) }
+        for try await response in try await client.listFiles(request) {
+          for file in response.files { try show(FilesAPI.ListedFile(file)) }
+        }
       }
     }
     if isFirst && !options.isJSON { try console.print("No files stored.") }
-  }
-
-  /// Replays the namespace into a temporary database, and lists its files.
-  private func list(
-    before end: ReplayEnd, _ console: Console, _ show: ([Wormfs_FileInfo]) throws -> Void
-  ) async throws {
-    let node = try await options.node.with(console) { try await $0.configuration() }
-    let files = LocalFileSystem()
-    let directory = try files.createTemporaryDirectory(
-      in: FilePath(console.environment["TMPDIR"] ?? "/tmp"), prefix: "varve-files-")
-    let path = directory / "files.sqlite"
-    try await withCleanup {
-      try await TemporaryEventLoop.with { loop in
-        try await DomainEvents.read(node, on: loop) { source in
-          let progress = ReplayProgressLine("replaying", console)
-          defer { progress.stop() }
-          _ = try await Replay(NamespaceDomain(), from: source).build(path, to: end, on: loop) {
-            progress.show($0)
-          }
-        }
-        let store = try await Store.openSQLite(path.string, on: loop)
-        try await withCleanup {
-          var page: [FileSummary] = []
-          repeat {
-            let last = page.last?.pathBytes
-            page = try await store.read { tables throws(DatabaseError) in
-              try await NamespaceQueries(tables).files(withPrefix: prefix, after: last, maximum: 1000)
-            }
-            try show(page.map { Wormfs_FileInfo($0) })
-          } while !page.isEmpty
-        } cleanup: {
-          try await store.close()
-        }
-      }
-    } cleanup: {
-      try files.removeTree(directory)
-    }
   }
 
   private static let head =
@@ -103,27 +70,6 @@ struct FileListCommand: DataCommand {
       text + String(repeating: " ", count: max(0, width - text.count))
     }
     return cells.joined(separator: " ")
-  }
-
-  private struct ListedFile: Encodable {
-    let fileID, path: String
-    let size: UInt64
-    let stripes, chunks: Int
-    let created: Int64
-  }
-
-  private func print(_ file: Wormfs_FileInfo, _ console: Console) throws {
-    let id = UUID(bytes: file.fileID.readable)?.description ?? ""
-    if options.isJSON {
-      return try console.printJSON(
-        ListedFile(
-          fileID: id, path: file.path, size: file.size, stripes: Int(clamping: file.stripeCount),
-          chunks: Int(clamping: file.chunkCount), created: file.created.sec))
-    }
-    try console.print(
-      Self.row(
-        id, TerminalText.sanitized(file.path), file.size.sizeText, "\(file.stripeCount)",
-        "\(file.chunkCount)"))
   }
 }
 

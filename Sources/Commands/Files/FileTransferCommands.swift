@@ -4,6 +4,7 @@ import Core
 import Disk
 import FilesProtocol
 import GRPC
+import Node
 import Runtime
 
 struct FileStoreCommand: DataCommand {
@@ -48,44 +49,30 @@ struct FileStoreCommand: DataCommand {
     try file.read(into: &first, count: 1, at: 0)
     if first.isEmpty && rejectsEmpty { throw CommandFailure(.data, "\(source) is empty") }
     let progress = ProgressReporter(ProgressState("storing", unit: .bytes, total: bytes), console: console)
-    let stored = try await options.connect(console, about: path) { client in
-      try await client.storeFile { requests throws(GRPCStatus) in
-        var request = Wormfs_StoreFileRequest()
-        (request.path, request.exclusive) = (path, !replaces)
-        var (offset, isAtEnd) = (0, false)
-        repeat {
-          request.data = try Self.read(file, at: offset, of: bytes)
-          try await requests.send(request)
-          offset += request.data.count
-          isAtEnd = request.data.count < Self.partBytes
-          progress.advance(to: min(offset, bytes))
-          request = Wormfs_StoreFileRequest()
-        } while !isAtEnd
+    var (new, offset, isAtEnd) = (FilesAPI.NewFile(path: path), 0, false)
+    new.replaces = replaces
+    let stored = try await options.transfer(console, about: path) { transfer in
+      try await transfer.store(new) { () throws(GRPCStatus) in
+        if isAtEnd { return nil }
+        let part = try Self.read(file, at: offset, of: bytes)
+        offset += part.count
+        isAtEnd = part.count < FileTransfer.partBytes
+        progress.advance(to: min(offset, bytes))
+        return part
       }
     }
     progress.finish()
     try file.close()
-    let id = UUID(bytes: stored.fileID.readable)?.description ?? ""
-    if options.isJSON {
-      try console.printJSON(StoredFile(fileID: id, path: path, size: stored.size))
-    } else {
-      try console.print("\(path) stored with the id \(id)")
-    }
+    if options.isJSON { return try console.printJSON(stored) }
+    try console.print("\(path) stored with the id \(TerminalText.sanitized(stored.fileId))")
   }
-
-  private struct StoredFile: Encodable {
-    let fileID, path: String
-    let size: UInt64
-  }
-
-  private static let partBytes = 1 << 20
 
   /// - Parameter bytes: the size that the file had at first.
   private static func read(_ file: File, at offset: Int, of bytes: Int) throws(GRPCStatus) -> ByteBuffer {
     var part = ByteBuffer()
     let hasShrunk: Bool
     do {
-      try file.read(into: &part, count: partBytes, at: offset)
+      try file.read(into: &part, count: FileTransfer.partBytes, at: offset)
       hasShrunk = try file.status().bytes < bytes
     } catch {
       throw GRPCStatus(.cancelled, "reading the file failed: \(error)")
@@ -126,37 +113,26 @@ struct FileRetrieveCommand: DataCommand {
     let target = FilePath(realPath(of: output) ?? output)
     let old = try FileError.nilIfNotFound { () throws(FileError) in try files.status(of: target) }
     if let old, old.kind != .file { throw CommandFailure(.usage, "\(output) is not a regular file") }
-    let (temporary, path) = try files.createTemporaryFile(
-      in: target.parent, for: target.name,
-      mode: old.map { FileMode(rawValue: $0.mode.rawValue & 0o777) } ?? .userFile)
-    do {
-      try await retrieve(console, showsProgress: true) { try temporary.write($0, at: $1) }
-      try temporary.sync()
-      try temporary.close()
-      try files.rename(path, to: target)
-    } catch {
-      try files.remove(path)
-      throw error
+    let mode = old.map { FileMode(rawValue: $0.mode.rawValue & 0o777) } ?? .userFile
+    try await target.writeWhole(mode: mode) { local in
+      try await retrieve(console, showsProgress: true) { try local.write($0, at: $1) }
     }
-    try files.syncDirectory(target.parent)
     if !options.isJSON { try console.print("\(file.value) written to \(output)") }
   }
 
   private func retrieve(
     _ console: Console, showsProgress: Bool, write: (ByteBuffer, _ offset: Int) throws -> Void
   ) async throws {
-    var (request, attributes) = (Wormfs_RetrieveFileRequest(), Wormfs_GetAttrRequest())
-    request.ref = try Wormfs_Ref(naming: file.value)
-    attributes.ref = request.ref
-    try await options.connect(console, about: file.value) { [request, attributes] client in
-      let bytes = Int(clamping: try await client.getAttr(attributes).attr.size)
+    _ = try Wormfs_Ref(naming: file.value)
+    try await options.transfer(console, about: file.value) { transfer in
+      let bytes = Int(clamping: try await transfer.size(of: file.value))
       let progress =
         showsProgress
         ? ProgressReporter(ProgressState("retrieving", unit: .bytes, total: bytes), console: console) : nil
       var offset = 0
-      for try await response in try await client.retrieveFile(request) {
-        try write(response.data, offset)
-        offset += response.data.count
+      try await transfer.retrieve(file.value) { data in
+        try write(data, offset)
+        offset += data.count
         progress?.advance(to: offset)
       }
       progress?.finish()
@@ -183,10 +159,12 @@ struct FileDeleteCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    try await options.connect(console, about: file.value) { client in
-      var request = Wormfs_DeleteFileRequest()
-      request.ref = try Wormfs_Ref(naming: file.value)
-      _ = try await client.deleteFile(request)
+    var request = Wormfs_DeleteFileRequest()
+    request.ref = try Wormfs_Ref(naming: file.value)
+    if options.node.hasURL {
+      try await options.node.call(ContentOperations.delete, .init(file: file.value), console)
+    } else {
+      _ = try await options.connect(console, about: file.value) { try await $0.deleteFile(request) }
     }
     if !options.isJSON { try console.print("\(file.value) deleted") }
   }
@@ -227,6 +205,24 @@ extension Wormfs_Ref {
     } else {
       throw CommandFailure(.usage, "\(text) is neither an id nor a path", hint: "paths begin with /")
     }
+  }
+}
+
+extension FilePath {
+  /// Gives this path to a new file once `fill` has written all of it.
+  func writeWhole(mode: FileMode, _ fill: (File) async throws -> Void) async throws {
+    let files = LocalFileSystem()
+    let (temporary, path) = try files.createTemporaryFile(in: parent, for: name, mode: mode)
+    do {
+      try await fill(temporary)
+      try temporary.sync()
+      try temporary.close()
+      try files.rename(path, to: self)
+    } catch {
+      try files.remove(path)
+      throw error
+    }
+    try files.syncDirectory(parent)
   }
 }
 

@@ -6,9 +6,8 @@ enum FilesCommands {
     "files", "Store, list and check the files of the file system.",
     purpose: """
       With --data they find the running node, or open the file system themselves if none runs. From afar, \
-      stats, health-check, disk, verify, repair and restore take the URL of the admin port as --node, and all take \
-      --node HOST:PORT of files.listen with --user and --key-file. To use files with other programs, mount them: \
-      `varve mount`.
+      --node takes the URL of the admin port, or HOST:PORT of files.listen with --user and --key-file. To use files with \
+      other programs, mount them: `varve mount`.
       """,
     [
       .command(FileStoreCommand.self), .command(FileRetrieveCommand.self), .command(FileListCommand.self),

@@ -53,8 +53,8 @@ struct FileUserOptions: ArgumentGroup {
 
 /// The options of all commands of the file system.
 ///
-/// The contents and names of files go through the gRPC API at `files.listen`, where they have the owner of a key. Everything else is
-/// an operation, unless the command names a user or the address of that API.
+/// The contents and names of files go through the gRPC API at `files.listen`, where they have the owner of a key, unless the command
+/// has the URL of an admin port. Everything else is an operation, unless the command names a user or the address of that API.
 struct FilesOptions: ArgumentGroup {
   typealias Client = Wormfs_WormFSServiceClient
 
@@ -84,6 +84,14 @@ struct FilesOptions: ArgumentGroup {
     usesOperations ? try await node.call(operation, request, console) : try await connect(console, body)
   }
 
+  /// Runs `body` with the way to the contents of files.
+  func transfer<Result: Sendable>(
+    _ console: Console, about subject: String? = nil, _ body: (FileTransfer) async throws -> Result
+  ) async throws -> Result {
+    if node.hasURL { return try await node.with(console) { try await body(.operations($0)) } }
+    return try await connect(console, about: subject) { try await body(.grpc($0)) }
+  }
+
   /// Connects to the gRPC API, runs `body`, and closes the connection. Without a running node it opens the file system itself.
   ///
   /// - Parameter subject: the file that errors are about.
@@ -91,11 +99,10 @@ struct FilesOptions: ArgumentGroup {
     _ console: Console, about subject: String? = nil, _ body: (Client) async throws -> Result
   ) async throws -> Result {
     if let text = node.url {
-      guard !node.hasURL, let address = try? HostPort(parsing: text) else {
+      guard let address = try? HostPort(parsing: text) else {
         throw CommandFailure(
-          .usage,
-          "--node \(Quoting.quoted(text)) is not the HOST:PORT of files.listen, which this command uses",
-          hint: "for example --node lake.example:4002 --user anna --key-file anna.psk")
+          .usage, "--node \(Quoting.quoted(text)) is neither a URL nor the HOST:PORT of files.listen",
+          hint: "for example --node https://lake.example:7070")
       }
       return try await call(address, try identity.key(node.configuration.load(console).value), subject, body)
     }

@@ -1,10 +1,13 @@
 import AdminGateway
 import CommandLine
 import Configuration
+import Core
 import Disk
+import JSON
 import Log
 import Node
 import Projections
+import RecordStreams
 import Runtime
 
 struct ReplayCommand: DataCommand {
@@ -100,17 +103,46 @@ struct ReplayCommand: DataCommand {
       hint: "if the stopped node has a configuration, name it with --config")
   }
 
-  /// Builds the tables of a past moment in this process, which is where the file is wanted.
   private func build(_ output: FilePath, to end: ReadBound, _ session: NodeSession, _ console: Console)
     async throws
   {
-    let (projection, configuration) = (
-      try Features.projection(named: projections[0]), try await session.configuration()
-    )
     if try LocalFileSystem().exists(output) {
       throw CommandFailure(
         .cannotCreate, "\(output) already exists", hint: "choose another file with --output")
     }
+    let offsets =
+      options.url == nil
+      ? try await replay(into: output, to: end, try await session.configuration(), console)
+      : try await download(into: output, to: end, session)
+    try report(
+      ProjectionAPI.Built(projection: projections[0], done: "built \(output)", offsets: offsets), console)
+  }
+
+  /// Gets the tables of a past moment from the node, and returns the number of their offsets.
+  private func download(into output: FilePath, to end: ReadBound, _ session: NodeSession) async throws
+    -> Int64
+  {
+    var (offsets, bytes) = (Int64?.none, 0)
+    try await output.writeWhole(mode: .file) { file in
+      let request = ProjectionAPI.Past(projection: projections[0], asOf: end.text)
+      try await session.receive(ProjectionOperations.past, request) { block in
+        var lines = block
+        if offsets == nil, let line = lines.takeLine() {
+          offsets = try session.decode(try JSONValue(parsing: line.readable)["offsets"] ?? .null) as Int64
+        }
+        let content = try ContentLines.decode(lines)
+        try file.write(content, at: bytes)
+        bytes += content.count
+      }
+    }
+    return offsets ?? 0
+  }
+
+  /// Builds them in this process, which spares the node the work and the copy.
+  private func replay(
+    into output: FilePath, to end: ReadBound, _ configuration: NodeConfiguration, _ console: Console
+  ) async throws -> Int64 {
+    let projection = try Features.projection(named: projections[0])
     let progress = ReplayProgressLine(projection.name.text, console)
     defer { progress.stop() }
     func replay(_ projection: some Projection) async throws -> [PartitionID: LogOffset] {
@@ -122,11 +154,7 @@ struct ReplayCommand: DataCommand {
         }
       }
     }
-    let offsets = try await replay(projection).values.reduce(0) { $0 + $1.value }
-    progress.stop()
-    try report(
-      ProjectionAPI.Built(projection: projection.name.text, done: "built \(output)", offsets: offsets),
-      console)
+    return try await replay(projection).values.reduce(0) { $0 + $1.value }
   }
 
   private func report(_ built: ProjectionAPI.Built, _ console: Console) throws {
@@ -155,18 +183,8 @@ struct ReplayCommand: DataCommand {
   }
 }
 
-extension ReadBound {
-  func replayEnd(now: Timestamp) -> ReplayEnd {
-    switch readEnd(now: now) {
-    case nil: .newest
-    case .offset(let offset): .offset(offset)
-    case .time(let time): .time(time)
-    }
-  }
-}
-
 /// A progress bar that appears when the number of events is known.
-final class ReplayProgressLine: Sendable {
+private final class ReplayProgressLine: Sendable {
   private let label: String
   private let console: Console
   private let reporter = LockedValue<ProgressReporter?>(nil)

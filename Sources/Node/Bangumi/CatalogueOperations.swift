@@ -172,9 +172,6 @@ package enum SQLLine {
   case file(String)
   case sql(ByteBuffer)
 
-  /// Receivers search each block backwards for the end of its last line, so lines should be far shorter than blocks.
-  private static let pieceBytes = 6 << 10
-
   package init(parsing line: ByteBuffer) throws {
     let json = try? JSONValue(parsing: line.readable)
     if let name = json?["file"]?.string, json?["sql_base64"] == nil {
@@ -192,15 +189,7 @@ package enum SQLLine {
   package var encoded: ByteBuffer {
     switch self {
     case .file(let name): return ByteBuffer((["file": .string(name)] as JSONValue).text() + "\n")
-    case .sql(var bytes):
-      var lines = ByteBuffer()
-      while !bytes.isEmpty {
-        let piece = bytes.split(min(bytes.count, Self.pieceBytes))
-        lines.append("{\"sql_base64\":\"")
-        Base64.standard.encode(piece.readable, into: &lines)
-        lines.append("\"}\n")
-      }
-      return lines
+    case .sql(let bytes): return ContentLines.encode(bytes, as: "sql_base64")
     }
   }
 }

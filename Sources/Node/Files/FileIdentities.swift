@@ -35,6 +35,13 @@ package enum FileIdentities {
 }
 
 extension Caller {
+  /// Owns what it creates as the user of this process, and is not subject to permissions, like the key of the local user.
+  static var administrator: Caller {
+    var caller = process
+    caller.needsCheck = false
+    return caller
+  }
+
   /// The user of this process.
   static var process: Caller {
     var groups = [gid_t](repeating: 0, count: Int(max(0, getgroups(0, nil))))

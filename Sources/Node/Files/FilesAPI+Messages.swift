@@ -9,6 +9,32 @@ import Runtime
 
 // Operations and the gRPC API describe the file system with the same messages, so a command prints the same on both ways.
 
+extension FilesAPI.ListedFile {
+  package init(_ file: Wormfs_FileInfo) {
+    self.init(
+      fileId: UUID(bytes: file.fileID.readable)?.description ?? "", path: file.path, size: file.size,
+      stripes: Int(clamping: file.stripeCount), chunks: Int(clamping: file.chunkCount),
+      created: file.created.sec)
+  }
+}
+
+extension FilesAPI.StoredFile {
+  package init(_ stored: Wormfs_StoreFileResponse, path: String) {
+    self.init(fileId: UUID(bytes: stored.fileID.readable)?.description ?? "", path: path, size: stored.size)
+  }
+}
+
+extension Wormfs_StoreFileRequest {
+  package init(_ file: FilesAPI.NewFile) throws {
+    self.init()
+    (path, exclusive) = (file.path, !file.replaces)
+    if let id = file.fileId { fileID = try FilesOperations.fileID(id).bytes }
+    if let modified = file.modified { mtime = Wormfs_Time(modified) }
+    if let size = file.size { self.size = size }
+    if let crc32 = file.crc32 { self.crc32 = crc32 }
+  }
+}
+
 extension FilesAPI.Statistics {
   package init(
     _ status: Wormfs_ClusterStatusResponse, _ space: Wormfs_StatFsResponse, _ totals: Wormfs_TotalsResponse,

@@ -2,11 +2,75 @@ package import Runtime
 
 /// The requests and responses of the operations on the file system.
 package enum FilesAPI {
-  /// The way to the gRPC API, through which the contents of files go.
+  /// The way to the gRPC API, which commands on the node's machine use for files.
   package struct Endpoint: Codable, Sendable {
     package let address: String
     /// The directory of key files; null for that in the data directory.
     package let identities: String?
+  }
+
+  // MARK: Files
+
+  package struct Listing: Codable, Sendable {
+    let prefix: String?
+    /// A time, an age, or an offset of the topic `files`; null for the present.
+    let asOf: String?
+
+    package init(prefix: String?, asOf: String?) { (self.prefix, self.asOf) = (prefix, asOf) }
+  }
+
+  package struct ListedFile: Codable, Sendable {
+    package let fileId, path: String
+    package let size: UInt64
+    package let stripes, chunks: Int
+    /// In seconds since 1970.
+    let created: Int64
+  }
+
+  package struct FileName: Codable, Sendable {
+    /// A path or an id.
+    let file: String
+
+    package init(file: String) { self.file = file }
+  }
+
+  package struct FileSize: Codable, Sendable {
+    package let size: UInt64
+  }
+
+  package struct NewFile: Codable, Sendable {
+    package var path: String
+    package var replaces = false
+    /// Null for a new one.
+    package var fileId: String?
+    package var modified: Timestamp?
+    /// If these are set, other content is refused.
+    package var size: UInt64?
+    package var crc32: UInt32?
+
+    package init(path: String) { self.path = path }
+  }
+
+  package struct StoredFile: Codable, Sendable {
+    package let fileId, path: String
+    package let size: UInt64
+  }
+
+  package struct NewOwner: Codable, Sendable {
+    /// A path or an id.
+    let file: String
+    let user, group: UInt32
+    let recursive: Bool
+
+    package init(file: String, user: UInt32, group: UInt32, recursive: Bool) {
+      (self.file, self.user, self.group, self.recursive) = (file, user, group, recursive)
+    }
+  }
+
+  package struct ChangedFiles: Codable, Sendable {
+    package let changed: Int
+
+    package init(changed: Int) { self.changed = changed }
   }
 
   // MARK: State

@@ -19,7 +19,7 @@ package struct FilesFeature: NodeFeature {
   }
 
   package static let name = "files"
-  package static var operations: [AnyNodeOperation] { FilesOperations.all }
+  package static var operations: [AnyNodeOperation] { FilesOperations.all + ContentOperations.all }
   package static var projections: [any Projection] { get throws { [try NamespaceDomain()] } }
 
   package static func keyToEnable(in configuration: NodeConfiguration) -> String? {

@@ -13,7 +13,7 @@ import JSON
 import Namespace
 import Runtime
 
-/// The operations on the file system as a whole. The contents of files go through its gRPC API instead.
+/// The operations on the file system as a whole.
 package enum FilesOperations {
   static let all: [AnyNodeOperation] = [
     endpoint, health, statistics, listDisks, addDisk, retireDisk, verify, repair, listDeleted, restoreFile,
@@ -227,7 +227,8 @@ package enum FilesOperations {
 }
 
 extension FilesFeature.Running {
-  fileprivate var client: LocalFileOperations { service.connect(as: UUID(high: 0, low: 0)) }
+  /// A new client, with handles of its own.
+  var client: LocalFileOperations { service.connect(as: UUID(high: 0, low: 0)) }
 }
 
 extension NodeCall {

@@ -85,6 +85,14 @@ package enum ProjectionAPI {
     }
   }
 
+  package struct Past: Codable, Sendable {
+    let projection: String
+    /// A time, an age or an offset.
+    let asOf: String
+
+    package init(projection: String, asOf: String) { (self.projection, self.asOf) = (projection, asOf) }
+  }
+
   package struct Built: Codable, Sendable {
     package let projection: String
     package let done: String

@@ -1,7 +1,9 @@
 package import AdminGateway
 import Capture
 import CommandLine
+import Core
 import Database
+import Disk
 import HTTP
 package import JSON
 import Log
@@ -11,7 +13,7 @@ import Runtime
 /// The operations on projections. They open log and tables themselves and take no lock, so they also work on a projection that
 /// the node has not opened, or could not open.
 package enum ProjectionOperations {
-  static let all: [AnyNodeOperation] = [list, replayable, tables, rows, rebuild, verify, skip, drop]
+  static let all: [AnyNodeOperation] = [list, replayable, tables, rows, rebuild, verify, past, skip, drop]
 
   private static let example = ProjectionAPI.Name(projection: "cluster")
   private static let configurationHint = "if the stopped node has a configuration, name it with --config"
@@ -174,6 +176,27 @@ package enum ProjectionOperations {
         projection, from: stored.log, on: stored.loop, progress: progress)
       return verification.tables.map { ProjectionAPI.VerifiedTable($0, of: projection.name) }
     }
+  }
+
+  package static let past = NodeOperation(
+    "replay --as-of", .get, "/projections/{projection}/past", right: .node,
+    "Get a SQLite file with the tables that a projection had at a time or offset.",
+    example: ProjectionAPI.Past(projection: "cluster", asOf: "15m"), kind: .writesLines
+  ) { (request, call) -> Nothing in
+    let projection = try Features.projection(named: request.projection)
+    try await call.withTables(of: projection, asOf: request.asOf) { path, offsets, _ in
+      try await call.write(line: ["offsets": offsets])
+      let file = try await call.node.blocking { try LocalFileSystem().open(path, .read) }
+      for offset in stride(from: 0, to: try file.status().bytes, by: ContentLines.blockBytes) {
+        let block = try await call.node.blocking {
+          var block = ByteBuffer()
+          try file.read(into: &block, count: ContentLines.blockBytes, at: offset)
+          return block
+        }
+        try await call.write(ContentLines.encode(block))
+      }
+    }
+    return Nothing()
   }
 
   private static func replay<Output: Sendable>(

@@ -2,30 +2,40 @@
 
 import json
 import re
+import shlex
 import shutil
+import signal
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
 from ..bangumi.servers import BangumiNode
 from ..faults.test_volume_server import Server
+from ..files import wormfs_directory as wormfs
 from ..files.files_node import FilesNode
 from ..harness import ROOT, VARVE, Node, free_port, run, wait
-from .api import PREFIX, principals, send
+from .api import PREFIX, operations, principals, send, token
 from .test_admin import afar, objects
 
 TOKENS = principals(ops={"right": "manage"}, peer={"right": "node"})
 CATALOGUE = ROOT / "docs/examples/catalogue.sql"
 
-# Every other command is an operation.
-CLASSES = {
-    "runs a process": [
+# The commands without --node, by the reason.
+LOCAL = {
+    "is itself a process that runs until it is stopped": [
         *["serve", "volume", "mount", "bridge run", "sync serve", "sync try"],
         *["bangumi serve", "bangumi worker canal", "bangumi worker timeline", "server", "worker canal", "worker timeline"],
     ],
-    "needs no node": ["config schema", "man", "completions"],
+    "describes the program, and needs no node": ["config schema", "man", "completions"],
     "reads the node's files": ["log dump"],
     "needs the node stopped": ["log repair", "log migrate", "files recover"],
 }
+# The operations that no token may use, by the reason.
+OWNERS_ONLY = {
+    "makes the node write to a directory of its machine": ["files_disk_add"],
+    "gives the node's secrets or keys to commands on its machine": ["config_sources", "files_endpoint"],
+}
+# The options that name files of the node's machine instead of a node, or that are compared with those files.
+LOCAL_OPTIONS = {"--log", "--partition-dir", "--acks"}
 
 
 def help_pages(*words):
@@ -38,20 +48,48 @@ def help_pages(*words):
     return {command: text for name in names for command, text in help_pages(*words, name).items()}
 
 
+def examples(command, page):
+    """The arguments of a command's examples without their node, and without what is for the shell. Without examples: none."""
+    lines = re.findall(rf"(?:^ +|\| )varve {command}\b([^|<>&\n]*)", page.partition("\nExamples:")[2], re.MULTILINE)
+    lines = [line.replace("02…", "02" * 33).replace("--output ", "--output new-") for line in lines]
+    found = [shlex.split(re.sub(r" (--data|--node|--token-file|--tls-ca|--config|-c) \S+", "", line)) for line in lines]
+    return [words for words in found if not LOCAL_OPTIONS & set(words)] or [[]]
+
+
 def test_every_command_is_an_operation_or_says_why_not(folder):
     pages = help_pages()
     assert len(pages) > 90
     local = [name for name, text in pages.items() if not re.search(r"^ +--node URL", text, re.MULTILINE)]
-    assert sorted(local) == sorted(name for names in CLASSES.values() for name in names)
+    assert sorted(local) == sorted(name for names in LOCAL.values() for name in names)
     assert "admin.listen" in pages["sync serve"]
     offline = [name for name, text in pages.items() if "must be stopped" in " ".join(text.split())]
-    assert sorted(offline) == sorted(CLASSES["needs the node stopped"])
+    assert sorted(offline) == sorted(LOCAL["needs the node stopped"])
+
     with FilesNode.with_disks(folder, 3).start() as node:
+        owners = [operation.name for operation in operations(node.admin_port) if operation.right == "owner"]
+        assert sorted(owners) == sorted(name for names in OWNERS_ONLY.values() for name in names)
         node.run("log", "topic", "create", "jobs")
         node.run("log", "dump", "jobs", "-p", 0)
         kafka = ["--set", "event_log.kafka.brokers=127.0.0.1:1"]
         for words in (["log", "repair", "jobs"], ["log", "migrate", "to-kafka", *kafka], ["files", "recover", *node.arguments()]):
             assert "locked by process" in node.run(*words, code=75).stderr
+
+
+def test_the_examples_of_every_command_turn_to_the_node_that_they_name(folder):
+    node, url = Node(folder), f"http://127.0.0.1:{free_port()}"
+    node.run("log", "topic", "create", "jobs")
+    export = node.run("log", "export", "jobs").stdout
+    for name in ("holiday.mp4", "bangumi.sql", "jobs.jsonl"):
+        (folder / name).write_text(export)
+    wormfs.create(f"{folder}/data/chunks")
+    wormfs.store(f"{folder}/data/chunks", "/file", b"content")
+    wrong = []
+    for command, page in help_pages().items():
+        for words in [] if any(command in names for names in LOCAL.values()) else examples(command, page):
+            result = node.run(*command.split(), "--node", url, *words, code=None, input=export)
+            if result.returncode != 69 or f"{url} cannot be reached" not in result.stderr:
+                wrong.append(f"{command} {shlex.join(words)}: {result.stderr}")
+    assert not wrong, "".join(wrong)
 
 
 def test_bangumis_tables_are_replaced_and_exported_while_the_api_takes_changes(folder):
@@ -124,6 +162,54 @@ def test_a_running_volume_server_forgets_its_former_name_and_has_its_metrics_por
         for event in ("(?:ready|not ready yet)", "stopped")
     )
     assert started[0] == stopped[-1] == "volume-metrics"
+
+
+def test_a_volume_server_serves_its_map_only_to_its_token(folder):
+    def volumes(*words, name="ops", code=0):
+        (folder / name).write_text(token(name))
+        return run([VARVE, *words, "--node", f"http://127.0.0.1:{port}", "--token-file", folder / name], code=code)
+
+    def servers(name="ops"):
+        return [volume["server"] for volume in objects(volumes("volumes", "list", "--json", name=name, code=None))]
+
+    port = free_port()
+    flags = ["-eventLog=events", f"-metricsPort={port}"]
+    server = Server(folder, *flags, "-id=old")
+    assert send(port, "GET", f"{PREFIX}/volumes", "ops").status == 404
+    server.process.stop()
+    (folder / "token").write_text("short\n")
+    flags.append("-adminTokenFile=token")
+    assert "16 to 4096 bytes" in run([VARVE, "volume", "-ip=127.0.0.1", *flags], code=78, cwd=folder).stderr
+    assert "needs -eventLog" in run([VARVE, "volume", "-ip=127.0.0.1", *flags[1:]], code=64, cwd=folder).stderr
+
+    (folder / "token").write_text(token("ops") + "\n")
+    # While the map cannot be opened, the API says so.
+    (folder / "events").rename(folder / "away")
+    (folder / "events").touch()
+    server.start(*flags, "-id=new")
+    assert send(port, "GET", f"{PREFIX}/volumes").status == 401
+    assert "/readyz" in volumes("volumes", "list", code=75).stderr
+    server.process.stop()
+    (folder / "events").unlink()
+    (folder / "away").rename(folder / "events")
+
+    server.start(*flags, "-id=new")
+    wait("the report", lambda: servers() == ["new", "old"])
+    served = operations(port)
+    assert {operation.name for operation in served} == {"volumes_list", "volumes_list_shards", "volumes_forget", "audit"}
+    for operation in served:
+        for name in (None, "unknown"):
+            assert send(port, operation.method, operation.target(operation.example), name).status == 401
+    volumes("volumes", "forget", "old")
+    assert "new" in volumes("volumes", "show", "1").stdout and servers() == ["new"]
+    entry = objects(volumes("audit", "--json"))[-1]
+    assert (entry["actor"], entry["operation"], entry["subject"]) == ("admin", "volumes forget", "old")
+
+    (folder / "token").write_text(token("next"))
+    server.process.send_signal(signal.SIGHUP)
+    wait("the next token", lambda: send(port, "GET", f"{PREFIX}/volumes", "ops").status == 401)
+    assert servers("next") == ["new"]
+    server.process.stop()
 
 
 def test_lists_are_filtered_and_sorted(folder):

@@ -19,37 +19,19 @@ extension FilesRPCService {
     }
     try await attempt(call) { () throws(FileOperationError) in try client.session.quota.take() }
     defer { client.session.quota.giveBack() }
-    var upload = try await attempt(call) { () throws(FileOperationError) in try Upload(first, client) }
-    var (data, checksum, size) = (first.data, CRC32(), UInt64(0))
-    do throws(GRPCStatus) {
-      let handle = try await attempt(call) { () throws(FileOperationError) in try await upload.begin() }
-      while true {
-        data.withReadableBytes { checksum.update($0) }
-        if !data.isEmpty {
-          try await attempt(call) { () throws(FileOperationError) in
-            try await client.files.write(data, to: handle, at: size)
-          }
-        }
-        size += UInt64(data.count)
-        guard let next = try await iterator.next() else { break }
-        data = next.data
+    do {
+      if !first.fileID.isEmpty && client.user.role != .admin {
+        throw FileOperationError(.notPermitted, "choosing the id of a file needs the role admin")
       }
-      try await attempt(call) { () throws(FileOperationError) in
-        if first.hasSize && first.size != size || first.hasCrc32 && first.crc32 != checksum.value {
-          throw FileOperationError(.invalid, "the content does not have the expected size and CRC32")
-        }
-        try await upload.finish()
+      var upload = try Upload(first, to: client.files, as: try client.caller(nil))
+      return try await upload.store(administration, on: call.loop, logger: logger) {
+        try await iterator.next()?.data
       }
+    } catch let error as FileOperationError {
+      throw try fail(call, error)
     } catch {
-      // The call may be cancelled, which would end the removal too.
-      await call.loop.spawn { [upload] in await upload.abandon(self.administration, self.logger) }.value
-      throw error
+      throw error as? GRPCStatus ?? GRPCStatus(.internal, "\(error)")
     }
-    var response = Wormfs_StoreFileResponse()
-    response.fileID = upload.fileID.bytes
-    response.size = size
-    response.crc32 = checksum.value
-    return response
   }
 
   public func retrieveFile(

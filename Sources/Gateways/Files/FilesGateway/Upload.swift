@@ -1,19 +1,19 @@
-import Core
+public import Core
 import Disk
-import FileInterface
-import FilesProtocol
-import Namespace
-import Observability
-import Runtime
+public import FileInterface
+public import FilesProtocol
+public import Namespace
+public import Observability
+public import Runtime
 
 /// A file that is written under a temporary name, so that readers see all of it or none.
-struct Upload: Sendable {
+public struct Upload: Sendable {
   /// The extended attribute that sets the storage policy of an empty file: `k+m/stripe size`.
   private static let policyAttribute = ByteBuffer("user.wormfs.policy")
   /// Attempts to create the file while failing uploads remove its directory.
   private static let attemptsMaximum = 5
 
-  let fileID: UUID
+  private let fileID: UUID
   private let request: Wormfs_StoreFileRequest
   private let modified: Timestamp?
   private let files: any FileOperations
@@ -24,19 +24,46 @@ struct Upload: Sendable {
   private var inode: InodeNumber?
   private var handle: FileHandle?
 
-  init(_ request: Wormfs_StoreFileRequest, _ client: FilesRPCService.Client) throws(FileOperationError) {
-    (self.request, files, caller) = (request, client.files, try client.caller(nil))
-    if !request.fileID.isEmpty && client.user.role != .admin {
-      throw FileOperationError(.notPermitted, "choosing the id of a file needs the role admin")
-    }
+  public init(_ request: Wormfs_StoreFileRequest, to files: any FileOperations, as caller: Caller)
+    throws(FileOperationError)
+  {
+    (self.request, self.files, self.caller) = (request, files, caller)
     var random = SystemRandomNumberGenerator()
     fileID = request.fileID.isEmpty ? UUID(version4: &random) : try FilesRPCService.fileID(request.fileID)
     modified = request.hasMtime ? Timestamp(request.mtime) : nil
     if request.hasMtime && modified == nil { throw FileOperationError(.invalid, "the time is out of range") }
   }
 
-  /// Creates the file and missing directories. After an error, call `abandon`.
-  mutating func begin() async throws(FileOperationError) -> FileHandle {
+  /// Stores the content of the request, and then that of `next` until it returns nil. After an error nothing of the file remains.
+  public mutating func store(
+    _ administration: any FileAdministration, on loop: EventLoop, logger: Logger,
+    next: () async throws -> ByteBuffer?
+  ) async throws -> Wormfs_StoreFileResponse {
+    var (part, checksum, size) = (Optional(request.data), CRC32(), UInt64(0))
+    do {
+      let handle = try await begin()
+      while let data = part {
+        data.withReadableBytes { checksum.update($0) }
+        if !data.isEmpty { try await files.write(data, to: handle, at: size) }
+        size += UInt64(data.count)
+        part = try await next()
+      }
+      if request.hasSize && request.size != size || request.hasCrc32 && request.crc32 != checksum.value {
+        throw FileOperationError(.invalid, "the content does not have the expected size and CRC32")
+      }
+      try await finish()
+    } catch {
+      // The task may be cancelled, which would end the removal too.
+      await loop.spawn { [self] in await abandon(administration, logger) }.value
+      throw error
+    }
+    var response = Wormfs_StoreFileResponse()
+    (response.fileID, response.size, response.crc32) = (fileID.bytes, size, checksum.value)
+    return response
+  }
+
+  /// Creates the file and missing directories.
+  private mutating func begin() async throws(FileOperationError) -> FileHandle {
     let file = try await create()
     (inode, handle) = (file.attributes.inode, file.handle)
     guard request.hasPolicy else { return file.handle }
@@ -87,7 +114,7 @@ struct Upload: Sendable {
   private var conflict: FileOperationError { FileOperationError(.exists, "\(request.path) exists") }
 
   /// Gives the file its name, after its content and before the return durably.
-  mutating func finish() async throws(FileOperationError) {
+  private mutating func finish() async throws(FileOperationError) {
     guard let inode, let handle else { preconditionFailure("the upload has begun") }
     try await files.sync(handle)
     self.handle = nil
@@ -110,7 +137,7 @@ struct Upload: Sendable {
   }
 
   /// Removes the file, and the directories that were created for it.
-  func abandon(_ administration: any FileAdministration, _ logger: Logger) async {
+  private func abandon(_ administration: any FileAdministration, _ logger: Logger) async {
     do { if let handle { try await files.close(handle) } } catch {
       logger.debug("closing an unfinished upload failed", ["cause": .error(error)])
     }

@@ -1,0 +1,66 @@
+import AdminGateway
+import CommandLine
+import Disk
+import Glibc
+import Log
+package import Projections
+package import Runtime
+
+/// True while this process has tables of the past, which may take as much space as the current ones.
+private let hasPastTables = LockedValue(false)
+
+extension NodeCall {
+  /// Replays a projection into a temporary SQLite file, and runs `body` with the file and the number of offsets in it.
+  func withTables(
+    of projection: some Projection, asOf bound: String,
+    _ body: (FilePath, _ offsets: Int64, EventLoop) async throws -> Void
+  ) async throws {
+    let end = try ReadBound(bound, member: "as_of").replayEnd(now: SystemTime().wall)
+    if hasPastTables.withLock({ exchange(&$0, with: true) }) {
+      throw CommandFailure(
+        .temporary, "the node is busy with another request for the past", hint: "try again later",
+        reason: "too_many_requests")
+    }
+    defer { hasPastTables.withLock { $0 = false } }
+    let directory = try await node.blocking { [node] in try node.createPastDirectory() }
+    try await withCleanup {
+      try await TemporaryEventLoop.with { loop in
+        let file = directory / "tables.sqlite"
+        let positions = try await DomainEvents.read(node.configuration, on: loop) { log in
+          try await Replay(projection, from: log).build(file, to: end, on: loop)
+        }
+        try await body(file, positions.values.reduce(0) { $0 + $1.value }, loop)
+      }
+    } cleanup: {
+      try await node.loop.runUncancelled { [node] in
+        try await node.blocking { try LocalFileSystem().removeTree(directory) }
+      }
+    }
+  }
+}
+
+extension OperatedNode {
+  fileprivate func createPastDirectory() throws -> FilePath {
+    let files = LocalFileSystem()
+    guard serving != nil else {
+      // A command that only reads may be unable to write to the data directory.
+      let temporary = getenv("TMPDIR").map { String(cString: $0) } ?? "/tmp"
+      return try files.createTemporaryDirectory(in: FilePath(temporary), prefix: "varve-files-")
+    }
+    // The name is fixed, so that what crashes leave behind does not pile up.
+    let directory = dataPath / ".tmp-past"
+    if try files.exists(directory) { try files.removeTree(directory) }
+    try files.createDirectory(directory)
+    return directory
+  }
+}
+
+extension ReadBound {
+  package func replayEnd(now: Timestamp) -> ReplayEnd {
+    switch readEnd(now: now) {
+    case nil: .newest
+    case .offset(let offset): .offset(offset)
+    case .time(let time): .time(time)
+    }
+  }
+}
