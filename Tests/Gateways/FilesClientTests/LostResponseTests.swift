@@ -105,6 +105,35 @@ import Testing
     #expect(error == .inputOutput && isAsBefore)
   }
 
+  @Test func aTruncationSparesNewContentThatHasTheFormerTime() async throws {
+    try await NodeFixture.with { node in
+      try await node.withClient { client in
+        let rival = node.model
+        let file = try await client.createAndOpen(
+          NewNode(.file, mode: 0o644), as: Self.a, in: .root, .write, as: .root)
+        let inode = file.attributes.inode
+        try await client.write(Self.old, to: file.handle, at: 0)
+        try await client.sync(file.handle)
+        var formerTime = AttributeChange()
+        formerTime.modified = .at(try await rival.attributes(of: inode).modified)
+
+        node.model.loss = .response
+        async let error = errorNumber { () throws(FileOperationError) in
+          _ = try await client.setAttributes(AttributeChange(size: 1), of: inode, through: nil, as: .root)
+        }
+        try await waitUntil { node.model.loss == nil }
+        let handle = try await rival.open(inode, [.read, .write], as: .root).handle
+        try await rival.write(Self.new, to: handle, at: 0)
+        try await rival.sync(handle)
+        _ = try await rival.setAttributes(formerTime, of: inode, through: nil, as: .root)
+        try await node.crash()
+        try await node.start()
+        #expect(await error == .inputOutput)
+        #expect(try await Self.state(of: inode, in: rival.model).contains(Self.new))
+      }
+    }
+  }
+
   /// A hole is punched again at once, in the same session, and the crash might interrupt that too.
   @Test(arguments: Change.allCases.filter { $0 != .punch })
   func isSentAgainIfItWasNotExecuted(_ change: Change) async throws {

@@ -13,9 +13,11 @@ struct ContentVersion: Sendable {
 
   init(_ attributes: FileAttributes) { (generation, modified) = (attributes.generation, attributes.modified) }
 
-  /// True if nothing was committed since, or only what had been written before.
+  /// True if nothing was committed since, or only what had been written before. That takes one generation, whereas a client
+  /// that writes and then sets the former time again takes two.
   func isCurrent(in attributes: FileAttributes) -> Bool {
-    generation == attributes.generation || modified == attributes.modified
+    generation == attributes.generation
+      || generation &+ 1 == attributes.generation && modified == attributes.modified
   }
 }
 
