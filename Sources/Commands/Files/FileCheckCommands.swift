@@ -32,7 +32,7 @@ struct FileRepairCommand: DataCommand {
     "repair", "Write missing and damaged chunks again.",
     purpose: """
       A node does this by itself, at a limited rate, but waits for disks that are offline. This command does not: their \
-      chunks go to other disks, and a disk whose directory was deleted is created again.
+      chunks go to other disks, and a disk whose directory was deleted is created again, as is a damaged marker.
       """,
     examples: [CommandExample("varve files repair", "Repair everything that can be repaired.")],
     exitCodes: [.found, .lost] + ExitCodes.projections)

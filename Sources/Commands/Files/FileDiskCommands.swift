@@ -92,10 +92,7 @@ struct FileDiskRetireCommand: DataCommand {
     arguments.group(\.options)
     arguments.flag(
       "force", \.isForced,
-      """
-      Give up the chunks that cannot be moved. Stripes without spare parity are lost then. While files are \
-      read-only after a crash, so is the synced content of those that were being rewritten, even if the disk returns.
-      """)
+      "Give up the chunks that cannot be moved. Stripes without spare parity are lost then.")
     arguments.argument("NAME", \.name, .clusterName, "Name of the disk.")
   }
 

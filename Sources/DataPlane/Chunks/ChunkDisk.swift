@@ -16,9 +16,9 @@ protocol ChunkDisk: Sendable {
 
   /// Prepares a new disk, see `DiskMarker.initialize`.
   func initialize() async throws(ChunkError)
-  /// Returns whether the marker was deleted with the content, as opposed to a disk that is not mounted.
-  func isDeleted() async throws(ChunkError) -> Bool
-  /// Checks the marker, opens the disk and returns its space.
+  /// Returns what the disk has lost if it needs a new marker. Nil also for a disk that is not mounted.
+  func markerLoss() async throws(ChunkError) -> MarkerLoss?
+  /// Checks the marker, opens the disk and returns its space. It throws `DiskError.remounted` until `close`.
   ///
   /// - Parameter writes: also checks that the disk stores a file.
   func check(writes: Bool) async throws(ChunkError) -> StorageSpace
@@ -53,6 +53,14 @@ protocol ChunkDisk: Sendable {
   ///
   /// - Parameter index: describes the file, and has no entries yet.
   func write(_ index: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError)
+}
+
+/// The reason why a disk needs a new marker.
+public enum MarkerLoss: Sendable {
+  /// The marker is missing or malformed, and the chunks are still there.
+  case markerOnly
+  /// The marker was deleted with the content.
+  case wholeDisk
 }
 
 /// The time for which a caller waits for a disk. It depends on what else the caller could do.

@@ -26,21 +26,20 @@ extension ChunkStore {
     await check(number)
   }
 
-  /// Initializes the disks again whose marker was deleted with their content, and returns them. A disk that is not mounted is
-  /// left alone.
-  public func initializeDeletedDisks() async throws(ChunkError) -> [DiskInfo] {
-    var deleted: [DiskInfo] = []
+  /// Initializes the disks again that have lost their marker in this way, and returns them.
+  public func initializeDisks(after loss: MarkerLoss) async throws(ChunkError) -> [DiskInfo] {
+    var initialized: [DiskInfo] = []
     for info in disks {
       do {
-        guard try await disk(info.number).isDeleted() else { continue }
+        guard try await disk(info.number).markerLoss() == loss else { continue }
       } catch {
         log.debug("disk not examined", ["disk": .string(info.id), "cause": .error(error)])
         continue
       }
       try await initialize(info.number)
-      deleted.append(info)
+      initialized.append(info)
     }
-    return deleted
+    return initialized
   }
 
   /// Adds a disk that was initialized before, or is to be initialized next.
@@ -109,6 +108,11 @@ extension ChunkStore {
     } catch {
       // It is checked when it responds again.
       if error.isStall { return }
+      if case .disk(.remounted) = error {
+        report(state.withLock { $0.monitor.accessFailed(number, reason: "\(error)") })
+        close(disk, number, reason: "\(error)")
+        return await check(number)
+      }
       if error.isOutOfResources {
         // This says nothing about the disk, so its state stays until the next check.
         return log.warning(
@@ -116,12 +120,21 @@ extension ChunkStore {
       }
       change = state.withLock { $0.monitor.checkFailed(number, reason: "\(error)", at: time.wall) }
     }
-    if change?.to == .offline { disk.close() }
+    // Only the open disk can tell whether its last chunks are durable, so these wait for their sync.
+    if state.withLock({ $0.monitor[number]?.state }) == .offline && !syncs.isPending(number) {
+      close(disk, number, reason: "\(DiskError.offline(number, reason: nil))")
+    }
     report(change)
     if change?.to == .validating {
       let failure = await validate(disk)
       report(state.withLock { $0.monitor.validated(number, failure: failure) })
     }
+  }
+
+  private func close(_ disk: any ChunkDisk, _ number: DiskNumber, reason: String) {
+    if disk.syncGroup == nil { return }
+    syncs.recordLoss(on: number, reason: reason)
+    disk.close()
   }
 
   /// One chunk in so many may be corrupt.

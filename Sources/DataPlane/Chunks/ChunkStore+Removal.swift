@@ -17,11 +17,12 @@ extension ChunkStore {
     }
     let bytes = try await readWhole(chunk, of: stripe)
     let target = try checkTarget(target, for: bytes.count, of: stripe)
+    let epoch = syncs.epoch
     try await writeFile([bytes], chunk, of: stripe, to: target, .untilStalled)
     var moved = stripe
     moved.disks[chunk] = target
     // The original may be removed next, so this disk must not fail.
-    try await sync(target)
+    try await sync(target, since: epoch)
     return moved
   }
 

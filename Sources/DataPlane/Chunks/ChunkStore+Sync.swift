@@ -3,11 +3,20 @@ import Runtime
 
 /// Concurrent calls of `ChunkStore.sync` in rounds, each of which syncs every disk with new chunks once.
 final class SyncRounds: Sendable {
+  /// The disks on which the content of a new stripe depends.
+  struct Dependency: Hashable {
+    /// One for each chunk.
+    var disks: [DiskNumber]
+    /// The number of these chunks that may be lost without a loss of content.
+    var spareChunks: Int
+    /// The `epoch` in which the write began.
+    var epoch: Int
+  }
+
   /// The chunks that one round makes durable.
   struct Round {
     var disks: Set<DiskNumber> = []
-    /// The number of disks that may fail without a loss of content.
-    var tolerance = Int.max
+    var dependencies: Set<Dependency> = []
     /// Disks for which a caller waits although no stripe depends on them.
     var requested: Set<DiskNumber> = []
     var stripes: [StoredStripe] = []
@@ -25,13 +34,14 @@ final class SyncRounds: Sendable {
     /// Chunks that were written since the last round began.
     var next = Round()
     var running: LockedValue<Outcome?>?
-    /// Disks that failed in the last round. The error may have been that of a chunk which belongs to the next.
-    var failedBefore: [DiskNumber: String] = [:]
+    var epoch = 0
+    /// For each disk the last event that may have cost it its unsynced chunks, and the epoch that this has ended.
+    var losses: [DiskNumber: (epoch: Int, reason: String)] = [:]
     var failures = 0
     /// Stalled disks that a round went around. Each round tries them again.
     var skipped: Set<DiskNumber> = []
     var unsyncedStripes: [StoredStripe] = []
-    /// Disks that have failed or stalled in a round, until `takeSyncFailure`.
+    /// Disks that have had a loss, or have stalled in a round, until `takeSyncFailure`.
     var unsyncedDisks: Set<DiskNumber> = []
   }
 
@@ -42,20 +52,36 @@ final class SyncRounds: Sendable {
   /// Held by the caller that runs a round.
   let mutex = AsyncMutex()
 
-  /// Records a written stripe.
-  func add(_ stripe: StoredStripe) {
-    var chunks: [DiskNumber: Int] = [:]
-    for case let disk? in stripe.disks { chunks[disk, default: 0] += 1 }
-    // The number of disks that can be lost whichever they are.
-    var (present, tolerance) = (chunks.values.reduce(0, +), 0)
-    for count in chunks.values.sorted(by: >) {
-      present -= count
-      if present < stripe.dataChunks { break }
-      tolerance += 1
-    }
+  /// Rises whenever a disk may have lost unsynced chunks. A writer notes it before its first chunk.
+  var epoch: Int { state.withLock { $0.epoch } }
+
+  /// Records that no later sync of a disk covers the writes that have begun so far. The kernel reports a failed sync only once,
+  /// and a file system that was mounted again knows nothing of what it has lost. Reading the chunks would prove nothing either,
+  /// since they may come from the page cache.
+  func recordLoss(on disk: DiskNumber, reason: String) {
     state.withLock { state in
-      state.next.disks.formUnion(chunks.keys)
-      state.next.tolerance = min(state.next.tolerance, tolerance)
+      state.unsyncedDisks.insert(disk)
+      state.losses[disk] = (state.epoch, reason)
+      state.epoch += 1
+    }
+  }
+
+  /// Returns the disks that may have lost writes which began in an epoch, with the reasons.
+  func losses(since epoch: Int) -> [DiskNumber: String] {
+    state.withLock { $0.losses.compactMapValues { $0.epoch >= epoch ? $0.reason : nil } }
+  }
+
+  /// True if a disk has chunks for the next round.
+  func isPending(_ disk: DiskNumber) -> Bool { state.withLock { $0.next.disks.contains(disk) } }
+
+  /// Records a stripe whose write began in an epoch.
+  func add(_ stripe: StoredStripe, since epoch: Int) {
+    let disks = stripe.disks.compactMap(\.self).sorted()
+    let dependency = Dependency(
+      disks: disks, spareChunks: max(0, disks.count - stripe.dataChunks), epoch: epoch)
+    state.withLock { state in
+      state.next.disks.formUnion(disks)
+      state.next.dependencies.insert(dependency)
       if state.next.stripes.count < Self.stripesMaximum { state.next.stripes.append(stripe) }
     }
   }
@@ -81,7 +107,7 @@ extension ChunkStore {
     let online = disks.filter { $0.state != .offline }.map(\.number)
     var present = stripe
     present.disks = stripe.disks.map { $0.flatMap { online.contains($0) ? $0 : nil } }
-    syncs.add(present)
+    syncs.add(present, since: syncs.epoch)
   }
 
   /// Has the next `sync` include a disk, without failing if that disk does.
@@ -108,13 +134,15 @@ extension ChunkStore {
     throw .notDurable(disks: outcome.unsynced.keys.sorted(), reason: outcome.unsynced.values.min() ?? "")
   }
 
-  /// Makes what was written to one disk durable, and throws if that disk fails or stalls.
-  func sync(_ disk: DiskNumber) async throws(ChunkError) {
+  /// Makes what was written to one disk since an epoch durable, and throws if that disk fails or stalls.
+  func sync(_ disk: DiskNumber, since epoch: Int) async throws(ChunkError) {
     let round = syncs.state.withLock { state in
       state.next.requested.insert(disk)
       return state.next.outcome
     }
-    if let reason = await finish(round).unsynced[disk] { throw .notDurable(disks: [disk], reason: reason) }
+    if let reason = await finish(round).unsynced[disk] ?? syncs.losses(since: epoch)[disk] {
+      throw .notDurable(disks: [disk], reason: reason)
+    }
   }
 
   /// Returns the outcome of a round, and runs it unless another caller has.
@@ -122,14 +150,17 @@ extension ChunkStore {
     await syncs.mutex.lock()
     defer { syncs.mutex.unlock() }
     if let outcome = pending.withLock({ $0 }) { return outcome }
-    let (round, skipped, failedBefore) = syncs.state.withLock { state in
+    let (round, skipped) = syncs.state.withLock { state in
       defer { (state.running, state.next) = (pending, SyncRounds.Round()) }
-      return (state.next, state.skipped, state.failedBefore)
+      return (state.next, state.skipped)
     }
-    let doubted = failedBefore.filter { round.disks.contains($0.key) || round.requested.contains($0.key) }
     var (failed, stalled) = ([DiskNumber: String](), round.disks.union(round.requested).union(skipped))
     func isDurable(without disks: Set<DiskNumber>) -> Bool {
-      disks.union(failed.keys).union(doubted.keys).intersection(round.disks).count <= round.tolerance
+      let losses = syncs.state.withLock { $0.losses }
+      return round.dependencies.allSatisfy { stripe in
+        let lost = stripe.disks.count { disks.contains($0) || losses[$0]?.epoch ?? -1 >= stripe.epoch }
+        return lost <= stripe.spareChunks
+      }
     }
     var patience = Patience.untilStalled
     repeat {
@@ -146,20 +177,24 @@ extension ChunkStore {
         guard case .failure(let error) = result else { continue }
         for disk in group.disks {
           failed[disk] = "\(error)"
+          syncs.recordLoss(on: disk, reason: "\(error)")
           if case .file(let cause) = error { recordFailure(of: disk, cause) }
+          if case .disk(.remounted) = error { recordFailure(of: disk, reason: "\(error)") }
         }
       }
       patience = patience.extended
     } while isDurable(without: []) && !isDurable(without: stalled)
-    var outcome = SyncRounds.Outcome(
-      unsynced: failed.merging(doubted) { first, _ in first }, isDurable: isDurable(without: stalled))
+    var outcome = SyncRounds.Outcome(unsynced: failed, isDurable: isDurable(without: stalled))
+    if !outcome.isDurable, let first = round.dependencies.map(\.epoch).min() {
+      outcome.unsynced.merge(syncs.losses(since: first)) { failure, _ in failure }
+    }
     for disk in stalled { outcome.unsynced[disk] = "\(DiskError.stalled(disk))" }
     let unsynced =
       stalled.isEmpty ? [] : round.stripes.filter { !stalled.isDisjoint(with: $0.disks.compactMap(\.self)) }
     syncs.state.withLock { state in
-      (state.running, state.failedBefore, state.skipped) = (nil, failed, stalled)
+      (state.running, state.skipped) = (nil, stalled)
       if !outcome.isDurable { state.failures += 1 }
-      state.unsyncedDisks.formUnion(stalled.union(failed.keys))
+      state.unsyncedDisks.formUnion(stalled)
       state.unsyncedStripes += unsynced.prefix(SyncRounds.stripesMaximum - state.unsyncedStripes.count)
     }
     pending.withLock { $0 = outcome }

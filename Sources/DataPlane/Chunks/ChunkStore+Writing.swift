@@ -131,6 +131,7 @@ extension ChunkStore {
   ) async throws(ChunkError) {
     let headers = try headers(encoded, chunks, of: stripe, description)
     let fileBytes = encoded.shardBytes + (headers.first?.count ?? 0)
+    let epoch = syncs.epoch
     var pending = Array(chunks.indices)
     var failedDisks: Set<DiskNumber> = []
     var (attempt, stall) = (0, ChunkError?.none)
@@ -174,7 +175,7 @@ extension ChunkStore {
       pending = unwritten.sorted()
       attempt += 1
     }
-    syncs.add(stripe)
+    syncs.add(stripe, since: epoch)
   }
 
   /// Chooses disks for chunks: fewer than wanted if the stripe still gets `spareChunks`.

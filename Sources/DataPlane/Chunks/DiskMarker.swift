@@ -1,6 +1,7 @@
 public import Core
 public import Disk
 import JSON
+public import Runtime
 
 /// The marker file at the root of a disk. A root without it, or with another one, is not used: a missing mount would
 /// otherwise fill the disk below it.
@@ -9,6 +10,9 @@ public struct DiskMarker: Hashable, Sendable {
   public var nodeID: String
   public var clusterID: String
   public var layout: FolderLayout
+  /// The time at which the disk was empty, in milliseconds since 1970; nil if that is not known. The disk never had the chunks
+  /// that were written before.
+  public private(set) var emptyAt: Int64?
 
   public static let fileName = ".wormfs_disk.json"
   static let fileBytesMaximum = 64 << 10
@@ -35,13 +39,19 @@ public struct DiskMarker: Hashable, Sendable {
     self.init(
       diskID: try text("disk_id"), nodeID: try text("node_id"), clusterID: try text("cluster_id"),
       layout: layout)
+    emptyAt = value["empty_at_ms"]?.number?.int64
+  }
+
+  /// True if both are markers of one disk.
+  func namesSameDisk(as other: DiskMarker) -> Bool {
+    diskID == other.diskID && nodeID == other.nodeID && clusterID == other.clusterID
   }
 
   public func encoded() -> ByteBuffer {
     var writer = JSONWriter(style: .pretty(indent: 2))
     writer.value([
       "disk_id": .string(diskID), "node_id": .string(nodeID), "cluster_id": .string(clusterID),
-      "layout_version": .integer(layout.rawValue),
+      "layout_version": .integer(layout.rawValue), "empty_at_ms": emptyAt.map { .integer(Int($0)) } ?? .null,
     ])
     return writer.finish()
   }
@@ -60,26 +70,38 @@ public struct DiskMarker: Hashable, Sendable {
   }
 
   /// Prepares a directory for chunks: creates it with the 1000 directories, and the marker last. Does nothing to a disk
-  /// that has this marker already.
+  /// that has this marker already. A disk that has lost only its marker keeps its chunks.
   ///
   /// Call it once in the life of a disk. A later call could make an empty mount point look like the disk.
   ///
-  /// - Parameter adopts: replaces the marker of another node or cluster.
+  /// - Parameters:
+  ///   - adopts: replaces the marker of another node or cluster.
+  ///   - isKnown: true if the node has this disk at this path, so that a malformed marker is its own.
   public func initialize(
-    _ root: FilePath, adopts: Bool = false, in files: any FileSystem
+    _ root: FilePath, adopts: Bool = false, isKnown: Bool = false, at time: Timestamp,
+    in files: any FileSystem
   ) throws(DiskMarkerError) {
+    var marker = self
     do throws(DiskMarkerError) {
       let found = try DiskMarker(at: root, in: files)
-      if found == self { return }
+      if found.namesSameDisk(as: self) && found.layout == layout { return }
       if !adopts { throw .foreign(found, expected: self) }
-    } catch .missing {
-      // This is a new disk.
+      marker.emptyAt = found.emptyAt
+    } catch {
+      switch error {
+      case .missing: break
+      case .malformed where isKnown: break
+      default: throw error
+      }
+      do { marker.emptyAt = try files.hasTopDirectories(in: root) ? nil : time.milliseconds } catch {
+        throw .file(error)
+      }
     }
     do {
       try files.createDirectories(root)
       try files.createTopDirectories(in: root)
       try files.syncDirectory(root)
-      try files.replace(atomically: root / Self.fileName, with: encoded())
+      try files.replace(atomically: root / Self.fileName, with: marker.encoded())
     } catch {
       throw .file(error)
     }
@@ -98,12 +120,13 @@ extension DiskMarkerError: CustomStringConvertible {
   public var description: String {
     switch self {
     case .missing(let root):
-      "\(root) has no file \(DiskMarker.fileName): the disk is not mounted, or was never initialized"
+      "\(root) has no file \(DiskMarker.fileName): the disk is not mounted, or was never initialized; "
+        + "if only that file is lost, `varve files repair` writes it again"
     case .foreign(let found, let expected):
       "the disk belongs to another configuration: its marker says disk \(found.diskID) of node \(found.nodeID) "
         + "in cluster \(found.clusterID), expected \(expected.diskID) of \(expected.nodeID) in \(expected.clusterID)"
     case .malformed(let reason):
-      "invalid \(DiskMarker.fileName): \(reason); delete that file, and `varve files repair` writes it again"
+      "invalid \(DiskMarker.fileName): \(reason); if the disk is one of this node, `varve files repair` writes it again"
     case .file(let error): "\(error)"
     }
   }

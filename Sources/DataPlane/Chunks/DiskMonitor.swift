@@ -283,6 +283,8 @@ public enum DiskError: Error, Hashable, Sendable {
   case offline(DiskNumber, reason: String?)
   /// The disk has not responded in time, see `Patience`.
   case stalled(DiskNumber)
+  /// The path of the disk leads to another directory than the one that was opened.
+  case remounted(DiskNumber)
 }
 
 extension DiskError: CustomStringConvertible {
@@ -292,6 +294,7 @@ extension DiskError: CustomStringConvertible {
     case .notFound(let disk): "there is no disk \(disk)"
     case .offline(let disk, let reason): "disk \(disk) is offline" + (reason.map { ": \($0)" } ?? "")
     case .stalled(let disk): "disk \(disk) does not respond"
+    case .remounted(let disk): "disk \(disk) was mounted again, or replaced"
     }
   }
 }

@@ -94,6 +94,14 @@ extension FileSystem {
       }
     }
   }
+
+  /// True if a directory was prepared for chunks, and has not been emptied since.
+  func hasTopDirectories(in root: FilePath) throws(FileError) -> Bool {
+    for number in 1...FolderHash.topDirectories where try exists(root / FolderHash.directoryName(number)) {
+      return true
+    }
+    return false
+  }
 }
 
 /// A text that is no `FolderHash`.

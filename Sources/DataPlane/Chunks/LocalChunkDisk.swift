@@ -9,7 +9,7 @@ final class LocalChunkDisk: ChunkDisk {
     /// A descriptor of the root, and its device. It stays open, since it reports the errors since it was opened.
     var root: (file: File, device: UInt64)?
     /// The kernel reports a failed sync once, perhaps to a caller that has given up. The next caller gets the error then.
-    var syncFailure: FileError?
+    var syncFailure: ChunkError?
     var isProbing = false
   }
 
@@ -18,6 +18,7 @@ final class LocalChunkDisk: ChunkDisk {
   let queue: DiskQueue
   private let number: DiskNumber
   private let marker: DiskMarker
+  private let time: any TimeSource
   private let random: any RandomSource
   private let log: Logger
   private let state = LockedValue(State())
@@ -31,6 +32,7 @@ final class LocalChunkDisk: ChunkDisk {
     number = disk.number
     marker = DiskMarker(diskID: disk.id, nodeID: store.nodeID, clusterID: store.clusterID)
     self.files = files
+    self.time = time
     self.random = random
     self.log = log
     queue = try DiskQueue(disk.number, threads: store.threadsPerDisk, policy: store.monitoring, time: time)
@@ -59,18 +61,24 @@ final class LocalChunkDisk: ChunkDisk {
   // MARK: Checks
 
   func initialize() async throws(ChunkError) {
-    // It may be the descriptor of a deleted directory.
-    close()
     try await queue.run(.sync, .untilStalled.extended) { [self] _ throws(ChunkError) in
-      do throws(DiskMarkerError) { try marker.initialize(root, in: files) } catch { throw .marker(error) }
+      do throws(DiskMarkerError) {
+        try marker.initialize(root, isKnown: true, at: time.wall, in: files)
+      } catch { throw .marker(error) }
     }
   }
 
-  /// A disk that is not mounted has no marker either. It leaves an empty directory, as its root or above it.
-  func isDeleted() async throws(ChunkError) -> Bool {
+  func markerLoss() async throws(ChunkError) -> MarkerLoss? {
     try await run(.read) { [self] _ throws(FileError) in
-      if try files.exists(root / DiskMarker.fileName) { return false }
-      return try !files.list(try files.exists(root) ? root : root.parent).isEmpty
+      do throws(DiskMarkerError) {
+        _ = try DiskMarker(at: root, in: files)
+        return nil
+      } catch {
+        if case .file(let cause) = error { throw cause }
+      }
+      if try files.hasTopDirectories(in: root) { return .markerOnly }
+      // A disk that is not mounted has no marker either. It leaves an empty directory, as its root or above it.
+      return try files.list(try files.exists(root) ? root : root.parent).isEmpty ? nil : .wholeDisk
     }
   }
 
@@ -78,14 +86,12 @@ final class LocalChunkDisk: ChunkDisk {
     try await queue.run(writes ? .change : .read) { [self] progress throws(ChunkError) in
       do throws(DiskMarkerError) {
         let found = try DiskMarker(at: root, in: files)
-        let isExpected =
-          found.diskID == marker.diskID && found.nodeID == marker.nodeID
-          && found.clusterID == marker.clusterID
-        if !isExpected { throw .foreign(found, expected: marker) }
+        if !found.namesSameDisk(as: marker) { throw .foreign(found, expected: marker) }
       } catch {
         if case .file(let cause) = error { throw .file(cause) }
         throw .marker(error)
       }
+      if let file = state.withLock({ $0.root?.file }), !isRoot(file) { throw .disk(.remounted(number)) }
       do throws(FileError) {
         if writes { try probe(progress) }
         let space = try files.space(at: root)
@@ -107,6 +113,12 @@ final class LocalChunkDisk: ChunkDisk {
       state.root = (file, device)
       return file
     }
+  }
+
+  /// False also if the file system of the descriptor no longer responds.
+  private func isRoot(_ file: File) -> Bool {
+    guard let opened = try? file.status(), let found = try? files.status(of: root) else { return false }
+    return opened.device == found.device && opened.inode == found.inode
   }
 
   /// Shows other processes that the disk is in use, for as long as its root is open.
@@ -172,11 +184,24 @@ final class LocalChunkDisk: ChunkDisk {
   // MARK: Syncing
 
   func sync(_ patience: Patience) async throws(ChunkError) {
-    guard let file = state.withLock({ $0.root?.file }) else { throw .disk(.offline(number, reason: nil)) }
-    try await queue.run(.sync, patience) { [state] _ in
-      do throws(FileError) { try file.syncFileSystem() } catch { state.withLock { $0.syncFailure = error } }
+    guard let (file, device) = state.withLock({ $0.root }) else { throw .disk(.offline(number, reason: nil)) }
+    try await queue.run(.sync, patience) { [self] _ in
+      if let failure = failure(ofSyncing: file, on: device) { state.withLock { $0.syncFailure = failure } }
     }
-    if let failure = state.withLock({ $0.syncFailure.take() }) { throw .file(failure) }
+    if let failure = state.withLock({ $0.syncFailure.take() }) { throw failure }
+  }
+
+  private func failure(ofSyncing file: File, on device: UInt64) -> ChunkError? {
+    do {
+      try file.syncFileSystem()
+      // Older kernels report success for an ext4 that was shut down, but not to this call.
+      try file.sync()
+    } catch {
+      return .file(error)
+    }
+    // Chunks are written by their paths. A directory without the marker has taken none.
+    guard let found = try? files.status(of: root), found.device != device else { return nil }
+    return (try? files.exists(root / DiskMarker.fileName)) == false ? nil : .disk(.remounted(number))
   }
 
   /// Stores a small file beside a long sync. If the disk hangs, this call misses its deadline long before the sync does.

@@ -32,7 +32,9 @@ package struct FilesAPIFeature: NodeFeature {
       addresses: try configuration.addresses.map { try SocketAddress(resolving: $0, key: "files.listen") })
     settings.service = configuration.api
     settings.service.lifetime = configuration.lease
-    settings.service.bootID = try Self.bootID()
+    // Disks can also lose writes while the machine keeps running.
+    settings.service.bootID =
+      try Self.bootID() + (files.service.rollbackTime.map { "/\($0.nanoseconds)" } ?? "")
     let server = FilesServer(
       settings, principals: principals, on: scope.loops, administration: files.administrator,
       time: scope.time,

@@ -14,6 +14,9 @@ import Runtime
 /// in these steps: it syncs the log, appends its events to the `LogCopies`, syncs the disks, and records that in a
 /// `ChunksSynced`. The next start may undo only what follows the last such record (see `RollbackPlan`), so replaced chunks are
 /// kept until the record is durable.
+///
+/// Once the disks have lost unsynced content, no sync succeeds in this run. Its record would pass the torn writes off as synced,
+/// and the next start would not undo them.
 final class Checkpointer: Sendable {
   private struct State {
     /// The offset in the last record.
@@ -26,6 +29,7 @@ final class Checkpointer: Sendable {
     /// A sync needs no new record unless there are events from this offset on.
     var recorded: Int64 = 0
     var hasUndecidedWrites = false
+    var hasLoggedLoss = false
     var uncheckedStripes: [StripeID] = []
     var earlierLeaks: Range<Int64>?
     /// The ends of the log at the last checkpoints, the oldest first.
@@ -106,6 +110,12 @@ final class Checkpointer: Sendable {
 
   // MARK: Syncs
 
+  /// True if more disks may have lost unsynced chunks of a stripe than it has parity.
+  var hasLostWrites: Bool { chunks.syncFailures > 0 }
+
+  static let lossAdvice =
+    "mount the failed disks again and restart the node, which undoes the writes that are torn"
+
   /// Makes everything that was committed survive a power failure.
   func sync() async throws(FileOperationError) {
     let running = state.withLock { $0.begun }
@@ -116,9 +126,22 @@ final class Checkpointer: Sendable {
     let end = end
     try await syncLog()
     await logCopies?.append()
-    do { try await chunks.sync() } catch { throw FileOperationError(error) }
+    try await syncChunks()
     try await record(syncedUpTo: end)
     state.withLock { $0.succeeded = $0.begun }
+  }
+
+  private func syncChunks() async throws(FileOperationError) {
+    var cause = "a sync has failed"
+    do { try await chunks.sync() } catch { cause = "\(error)" }
+    // The failure may also have been reported to a repair.
+    guard hasLostWrites else { return }
+    if !state.withLock({ exchange(&$0.hasLoggedLoss, with: true) }) {
+      logger.error(
+        "disks have lost unsynced writes",
+        ["cause": .string(cause), "effect": "files are read-only", "hint": .string(Self.lossAdvice)])
+    }
+    throw FileOperationError(.inputOutput, "disks have lost unsynced writes: \(Self.lossAdvice)")
   }
 
   func syncLog() async throws(FileOperationError) {
@@ -141,12 +164,12 @@ final class Checkpointer: Sendable {
       try await sync()
       try await syncLog()
     } catch {
-      if !Task.isCancelled { logger.error("syncing the disks failed", ["cause": .describing(error)]) }
-      return garbage.putBack(entries)
+      if !Task.isCancelled && !hasLostWrites {
+        logger.error("syncing the disks failed", ["cause": .describing(error)])
+      }
+      return garbage.add(entries)
     }
-    // A failed sync may have lost the chunks that replace a stripe. Then it is left to the scrubber.
-    let failures = chunks.syncFailures
-    await chunks.remove(entries.filter { $0.syncFailures ?? failures == failures }.map(\.stripe))
+    await chunks.remove(entries)
     state.withLock { $0.recentEnds = ($0.recentEnds + [end]).suffix(Self.checkpointsUntilRemoved) }
   }
 
@@ -154,7 +177,7 @@ final class Checkpointer: Sendable {
     let known = state.withLock { $0 }
     if known.recorded >= end { return }
     var record = SyncRecord(offset: end, leaksFrom: known.earlierLeaks?.lowerBound ?? known.recentEnds[0])
-    if known.hasUndecidedWrites || chunks.syncFailures > 0 {
+    if known.hasUndecidedWrites {
       // Content may be lost, so the next start examines all that was written since, and undoes what is torn.
       (record.offset, record.kept) = (known.verified, known.start..<max(known.start, end))
     } else if !known.uncheckedStripes.isEmpty || chunks.hasUnsyncedChunks {

@@ -49,6 +49,7 @@ struct CrashRecovery {
     }
     let plan = try await plan(for: events, conditions)
     checkpointer.hasUndecidedWrites = !plan.undecided.isEmpty
+    service.state.withLock { $0.hasRolledBack = !plan.files.isEmpty || !plan.names.isEmpty }
     try await changeNames(plan.names)
     for (inode, rollback) in plan.files.sorted(by: { $0.key < $1.key }) {
       try await apply(rollback, to: inode)
@@ -100,9 +101,9 @@ struct CrashRecovery {
   {
     var conditions = Conditions()
     if events.files.isEmpty { return conditions }
-    let initialized = try await initializationTimes()
+    let emptied = try await emptyTimes()
     for (inode, history) in events.files {
-      let replaced = Set(initialized.filter { $0.value > firstWrites[inode] ?? .max }.keys)
+      let replaced = Set(emptied.filter { $0.value > firstWrites[inode] ?? .max }.keys)
       try await examine(
         history.stripes, of: inode, unsynced: history.unsyncedStripes(isKept: events.isKept),
         replacedDisks: replaced, into: &conditions)
@@ -110,19 +111,21 @@ struct CrashRecovery {
     return conditions
   }
 
-  /// The times at which the disks that are online got their markers, in milliseconds since 1970.
-  private func initializationTimes() async throws(FileOperationError) -> [DiskNumber: Int64] {
+  /// The times at which the disks that are online were empty, in milliseconds since 1970.
+  private func emptyTimes() async throws(FileOperationError) -> [DiskNumber: Int64] {
     var times: [DiskNumber: Int64] = [:]
     for disk in service.chunks.disks where disk.state != .offline && !disk.isStalled {
-      let marker = disk.configuration.path / DiskMarker.fileName
+      let root = disk.configuration.path
       do {
-        let status = try await readUnlessStalled { try? LocalFileSystem().status(of: marker) }
-        times[disk.number] = status??.modified.milliseconds
+        let marker = try await readUnlessStalled { try? DiskMarker(at: root, in: LocalFileSystem()) }
+        times[disk.number] = marker??.emptyAt
       } catch {
         throw FileOperationError(error)
       }
     }
-    return times
+    // A time in the future comes from a wrong clock, and would excuse every tear until then.
+    let now = service.time.wall.milliseconds
+    return times.filter { $0.value <= now }
   }
 
   private func plan(for events: UnsyncedEvents, _ known: Conditions) async throws(FileOperationError)
@@ -174,6 +177,8 @@ struct CrashRecovery {
     let excused = replacedDisks.union(givenUp)
     let hasTornChunk = gone.contains { $0.disk.map { !excused.contains($0) } ?? false }
     if gone.count > stripe.parityChunks {
+      // The disks that were given up may have a tear. Nothing can tell later, and the synced content would be gone by then.
+      if isUnsynced && !givenUp.isEmpty { return .torn }
       // The stripe stays if the former disks may return.
       return hasTornChunk || excused.isEmpty ? .torn : .readable
     }

@@ -15,12 +15,14 @@ public struct DiskRegistry: Sendable {
   public let node: NodeID
   public let clusterID: ClusterID
   private let places: DiskPlaces
+  private let time: any TimeSource
 
   init(
     cluster: DomainService<ClusterDomain>, namespace: DomainService<NamespaceDomain>, node: NodeID,
-    clusterID: ClusterID, places: DiskPlaces
+    clusterID: ClusterID, places: DiskPlaces, time: any TimeSource
   ) {
     self.places = places
+    self.time = time
     self.cluster = cluster
     self.namespace = namespace
     self.node = node
@@ -43,7 +45,7 @@ public struct DiskRegistry: Sendable {
     let prepared: Result<Void, FileOperationError>?
     do {
       prepared = try await writeUnlessStalled {
-        Result { () throws(FileOperationError) in try Self.prepare(disk, with: marker, adopts: adopts) }
+        Result { () throws(FileOperationError) in try prepare(disk, with: marker, adopts: adopts) }
       }
     } catch {
       throw FileOperationError(error)
@@ -69,7 +71,7 @@ public struct DiskRegistry: Sendable {
   }
 
   /// Blocks.
-  private static func prepare(_ disk: NewDisk, with marker: DiskMarker, adopts: Bool)
+  private func prepare(_ disk: NewDisk, with marker: DiskMarker, adopts: Bool)
     throws(FileOperationError)
   {
     // On a disk they would be orphans, which are removed.
@@ -82,7 +84,7 @@ public struct DiskRegistry: Sendable {
         .notEmpty, "\(disk.path) has chunks of WormFS: choose another directory, and import them")
     }
     do {
-      try marker.initialize(FilePath(disk.path), adopts: adopts, in: LocalFileSystem())
+      try marker.initialize(FilePath(disk.path), adopts: adopts, at: time.wall, in: LocalFileSystem())
     } catch {
       guard case .foreign = error else { throw FileOperationError(.inputOutput, "\(error)") }
       throw FileOperationError(.exists, "\(disk.path): \(error)")

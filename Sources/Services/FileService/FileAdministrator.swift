@@ -143,8 +143,8 @@ public struct FileAdministrator: FileAdministration {
     if let known, known.id != disk.name || known.configuration.path != FilePath(disk.path) {
       throw FileOperationError(.exists, "disk \(known.id) is at \(known.configuration.path)")
     }
-    // A replacement would keep the next start from rolling back what is torn on the former disk.
-    if known != nil, let refusal = service.refusal { throw refusal }
+    // A replacement, also of a retired disk, would keep the next start from rolling back what is torn on the former disk.
+    if let refusal = service.refusal { throw refusal }
     let configuration = try await disks.configuration(of: try await disks.add(disk))
     do {
       if known == nil { try await service.chunks.add(configuration) }

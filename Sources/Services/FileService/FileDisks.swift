@@ -70,7 +70,8 @@ package struct FileDisks {
     let registry = DiskRegistry(
       cluster: cluster, namespace: namespace, node: try await node(), clusterID: summary.id,
       places: DiskPlaces(
-        mounts: configuration.mounts, reserved: configuration.reserved, configured: configuration.paths))
+        mounts: configuration.mounts, reserved: configuration.reserved, configured: configuration.paths),
+      time: time)
     let known = try await registry.disks(includingRetired: true)
     for disk in configuration.disks {
       try await register(disk, known.filter { $0.name == disk.name }, in: registry)

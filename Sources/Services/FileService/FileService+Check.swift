@@ -75,21 +75,7 @@ extension FileService {
   }
 
   private func diskIssues(repairs: Bool) async throws(FileOperationError) -> [FileIssue] {
-    var issues: [FileIssue] = []
-    if repairs {
-      // With empty disks in the place of the missing ones, the next start would see no tear, and never roll back.
-      if let refusal { throw refusal }
-      do {
-        for disk in try await chunks.initializeDeletedDisks() {
-          let text = "disk \(disk.id): \(disk.configuration.path) was deleted, and is a new disk now"
-          issues.append(FileIssue(kind: .offlineDisk, severity: .major, description: text))
-          issues[issues.count - 1].isRepaired = true
-          RedundancyMonitor(self).suspectEmptiedDisk()
-        }
-      } catch {
-        throw FileOperationError(error)
-      }
-    }
+    let issues = repairs ? try await repairMarkers() : []
     await chunks.checkDisks()
     return issues
       + chunks.disks.filter { $0.state != .online }.map { disk in
@@ -97,6 +83,31 @@ extension FileService {
           kind: .offlineDisk, severity: .major,
           description: "disk \(disk.id): \(disk.lastError ?? disk.state.rawValue)")
       }
+  }
+
+  private func repairMarkers() async throws(FileOperationError) -> [FileIssue] {
+    func initialize(after loss: MarkerLoss, _ text: (FilePath) -> String) async throws(FileOperationError)
+      -> [FileIssue]
+    {
+      let disks: [DiskInfo]
+      do { disks = try await chunks.initializeDisks(after: loss) } catch { throw FileOperationError(error) }
+      return disks.map { disk in
+        var issue = FileIssue(
+          kind: .offlineDisk, severity: .major,
+          description: "disk \(disk.id): \(text(disk.configuration.path))")
+        issue.isRepaired = true
+        return issue
+      }
+    }
+    var issues = try await initialize(after: .markerOnly) { "the marker of \($0) was written again" }
+    // With empty disks in the place of the missing ones, the next start would see no tear, and never roll back.
+    if let refusal {
+      let reasons = issues.map(\.description) + [refusal.reason ?? ""]
+      throw FileOperationError(refusal.number, reasons.joined(separator: "; "))
+    }
+    issues += try await initialize(after: .wholeDisk) { "\($0) was deleted, and is a new disk now" }
+    if !issues.isEmpty { RedundancyMonitor(self).suspectEmptiedDisk() }
+    return issues
   }
 
   func damage(of stripe: StoredStripe, _ depth: CheckDepth) async throws(FileOperationError) -> [ChunkDamage]
@@ -233,7 +244,8 @@ extension FileService {
       let isLacked = isCurrent && damage.contains { $0.chunk == chunk.name.chunk }
       isRemoved = !isLacked && damage.count <= listed.stripe.parityChunks
     }
-    guard isRemoved else { return false }
+    // The next start may need the former version of a readable stripe, since a file is rolled back as a whole.
+    guard isRemoved, refusal == nil else { return false }
     // Neither a power failure nor the rollback after it must bring back a stripe that refers to it.
     let changed = try await read { queries throws(DatabaseError) in
       try await queries.inode(id.inode)?.attributes.changed

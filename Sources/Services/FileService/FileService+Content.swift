@@ -20,7 +20,7 @@ extension FileService {
 
   func perform(_ effects: WriteBuffer.Effects, of file: OpenFile) {
     buffered.add(effects.dirtyBytes, ordering: .relaxed)
-    garbage.add(effects.garbage.map { file.location(of: $0) }, replacedAfter: effects.syncFailures)
+    garbage.add(effects.garbage.map { file.location(of: $0) })
   }
 
   /// Writes bytes into the buffer of a file, whose mutex the caller holds.
@@ -228,9 +228,9 @@ extension FileService {
     _ buffer: StripeBuffer, _ index: UInt64, of file: OpenFile, cut: (size: UInt64, time: Timestamp)? = nil
   ) async throws(FileOperationError) -> FileStripe {
     let proposed = newVersion(after: try await committedStripe(index, of: file)?.version ?? 0)
-    let (path, syncFailures) = (await path(of: file), chunks.syncFailures)
+    let path = await path(of: file)
     let (version, attributes, coding) = file.withBuffer {
-      ($0.beginChunks(of: index, proposed: proposed, syncFailures: syncFailures), $0.attributes, $0.coding)
+      ($0.version(of: index, proposed: proposed), $0.attributes, $0.coding)
     }
     // Without its ACL, the mode of a file may permit the group and the others more than they had.
     let mode = attributes.accessACL == nil ? attributes.mode : attributes.mode & 0o7700

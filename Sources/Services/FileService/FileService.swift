@@ -53,6 +53,9 @@ public final class FileService: Sendable {
     var started = Timestamp(nanoseconds: 0)
     /// True if the start has lacked the disks to tell whether writes are torn. Changes would get in the way of their rollback.
     var isReadOnly = false
+    var hasRolledBack = false
+    /// The number of times that deleted files have given way to new content.
+    var purges = 0
   }
 
   private static let closedMaximum = 1024
@@ -124,6 +127,9 @@ public final class FileService: Sendable {
       awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
   }
 
+  /// The time of the start, if it has undone writes of an earlier run.
+  public var rollbackTime: Timestamp? { state.withLock { $0.hasRolledBack ? $0.started : nil } }
+
   /// Returns a client with handles and locks of its own.
   ///
   /// - Parameter id: identifies the client in locks and in `watch`.
@@ -136,12 +142,15 @@ public final class FileService: Sendable {
 
   /// The reason why files and their names cannot be changed in this run; nil if they can.
   var refusal: FileOperationError? {
+    if checkpointer.hasLostWrites {
+      return FileOperationError(
+        .readOnly, "files are read-only, because disks have lost unsynced writes: \(Checkpointer.lossAdvice)")
+    }
     guard state.withLock({ $0.isReadOnly }) else { return nil }
     return FileOperationError(
       .readOnly,
       "files are read-only, because writes may be torn: restart the node when its disks are back, "
-        + "or after giving them up with `varve files disk retire NAME --force`, "
-        + "which also gives up the synced content of the files that were being rewritten")
+        + "or after giving them up with `varve files disk retire NAME --force`")
   }
 
   /// Submits a command.

@@ -15,8 +15,6 @@ public final class LocalFileOperations: FileOperations {
     let mode: OpenMode
     /// Writes of others than root clear the set-user-id bit.
     let isRoot: Bool
-    /// The failed syncs of the disks that were reported, or came before the file was opened.
-    var syncFailures: Int
   }
 
   private struct State: ~Copyable {
@@ -289,8 +287,7 @@ public final class LocalFileOperations: FileOperations {
     let handle = state.withLock { state in
       let handle = FileHandle(rawValue: state.next)
       state.next += 1
-      state.handles[handle] = Handle(
-        file: file, mode: mode, isRoot: caller.user == 0, syncFailures: service.chunks.syncFailures)
+      state.handles[handle] = Handle(file: file, mode: mode, isRoot: caller.user == 0)
       state.counts[file.inode, default: 0] += 1
       return handle
     }
@@ -366,11 +363,6 @@ public final class LocalFileOperations: FileOperations {
     try await service.commit(found.file)
     await service.writeIndex(of: found.file)
     try await service.checkpointer.sync()
-    // The disks report a failure once, perhaps to another caller.
-    let failures = service.chunks.syncFailures
-    if failures == found.syncFailures { return }
-    state.withLock { $0.handles[handle]?.syncFailures = failures }
-    throw FileOperationError(.inputOutput, "disks have failed to store chunks since the file was opened")
   }
 
   public func close(_ handle: FileHandle) async throws(FileOperationError) {

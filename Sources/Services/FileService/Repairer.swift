@@ -171,7 +171,7 @@ struct Repairer: Sendable {
     let version = service.newVersion(after: old.version)
     if await hasUncommittedContent(id) { return false }
     guard try await service.stripe(id)?.stripe == old else { return false }
-    let (before, syncFailures) = (service.location(of: old, in: listed.file), chunks.syncFailures)
+    let before = service.location(of: old, in: listed.file)
     let known = chunks.disks.map(\.number)
     let isComplete = before.disks.allSatisfy { $0.map(known.contains) ?? false }
     let after: StoredStripe
@@ -194,7 +194,7 @@ struct Repairer: Sendable {
       return false
     }
     // Readers and the recovery after a power failure may need the old version until the next checkpoint.
-    service.garbage.add([before], replacedAfter: syncFailures)
+    service.garbage.add([before])
     return true
   }
 

@@ -5,20 +5,15 @@ import Runtime
 /// Stripes that the log no longer refers to. Their chunks are removed after the next sync, because until then a power failure
 /// may bring back the older events, which do refer to them.
 final class GarbageQueue: Sendable {
-  /// With the number of failed syncs before the chunks that replace it were written; nil if none do.
-  typealias Entry = (stripe: StoredStripe, syncFailures: Int?)
+  private let entries = LockedValue<[StoredStripe]>([])
 
-  private let entries = LockedValue<[Entry]>([])
-
-  func add(_ stripes: [StoredStripe], replacedAfter syncFailures: Int? = nil) {
-    if !stripes.isEmpty { entries.withLock { $0 += stripes.map { ($0, syncFailures) } } }
+  func add(_ stripes: [StoredStripe]) {
+    if !stripes.isEmpty { entries.withLock { $0 += stripes } }
   }
-
-  func putBack(_ taken: [Entry]) { entries.withLock { $0 += taken } }
 
   var count: Int { entries.withLock { $0.count } }
 
-  func takeAll() -> [Entry] {
+  func takeAll() -> [StoredStripe] {
     entries.withLock { entries in
       defer { entries = [] }
       return entries

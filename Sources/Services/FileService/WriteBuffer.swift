@@ -17,8 +17,6 @@ struct WriteBuffer: Sendable {
     var dirtyBytes = 0
     /// Stripes whose chunks can be removed after the next sync.
     var garbage: Set<FileStripe> = []
-    /// The number of failed syncs before the chunks that replace the garbage were written; nil if none replace it.
-    var syncFailures: Int?
   }
 
   /// The location of a stripe's newest content.
@@ -66,8 +64,6 @@ struct WriteBuffer: Sendable {
   private var isPostponed = false
   /// The reason why a stripe last returned from `storing` to `dirty`.
   private var storingError: FileOperationError?
-  /// The number of failed syncs of the disks before the first uncommitted chunk was written.
-  private var syncFailures: Int?
 
   init(_ attributes: FileAttributes, coding: StripeCoding, isNew: Bool) {
     self.attributes = attributes
@@ -276,9 +272,8 @@ struct WriteBuffer: Sendable {
   }
 
   /// Returns the version for new chunks of a stripe: `proposed`, or 1 for the first ones, which have the plain names of WormFS.
-  mutating func beginChunks(of index: UInt64, proposed: UInt64, syncFailures: Int) -> UInt64 {
-    self.syncFailures = self.syncFailures ?? syncFailures
-    return hasFreshNames && stored[index] == nil && committedSource(of: index) == .hole ? 1 : proposed
+  func version(of index: UInt64, proposed: UInt64) -> UInt64 {
+    hasFreshNames && stored[index] == nil && committedSource(of: index) == .hole ? 1 : proposed
   }
 
   mutating func didStore(_ stripe: FileStripe) -> Effects {
@@ -330,7 +325,7 @@ struct WriteBuffer: Sendable {
   ) -> Effects {
     // After a failed commit, `replaced` may contain the very stripes that this one has repeated.
     let garbage = (replaced + doubtful.values).filter { stored[$0.index]?.version != $0.version }
-    let effects = Effects(garbage: Set(garbage), syncFailures: syncFailures)
+    let effects = Effects(garbage: Set(garbage))
     (removedFrom, removed, doubtful, isPostponed) = (nil, [], [:], false)
     commits += 1
     if let first = change.removedFrom { committed = committed.filter { $0.key < first } }
@@ -339,7 +334,7 @@ struct WriteBuffer: Sendable {
     // A writer that waits for the mutex may have dropped the privileges meanwhile.
     if change.dropsPrivileges { dropsPrivileges = false }
     let isComplete = uncommittedStripes == 0 && change.size == attributes.size
-    if isComplete { (attributes.storedBytes, syncFailures) = (result.storedBytes, nil) }
+    if isComplete { attributes.storedBytes = result.storedBytes }
     isModified = !isComplete || dropsPrivileges
     update(result)
     return effects

@@ -66,11 +66,23 @@ struct SyncTests {
     files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem], at: .call(1)))
     await #expect(throws: ChunkError.self) { try await fixture.store.sync() }
     await fixture.store.checkDisks()
-    // Chunks that were being written during the failed call may be lost as well, so the next one fails too.
     _ = try await fixture.write(content(1000), .fourPlusTwo, index: 1)
-    await #expect(throws: ChunkError.self) { try await fixture.store.sync() }
-    _ = try await fixture.write(content(1000), .fourPlusTwo, index: 2)
     try await fixture.store.sync()
+    #expect(fixture.store.syncFailures == 1)
+  }
+
+  @Test(arguments: [(2, false), (3, true)])
+  func `a sync does not cover the chunks in a directory that was replaced`(disks: Int, fails: Bool)
+    async throws
+  {
+    let fixture = try await StoreFixture()
+    _ = try await fixture.write(content(1000), .fourPlusTwo)
+    for disk in fixture.store.disks.prefix(disks) {
+      try fixture.files.removeTree(disk.configuration.path)
+      try await fixture.store.initialize(disk.number)
+    }
+    #expect(fixture.store.disks.allSatisfy { $0.takesWrites })
+    #expect(((try? await fixture.store.sync()) == nil) == fails)
   }
 
   @Test(.enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))

@@ -83,37 +83,32 @@ import Testing
     }
   }
 
-  @Test("A version stays if a sync has failed since its successor was written") func failedSync() async throws
-  {
-    let fixture = try FileServiceFixture(stripeBytes: Self.content.count)
+  @Test(
+    "No sync succeeds after one has lost content, and the next start undoes the write",
+    arguments: [
+      FileOperation.syncFileSystem, .sync,
+    ])
+  func failedSync(operation: FileOperation) async throws {
+    let fixture = try FileServiceFixture()
+    var durable: Set<String> = []
     try await fixture.withService { service in
       let client = service.connect(as: Self.client)
       try await client.write(Self.content, as: "file")
       await service.checkpoint()
-      let durable = Set(fixture.chunkPaths())
-      try await client.write(Self.content, as: "other")
-      let (handle, before) = (try await client.open("file"), fixture.chunkFiles())
-      // A full stripe is stored in the background, and committed later.
-      try await client.write(ByteBuffer([UInt8](repeating: 1, count: 500)), to: handle, at: 0)
-      try await waitUntil { fixture.chunkFiles() >= before + 3 }
-      fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem]))
-      await #expect(throws: FileOperationError.self) { try await client.syncDirectory(.root) }
-      try await recover(fixture, service)
-      // The failure is not forgotten after other work.
-      for _ in 1...2 { await service.removeUnused() }
-      try await client.close(handle)
-      for _ in 1...2 { await service.checkpoint() }
-      #expect(durable.isSubset(of: fixture.chunkPaths()))
-
-      // The sync after a failed one is doubted as well. Then versions are removed as usual.
-      try await client.write(Self.content, as: "other")
-      for _ in 1...2 { await service.checkpoint() }
-      let (other, count) = (try await client.open("other"), fixture.chunkFiles())
-      try await client.write(Self.content, to: other, at: 0)
-      try await client.close(other)
+      durable = Set(fixture.chunkPaths())
+      try await client.write(ByteBuffer("torn"), as: "file")
+      fixture.files.faults.add(FaultRule(.fail(.inputOutput), on: [operation]))
       await service.checkpoint()
-      #expect(fixture.chunkFiles() == count)
+      try await recover(fixture, service)
+      await #expect(throws: FileOperationError.self) { try await client.syncDirectory(.root) }
+      let error = await #expect(throws: FileOperationError.self) { try await client.open("other") }
+      #expect(error?.number == .readOnly)
+      await service.removeUnused()
     }
+    for path in Set(fixture.chunkPaths()).subtracting(durable) {
+      try FileManager.default.removeItem(atPath: path)
+    }
+    try await fixture.expect(Self.content, in: "file")
   }
 
   @Test("A read error at the start is not a torn write") func unreadableAtStart() async throws {

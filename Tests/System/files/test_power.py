@@ -3,6 +3,7 @@
 import concurrent.futures
 import ctypes
 import errno
+import json
 import os
 import random
 import shutil
@@ -11,7 +12,7 @@ from random import randbytes
 
 import pytest
 
-from ..harness import PATIENCE, free_port, run
+from ..harness import PATIENCE, VARVE, Process, free_port, run
 from ..harness.disks import LoopDisk, cut_power
 from ..mount.unsynced import UnsyncedTree
 from . import watchdog
@@ -199,6 +200,66 @@ def test_file_with_more_stripes_than_an_event_lists_is_old_or_new(folder):
     assert outcome(path, old, b"new") in ("old", "new")
 
 
+def sync_directory(path):
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+@pytest.mark.needs("loop")
+def test_power_cut_of_some_disks_leaves_the_old_or_the_new_file(folder):
+    machine = Machine(folder)
+    node, failing = machine.node.start(), machine.disks[:2]
+
+    def check_disks():
+        for _ in range(3):
+            node.files("disk", "list")
+
+    def mount_again():
+        for disk in failing:
+            disk.remount(lazily=True)
+
+    for steps in ([check_disks, mount_again, check_disks], [mount_again], []):
+        old, new = randbytes(2 * STRIPE + 100), randbytes(3 * STRIPE + 5)
+        paths = {save: write(f"{machine.mount}/{save.__name__}", old) for save in WAYS}
+        sync_directory(machine.mount)
+        for save, path in paths.items():
+            save(path, new)
+        cut_power(failing)
+        for step in steps:
+            step()
+        for _ in range(3):
+            with pytest.raises(OSError, match="Input/output"):
+                sync_directory(machine.mount)
+        assert "restart the node" in node.run("files", "health-check", code=None).stderr
+        node.wait_for_lines("disks have lost unsynced writes")
+        node.stop()
+        if not steps:
+            mount_again()
+        node.start()
+        assert {outcome(path, old, new) for path in paths.values()} <= {"old", "new"}
+        # This is not to sync in the middle of the next save.
+        node.files("repair")
+    node.verify_and_stop()
+
+
+@pytest.mark.needs("loop")
+def test_power_cut_of_disks_that_loses_no_content_needs_no_restart(folder):
+    machine = Machine(folder)
+    node, path, content = machine.node.start(), f"{machine.mount}/file", randbytes(3 * STRIPE)
+    for failing, save in ((machine.disks[:1], by_rename), (machine.disks[1:], with_fsync)):
+        save(path, content)
+        cut_power(failing)
+        for disk in failing:
+            disk.remount(lazily=True)
+        node.files("repair")
+        with_fsync(f"{machine.mount}/other", content)
+        assert node.retrieve("/file") == content
+    node.verify_and_stop()
+
+
 # Without real disks, so that the test decides which chunks are lost
 
 
@@ -263,17 +324,58 @@ def test_a_save_that_is_torn_on_one_disk_while_another_is_away_is_undone_at_once
         assert node.lines("a write may be torn") == []
 
 
-def test_files_are_writable_again_when_the_missing_disks_are_given_up(folder):
-    with FilesNode.with_disks(folder, 5, SETTINGS | {"files.data_chunks": 4}) as node:
-        os.makedirs(folder / "mnt", exist_ok=True)
-        save_in_all_ways(node.start())
+def tear(folder, node):
+    """Returns the synced content of files whose later saves are torn on d0 and d1."""
+    old, _, chunks = save_in_all_ways(node)
+    for chunk in chunks:
+        if chunk.startswith((f"{folder}/d0/", f"{folder}/d1/")):
+            os.truncate(chunk, 0)
+    return {save.__name__: old for save in WAYS}
+
+
+def test_files_go_back_to_their_synced_content_when_the_missing_disks_are_given_up(folder):
+    with start(folder) as node:
+        synced = tear(folder, node)
         for disk in ("d0", "d1"):
-            shutil.rmtree(folder / disk)
+            os.rename(folder / disk, folder / f"away-{disk}")
         node.start().wait_for_lines("a write may be torn")
         for disk in ("d0", "d1"):
             node.run("files", "disk", "retire", disk, "--force", code=None)
+        assert "files are read-only" in node.run("files", "disk", "add", "d0", str(folder / "d0"), code=None).stderr
         node.stop()
         os.mkdir(node.start().folder / "mnt/new")
+        os.rmdir(folder / "mnt/new")
+        for disk in ("d0", "d1"):
+            os.rename(folder / f"away-{disk}", folder / disk)
+            node.files("disk", "add", disk, str(folder / disk), "--min-free=0")
+        assert contents(node) == synced
+
+
+@pytest.mark.parametrize("empty_at", ["as written", "unknown", "in the future"])
+def test_disks_that_were_copied_without_their_times_are_rolled_back(folder, empty_at):
+    with start(folder) as node:
+        synced = tear(folder, node)
+        for marker in folder.glob("d?/.wormfs_disk.json"):
+            fields = json.loads(marker.read_text())
+            if empty_at == "unknown":
+                fields.pop("empty_at_ms", None)
+            elif empty_at == "in the future":
+                fields["empty_at_ms"] = 1 << 50
+            marker.write_text(json.dumps(fields))
+        assert contents(node.start()) == synced
+
+
+def test_repair_writes_markers_again_while_a_rollback_waits_for_their_disks(folder):
+    with start(folder) as node:
+        synced = tear(folder, node)
+        write(folder / "d0/.wormfs_disk.json", "damaged")
+        os.remove(folder / "d1/.wormfs_disk.json")
+        node.start().wait_for_lines("a write may be torn")
+        errors = node.run("files", "repair", code=None).stderr
+        assert errors.count("was written again") == 2 and "restart the node" in errors and "new disk" not in errors
+        node.stop()
+        assert contents(node.start()) == synced
+        node.verify_and_stop()
 
 
 @pytest.mark.parametrize("is_away_at_first", [False, True])
@@ -290,6 +392,26 @@ def test_chunks_that_are_torn_on_one_disk_are_repaired_by_the_start(folder, is_a
         node.start().stop()
         shutil.rmtree(folder / "d1")
         assert contents(node.start()) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
+
+
+def test_fsync_of_a_remote_mount_fails_after_a_rollback(folder):
+    with start(folder) as node:
+        remote, old = folder / "remote", randbytes(2 * STRIPE)
+        remote.mkdir()
+        client = Process([VARVE, "mount", node.address, remote], folder / "remote.log", cwd=folder)
+        client.wait_until("the mount", lambda: "node ready" in client.output() and os.path.ismount(remote))
+        with_fsync(remote / "file", old)
+        durable = set(node.chunks())
+        with open(remote / "file", "r+b", buffering=0) as file:
+            file.write(randbytes(2 * STRIPE))
+            os.close(os.dup(file.fileno()))
+            node.kill()
+            for chunk in set(node.chunks()) - durable:
+                os.truncate(chunk, 0)
+            assert node.start().retrieve("/file") == old
+            with pytest.raises(OSError, match="Input/output"):
+                os.fsync(file.fileno())
+        client.stop()
 
 
 def test_killed_node_undoes_nothing(folder):

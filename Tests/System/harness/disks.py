@@ -42,20 +42,20 @@ class LoopDisk:
         # The kernel detaches the loop device when the file system is unmounted.
         run(["mount", "-o", "loop,noinit_itable", self.image, self.path])
 
-    def unmount(self):
-        """Leaves an empty directory, like a disk that is away. No process may have a file open on the disk."""
+    def unmount(self, lazily=False):
+        """Leaves an empty directory, like a disk that is away. Only `lazily` may a process have a file open on the disk."""
         # This fails after a cut, when there is nothing left to write.
         run(["sync", "--file-system", self.path], code=None)
-        run(["umount", self.path])
+        run(["umount", *["--lazy"] * lazily, self.path])
         # A mount namespace of another test may keep the file system alive, and the next mount would share it with its cache.
         if run(["losetup", "--associated", self.image]).stdout:
             copy = self.image.with_suffix(".copy")
             run(["cp", "--sparse=always", self.image, copy])
             copy.replace(self.image)
 
-    def remount(self):
+    def remount(self, lazily=False):
         """Brings the disk back after `cut_power`, with only what had reached the device."""
-        self.unmount()
+        self.unmount(lazily)
         self.mount()
 
     def sync(self):

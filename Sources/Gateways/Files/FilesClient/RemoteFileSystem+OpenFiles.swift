@@ -250,11 +250,11 @@ extension RemoteFileSystem {
 
   public func sync(_ handle: FileHandle) async throws(FileOperationError) {
     let file = try files.file(handle)
-    let boots = files.files(of: file.inode).compactMap { $0.takeUnsyncedBoot() }
+    let boots = files.files(of: file.inode).flatMap { $0.takeUnsyncedBoots() }
     let boot = try await store(file, syncs: true)
     try file.reportLoss()
     if boots.contains(where: { $0 != boot }) {
-      throw FileOperationError(.inputOutput, "the node's machine has restarted, and may have lost writes")
+      throw FileOperationError(.inputOutput, "the node has restarted, and may have lost writes")
     }
   }
 
