@@ -12,7 +12,7 @@ struct FileRestoreCommand: DataCommand {
     purpose: """
       With a path, the last deletion at or below it is undone: the newest removal of a name there, and those before it \
       back to a pause of more than ten seconds. Nothing that exists is replaced. If the command is interrupted, run it again. \
-      Deleted files are kept for files.keep_deleted, or until a disk is full; overwritten content is not kept.
+      Deleted files are kept for files.keep_deleted, or until their space is needed; overwritten content is not kept.
       """,
     examples: [
       CommandExample("varve files restore", "List the deleted files."),
@@ -93,7 +93,7 @@ struct FileRestoreCommand: DataCommand {
         .data, "nothing at \(path) can be restored\(asOf == nil ? "" : " as of that time")",
         hint: """
           paths begin at the root of the file system, not at the mount point, and `varve files restore` lists them; deleted \
-          files are kept for files.keep_deleted or until a disk is full, and overwritten content is not kept
+          files are kept for files.keep_deleted or until their space is needed, and overwritten content is not kept
           """)
     }
     try print(tree.summary, console)

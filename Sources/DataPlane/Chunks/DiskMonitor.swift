@@ -90,7 +90,12 @@ public struct DiskInfo: Hashable, Sendable {
   }
   public var takesWrites: Bool { state == .online && !isDraining }
   /// True if the disk is in use and has no space for a long chunk.
-  public var isFull: Bool { takesWrites && !hasSpace(for: 1 << 20) }
+  public var isFull: Bool { isFull(for: 0) }
+
+  /// Also true if it has no space for the content of a stripe, of which it may get all.
+  public func isFull(for contentBytes: Int) -> Bool {
+    takesWrites && !hasSpace(for: max(1 << 20, contentBytes + ChunkHeader.bytesMaximum))
+  }
 
   /// Returns whether a chunk file of this length may be written without using the reserved space.
   func hasSpace(for bytes: Int) -> Bool {

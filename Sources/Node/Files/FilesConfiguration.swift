@@ -72,7 +72,7 @@ package struct FilesConfiguration: ConfigurationSection {
     section.key("read_cache", \.cachedBytesMaximum, .bytes(0...1 << 40), "Content in memory that was read.")
     section.key(
       "keep_deleted", \.deletedFilesKept, .duration(.zero ... .seconds(31_536_000)),
-      "Time for which deleted files can be restored, unless a disk is full.")
+      "Time for which deleted files can be restored, unless their space is needed.")
     section.key(
       "access_times", \.recordsAccessTimes, .bool,
       "Record the first read of a file after a change and in a day, as the mount option relatime does.")

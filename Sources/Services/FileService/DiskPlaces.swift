@@ -1,5 +1,6 @@
 import Chunks
 import Cluster
+import Core
 import Disk
 import FileInterface
 import Namespace
@@ -21,6 +22,34 @@ struct DiskPlaces: Sendable {
       throw FileOperationError(
         .invalid,
         "\(path) is inside \(mount), where the node mounts the file system: choose another directory")
+    }
+  }
+
+  /// Refuses a disk below a mount point of /etc/fstab that is empty, because nothing is mounted there. Its chunks would go to
+  /// the file system beneath, and the next mount would hide them.
+  static func requireMounted(_ path: FilePath) async throws(FileOperationError) {
+    let point: FilePath??
+    do { point = try await readUnlessStalled { emptyMountPoint(above: path) } } catch {
+      throw FileOperationError(error)
+    }
+    guard let point = point ?? nil else { return }
+    throw FileOperationError(
+      .invalid, "\(point) is a mount point in /etc/fstab, and is not mounted: mount it, or remove that entry")
+  }
+
+  /// Blocks. What cannot be read is no evidence against a disk.
+  private static func emptyMountPoint(above path: FilePath) -> FilePath? {
+    let files = LocalFileSystem()
+    guard let table = try? files.contents(of: "/etc/fstab", bytesMaximum: 1 << 20) else { return nil }
+    let points = String(decoding: [UInt8](table), as: UTF8.self).split(separator: "\n").compactMap {
+      line -> FilePath? in
+      let fields = line.split(whereSeparator: \.isWhitespace)
+      guard fields.count > 1, !fields[0].hasPrefix("#"), fields[1].hasPrefix("/") else { return nil }
+      return FilePath(String(fields[1]))
+    }
+    return points.first { point in
+      path.components.starts(with: point.components) && (try? files.list(point).isEmpty) == true
+        && (try? files.status(of: point).device == files.status(of: FilePath("\(point)/..")).device) == true
     }
   }
 

@@ -65,6 +65,7 @@ public struct DiskRegistry: Sendable {
     do { try disk.check() } catch { throw FileOperationError(.invalid, "\(error)") }
     let (path, known) = (FilePath(disk.path), try await disks())
     try await places.requireOutsideMounts(path)
+    try await DiskPlaces.requireMounted(path)
     // A disk that exists already may be replaced and recovered, wherever it is.
     if adopts || known.contains(where: { $0.name == disk.name }) { return }
     try await places.requireApart(path, from: known)

@@ -4,6 +4,7 @@ import CommandLine
 import Core
 import Database
 package import Disk
+import FileInterface
 import Glibc
 package import Log
 package import Namespace
@@ -112,10 +113,14 @@ package struct FileDisks {
     try await requireOwnMarkers(paths.filter { name, _ in !known.contains { $0.name == name } })
   }
 
-  /// Refuses new disks of which one belongs to another cluster. The others may be the empty mount points of its disks.
+  /// Refuses new disks of which one is not mounted, or belongs to another cluster. The others may be the empty mount points of
+  /// its disks.
   private func requireOwnMarkers(_ paths: [String: FilePath]) async throws {
     let cluster = try await summary().map { "\($0.id.uuid)" }
     for (name, path) in paths.sorted(by: { $0.key < $1.key }) {
+      do { try await DiskPlaces.requireMounted(path) } catch {
+        throw CommandFailure(.configuration, "files.disks.\(name): \(error.reason ?? "\(error)")")
+      }
       // A marker that cannot be read is reported when its disk is added.
       let marker = try await readUnlessStalled { try? DiskMarker(at: path, in: LocalFileSystem()) }
       guard let found = marker??.clusterID, found != cluster else { continue }

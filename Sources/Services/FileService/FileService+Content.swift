@@ -263,15 +263,24 @@ extension FileService {
   private func writeChunks(_ buffer: StripeBuffer, of stripe: NewStripe) async throws(ChunkError)
     -> StoredStripe
   {
-    let stored: StoredStripe
-    do { stored = try await chunks.write(buffer.pieces, of: stripe) } catch {
-      guard case .placement = error, chunks.disks.contains(where: \.isFull) else { throw error }
-      await removeUnused()
-      stored = try await chunks.write(buffer.pieces, of: stripe)
+    var hasRemovedUnused = false
+    while true {
+      let purges = state.withLock { $0.purges }
+      do {
+        let stored = try await chunks.write(buffer.pieces, of: stripe)
+        counters.writtenBytes.add(buffer.count, ordering: .relaxed)
+        if !stored.lostChunks.isEmpty { counters.degradedWrites.add(1, ordering: .relaxed) }
+        return stored
+      } catch {
+        guard case .placement = error else { throw error }
+        if !hasRemovedUnused && chunks.disks.contains(where: { $0.isFull(for: buffer.count) }) {
+          await removeUnused()
+          hasRemovedUnused = true
+        } else if !(await makeSpace(forStripeOf: buffer.count, after: purges)) {
+          throw error
+        }
+      }
     }
-    counters.writtenBytes.add(buffer.count, ordering: .relaxed)
-    if !stored.lostChunks.isEmpty { counters.degradedWrites.add(1, ordering: .relaxed) }
-    return stored
   }
 
   /// The path that chunks record, for `recover`.

@@ -42,14 +42,17 @@ extension FileService {
     return !Task.isCancelled
   }
 
-  /// Removes deleted files whose time has passed, all of them if a disk is full, and chunks that nothing refers to.
+  /// Removes deleted files whose time has passed, and chunks that nothing refers to. While the disks have no space for a new
+  /// stripe, younger files go too.
   public func removeUnused() async {
     await reclaiming.lock()
     defer { reclaiming.unlock() }
-    let isFull = chunks.disks.contains(where: \.isFull)
-    await removeDeletedFiles(all: isFull)
+    await removeExpiredFiles()
     await checkpointer.run()
-    if isFull { await chunks.checkDisks() }
+    let coding = policies.standard
+    guard chunks.disks.contains(where: { $0.isFull(for: coding.stripeBytes) }) else { return }
+    await chunks.checkDisks()
+    while !hasSpace(for: coding), await purge(forStripesOf: coding.stripeBytes) { continue }
   }
 
   /// Commits everything that was written, and makes it durable.
@@ -103,29 +106,76 @@ extension FileService {
 
   // MARK: Deleted files
 
+  private static let deletedFilesPerPage = 500
+
   /// Removes files for good whose time has passed.
-  private func removeDeletedFiles(all: Bool) async {
+  private func removeExpiredFiles() async {
     // The next start may have to give one of them its name back.
-    if checkpointer.hasUnverifiedWrites && !all { return }
-    let kept = all ? 0 : Int64(configuration.deletedFilesKept.wholeNanoseconds / 1_000_000)
-    let until = time.wall.milliseconds - kept
-    let page = 500
+    if checkpointer.hasUnverifiedWrites || refusal != nil { return }
+    let until = time.wall.milliseconds - Int64(configuration.deletedFilesKept.wholeNanoseconds / 1_000_000)
     do {
       try await expireNames(until: until)
-      while !Task.isCancelled {
-        let files = try await read { queries throws(DatabaseError) in
-          try await queries.deletedFiles(until: until, maximum: page)
-        }
-        let closed = files.filter { openFile($0.inode) == nil }
-        if closed.isEmpty { return }
+      while case let files = try await closedDeletedFiles(until: until), !files.isEmpty, !Task.isCancelled {
         // Until the files that have replaced them are durable, a power failure may bring them back.
         try await checkpointer.sync()
-        try await removeDeleted(closed.map(\.inode))
+        try await removeDeleted(files.map(\.inode))
       }
     } catch {
       if Task.isCancelled { return }
       logger.error("removing deleted files failed", ["cause": .describing(error)])
     }
+  }
+
+  /// Lets deleted files give way to a stripe that has found no disks. Returns false if another attempt is in vain.
+  ///
+  /// - Parameter purges: their number before the failed attempt. The space of one purge serves all writers that wait.
+  func makeSpace(forStripeOf bytes: Int, after purges: Int) async -> Bool {
+    await reclaiming.lock()
+    defer { reclaiming.unlock() }
+    if state.withLock({ $0.purges != purges }) { return true }
+    guard chunks.disks.contains(where: { $0.isFull(for: bytes) }) else { return false }
+    return await purge(forStripesOf: bytes)
+  }
+
+  /// True unless full disks keep even the narrowest stripe from being stored.
+  private func hasSpace(for coding: StripeCoding) -> Bool {
+    let disks = chunks.disks
+    let width = chunks.placement.dataChunks(
+      upTo: coding.dataChunks, parityChunks: coding.parityChunks, contentBytes: coding.stripeBytes, on: disks)
+    return width != nil || !disks.contains { $0.isFull(for: coding.stripeBytes) }
+  }
+
+  /// Removes the oldest deleted files before their time, as many as make space for the stripes that can be under way. Returns
+  /// false if it has removed none. The caller holds `reclaiming`.
+  private func purge(forStripesOf bytes: Int) async -> Bool {
+    if refusal != nil || Task.isCancelled { return false }
+    do {
+      var needed = max(1, bytes) * configuration.encodedStripesMaximum
+      let files = try await closedDeletedFiles(until: time.wall.milliseconds).prefix { file in
+        defer { needed -= file.size }
+        return needed > 0
+      }
+      guard let last = files.last else { return false }
+      try await checkpointer.sync()
+      // This lets `restore` report the directories from which a part of a deletion is gone.
+      try await expireNames(until: last.deleted)
+      try await removeDeleted(files.map(\.inode))
+      logger.info("deleted files removed for lack of space", ["files": .int(files.count)])
+    } catch {
+      if !Task.isCancelled { logger.error("removing deleted files failed", ["cause": .describing(error)]) }
+      return false
+    }
+    await checkpointer.run()
+    await chunks.checkDisks()
+    state.withLock { $0.purges += 1 }
+    return true
+  }
+
+  /// Returns the oldest files that were deleted up to a time, in milliseconds since 1970, and are not open.
+  private func closedDeletedFiles(until time: Int64) async throws(FileOperationError) -> [DeletedFile] {
+    try await read { queries throws(DatabaseError) in
+      try await queries.deletedFiles(until: time, maximum: Self.deletedFilesPerPage)
+    }.filter { openFile($0.inode) == nil }
   }
 
   func removeDeleted(_ inodes: [InodeNumber]) async throws(FileOperationError) {

@@ -165,6 +165,36 @@ def test_full_disks_refuse_writes_and_harm_nothing(folder):
         finish(node, files)
 
 
+def test_only_the_oldest_deleted_files_give_way_and_only_when_space_is_needed(folder):
+    for number, size in enumerate(("2m", "16m", "16m")):
+        os.mkdir(f"{folder}/d{number}")
+        run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", f"{folder}/d{number}"])
+    with start(folder, 3, {"files.stripe": 64 << 10}) as node:
+        content = randbytes(1 << 20)
+        for number in range(12):
+            os.unlink(write(f"{folder}/mnt/deleted-{number}", content))
+        # The small disk is full. A deep check begins its search for orphans by removing what is unused.
+        node.files("verify", "--deep", code=None)
+        assert len(node.objects("restore")) == 12
+        write(f"{folder}/mnt/new", randbytes(7 << 20))
+        left = [file["path"] for file in node.objects("restore")]
+        assert 4 <= len(left) < 12 and set(left) == {f"/deleted-{number}" for number in range(12 - len(left), 12)}
+        node.files("restore", "/deleted-11")
+        assert node.retrieve("/deleted-11") == content
+
+
+def test_an_empty_mount_point_does_not_become_a_disk(folder):
+    os.mkdir(folder / "d1")
+    table = write(folder / "fstab", f"# disks\nLABEL=d1 {folder}/d1 ext4 nofail 0 2\n")
+    node = FilesNode.with_disks(folder, 3, {"files.data_chunks": 2, "files.parity_chunks": 1})
+    with_table = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/fstab && exec "$@"', table]
+    command = [*with_table, node.program, "files", "list", *node.arguments()]
+    assert "is not mounted" in run(command, cwd=folder, code=BAD_CONFIGURATION).stderr
+    assert not (folder / "d0").exists() and os.listdir(folder / "d1") == []
+    run(["mount", "-t", "tmpfs", "tmpfs", folder / "d1"])
+    run(command, cwd=folder)
+
+
 def test_each_close_reports_a_full_disk(folder):
     """The last close reports a full disk, even if that of a copy of the descriptor has done so."""
     os.mkdir(f"{folder}/small")
