@@ -156,17 +156,19 @@ public struct RemoteLog: Sendable {
   /// Subscribes to batches from `offset` on, the first of which may begin before it. After a lost connection
   /// the subscription continues without gaps and duplicates.
   ///
-  /// - Parameter lossesMaximum: consecutive failed calls without a batch before the error is thrown; nil for
-  ///   any number.
+  /// - Parameters:
+  ///   - lossesMaximum: consecutive failed calls without a batch before the error is thrown; nil for any number.
+  ///   - controlBatches: true to get the markers of transactions too. Nodes of earlier versions send none.
   public func subscribe(
-    to partition: PartitionID, from offset: LogOffset, lossesMaximum: Int? = nil
+    to partition: PartitionID, from offset: LogOffset, lossesMaximum: Int? = nil, controlBatches: Bool = false
   ) async throws(LogError) -> RemoteSubscription {
     // Checks the offset here, so that an invalid one is reported at once.
     let extent = try await extent(of: partition)
     guard offset >= extent.first && offset <= extent.end else {
       throw .offsetOutOfRange(partition, requested: offset, first: extent.first, end: extent.end)
     }
-    return RemoteSubscription(client, partition, from: offset, lossesMaximum: lossesMaximum)
+    return RemoteSubscription(
+      client, partition, from: offset, lossesMaximum: lossesMaximum, controlBatches: controlBatches)
   }
 
   // MARK: Positions

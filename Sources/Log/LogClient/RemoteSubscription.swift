@@ -11,6 +11,7 @@ public struct RemoteSubscription: Sendable {
   private let client: Varve_Log_V1_LogServiceClient
   private let partition: PartitionID
   private let lossesMaximum: Int?
+  private let controlBatches: Bool
   /// The offset of the next batch, or an offset inside it.
   public private(set) var nextOffset: LogOffset
   /// The end of the partition in the last response.
@@ -21,11 +22,12 @@ public struct RemoteSubscription: Sendable {
 
   init(
     _ client: Varve_Log_V1_LogServiceClient, _ partition: PartitionID, from offset: LogOffset,
-    lossesMaximum: Int?
+    lossesMaximum: Int?, controlBatches: Bool
   ) {
     self.client = client
     self.partition = partition
     self.lossesMaximum = lossesMaximum
+    self.controlBatches = controlBatches
     nextOffset = offset
     knownEnd = offset
   }
@@ -49,7 +51,7 @@ public struct RemoteSubscription: Sendable {
       if hasReceived && nextOffset >= knownEnd { return nil }
       if nextOffset >= knownEnd { responses = nil }
       try await receive()
-      hasReceived = true
+      hasReceived = losses == 0
     }
   }
 
@@ -108,6 +110,7 @@ public struct RemoteSubscription: Sendable {
     request.partition = UInt32(partition.index)
     request.from = .offset(nextOffset.value)
     request.form = .batches
+    request.controlBatches = controlBatches
     var options = GRPCCallOptions()
     options.limits.receivedMessageBytesMaximum = RemoteLog.messageBytesMaximum
     let call = try await client.tail(request, options)

@@ -199,7 +199,11 @@ extension LogRPCService {
       self.partition = partition
       self.rights = rights
       self.memory = memory
-      subscription = try await mapError { () throws(LogError) in try await partition.subscribe(from: start) }
+      var options = BatchReader.Options()
+      options.controlBatches = givesBatches && request.controlBatches
+      subscription = try await mapError { [options] () throws(LogError) in
+        try await partition.subscribe(from: start, options: options)
+      }
       position = subscription.nextOffset.value
       recordsLeft = request.recordsMaximum == 0 ? .max : request.recordsMaximum
       end = request.until == 0 ? .max : try LogOffset(request.until, field: "until").value
