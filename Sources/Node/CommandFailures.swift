@@ -158,7 +158,7 @@ extension CommandFailure {
       self.init(.inputOutput, error.description, hint: "`varve replay` builds new tables from the log")
     case .database(.storage), .database(.cannotOpen):
       self.init(.inputOutput, error.description)
-    case .database(.busy), .database(.overloaded), .database(.disconnected), .thread, .closed:
+    case .database(.busy), .database(.overloaded), .database(.disconnected), .thread, .unsynced, .closed:
       self.init(.temporary, error.description)
     default: self.init(.data, error.description)
     }

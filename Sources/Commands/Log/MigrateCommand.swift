@@ -25,10 +25,13 @@ struct MigrateCommand: DataCommand {
 
   var options = ConfigurationOptions()
   var direction = DomainEvents.Migration.toKafka
+  var acceptsLoss = false
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.argument("DIRECTION", \.direction, .choice, "to-kafka or from-kafka.")
+    arguments.flag(
+      "accept-loss", \.acceptsLoss, "Copy although a repair has removed events, and give up their effects.")
   }
 
   func execute(_ console: Console) async throws {
@@ -53,7 +56,7 @@ struct MigrateCommand: DataCommand {
     }
     let progress = MigrationProgressLines(console)
     defer { progress.stop() }
-    let report = try await DomainEvents.migrate(direction, domains, configuration) {
+    let report = try await DomainEvents.migrate(direction, domains, configuration, acceptsLoss: acceptsLoss) {
       progress.show($0, done: $1, of: $2)
     }
     progress.stop()

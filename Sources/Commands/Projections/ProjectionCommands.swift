@@ -53,7 +53,7 @@ struct ProjectionListCommand: DataCommand {
 
   private static func state(_ status: ProjectionAPI.Status) -> String {
     if let offset = status.stoppedAt { return "stopped at offset \(offset): \(status.cause ?? "")" }
-    if let loss = status.loss { return "stopped: \(loss)" }
+    if let reason = status.loss ?? status.cause { return "stopped: \(reason)" }
     if status.version == status.programVersion { return "ok" }
     return "outdated version \(status.version): `varve replay` builds version \(status.programVersion)"
   }

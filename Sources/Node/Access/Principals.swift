@@ -54,19 +54,55 @@ package final class Principals: Sendable {
 
   /// Revokes a principal. No port of this node serves it when this returns.
   func revoke(_ name: String, by grantor: Grantor) async throws {
-    let stored: [StoredPrincipal]
-    do { stored = try await refresh() } catch let error as QueryError {
-      guard case .outdated = error else { throw error }
-      throw CommandFailure(
-        .temporary, "\(name) has not been revoked: \(error)",
-        hint: "remove the cause, such as a full disk, and repeat the command")
+    do {
+      // A mistyped name must not create the topic.
+      guard try await refresh().contains(where: { $0.principal.name == name }) else {
+        throw AccessError.unknown(name)
+      }
+      try await commands().submit(.revoke(name: name, by: grantor))
+    } catch  where Self.isFullDiskOfTables(error) {
+      try await revokeWithoutTables(name, by: grantor)
     }
-    // A mistyped name must not create the topic.
-    guard stored.contains(where: { $0.principal.name == name }) else { throw AccessError.unknown(name) }
-    try await commands().submit(.revoke(name: name, by: grantor))
-    do { try await refresh() } catch QueryError.outdated {
+    do { try await refresh() } catch {
       // The revocation is durable, and in force without the tables.
-      return
+      if case QueryError.outdated = error { return }
+      guard Self.isFullDiskOfTables(error) else { throw error }
+    }
+  }
+
+  /// The log has reserved space, so it may take an event when the tables cannot.
+  private func revokeWithoutTables(_ name: String, by grantor: Grantor) async throws {
+    let (domain, projections) = (try AccessDomain(), try await features.running(ProjectionsFeature.self))
+    await mutex.lock()
+    defer { mutex.unlock() }
+    func append() async throws {
+      try await projections.engine.appendWithoutTables(to: domain) {
+        try AccessDomain.revocation(of: name, after: $0, by: grantor)
+      }
+      remove(name)
+    }
+    guard let service = projections.opened(domain.name) as? DomainService<AccessDomain> else {
+      return try await append()
+    }
+    try await service.withCommandsPaused(append)
+  }
+
+  private static func isFullDiskOfTables(_ error: any Error) -> Bool {
+    switch cause(of: error) {
+    case .database(let error), .migration(.database(let error)): error.isOutOfSpace
+    case .file(let error): error.isOutOfSpace
+    default: false
+    }
+  }
+
+  /// The failure of the engine behind an error that has certainly changed nothing.
+  private static func cause(of error: any Error) -> EngineError? {
+    switch error {
+    case let error as EngineError: error
+    case let error as LogError: .log(error)
+    case QueryError.outdated(_, let cause): cause
+    case CommandError<AccessError>.unavailable(let cause, isCertain: true): cause
+    default: nil
     }
   }
 
@@ -110,7 +146,7 @@ package final class Principals: Sendable {
         if Task.isCancelled { return }
         if lastCause != "\(error)" { logger.warning("reading principals failed", ["cause": .error(error)]) }
         lastCause = "\(error)"
-        health.state = .degraded(reason: "the principals of the log cannot be read: \(error)")
+        health.state = .degraded(reason: "\(AccessDomain.topicText) cannot be read: \(error)")
       }
       do { try await features.context.time.sleep(for: Self.retryInterval) } catch { return }
     }
@@ -122,7 +158,11 @@ package final class Principals: Sendable {
   private func load() async throws -> (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)? {
     await mutex.lock()
     defer { mutex.unlock() }
-    let loaded = try await read()
+    let loaded: (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)?
+    do { loaded = try await read() } catch {
+      if Self.cause(of: error)?.hidesEvents == true { removeAll() }
+      throw error
+    }
     let stored = loaded?.principals ?? []
     var key = knownKey.withLock { $0 }
     do { if key == nil && !stored.isEmpty { key = try await readKey() } } catch {
@@ -161,12 +201,24 @@ package final class Principals: Sendable {
   ) async throws {
     var feed = try events(revokedThrough.withLock { $0 } ?? end)
     while feed.position.next < end.next {
-      for case .revoked(let event) in try await feed.nextAppended() {
-        let others = rules.principals.all.filter { $0.source == .log && $0.name != event.name }
-        rules.principals.replace(.log, with: others)
+      do {
+        for case .revoked(let event) in try await feed.nextAppended() { remove(event.name) }
+      } catch {
+        if !Task.isCancelled { removeAll() }
+        throw error
       }
     }
     revokedThrough.withLock { $0 = end }
+  }
+
+  /// For events that this node cannot get, since they may have revoked any principal.
+  private func removeAll() {
+    rules.owners.setRead(.principals, false)
+    rules.principals.replace(.log, with: [])
+  }
+
+  private func remove(_ name: String) {
+    rules.principals.replace(.log, with: rules.principals.all.filter { $0.source == .log && $0.name != name })
   }
 
   private func warn(ofLocked names: Set<String>) {

@@ -90,13 +90,15 @@ package enum DomainEvents {
   /// - Parameters:
   ///   - loop: runs connections, and blocking reads on its pool.
   ///   - hint: for a missing log.
+  ///   - writer: the node's own log, if this process has it open.
   package static func read<Result: Sendable>(
     _ configuration: NodeConfiguration, on loop: EventLoop, hint: String = LogDirectories.creationHint,
+    writer: EventLog? = nil,
     _ body: (any EventSource) async throws -> Result
   ) async throws -> Result {
     guard let log = try configuration.connectToLog(on: loop, logger: .disabled) else {
       let log = try configuration.logDirectories.openForReading(hint: hint)
-      return try await body(DirectoryEventSource(log, pool: loop.pool))
+      return try await body(DirectoryEventSource(log, pool: loop.pool, writer: writer))
     }
     return try await log.connected { try await body(log.events) }
   }
@@ -112,6 +114,7 @@ package enum DomainEvents {
   /// - Returns: the number of copied events for each topic.
   package static func migrate(
     _ direction: Migration, _ domains: [any Projection], _ configuration: NodeConfiguration,
+    acceptsLoss: Bool,
     progress: @escaping @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
   ) async throws -> [(topic: TopicName, events: Int)] {
     let data = configuration.dataPath
@@ -121,7 +124,9 @@ package enum DomainEvents {
       return try await kafka.connected {
         let (source, target): (any DomainLog, any DomainLog) =
           direction == .toKafka ? (log, kafka) : (kafka, log)
-        let report = try await LogMigration(from: source, to: target, progress: progress).run(domains)
+        let report = try await LogMigration(
+          from: source, to: target, acceptsLoss: acceptsLoss, progress: progress
+        ).run(domains)
         if direction == .toKafka { try kafka.mark(data) } else { try KafkaEngineMarker(data: data).remove() }
         return report
       }

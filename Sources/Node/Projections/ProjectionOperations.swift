@@ -23,6 +23,7 @@ package enum ProjectionOperations {
     "List the projections with position, lag and last error.",
     example: ListRequest(), isAlwaysAvailable: true
   ) { request, call in
+    let running = call.node.serving?.started(ProjectionsFeature.self)?.engine.statuses ?? []
     let statuses = try await StoredProjections.with(call, awaitsNode: false) { stored in
       var statuses: [ProjectionAPI.Status] = []
       for projection in try Features.projections {
@@ -30,7 +31,10 @@ package enum ProjectionOperations {
           try await stored.models.hasTopic(of: projection, in: stored.log)
         else { continue }
         let status = try await stored.status(of: projection, generation)
-        statuses += status.parts.map { ProjectionAPI.Status($0, of: status) }
+        for part in status.parts {
+          let live = running.first { $0.projection == projection.name && $0.partition == part.partition }
+          statuses.append(ProjectionAPI.Status(part, of: status, running: live?.lastError))
+        }
       }
       return statuses
     }
@@ -316,8 +320,9 @@ struct StoredProjections {
     }
     let configuration = call.node.configuration
     let storage = try ReadModelStorage(configuration)
+    let writer = call.node.serving?.started(LogFeature.self)
     return try await TemporaryEventLoop.with { loop in
-      try await DomainEvents.read(configuration, on: loop) { log in
+      try await DomainEvents.read(configuration, on: loop, writer: writer) { log in
         try await storage.with(access, on: loop) {
           try await body(StoredProjections(log: log, models: $0, loop: loop))
         }

@@ -100,16 +100,7 @@ package final class OpenProjections: Sendable {
   package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
     -> DomainService<Decider>
   {
-    try await service(domain.name) {
-      do throws(EngineError) {
-        return try await engine.open(domain, isShared: isShared)
-      } catch {
-        guard leader != nil, case .log(.notAllowed(let reason)) = error else { throw error }
-        throw CommandFailure(
-          .permission, "the followed node refuses to open \(domain.name): \(reason)",
-          hint: "access.tokens of that node must give follow.token the right node")
-      }
-    }
+    try await service(domain.name) { try await engine.open(domain, isShared: isShared) }
   }
 
   /// Opens a projection without commands, wherever its events are.
@@ -160,14 +151,20 @@ package final class OpenProjections: Sendable {
   fileprivate var health: HealthState {
     var reasons = unavailability.withLock { $0 }.map { [Self.describe(unavailability: $0)] } ?? []
     for status in engine.statuses {
-      if let error = status.lastError {
-        reasons.append("\(status.projection), \(status.partition): \(error)")
+      if let error = status.lastError, !isOutageOfLeader(status) {
+        reasons.append("\(status.projection), \(status.partition): \(explain(error))")
       } else if status.backlog > 0 {
         reasons.append(
           "\(status.projection), \(status.partition): catching up, \(status.backlog) events left")
       }
     }
     return reasons.isEmpty ? .ready : .notReady(reason: reasons.joined(separator: "; "))
+  }
+
+  /// A follower goes on answering queries without its leader, whether or not a command has met the outage.
+  private func isOutageOfLeader(_ status: ProjectionPartitionStatus) -> Bool {
+    guard leader != nil, case .log(.remote) = status.lastError else { return false }
+    return !status.isOutdated
   }
 
   fileprivate static func describe(unavailability error: any Error) -> String {
@@ -182,8 +179,13 @@ package final class OpenProjections: Sendable {
     case .lost, .ahead:
       let advice = context.provided(RecoveryAdvice.self).filter { $0.projections.contains(name) }
       return ([waiting] + advice.map(\.text) + ["\(error)"]).joined(separator: ": ")
-    default: return "\(waiting): \(error)"
+    default: return "\(waiting): \(explain(error))"
     }
+  }
+
+  private func explain(_ error: any Error) -> String {
+    guard leader != nil, case .log(.notAllowed(let reason)) = error as? EngineError else { return "\(error)" }
+    return "the followed node rejects follow.token, which needs the right node there: \(reason)"
   }
 }
 

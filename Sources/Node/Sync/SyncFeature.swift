@@ -162,7 +162,7 @@ struct SyncFeature: NodeFeature {
     }
   }
 
-  /// Notifies subscribers of new events. After an error of another node's log it resumes at the same position.
+  /// Notifies subscribers of new events. After an error of the log, such as a rejected token, it resumes at the same position.
   private func notify(_ notifier: ChangeNotifier, _ scope: FeatureScope) async throws {
     var notifier = notifier
     while !Task.isCancelled {
@@ -171,7 +171,7 @@ struct SyncFeature: NodeFeature {
       } catch {
         // The engine closes the spaces when the node stops.
         if Task.isCancelled || error == .closed { return }
-        guard case .log(.remote) = error else { throw error }
+        guard case .log = error else { throw error }
         scope.logger.warning("change feed unavailable, retrying", ["cause": .error(error)])
         try await scope.time.sleep(for: .seconds(1))
       }

@@ -49,14 +49,36 @@ public struct AccessDomain: Domain {
       let event = Varve_Access_V1_PrincipalAdded(principal, salt: salt, actor: grantor.name)
       return .accepted([NewEvent(.added(event), about: principal.name)], reply: Reply())
     case .revoke(let name, let grantor):
-      guard let principal = existing.first(where: { $0.name == name }) else {
-        return .refused(.unknown(name))
+      do {
+        return .accepted([try Self.revocation(of: name, among: existing, by: grantor)], reply: Reply())
+      } catch {
+        return .refused(error)
       }
-      if let excess = grantor.excess(of: principal) { return .refused(.exceedsGrantor(excess)) }
-      var event = Varve_Access_V1_PrincipalRevoked()
-      (event.name, event.actor) = (name, grantor.name)
-      return .accepted([NewEvent(.revoked(event), about: name)], reply: Reply())
     }
+  }
+
+  /// Decides a revocation on all events so far, for the time in which the tables cannot be written.
+  public static func revocation(of name: String, after events: [AccessEvent], by grantor: Grantor)
+    throws(AccessError) -> NewEvent<AccessEvent>
+  {
+    var existing: [String: Principal] = [:]
+    for event in events {
+      switch event {
+      case .added(let added): existing[added.name] = Principal(rightsOf: added)
+      case .revoked(let revoked): existing[revoked.name] = nil
+      }
+    }
+    return try revocation(of: name, among: Array(existing.values), by: grantor)
+  }
+
+  private static func revocation(of name: String, among existing: [Principal], by grantor: Grantor)
+    throws(AccessError) -> NewEvent<AccessEvent>
+  {
+    guard let principal = existing.first(where: { $0.name == name }) else { throw .unknown(name) }
+    if let excess = grantor.excess(of: principal) { throw .exceedsGrantor(excess) }
+    var event = Varve_Access_V1_PrincipalRevoked()
+    (event.name, event.actor) = (name, grantor.name)
+    return NewEvent(.revoked(event), about: name)
   }
 }
 

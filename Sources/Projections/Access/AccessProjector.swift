@@ -44,9 +44,28 @@ extension Varve_Access_V1_PrincipalAdded {
   }
 }
 
+extension Principal {
+  /// Leaves out the secret. Only the highest right may revoke a right that this version does not know.
+  init(rightsOf event: Varve_Access_V1_PrincipalAdded) {
+    self.init(event.right.permission ?? .node, name: event.name)
+    topics = event.topics.isEmpty ? nil : event.topics
+    groups = event.groups.isEmpty ? nil : event.groups
+    transactionalIDs = event.transactionalIds.isEmpty ? nil : event.transactionalIds
+    certificate = event.certificate.isEmpty ? nil : event.certificate
+    subject = event.subject.isEmpty ? nil : event.subject
+    let user = event.files
+    let right = user.right.permission ?? .manage
+    if right != .none { files = Files(right, user: user.uid, group: user.gid, groups: user.gids) }
+  }
+}
+
 extension Varve_Access_V1_Right {
   /// The permissions by their numbers in events and tables.
   fileprivate static let permissions: [LogAccess.Permission] = [.none, .read, .append, .manage, .node]
+
+  fileprivate var permission: LogAccess.Permission? {
+    Self.permissions.indices.contains(Int(number)) ? Self.permissions[Int(number)] : nil
+  }
 
   fileprivate init(_ permission: LogAccess.Permission) {
     self.init(number: Int32(Self.permissions.firstIndex(of: permission) ?? 0))

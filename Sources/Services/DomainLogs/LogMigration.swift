@@ -13,6 +13,7 @@ package struct LogMigration {
 
   private let source: any EventSource
   private let target: any DomainLog
+  private let acceptsLoss: Bool
   private let progress: @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
 
   /// The number of copied events for each topic.
@@ -20,11 +21,12 @@ package struct LogMigration {
 
   /// - Parameter progress: is called with offsets of the source.
   package init(
-    from source: any DomainLog, to target: any DomainLog,
+    from source: any DomainLog, to target: any DomainLog, acceptsLoss: Bool,
     progress: @escaping @Sendable (_ topic: TopicName, _ done: Int64, _ total: Int64) -> Void
   ) {
     self.source = source.events
     self.target = target
+    self.acceptsLoss = acceptsLoss
     self.progress = progress
   }
 
@@ -61,7 +63,9 @@ package struct LogMigration {
   /// Copies what the target lacks. Returns the number of events.
   private func copy(_ partition: PartitionID) async throws -> Int {
     var existing = try await EventStream(partition, of: target.events)
-    var events = try await EventStream(partition, of: source)
+    // The copy has other offsets, so nobody could see there that events are missing.
+    let hasHistory = try await source.history(of: partition) != nil
+    var events = try await EventStream(partition, of: source, refusesGaps: hasHistory && !acceptsLoss)
     let total = try await source.extent(of: partition).end.value
     while let found = try await existing.next() {
       guard let event = try await events.next() else { throw Self.difference(partition, nil, found) }
@@ -143,8 +147,12 @@ extension EventSource {
 private struct EventStream {
   private var subscription: any EventSubscription
   private var waiting: [StoredRecord] = []
+  private let partition: PartitionID
+  private let refusesGaps: Bool
+  private var nextOffset = LogOffset.zero
 
-  init(_ partition: PartitionID, of source: any EventSource) async throws {
+  init(_ partition: PartitionID, of source: any EventSource, refusesGaps: Bool = false) async throws {
+    (self.partition, self.refusesGaps) = (partition, refusesGaps)
     subscription = try await source.subscribe(
       to: partition, from: try await source.extent(of: partition).first)
   }
@@ -153,6 +161,12 @@ private struct EventStream {
   mutating func next() async throws -> StoredRecord? {
     while waiting.isEmpty {
       guard let batch = try await subscription.nextIfAny() else { return nil }
+      if refusesGaps, let gap = batch.gap(from: nextOffset) {
+        throw CommandFailure(
+          .data, "\(EventLoss.gap(partition, gap))",
+          hint: "restore the complete log, or give up those events with --accept-loss")
+      }
+      nextOffset = LogOffset(batch.header.nextOffset)
       if batch.header.attributes.isControl { continue }
       waiting = try batch.records().reversed()
     }

@@ -102,7 +102,7 @@ package struct RemoteEventSource: EventSource {
   package func subscribe(
     to partition: PartitionID, from offset: LogOffset
   ) async throws(LogError) -> any EventSubscription {
-    try await log.subscribe(to: partition, from: offset, lossesMaximum: lossesMaximum)
+    try await log.subscribe(to: partition, from: offset, lossesMaximum: lossesMaximum, controlBatches: true)
   }
 
   package func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {

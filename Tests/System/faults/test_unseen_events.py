@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import shutil
 import uuid
 
 import cbor2
@@ -9,11 +10,14 @@ import pytest
 from confluent_kafka import Producer
 
 from ..clients.sync_client_peer import compressed
+from ..files.client import Client as FilesClient
+from ..files.files_node import BAD_DATA, FilesNode
 from ..harness import PATIENCE, Node, free_port, run
 from ..sync.accounts import IdentityProvider
 from .sweep_grpc import Log
 from .test_principals import access, api
 from .test_sync_server import Client, Server
+from .test_tables import CODING
 from .test_topics import fill_disk
 
 TEMPORARY_FAILURE = 75
@@ -30,17 +34,61 @@ def test_a_revocation_holds_while_its_tables_are_on_a_full_disk(folder):
         mount_small_disk(node)
         node.run("log", "topic", "create", "jobs")
         node.start()
-        anna, ben = (access(node, "add", name, "--right=manage") for name in ("anna", "ben"))
+        anna, ben, carl = (access(node, "add", name, "--right=manage") for name in ("anna", "ben", "carl"))
+        access(node, "add", "follower", "--right=node")
         fill_disk(node.data / "filler")
         assert access(node, "revoke", "anna") == "revoked anna"
         assert [api(node, token, path="/topics")[0] for token in (anna, ben)] == [401, 200]
         assert "disk is full" in access(node, "list", code=TEMPORARY_FAILURE)
-        assert "ben has not been revoked" in access(node, "revoke", "ben", code=TEMPORARY_FAILURE)
+        assert "disk is full" in node.run("projections", "list").stdout
+        assert access(node, "revoke", "carl") == "revoked carl"
+        assert [api(node, token, path="/topics")[0] for token in (carl, ben)] == [401, 200]
+        assert [api(node, ben, "DELETE", f"/access/{name}")[0] for name in ("follower", "anna")] == [403, 404]
         node.run("status", code=3)
         node.run("log", "topic", "delete", "jobs", "--yes")
         (node.data / "filler").unlink()
         node.wait_until("the tables", lambda: api(node, ben)[0] == 200)
-        assert "anna" not in access(node, "list")
+        assert [entry["name"] for entry in api(node, ben)[1]["items"]] == ["ben", "follower"]
+        node.run("replay", "--verify")
+
+
+def give_foreign_events(node, write):
+    """Fills the topic `cluster` with what a Kafka client writes to `jobs`, as earlier releases let it do directly."""
+    address = f"127.0.0.1:{free_port()}"
+    with Node(node.folder, {"kafka.listen": address, "access.anonymous": "manage"}) as broker:
+        broker.run("log", "topic", "create", "jobs")
+        broker.start()
+        write(address)
+        broker.stop()
+    shutil.rmtree(node.data / "projections")
+    for path in (node.data / "log/jobs-0").iterdir():
+        if path.name not in ("topic", "partition.metadata"):
+            shutil.copy(path, node.data / "log/cluster-0")
+
+
+def test_an_event_with_a_zero_byte_stops_its_projection_visibly(folder):
+    def write(address):
+        producer = Producer({"bootstrap.servers": address})
+        producer.produce("jobs", b"", headers={"ce_type": b"a\0b"})
+        assert producer.flush(PATIENCE) == 0
+
+    with Node(folder) as node:
+        give_foreign_events(node, write)
+        node.start()
+        assert "stopped at offset 0" in node.run("projections", "list").stdout
+        assert "varve projections skip" in node.run("replay", "--verify", code=BAD_DATA).stderr
+        assert "lack the newest events" in node.run("cluster", "status", code=TEMPORARY_FAILURE).stderr
+        node.run("projections", "skip", "cluster", "--offset=0", "--reason", "a test")
+        node.wait_until("the node to be ready", node.is_ready)
+        node.run("replay", "--verify")
+
+
+def test_a_verification_does_not_take_unsynced_events_for_lost(folder):
+    with FilesNode.with_disks(folder, 3, CODING | {"files.checkpoint_interval": "1h"}).start() as node:
+        node.run("log", "topic", "alter", "files", "--flush-interval=1h")
+        with FilesClient(node, "local") as client:
+            client.Mkdir(parent=1, name=b"folder", mode=0o755)
+            node.run("replay", "--verify", "--projection=files")
 
 
 @pytest.mark.needs("root")

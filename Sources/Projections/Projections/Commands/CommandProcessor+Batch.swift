@@ -102,7 +102,8 @@ extension CommandProcessor {
         case .log(.conflict(_, _, let next)):
           // Another process has appended: its events are applied first.
           do throws(EngineError) {
-            try await applyEvents(through: next.value)
+            try await awaitSync()
+            try await catchUp(through: partition.isShared ? next.value : nil)
           } catch {
             refuse(commands, error)
             return error
@@ -142,18 +143,6 @@ extension CommandProcessor {
   private func yieldToRemoteWriters() async throws(EngineError) {
     do throws(LogError) { try await partition.yieldAppendTurn() } catch { throw .log(error) }
     try await applyRemoteEvents()
-  }
-
-  /// Applies the events that other processes are known to have appended.
-  func applyRemoteEvents() async throws(EngineError) { try await applyEvents(through: remoteEnd) }
-
-  private func applyEvents(through end: Int64) async throws(EngineError) {
-    try await awaitSync()
-    if partition.isShared {
-      try await follower.value.catchUp(through: end)
-    } else {
-      try await follower.value.catchUp()
-    }
   }
 
   private func resolveHalves(of commands: [PendingCommand]) async -> EngineError? {

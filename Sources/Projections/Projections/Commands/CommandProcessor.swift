@@ -52,6 +52,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     var refusal: EngineError?
     /// The offset after the last event known to be appended by other processes.
     var remoteEnd: Int64 = 0
+    /// True after a failure to track those events, until the processor has tried to read them itself.
+    var hasLostTrack = false
     var isClosing = false
   }
 
@@ -121,23 +123,25 @@ final class CommandProcessor<Decider: Domain>: Sendable {
     return try answer.get()
   }
 
-  /// The offset after the last event known to be appended by other processes.
-  var remoteEnd: Int64 { state.withLock { $0.remoteEnd } }
-
   /// Waits for commands, and dequeues one batch. Returns an empty batch if there are remote events to apply,
   /// and nil once the processor is closed and the queue empty.
   private func nextBatch() async -> [PendingCommand]? {
     while true {
       let next = follower.value.next
       let (batch, hasRemoteEvents, isClosing) = state.withLock { state in
-        (state.commandQueue.take(limits.commandsPerBatch), state.remoteEnd > next, state.isClosing)
+        (
+          state.commandQueue.take(limits.commandsPerBatch), state.remoteEnd > next || state.hasLostTrack,
+          state.isClosing
+        )
       }
       if !batch.isEmpty { return batch }
       if isClosing { return nil }
       if hasRemoteEvents || pendingAppends.value.failure != nil { return [] }
       await suspend { (waiter: Waiter<Void>) in
         let mustWait = state.withLock { state in
-          if !state.commandQueue.isEmpty || state.isClosing || state.remoteEnd > next { return false }
+          if !state.commandQueue.isEmpty || state.isClosing || state.remoteEnd > next || state.hasLostTrack {
+            return false
+          }
           state.idle = waiter
           return true
         }
@@ -171,7 +175,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       do throws(EngineError) {
         try await appendLost()
         try await awaitSync()
-        try await follower.value.catchUp()
+        try await catchUp()
         retryState = nil
         // The tables are up to date.
         acceptCommands()
@@ -207,6 +211,10 @@ final class CommandProcessor<Decider: Domain>: Sendable {
         logger.warning(
           "log subscription failed",
           ["partition": .string(partition.id.description), "cause": .error(error)])
+        state.withLock { state in
+          state.hasLostTrack = true
+          return state.idle.take()
+        }?.resume()
         do { try await time.sleep(for: Self.observingPause) } catch { return }
       }
     }
@@ -219,24 +227,30 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   func begin() async {
     await follower.value.store.loop.run { [self] in
       do throws(EngineError) {
-        try await follower.value.catchUp()
+        try await catchUp()
       } catch {
         damage.note(error)
         state.withLock { $0.refusal = error }
-        if case .database = error { await recordMissingEvents(because: error) }
       }
     }
   }
 
-  /// Keeps queries from tables that could not catch up. An earlier process may have acknowledged the events that they lack.
-  private func recordMissingEvents(because cause: EngineError) async {
+  /// Applies the events that other processes are known to have appended, or all if that is not known.
+  func applyRemoteEvents() async throws(EngineError) {
+    let end = state.withLock { exchange(&$0.hasLostTrack, with: false) ? nil : $0.remoteEnd }
+    try await awaitSync()
+    try await catchUp(through: end)
+  }
+
+  /// Applies events up to `end`, or all. If that fails, queries are kept from the tables, since the events that they lack may have
+  /// been acknowledged.
+  func catchUp(through end: Int64? = nil) async throws(EngineError) {
     let follower = follower.value
-    do {
-      let end = try await follower.source.extent(of: partition.id).end.value
-      follower.notifier.recordMissing(before: end, because: cause)
+    do throws(EngineError) {
+      if let end { try await follower.catchUp(through: end) } else { try await follower.catchUp() }
     } catch {
-      // The tables have failed at one event at least.
-      follower.notifier.recordMissing(before: follower.next + 1, because: cause)
+      if await follower.lacksEvents(after: error) { follower.notifier.recordMissing(because: error) }
+      throw error
     }
   }
 

@@ -15,6 +15,8 @@ public enum EngineError: FileErrorWrapper, Equatable, Sendable {
   case stopped(ProjectionFailure)
   /// The tables contain events that the log does not: they belong to another log, or the log lost its end.
   case ahead(PartitionID, tables: LogOffset, log: LogOffset)
+  /// The tables contain events that the log has not synced yet. It has all those that were durable.
+  case unsynced(PartitionID, tables: LogOffset, log: LogOffset)
   /// The log has lost events, and the projection's tables stay as they are until an operator decides.
   case lost(ProjectionName, EventLoss)
   /// The tables need events that the log has deleted, and no snapshot contains them.
@@ -57,6 +59,14 @@ extension EngineError {
     }
   }
 
+  /// True if the log may have events that this node cannot get. Unlike an outage, that does not pass by itself.
+  public var hidesEvents: Bool {
+    switch self {
+    case .lost, .behind, .log(.notAllowed), .log(.damaged): true
+    default: false
+    }
+  }
+
   var isAheadOfLog: Bool { if case .ahead = self { true } else { false } }
 
   /// Maps an error of reading the log from the tables' position.
@@ -84,6 +94,8 @@ extension EngineError: CustomStringConvertible {
       "stopped at \(failure); fix the program and restart, or skip the event with `varve projections skip`"
     case .ahead(let partition, let tables, let log):
       "the tables contain \(partition) up to offset \(tables), but the log ends at \(log): it has lost events, or is another one; restore the complete log, or give up those events with the option --accept-loss of `varve replay`"
+    case .unsynced(let partition, let tables, let log):
+      "the tables contain \(partition) up to offset \(tables), and the log is synced up to \(log) only: repeat the command when the node has synced it, and start the node if it is stopped"
     case .lost(let projection, let loss):
       "\(loss). The tables of \(projection) are left as they are. Restore the complete log, or give up the missing events: `varve replay --projection \(projection) --accept-loss` builds tables without them, and keeps the old ones"
     case .behind(let partition, let tables, let log):

@@ -24,7 +24,8 @@ public struct EventFeed<Event: DomainEvent>: Sendable {
     notifier = tables.notifier(start.partition)
     partition = start.partition
     next = start.next.value
-    reader = EventBatchReader(start.partition, of: source)
+    // The tables decide on gaps, and events are delivered once they contain them.
+    reader = EventBatchReader(start.partition, of: source, gaps: .passAll)
   }
 
   /// Waits for events, and returns those of one log batch, at least one. Throws `EngineError.log(.cancelled)`
@@ -40,7 +41,7 @@ public struct EventFeed<Event: DomainEvent>: Sendable {
   public var position: ConsistencyToken { ConsistencyToken(partition, next: LogOffset(next)) }
 
   /// Waits for the next batch of the log and returns its events, even if the tables lack them: for a change that must hold while
-  /// the tables cannot be written. An undecodable event is passed.
+  /// the tables cannot be written. Gaps and undecodable events are passed.
   public mutating func nextAppended() async throws(EngineError) -> [Event] {
     var batch = EventBatch<Event>(from: next)
     do {

@@ -10,13 +10,22 @@ struct EventReader<Event: DomainEvent> {
   /// The reader of the last event type, as consecutive events often share it.
   private var recent: (name: ByteBuffer, reader: EventTypes<Event>.Reader?)?
 
-  init(_ partition: PartitionID) { self.partition = partition }
+  private let gaps: GapRule
+
+  init(_ partition: PartitionID, gaps: GapRule) {
+    self.partition = partition
+    self.gaps = gaps
+  }
 
   /// Decodes the events of a record batch, from the output's next offset up to `end`. Events before an
-  /// undecodable one are included.
+  /// undecodable one, or before a gap, are included.
   mutating func read(_ batch: RecordBatch, into output: inout EventBatch<Event>, end: Int64 = .max) {
+    if let gap = batch.gap(from: LogOffset(output.next)), !gaps.passes(gap, partition) {
+      output.gap = gap
+      return
+    }
     do {
-      try take(batch, &output, end)
+      if !batch.header.attributes.isControl { try take(batch, &output, end) }
       // Compaction may have removed records at the end of the batch.
       output.next = min(max(output.next, batch.header.nextOffset), end)
     } catch {
@@ -123,6 +132,8 @@ public struct EventBatch<Event: Sendable>: Sendable {
   var next: Int64
   /// The first undecodable record, where reading stopped.
   var failure: EventError?
+  /// The offsets from `next` on that the log lacks, where reading stopped.
+  var gap: Range<LogOffset>?
 
   init(from first: Int64) {
     self.first = first
@@ -133,14 +144,16 @@ public struct EventBatch<Event: Sendable>: Sendable {
   var newestTime: Int64? { positions.last?.time }
 
   /// True if no record was read.
-  var isEmpty: Bool { next == first && failure == nil }
+  var isEmpty: Bool { next == first && !isStopped }
+
+  var isStopped: Bool { failure != nil || gap != nil }
 
   /// Clears the batch, and keeps its capacity.
   mutating func begin(at offset: Int64) {
     events.removeAll(keepingCapacity: true)
     positions.removeAll(keepingCapacity: true)
     engineRecords.removeAll(keepingCapacity: true)
-    (first, next, failure) = (offset, offset, nil)
+    (first, next, failure, gap) = (offset, offset, nil, nil)
   }
 
   /// Adds an engine record after the events so far.
@@ -175,14 +188,16 @@ enum EngineRecord: Sendable {
 struct EventBatchReader<Event: DomainEvent>: Sendable {
   private let partition: PartitionID
   private let source: any EventSource
+  private let gaps: GapRule
   private var subscription: (any EventSubscription)?
   /// The offset after the last batch that the subscription returned.
   private var position: Int64 = 0
   /// The largest gap that is skipped by reading; beyond it a new subscription is cheaper.
   private static var skippedMaximum: Int64 { 10_000 }
 
-  init(_ partition: PartitionID, of source: any EventSource) {
+  init(_ partition: PartitionID, of source: any EventSource, gaps: GapRule) {
     self.partition = partition
+    self.gaps = gaps
     self.source = source
   }
 
@@ -195,17 +210,17 @@ struct EventBatchReader<Event: DomainEvent>: Sendable {
     into output: inout EventBatch<Event>, maximum: Int, waiting: Bool, end: Int64 = .max
   ) async throws(LogError) {
     var subscription = try await takeSubscription(from: output.next)
-    var reader = EventReader<Event>(partition)
+    var reader = EventReader<Event>(partition, gaps: gaps)
     if waiting {
       let batch = try await subscription.next()
       reader.read(batch, into: &output, end: end)
     }
-    while output.failure == nil, output.events.count < maximum, output.next < end,
+    while !output.isStopped, output.events.count < maximum, output.next < end,
       let batch = try await subscription.nextIfAny()
     {
       reader.read(batch, into: &output, end: end)
     }
-    if output.failure == nil && output.next < end { self.subscription = subscription }
+    if !output.isStopped && output.next < end { self.subscription = subscription }
   }
 
   /// Reads from the output's next offset up to `end`, which the log must have reached, or until it has at
@@ -215,13 +230,13 @@ struct EventBatchReader<Event: DomainEvent>: Sendable {
   ) async throws(LogError) {
     if output.next - position > Self.skippedMaximum { subscription = nil }
     var subscription = try await takeSubscription(from: output.next)
-    var reader = EventReader<Event>(partition)
-    while output.failure == nil, output.events.count < maximum, output.next < end {
+    var reader = EventReader<Event>(partition, gaps: gaps)
+    while !output.isStopped, output.events.count < maximum, output.next < end {
       let batch = try await subscription.next()
       position = batch.header.nextOffset
       if position > output.next { reader.read(batch, into: &output) }
     }
-    if output.failure == nil { self.subscription = subscription }
+    if !output.isStopped { self.subscription = subscription }
   }
 
   /// Returns the current subscription, or a new one at `next`. The caller stores it again after a successful

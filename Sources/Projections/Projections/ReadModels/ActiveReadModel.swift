@@ -14,6 +14,7 @@ final class ActiveReadModel: Sendable {
   /// The event loop that writes the tables.
   let loop: EventLoop
   let skips: SkippedEvents
+  let gaps: GapRule
   /// The id of the projection's topic; nil if its log has none.
   let topicID: UUID?
   /// The ends of the log when the tables were opened.
@@ -29,13 +30,14 @@ final class ActiveReadModel: Sendable {
 
   init(
     _ storage: Storage, positions: [PartitionID: Int64], initialEnds: [PartitionID: LogOffset],
-    topicID: UUID?, skips: SkippedEvents, time: any TimeSource
+    topicID: UUID?, skips: SkippedEvents, gaps: GapRule, time: any TimeSource
   ) {
     self.initialEnds = initialEnds
     self.topicID = topicID
     current = LockedValue(storage)
     loop = storage.store.loop
     self.skips = skips
+    self.gaps = gaps
     self.time = time
     notifiers = positions.mapValues { PositionNotifier($0, time: time) }
   }
@@ -108,6 +110,7 @@ final class ActiveReadModel: Sendable {
   ) async throws(QueryError) -> Output {
     if let position {
       guard let notifier = notifiers[position.partition] else { throw .foreignPosition(position) }
+      if !acceptsOutdated, notifier.causeOfMissing?.hidesEvents == true { try requireCurrent() }
       guard await notifier.wait(for: position.next.value, timeout: timeout) else {
         try requireCurrent()
         throw .tooEarly(position, reached: LogOffset(notifier.next))
@@ -200,12 +203,12 @@ final class ActiveReadModel: Sendable {
     _ store: Store, _ projection: Applied, from source: any EventSource
   ) async throws(EngineError) -> [PartitionID: Int64] {
     var reached = try await ProjectionEngine.positions(in: store, of: partitions)
-    let (skips, time) = (skips, time)
+    let (skips, gaps, time) = (skips, gaps, time)
     for (partition, position) in reached {
       reached[partition] = try await loop.run { () throws(EngineError) in
         let follower = PartitionFollower(
           EventApplier(projection: projection, partition: partition), into: store, from: source,
-          skips: skips, notifier: PositionNotifier(position, time: time), time: time)
+          skips: skips, gaps: gaps, notifier: PositionNotifier(position, time: time), time: time)
         try await follower.catchUp()
         return follower.next
       }

@@ -25,9 +25,25 @@ extension EventLoss: CustomStringConvertible {
       "\(partition) had lost events that were applied, and may have others in their place now"
     case .replaced(let topic): "the topic \(topic) is not the one that the tables were computed from"
     case .gap(let partition, let offsets):
-      "new tables would lack the offsets \(offsets.lowerBound) to \(offsets.upperBound.value - 1) of \(partition), which a repair has removed"
+      "the tables would lack the offsets \(offsets.lowerBound) to \(offsets.upperBound.value - 1) of \(partition), which a repair has removed"
     }
   }
+}
+
+extension RecordBatch {
+  /// The offsets without records that a reader passes with this batch, if it has read all before `next`. A repair puts a batch
+  /// without records at the last offset of a lost end.
+  public func gap(from next: LogOffset) -> Range<LogOffset>? {
+    let end = LogOffset(header.recordCount == 0 ? header.nextOffset : header.baseOffset)
+    return next < end ? next..<end : nil
+  }
+}
+
+/// The decision whether a reader goes on after offsets that the log lacks.
+struct GapRule: Sendable {
+  static let passAll = GapRule { _, _ in true }
+
+  let passes: @Sendable (Range<LogOffset>, PartitionID) -> Bool
 }
 
 /// The part of a partition that a projection has applied and that the log has synced, so that no power failure can
@@ -36,42 +52,56 @@ public struct AppliedRange: Hashable, Sendable {
   var topicID: UUID
   /// The offset after the last such event.
   var end: Int64
-  /// An operator has accepted the loss of the gaps before this offset.
-  var acceptedEnd: Int64
+  /// The offsets whose loss an operator has accepted.
+  var acceptedGaps: KnownGaps
   /// The log was seen to end before `end`.
   var isLost = false
 
   /// `VAR1` and `LOST`.
   private static let (magic, magicOfLoss): (UInt32, UInt32) = (0x5641_5231, 0x4C4F_5354)
-  static let byteCount = 40
+  private static let bytesMinimum = 40
+  static let bytesMaximum = bytesMinimum + 16 * KnownGaps.rangesMaximum
 
-  init(topicID: UUID, end: Int64, acceptedEnd: Int64) {
+  init(topicID: UUID, end: Int64, acceptedGaps: KnownGaps = .none) {
     self.topicID = topicID
     self.end = end
-    self.acceptedEnd = acceptedEnd
+    // More gaps than the file can list are accepted as a whole.
+    let fits = acceptedGaps.ranges.count <= KnownGaps.rangesMaximum
+    self.acceptedGaps = fits ? acceptedGaps : KnownGaps([.zero..<LogOffset(end)])
   }
 
   /// The format of docs/reference/formats/read-models.md.
   public var bytes: [UInt8] {
-    var bytes = ByteBuffer(capacity: Self.byteCount)
+    var bytes = ByteBuffer(capacity: Self.bytesMinimum)
     bytes.append(bigEndian: isLost ? Self.magicOfLoss : Self.magic)
     topicID.append(to: &bytes)
     bytes.append(bigEndian: end)
-    bytes.append(bigEndian: acceptedEnd)
+    let gaps = acceptedGaps.ranges
+    bytes.append(bigEndian: gaps.first { $0.lowerBound == .zero }?.upperBound.value ?? 0)
+    for gap in gaps where gap.lowerBound != .zero {
+      bytes.append(bigEndian: gap.lowerBound.value)
+      bytes.append(bigEndian: gap.upperBound.value)
+    }
     bytes.append(bigEndian: bytes.withReadableBytes { CRC32C.checksum(of: $0) })
     return bytes.withReadableBytes { Array($0) }
   }
 
   /// Parses the format of `bytes`; nil for anything else.
   public init?(parsing found: [UInt8]) {
-    guard found.count == Self.byteCount else { return nil }
+    guard found.count >= Self.bytesMinimum else { return nil }
     func number(at start: Int) -> UInt64 { found[start..<start + 8].reduce(0) { $0 << 8 | UInt64($1) } }
+    func offset(at start: Int) -> Int64 { Int64(bitPattern: number(at: start)) }
+    let later = stride(from: 36, through: found.count - 20, by: 16).map {
+      (offset(at: $0), offset(at: $0 + 8))
+    }
+    let gaps = [(0, offset(at: 28))] + later
+    guard offset(at: 20) >= 0, gaps.allSatisfy({ 0 <= $0 && $0 <= $1 }) else { return nil }
     self.init(
-      topicID: UUID(high: number(at: 4), low: number(at: 12)), end: Int64(bitPattern: number(at: 20)),
-      acceptedEnd: Int64(bitPattern: number(at: 28)))
+      topicID: UUID(high: number(at: 4), low: number(at: 12)), end: offset(at: 20),
+      acceptedGaps: KnownGaps(gaps.map { LogOffset($0)..<LogOffset($1) }))
     isLost = number(at: 0) >> 32 == Self.magicOfLoss
     // The format is unique, so this also verifies the magic number and the checksum.
-    if bytes != found || end < 0 || acceptedEnd < 0 { return nil }
+    if bytes != found { return nil }
   }
 }
 
@@ -85,7 +115,7 @@ extension ReadModelDirectory {
   ) throws(EngineError) -> AppliedRange? {
     do {
       let content = try files.contents(
-        of: appliedFile(projection, partition), bytesMaximum: AppliedRange.byteCount)
+        of: appliedFile(projection, partition), bytesMaximum: AppliedRange.bytesMaximum)
       return AppliedRange(parsing: content.withReadableBytes { Array($0) })
     } catch .fileTooLarge {
       return nil
@@ -103,7 +133,7 @@ extension ReadModelDirectory {
     let path = appliedFile(projection, partition)
     let content = ByteBuffer(range.bytes)
     try EngineError.wrapFileErrors { () throws(FileError) in
-      guard let before, before.topicID == range.topicID, before.acceptedEnd == range.acceptedEnd,
+      guard let before, before.topicID == range.topicID, before.acceptedGaps == range.acceptedGaps,
         before.end < range.end, !range.isLost
       else { return try files.replace(atomically: path, with: content) }
       // An earlier end is still true after a power failure, so this frequent case needs neither a sync nor free space.
@@ -119,10 +149,15 @@ struct LossCheck {
   private struct Part {
     let applied: AppliedRange?
     let history: PartitionHistory?
+
+    func accepts(_ gap: Range<LogOffset>) -> Bool {
+      applied?.acceptedGaps.allow(gap.upperBound, after: gap.lowerBound) ?? false
+    }
   }
 
   let partitions: [PartitionID]
   private let projection: ProjectionName
+  private let needsCompleteTopic: Bool
   private let source: any EventSource
   private var parts: [PartitionID: Part] = [:]
 
@@ -130,6 +165,7 @@ struct LossCheck {
     of projection: some Projection, in models: any ReadModels, against source: any EventSource
   ) async throws(EngineError) {
     self.projection = projection.name
+    needsCompleteTopic = projection.needsCompleteTopic
     self.source = source
     partitions = try await source.partitionList(of: projection.topic)
     for partition in partitions {
@@ -147,6 +183,16 @@ struct LossCheck {
 
   /// True if the applied ranges are known, which tell lost events from those that were never durable.
   var hasAppliedRanges: Bool { parts.values.allSatisfy { $0.applied != nil } }
+
+  /// Passes the gaps that an operator has accepted. Missing offsets say nothing in a topic that may be compacted, or in a Kafka
+  /// cluster, whose client hides transactions that were aborted.
+  var gapRule: GapRule {
+    guard needsCompleteTopic, topicID != nil else { return .passAll }
+    return GapRule { [parts] gap, partition in parts[partition]?.accepts(gap) ?? false }
+  }
+
+  /// The gaps that the log itself lists. Only reading finds them all, since that list can be lost.
+  func listedGaps(of partition: PartitionID) -> [Range<LogOffset>] { parts[partition]?.history?.gaps ?? [] }
 
   /// Throws the error of a damaged partition.
   func requireIntactLog() throws(EngineError) {
@@ -187,10 +233,28 @@ struct LossCheck {
   /// Requires the events that tables at these positions have yet to apply.
   func requireEvents(after positions: [PartitionID: Int64]) throws(EngineError) {
     for (partition, part) in parts {
-      let start = max(positions[partition] ?? 0, part.applied?.acceptedEnd ?? 0)
-      if let gap = part.history?.gaps.first(where: { $0.upperBound.value > start }) {
+      let start = positions[partition] ?? 0
+      for gap in listedGaps(of: partition) where gap.upperBound.value > start && !part.accepts(gap) {
         throw .lost(projection, .gap(partition, gap))
       }
+    }
+  }
+}
+
+extension ReadModels {
+  /// Waits until the log has synced what a projection's tables contain. Only events that were durable once can be lost.
+  func awaitSync(
+    of positions: [PartitionID: LogOffset], in source: any EventSource, for projection: ProjectionName
+  ) async throws(EngineError) {
+    do {
+      try await source.awaitEnds(positions.mapValues(\.value))
+    } catch .ahead(let partition, let tables, let log) {
+      if !source.isOtherNode, let applied = try appliedRange(of: projection, in: partition),
+        applied.end <= log.value
+      {
+        throw .unsynced(partition, tables: tables, log: log)
+      }
+      throw .ahead(partition, tables: tables, log: log)
     }
   }
 }

@@ -46,8 +46,10 @@ final class PositionNotifier: Sendable {
     var ahead: Int64
     /// True if the log failed to sync the events before `ahead`.
     var isStalled = false
-    /// The end of the events that the log has and the tables could not take, with the reason.
-    var missing: (end: Int64, cause: EngineError)?
+    /// The reason why the tables cannot take the newest events of the log.
+    var missing: EngineError?
+    /// The end of those events, if it is known.
+    var missingEnd: Int64?
     var isClosed = false
     var serial: UInt64 = 0
     var waiting: [UInt64: Waiting] = [:]
@@ -57,7 +59,7 @@ final class PositionNotifier: Sendable {
   static let waitersMaximum = 65_536
 
   private let state: LockedValue<State>
-  /// Spares reads the lock while nothing is missing.
+  /// True while `missing` holds. It spares reads the lock.
   private let isBehind = Atomic(false)
   private let time: any TimeSource
 
@@ -77,8 +79,8 @@ final class PositionNotifier: Sendable {
     let reached = state.withLock { state -> [Waiter<Bool>] in
       state.next = max(state.next, next)
       if state.next >= state.ahead { state.isStalled = false }
-      if let missing = state.missing, state.next >= missing.end {
-        state.missing = nil
+      if let end = state.missingEnd, state.next >= end {
+        state.missingEnd = nil
         isBehind.store(false, ordering: .releasing)
       }
       let done = state.waiting.filter { $0.value.next <= state.next }
@@ -90,18 +92,22 @@ final class PositionNotifier: Sendable {
 
   // MARK: Tables behind the log
 
-  /// Records that the tables have failed to take the events before `end`. It holds until the position gets there.
-  func recordMissing(before end: Int64, because cause: EngineError) {
+  /// Records that the tables have failed to take events, or to learn of them. It holds until they have caught up.
+  ///
+  /// - Parameter end: the end of those events. A caller that waits for it can then read as soon as it is reached.
+  func recordMissing(before end: Int64? = nil, because cause: EngineError) {
     state.withLock { state in
-      if end <= state.next { return }
-      state.missing = (max(end, state.missing?.end ?? end), cause)
-      isBehind.store(true, ordering: .releasing)
+      state.missing = cause
+      state.missingEnd = cause.hidesEvents ? nil : end ?? state.missingEnd
     }
+    isBehind.store(true, ordering: .releasing)
   }
+
+  func recordCaughtUp() { isBehind.store(false, ordering: .releasing) }
 
   /// The reason why the tables lack events of the log; nil unless they have failed to take them.
   var causeOfMissing: EngineError? {
-    isBehind.load(ordering: .acquiring) ? state.withLock { $0.missing?.cause } : nil
+    isBehind.load(ordering: .acquiring) ? state.withLock { $0.missing } : nil
   }
 
   // MARK: Tables ahead of the log

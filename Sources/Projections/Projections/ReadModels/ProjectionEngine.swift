@@ -125,13 +125,36 @@ public final class ProjectionEngine: Sendable {
     service?.tables.skips.add(decision.partition, decision.offset.value)
   }
 
+  /// Decides on the events of a domain's log instead of its tables, and appends the result: for a short topic, and a change that
+  /// must be made while the tables cannot be written. If the domain is open, its commands must be paused.
+  ///
+  /// Throws `LogError.conflict` if another process has appended meanwhile.
+  public func appendWithoutTables<Decider: Domain>(
+    to domain: Decider, _ decide: ([Decider.Event]) throws -> NewEvent<Decider.Event>
+  ) async throws {
+    precondition(domain.needsCompleteTopic, "the first partition has all events")
+    let partition = try await log.appenders(of: domain.topic, isShared: false)[0]
+    var reader = EventBatchReader<Decider.Event>(partition.id, of: log.events, gaps: .passAll)
+    var past = EventBatch<Decider.Event>(from: 0)
+    while true {
+      try await reader.read(into: &past, maximum: .max, waiting: false)
+      guard let undecodable = past.failure.take() else { break }
+      past.next = undecodable.offset + 1
+    }
+    let new = try decide(past.events)
+    let now = max(time.wall.milliseconds, past.newestTime ?? .min)
+    let record = try EncodedCommand.record(new.key, new.event.message, at: now)
+    _ = try await partition.append([record], at: LogOffset(past.next))
+  }
+
   fileprivate func processor<Decider: Domain>(
     of domain: Decider, _ partition: any PartitionAppender, _ source: any EventSource,
     _ tables: ActiveReadModel
   ) -> CommandProcessor<Decider> {
     let follower = PartitionFollower(
       EventApplier(projection: domain, partition: partition.id), into: tables.store,
-      from: source, skips: tables.skips, notifier: tables.notifier(partition.id), time: time)
+      from: source, skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition.id),
+      time: time)
     var limits = CommandProcessor<Decider>.Limits()
     limits.commandQueue.total = configuration.commandsWaitingMaximum
     limits.commandQueue.perKey = configuration.commandsWaitingPerKeyMaximum
@@ -224,7 +247,7 @@ public final class ProjectionEngine: Sendable {
       return ActiveReadModel(
         ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
-        time: time)
+        gaps: check.gapRule, time: time)
     } catch let failure {
       // The original error is more relevant.
       do {
@@ -370,12 +393,12 @@ public final class ProjectionEngine: Sendable {
         guard let durable = log.segments == nil ? position : log.segments?.durableEnd(of: partition) else {
           continue
         }
-        var range = AppliedRange(topicID: topicID, end: min(position, durable).value, acceptedEnd: 0)
+        var range = AppliedRange(topicID: topicID, end: min(position, durable).value)
         if let before = try readModels.appliedRange(of: service.name, in: partition),
           before.topicID == topicID
         {
           // Earlier tables may have been further than these.
-          (range.end, range.acceptedEnd) = (max(range.end, before.end), before.acceptedEnd)
+          (range.end, range.acceptedGaps) = (max(range.end, before.end), before.acceptedGaps)
           range.isLost = before.isLost
         }
         try readModels.record(range, of: service.name, in: partition)

@@ -95,6 +95,8 @@ public struct ProjectionPartitionStatus: Equatable, Sendable {
   public let lag: Lag?
   /// The error that stops the projection; nil if it is running.
   public let lastError: EngineError?
+  /// True while queries fail because the tables lack events.
+  public let isOutdated: Bool
   /// The offsets that the tables still lack of those that the log had when they were opened.
   public let backlog: Int64
 }
@@ -130,6 +132,7 @@ extension RunningProjection {
           ProjectionPartitionStatus.Lag(
             events: max(0, end.value - position.value), time: tables.lag(of: partition, behind: end))
         }, lastError: damage ?? lastErrors[partition],
+        isOutdated: tables.notifier(partition).causeOfMissing != nil,
         backlog: max(0, (initialEnds[partition] ?? position).value - position.value))
     }
   }

@@ -129,15 +129,17 @@ extension Generation: CustomStringConvertible {
 /// neither migrates the tables nor applies events.
 public final class ReadOnlyModel: Sendable {
   public let generation: Generation
+  private let models: any ReadModels
   private let store: ReadOnlyStore
   private let source: (any EventSource)?
   private let partitions: [PartitionID]
 
   fileprivate init(
-    _ generation: Generation, _ store: ReadOnlyStore, _ source: (any EventSource)?,
+    _ generation: Generation, of models: any ReadModels, _ store: ReadOnlyStore, _ source: (any EventSource)?,
     _ partitions: [PartitionID]
   ) {
     self.generation = generation
+    self.models = models
     self.store = store
     self.source = source
     self.partitions = partitions
@@ -157,7 +159,7 @@ public final class ReadOnlyModel: Sendable {
     } catch {
       throw .database(error)
     }
-    try await source?.awaitEnds(positions.mapValues(\.value))
+    if let source { try await models.awaitSync(of: positions, in: source, for: generation.projection) }
     return output
   }
 
@@ -188,7 +190,7 @@ extension ReadModels {
     let store = try await openForReading(generation, on: loop, allowsLongQueries: false)
     do {
       try await store.requireMigrated([Schema("varve", EngineMigrations.migrations), projection.schema])
-      return ReadOnlyModel(generation, store, source, partitions)
+      return ReadOnlyModel(generation, of: self, store, source, partitions)
     } catch {
       do { try await store.close() } catch { throw .database(error) }
       throw .migration(error)

@@ -72,6 +72,12 @@ extension ReadModels {
       // Refusing here leaves no empty generation, which a later rebuild would resume instead of a snapshot.
       if start == .beginning && unfinished == nil { try check.requireEvents(after: [:]) }
     }
+    let passed = LockedValue<[PartitionID: [Range<LogOffset>]]>([:])
+    let hasHistory = check.topicID != nil
+    let accepting = GapRule { gap, partition in
+      if hasHistory { passed.withLock { $0[partition, default: []].append(gap) } }
+      return true
+    }
     var snapshots = start == .snapshot ? snapshotStore : nil
     while true {
       let generation: Generation
@@ -87,11 +93,15 @@ extension ReadModels {
         let store = try await open(generation, on: loop)
         positions = try await store.closing { () throws(EngineError) in
           if !acceptsLoss { try await store.requireUsable(for: projection, from: source, check) }
-          return try await Replay(projection, from: source).run(into: store, progress: progress)
+          return try await Replay(projection, from: source).stopping(
+            by: acceptsLoss ? accepting : check.gapRule
+          )
+          .run(into: store, progress: progress)
         }
       } catch {
         // The next attempt begins with less, and the last one with nothing.
         if !isEmpty && (error.isDamageOfTables || error.isAheadOfLog) { continue }
+        if start == .beginning, case .lost = error { try await drop(generation) }
         throw error
       }
       // Once the log has grown again, a snapshot with the lost events would look like a valid one.
@@ -99,8 +109,9 @@ extension ReadModels {
       try await makeCurrent(generation)
       if acceptsLoss, let topicID = check.topicID {
         for (partition, end) in positions {
+          let gaps = KnownGaps(passed.withLock { $0[partition] ?? [] } + check.listedGaps(of: partition))
           try record(
-            AppliedRange(topicID: topicID, end: end.value, acceptedEnd: end.value), of: name, in: partition)
+            AppliedRange(topicID: topicID, end: end.value, acceptedGaps: gaps), of: name, in: partition)
         }
       }
       return RebuiltTables(generation: generation, replaced: replaced, positions: positions)

@@ -10,6 +10,8 @@ public struct Replay<Replayed: Projection>: Sendable {
   private let source: any EventSource
   private let skips: SkippedEvents
   private let time: any TimeSource
+  /// Tables that are only inspected show whatever the log still has.
+  private var gaps = GapRule.passAll
 
   /// - Parameters:
   ///   - projection: the projection to build.
@@ -21,6 +23,12 @@ public struct Replay<Replayed: Projection>: Sendable {
     self.source = source
     self.time = time
     skips = try await SkippedEvents.load(of: projection.name, from: source)
+  }
+
+  func stopping(by rule: GapRule) -> Replay {
+    var replay = self
+    replay.gaps = rule
+    return replay
   }
 
   /// Replays into a store, which may be new or partially built.
@@ -64,7 +72,7 @@ public struct Replay<Replayed: Projection>: Sendable {
     _ partition: PartitionID, from position: Int64, to goal: Int64, into store: Store,
     _ progress: @escaping @Sendable (Int64) -> Void
   ) async throws(EngineError) -> Int64 {
-    let (projection, source, skips, time) = (projection, source, skips, time)
+    let (projection, source, skips, gaps, time) = (projection, source, skips, gaps, time)
     let reading: EventLoop
     do {
       reading = try EventLoop.start(name: "replay-\(projection.name)", pool: store.loop.pool, time: time)
@@ -77,9 +85,10 @@ public struct Replay<Replayed: Projection>: Sendable {
         try await store.loop.run { () throws(EngineError) in
           let follower = PartitionFollower(
             EventApplier(projection: projection, partition: partition), into: store, from: source,
-            skips: skips, notifier: PositionNotifier(position, time: time), time: time)
+            skips: skips, gaps: gaps, notifier: PositionNotifier(position, time: time), time: time)
           let ahead = ReadAhead<Replayed.Event>(
-            partition, of: source, on: reading, maximum: Self.eventsPerTransaction, end: goal)
+            EventBatchReader(partition, of: source, gaps: gaps), on: reading,
+            maximum: Self.eventsPerTransaction, end: goal)
           return try await Self.drive(follower, ahead, progress)
         })
     } catch {
@@ -193,8 +202,8 @@ struct ReadAhead<Event: DomainEvent> {
   ///   - loop: the event loop that reads.
   ///   - maximum: the number of events after which a buffer is full; the last log batch may exceed it.
   ///   - end: the offset before which reading stops.
-  init(_ partition: PartitionID, of source: any EventSource, on loop: EventLoop, maximum: Int, end: Int64) {
-    state = ThreadConfined(ReaderState(EventBatchReader(partition, of: source)))
+  init(_ reader: EventBatchReader<Event>, on loop: EventLoop, maximum: Int, end: Int64) {
+    state = ThreadConfined(ReaderState(reader))
     self.loop = loop
     self.maximum = maximum
     self.end = end
@@ -218,7 +227,7 @@ struct ReadAhead<Event: DomainEvent> {
 
 extension ReadModels {
   /// Verifies that a replay of the log gives the same tables as live processing did. It compares a snapshot,
-  /// and does not block a running node.
+  /// and does not block a running node. It throws if the tables could not take the events after them.
   public func verify(
     _ projection: some Projection, from source: any EventSource, on loop: EventLoop,
     progress: @escaping @Sendable (ReplayProgress) -> Void = { _ in }
@@ -230,7 +239,8 @@ extension ReadModels {
       throw .otherVersion(projection.name, tables: generation.version, program: projection.version)
     }
     let replay = try await Replay(projection, from: source)
-    let partitions = try await source.partitionList(of: projection.topic)
+    let check = try await LossCheck(of: projection, in: self, against: source)
+    let partitions = check.partitions
     let live = try await openForReading(generation, on: loop, allowsLongQueries: true)
     return try await live.closing { () throws(EngineError) in
       do throws(MigrationError) {
@@ -248,8 +258,13 @@ extension ReadModels {
         // Catches up before taking the snapshot, so that the snapshot is held only briefly.
         let positions = try await live.positions(of: partitions)
         try await replay.run(into: replayed, to: .positions(positions), progress: progress)
-        return try await live.compared(
-          projection, partitions, from: source, with: replayed, by: replay, progress)
+        let verification = try await live.compared(
+          projection, partitions, of: self, from: source, with: replayed, by: replay, progress)
+        // Tables that have stopped are equal to a replay up to their position.
+        if verification.holds {
+          try await replay.stopping(by: check.gapRule).run(into: replayed, progress: progress)
+        }
+        return verification
       }
     }
   }
@@ -270,7 +285,8 @@ extension ReadOnlyStore {
 
   /// Compares a snapshot of the tables with a replay up to the same positions.
   fileprivate func compared<Replayed: Projection>(
-    _ projection: Replayed, _ partitions: [PartitionID], from source: any EventSource,
+    _ projection: Replayed, _ partitions: [PartitionID], of models: any ReadModels,
+    from source: any EventSource,
     with replayed: Store, by replay: Replay<Replayed>,
     _ progress: @escaping @Sendable (ReplayProgress) -> Void
   ) async throws(EngineError) -> Verification {
@@ -279,7 +295,7 @@ extension ReadOnlyStore {
       outcome = try await read { tables throws(DatabaseError) in
         let positions = try await EngineTables.positions(of: partitions, tables)
         do throws(EngineError) {
-          try await source.awaitEnds(positions.mapValues(\.value))
+          try await models.awaitSync(of: positions, in: source, for: projection.name)
           try await replay.run(into: replayed, to: .positions(positions), progress: progress)
         } catch {
           return .failure(error)

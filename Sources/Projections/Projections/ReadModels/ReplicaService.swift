@@ -41,7 +41,7 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
         // Used on the store's loop only, by its own task.
         PartitionFollower(
           EventApplier(projection: projection, partition: partition), into: tables.store, from: source,
-          skips: tables.skips, notifier: tables.notifier(partition), time: time))
+          skips: tables.skips, gaps: tables.gaps, notifier: tables.notifier(partition), time: time))
       let task = tables.loop.spawn { [self] in await follow(follower.value) }
       tasks.withLock { $0.append(task) }
     }
@@ -63,7 +63,9 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
       do {
         while true {
           let before = follower.next
-          _ = try await follower.applyNext(waiting: true)
+          // A failure must end even if no new event arrives.
+          let isRecovering = retryState != nil || follower.notifier.causeOfMissing != nil
+          _ = try await follower.applyNext(waiting: !isRecovering)
           retryState = nil
           metrics.events.increment(by: UInt64(max(0, follower.next - before)))
           failures.withLock { $0[follower.partition] = nil }
@@ -71,6 +73,12 @@ public final class ReplicaService<Followed: Projection>: RunningProjection, Send
       } catch {
         if Task.isCancelled { return }
         if case .log(.closed) = error { return }
+        switch error {
+        // Readers that need these events wait for a position. The others can use the tables meanwhile.
+        case .stopped, .database: break
+        default:
+          if await follower.lacksEvents(after: error) { follower.notifier.recordMissing(because: error) }
+        }
         failures.withLock { $0[follower.partition] = error }
         tables.damage.note(error)
         var next = RetryState(error, after: retryState)

@@ -6,13 +6,20 @@ public import Runtime
 public struct DirectoryEventSource: EventSource {
   private let directory: LogDirectory
   private let pool: BlockingPool
+  private let writer: EventLog?
 
   /// - Parameters:
   ///   - directory: the log's directory.
   ///   - pool: runs the blocking reads.
-  public init(_ directory: LogDirectory, pool: BlockingPool) {
+  ///   - writer: the log, if this process has it open.
+  public init(_ directory: LogDirectory, pool: BlockingPool, writer: EventLog? = nil) {
     self.directory = directory
     self.pool = pool
+    self.writer = writer
+  }
+
+  public func sync(_ partition: PartitionID) async throws(LogError) {
+    try await writer?.partition(partition).sync()
   }
 
   public func extent(of partition: PartitionID) async throws(LogError) -> OffsetRange {
@@ -37,7 +44,8 @@ public struct DirectoryEventSource: EventSource {
     try await onPool { directory throws(LogError) in
       let inspector = try directory.partition(partition)
       return DirectorySubscription(
-        inspector: inspector, reader: try inspector.reader(from: .offset(offset)), pool: pool)
+        inspector: inspector,
+        reader: try inspector.reader(from: .offset(offset), options: .withControlBatches), pool: pool)
     }
   }
 

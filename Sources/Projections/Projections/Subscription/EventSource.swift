@@ -13,7 +13,8 @@ public protocol EventSource: Sendable {
   /// Returns the offset of the first record at or after a time, in milliseconds since 1970; the end if there
   /// is none.
   func offset(notBefore time: Int64, in partition: PartitionID) async throws(LogError) -> LogOffset
-  /// Returns the batches from `offset` on, the first of which may start before it.
+  /// Returns the batches from `offset` on, the first of which may start before it. A log with a history includes the markers of
+  /// transactions, so that an offset without a batch is one whose record is gone.
   func subscribe(to partition: PartitionID, from offset: LogOffset) async throws(LogError)
     -> any EventSubscription
   /// Returns the identity and the known losses of a partition; nil if the log cannot tell.
@@ -21,6 +22,16 @@ public protocol EventSource: Sendable {
   /// True for the log of another node. That node does not know how far this one has read, so after a loss it gives the same offsets
   /// to new events.
   var isOtherNode: Bool { get }
+  /// Makes a partition's written events durable, and thereby readable, if this process writes them.
+  func sync(_ partition: PartitionID) async throws(LogError)
+}
+
+extension BatchReader.Options {
+  static var withControlBatches: Self {
+    var options = Self()
+    options.controlBatches = true
+    return options
+  }
 }
 
 /// The facts that show whether a partition still has the events that it once had.
@@ -42,6 +53,7 @@ public struct PartitionHistory: Sendable {
 
 extension EventSource {
   public var isOtherNode: Bool { false }
+  public func sync(_ partition: PartitionID) async throws(LogError) {}
 
   public func contains(_ topic: TopicName) async throws(LogError) -> Bool {
     do { return try await partitions(of: topic) > 0 } catch .unknownTopic { return false }
@@ -84,6 +96,7 @@ extension EventSource {
         return try await requireEnds(positions)
       } catch .ahead(let partition, let tables, let log) {
         if time.monotonic >= deadline { throw .ahead(partition, tables: tables, log: log) }
+        do { try await sync(partition) } catch { throw .log(error) }
       }
       do { try await time.sleep(for: .milliseconds(1)) } catch {
         throw .log(.cancelled)
@@ -126,7 +139,11 @@ public struct LocalEventSource: EventSource {
   public func subscribe(
     to partition: PartitionID, from offset: LogOffset
   ) async throws(LogError) -> any EventSubscription {
-    try await log.partition(partition).subscribe(from: .offset(offset))
+    try await log.partition(partition).subscribe(from: .offset(offset), options: .withControlBatches)
+  }
+
+  public func sync(_ partition: PartitionID) async throws(LogError) {
+    try await log.partition(partition).sync()
   }
 
   public func history(of partition: PartitionID) async throws(LogError) -> PartitionHistory? {

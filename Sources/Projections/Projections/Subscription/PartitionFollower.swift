@@ -30,7 +30,7 @@ final class PartitionFollower<Applied: Projection> {
 
   init(
     _ applier: EventApplier<Applied>, into store: Store, from source: any EventSource,
-    skips: SkippedEvents,
+    skips: SkippedEvents, gaps: GapRule,
     notifier: PositionNotifier, time: any TimeSource
   ) {
     self.applier = applier
@@ -40,14 +40,14 @@ final class PartitionFollower<Applied: Projection> {
     self.notifier = notifier
     self.time = time
     next = notifier.next
-    reader = EventBatchReader(applier.partition, of: source)
+    reader = EventBatchReader(applier.partition, of: source, gaps: gaps)
   }
 
   // MARK: Reading
 
-  /// Applies events until the log's end, or up to `end`.
-  func catchUp(to end: Int64 = .max) async throws(EngineError) {
-    while next < end, try await applyNext(waiting: false, end: end) {}
+  /// Applies events until the log's end.
+  func catchUp() async throws(EngineError) {
+    while try await applyNext(waiting: false) {}
     reader.reset()
   }
 
@@ -66,15 +66,25 @@ final class PartitionFollower<Applied: Projection> {
   }
 
   /// Applies the next events in one transaction; false if there are none and `waiting` is false.
-  func applyNext(waiting: Bool, end: Int64 = .max) async throws(EngineError) -> Bool {
+  func applyNext(waiting: Bool) async throws(EngineError) -> Bool {
     var batch = EventBatch<Applied.Event>(from: next)
     do {
-      try await reader.read(into: &batch, maximum: eventsPerTransaction, waiting: waiting, end: end)
+      try await reader.read(into: &batch, maximum: eventsPerTransaction, waiting: waiting)
     } catch {
       throw cause(reading: error)
     }
     try await applyRead(batch)
+    if batch.isEmpty { notifier.recordCaughtUp() }
     return !batch.isEmpty
+  }
+
+  /// Returns true if a failure to catch up has left the tables without events of the log. While the log cannot be reached, they
+  /// count as complete.
+  func lacksEvents(after failure: EngineError) async -> Bool {
+    if failure.hidesEvents { return true }
+    guard case .log = failure else { return !failure.isAheadOfLog }
+    let extent = try? await source.extent(of: partition)
+    return extent.map { $0.end.value > next } ?? false
   }
 
   private func cause(reading error: LogError) -> EngineError {
@@ -100,12 +110,26 @@ final class PartitionFollower<Applied: Projection> {
   func apply(_ batch: EventBatch<Applied.Event>) async throws(EngineError) {
     if batch.next > next { try await commit(batch, next..<batch.next) }
     precondition(next >= batch.next, "after a commit the tables contain the whole batch")
+    // Another node that shares the tables may have applied the events before they were lost.
+    if let gap = batch.gap, try await !isApplied(gap) {
+      throw .lost(applier.projection.name, .gap(partition, gap))
+    }
     guard let failure = batch.failure else { return }
     if !skips.contains(partition, failure.offset) {
       throw try await stop(at: failure.offset, cause: failure.cause.description)
     }
     let skipped = EventBatch<Applied.Event>(from: failure.offset + 1)
     try await commit(skipped, failure.offset..<failure.offset + 1)
+  }
+
+  /// Returns true, and advances `next`, if the tables are beyond the beginning of a gap.
+  private func isApplied(_ gap: Range<LogOffset>) async throws(EngineError) -> Bool {
+    guard store.isShared else { return false }
+    let position = try await ProjectionEngine.positions(in: store, of: [partition])[partition] ?? 0
+    if position <= gap.lowerBound.value { return false }
+    advance(reached: position, time: nil)
+    reader.reset()
+    return true
   }
 
   // MARK: Writing
@@ -196,6 +220,8 @@ final class PartitionFollower<Applied: Projection> {
 
   /// Stores the failure at `offset`, and returns the error to throw.
   private func stop(at offset: Int64, cause: String) async throws(EngineError) -> EngineError {
+    // The cause may quote the event, and no store accepts a zero byte in a text.
+    let cause = cause.unicodeScalars.contains { $0 < " " && $0 != "\n" } ? Quoting.quoted(cause) : cause
     let failure = ProjectionFailure(
       partition: partition, offset: LogOffset(offset), cause: cause, time: time.wall.milliseconds)
     mayHaveFailure = true
@@ -283,7 +309,9 @@ struct RetryState {
     case .database(let error): return !error.isFaultOfRequest
     case .log, .file, .event, .thread: return true
     // The log of a node with shared tables may catch up.
-    case .ahead: return true
+    case .ahead, .unsynced: return true
+    // The followed node may get its complete log back.
+    case .lost(_, .gap): return true
     case .lost, .behind, .unsuitableTopic, .missingTopic, .otherVersion, .damagedCatalogue, .noSnapshots,
       .unknown, .migration, .closed:
       return false

@@ -83,7 +83,7 @@ public struct OperatorDecision: Hashable, Sendable {
     for partition in partitions {
       do {
         var events = EventBatch<OperatorEvent>(from: try await source.extent(of: partition).first.value)
-        var reader = EventBatchReader<OperatorEvent>(partition, of: source)
+        var reader = EventBatchReader<OperatorEvent>(partition, of: source, gaps: .passAll)
         try await reader.read(into: &events, maximum: .max, waiting: false)
         failure = failure ?? events.failure
         for case .skipped(let event) in events.events {

@@ -149,10 +149,11 @@ private let firstTables = "projections/accounts/1-v1.sqlite"
     try await fixture.rebuildTables(.beginning)
   }
 
-  @Test func appliedRangeRefusesEveryFlippedBit() {
-    let range = AppliedRange(topicID: .urls, end: 1234, acceptedEnd: 5)
+  @Test(arguments: [[], [0..<5], [0..<5, 7..<9], [3..<5, 7..<9]] as [[Range<LogOffset>]])
+  func appliedRangeRefusesEveryFlippedBit(gaps: [Range<LogOffset>]) {
+    let range = AppliedRange(topicID: .urls, end: 1234, acceptedGaps: KnownGaps(gaps))
     #expect(AppliedRange(parsing: range.bytes) == range)
-    for bit in 0..<8 * AppliedRange.byteCount {
+    for bit in 0..<8 * range.bytes.count {
       var bytes = range.bytes
       bytes[bit / 8] ^= 1 << (bit % 8)
       #expect(AppliedRange(parsing: bytes) == nil)

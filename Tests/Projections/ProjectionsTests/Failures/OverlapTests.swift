@@ -159,6 +159,10 @@ import Testing
       let rule = try await failSync(.noSpace, faulty, accounts, syncing)
       try await engine.adoptCurrentTables()
       #expect(accounts.tables.isStalled, "a full disk gets no second copy of the tables")
+      let failure = await #expect(throws: EngineError.self) {
+        try await fixture.domain.verification(of: engine.readModels, log, pool: fixture.pool)
+      }
+      #expect(failure?.isOutOfSpace == true, "a verification does not report the events as lost")
       faulty.faults.remove(rule)
       log.runMaintenance()
       try await waitUntil { accounts.refusal == nil && !accounts.tables.isStalled }
