@@ -21,7 +21,9 @@ import Testing
   private func migrate(
     _ direction: DomainEvents.Migration, _ fixture: KafkaLogFixture, data: String
   ) async throws -> [Int] {
-    try await DomainEvents.migrate(direction, [fixture.domain], try configuration(fixture, data: data)) {
+    try await DomainEvents.migrate(
+      direction, [fixture.domain], try configuration(fixture, data: data), acceptsLoss: false
+    ) {
       _, _, _ in
     }.map(\.events)
   }
@@ -30,7 +32,7 @@ import Testing
     _ fixture: KafkaLogFixture, data: String,
     _ body: @escaping @Sendable (DomainService<Accounts>) async throws -> Void
   ) async throws {
-    try await Features.with(try configuration(fixture, data: data)) { features in
+    try await Features.with(try configuration(fixture, data: data), acceptsLoss: false) { features in
       try await body(try await features.running(ProjectionsFeature.self).open(fixture.domain))
     }
   }
