@@ -32,7 +32,7 @@ import Testing
     _ fixture: KafkaLogFixture, data: String,
     _ body: @escaping @Sendable (DomainService<Accounts>) async throws -> Void
   ) async throws {
-    try await Features.with(try configuration(fixture, data: data), acceptsLoss: false) { features in
+    try await Features.with(try configuration(fixture, data: data)) { features in
       try await body(try await features.running(ProjectionsFeature.self).open(fixture.domain))
     }
   }
