@@ -223,14 +223,14 @@ package enum SyncOperations {
     package init(url: String) { self.url = url }
 
     /// Has long timeouts, because much work may be done between two statements.
-    fileprivate func settings(for call: NodeCall) async throws -> PostgresSettings {
+    fileprivate func settings(for call: NodeCall) throws -> PostgresSettings {
+      let isOwner = call.caller.rights == nil
       var settings: PostgresSettings
-      if call.caller.rights != nil {
-        settings = try await ForeignDatabase(url).settings(on: call.node.loop)
-      } else {
-        do { settings = try PostgresSettings(url) } catch {
-          throw CommandFailure(.usage, "the URL of the database is invalid: \(error)")
-        }
+      do { settings = isOwner ? try PostgresSettings(url) : try PostgresSettings(untrusted: url) } catch {
+        let form = "postgres://USER:PASSWORD@HOST[:PORT]/DATABASE[?sslmode=MODE]"
+        throw CommandFailure(
+          .usage, "the URL of the database is invalid: \(error)",
+          hint: isOwner ? nil : "with --node it is \(form); other forms need --data, on the node's machine")
       }
       settings.idleTransactionTimeout = .seconds(3600)
       settings.statementTimeout = .seconds(600)
@@ -251,7 +251,7 @@ package enum SyncOperations {
     "sync import", .post, "/sync/import", right: .node, "Import the database of a betterbase-sync server.",
     example: Database(url: "postgres://sync:password@db/sync"), kind: .job
   ) { (request, call) -> Transfer in
-    let settings = try await request.settings(for: call)
+    let settings = try request.settings(for: call)
     let spaces = try await call.spaces.service(call, mayCreate: true)
     let kek = try await call.keyEncryptionKey()
     return try await PostgresSession.with(settings, on: call.node.loop, for: .reading) { session in
@@ -275,7 +275,7 @@ package enum SyncOperations {
     "sync export", .post, "/sync/export", right: .node, "Export all data to a database of betterbase-sync.",
     example: Database(url: "postgres://sync:password@db/sync"), kind: .job
   ) { (request, call) -> Transfer in
-    let settings = try await request.settings(for: call)
+    let settings = try request.settings(for: call)
     let spaces = try await call.spaces.service(call)
     let (file, isOwner) = (call.kekFile, call.caller.rights == nil)
     let keys = try await spaces.read { tables throws(DatabaseError) in

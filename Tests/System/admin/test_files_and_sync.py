@@ -182,7 +182,7 @@ def test_a_database_named_from_afar_gets_nothing_of_the_nodes_machine(folder):
         transfer(f"postgres://sync:wrong@{server}", code=UNAVAILABLE)
         transfer(f"postgres://sync:wrong@{server}&password=secret", code=UNAVAILABLE)
         # The server trusts the node's address for this user.
-        assert all("must ask for the password" in error for error in transfer(f"postgres://varve:a@{server}", code=NO_PERMISSION))
+        assert all("must ask for the password" in error for error in transfer(f"postgres://varve:a@{server}", code=UNAVAILABLE))
 
         url = f"postgres://sync:secret@{server}"
         assert "tables of betterbase-sync cannot be read" in peer(node, "sync", *importing, url, code=BAD_DATA).stderr

@@ -231,6 +231,10 @@ extension PostgresHandle {
   }
 
   private func checkServer(_ settings: PostgresSettings) throws(DatabaseError) {
+    if settings.requiresPassword && PQconnectionUsedPassword(connection) == 0 {
+      throw .cannotOpen(
+        target: settings.target, reason: "the server must ask for the password: see its pg_hba.conf")
+    }
     let encoding = PQparameterStatus(connection, "server_encoding").map { String(cString: $0) } ?? "unknown"
     guard encoding == "UTF8" else {
       throw .cannotOpen(

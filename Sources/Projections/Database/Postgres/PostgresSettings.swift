@@ -62,22 +62,14 @@ public struct PostgresSettings: Sendable {
 
   /// libpq's parameters by keyword, including the password.
   private(set) var parameters: [String: String]
+  /// Refuses a server that does not ask for the password, since it has then trusted this machine instead.
+  private(set) var requiresPassword = false
 
   /// Parses a connection string in one of libpq's forms, such as
   /// `postgres://user:password@host:port/database?sslmode=verify-full`. Missing parameters come from libpq's
   /// environment variables and files.
   public init(_ connectionString: String) throws(DatabaseError) {
-    if connectionString.utf8.contains(0) {
-      throw .cannotOpen(target: Self.unparsed, reason: "it contains a zero byte")
-    }
-    var errorMessage: UnsafeMutablePointer<CChar>?
-    guard let options = PQconninfoParse(connectionString, &errorMessage) else {
-      defer { PQfreemem(errorMessage) }
-      let reason = errorMessage.map { String(cString: $0) } ?? "out of memory"
-      throw .cannotOpen(target: Self.unparsed, reason: Self.removingQuotes(reason))
-    }
-    parameters = Self.values(of: options)
-    PQconninfoFree(options)
+    parameters = try Self.parse(connectionString)
     // A service names its own host, which these defaults would override.
     guard parameters["service"] == nil, let defaults = PQconndefaults() else { return }
     let inherited = Self.values(of: defaults)
@@ -85,6 +77,41 @@ public struct PostgresSettings: Sendable {
     let names =
       parameters["hostaddr"] == nil ? ["host", "port", "user", "dbname"] : ["port", "user", "dbname"]
     for name in names where parameters[name] == nil { parameters[name] = inherited[name] }
+  }
+
+  /// Parses a connection string from another machine. It can name no file or socket of this one, and its own password is the only
+  /// credential that is used.
+  public init(untrusted connectionString: String) throws(DatabaseError) {
+    parameters = try Self.parse(connectionString)
+    let required = ["host", "dbname", "user", "password"]
+    if let other = parameters.keys.filter({ !(required + ["port", "sslmode"]).contains($0) }).min() {
+      throw .cannotOpen(target: Self.unparsed, reason: "it may not set \(other)")
+    }
+    // libpq would take these from the environment and the password file.
+    if let missing = required.first(where: { parameters[$0, default: ""].isEmpty }) {
+      throw .cannotOpen(target: Self.unparsed, reason: "it must set \(missing)")
+    }
+    if parameters["host", default: ""].utf8.contains(where: "/@,".utf8.contains) {
+      throw .cannotOpen(target: Self.unparsed, reason: "it must name one host, and no Unix socket")
+    }
+    if parameters["port", default: ""].isEmpty { parameters["port"] = "5432" }
+    // Before version 16, libpq withholds the user's certificate and Kerberos ticket only if it cannot find them.
+    (parameters["sslcert"], parameters["krbsrvname"]) = ("/dev/null/none", "none")
+    requiresPassword = true
+  }
+
+  private static func parse(_ connectionString: String) throws(DatabaseError) -> [String: String] {
+    if connectionString.utf8.contains(0) {
+      throw .cannotOpen(target: unparsed, reason: "it contains a zero byte")
+    }
+    var errorMessage: UnsafeMutablePointer<CChar>?
+    guard let options = PQconninfoParse(connectionString, &errorMessage) else {
+      defer { PQfreemem(errorMessage) }
+      let reason = errorMessage.map { String(cString: $0) } ?? "out of memory"
+      throw .cannotOpen(target: unparsed, reason: removingQuotes(reason))
+    }
+    defer { PQconninfoFree(options) }
+    return values(of: options)
   }
 
   /// The `sslmode`; nil if unset or not among the cases.

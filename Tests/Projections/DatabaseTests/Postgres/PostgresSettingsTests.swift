@@ -21,6 +21,23 @@ import Testing
 
   @Test(
     arguments: [
+      ("postgres://u:secret@h/d?passfile=/etc/shadow", "may not set passfile"),
+      ("postgres://u:secret@h/d?sslcert=c&sslkey=k", "may not set sslcert"),
+      ("postgres://u:secret@h/d?sslrootcert=/etc/shadow", "may not set sslrootcert"),
+      ("postgres://u:secret@h/d?service=s", "may not set service"),
+      ("postgres://u:secret@h/d?options=-cx", "may not set options"),
+      ("postgres://u@h/d", "must set password"), ("host=h dbname=d user=u password=''", "must set password"),
+      ("postgres://u:secret@/d", "must set host"), ("postgres://:secret@h/d", "must set user"),
+      ("postgres://u:secret@h", "must set dbname"), ("postgres://u:secret@%2Frun/d", "no Unix socket"),
+      ("postgres://u:secret@h/d?host=@abstract", "no Unix socket"), ("postgres://u:secret@h,/d", "one host"),
+    ])
+  func untrustedStringsReachNothingOfThisMachine(_ text: String, _ reason: String) {
+    let error = #expect(throws: DatabaseError.self) { try PostgresSettings(untrusted: text) }
+    #expect(error?.description.contains(reason) == true, "\(String(describing: error))")
+  }
+
+  @Test(
+    arguments: [
       "postgres://u:se%zzcret@h/d", "postgres://u:secret@h/d?nonsense=secret", "host=h password='secret",
       "password secret", "postgres://u:secret@[::1/d", "postgres://u:secret@h/d?sslmode",
       "host=h\0password=secret",

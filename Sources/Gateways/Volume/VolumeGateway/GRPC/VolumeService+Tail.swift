@@ -102,7 +102,8 @@ extension VolumeService {
     }
     // The caller of a move takes a tail that succeeds for complete, and deletes the source.
     if records.isEmpty && !iterator.isAtEnd {
-      throw .malformed("volume \(volume.id) is damaged at offset \(iterator.offset), so its tail cannot be sent")
+      throw .malformed(
+        "volume \(volume.id) is damaged at offset \(iterator.offset), so its tail cannot be sent")
     }
     return (iterator, records)
   }
