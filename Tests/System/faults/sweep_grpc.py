@@ -19,6 +19,11 @@ PLAIN_VALUES = {FieldDescriptor.TYPE_STRING: "", FieldDescriptor.TYPE_BYTES: b""
 RESPONSES_MAXIMUM = 3
 
 
+def connect(port):
+    # Channels share connections by default, so a new one could get the dead connection to a server that has restarted.
+    return grpc.insecure_channel(f"127.0.0.1:{port}", [("grpc.use_local_subchannel_pool", 1)])
+
+
 def fill(message, values, choice=0):
     """A message with the `values` of `Message.name` or of `name` in its fields. Of each `oneof` it has the member `choice`."""
     fields = {}
@@ -95,7 +100,7 @@ class Service(Gateway):
 
 class Log(Service):
     def __init__(self, port):
-        super().__init__(grpc.insecure_channel(f"127.0.0.1:{port}"), "varve.log.v1.Log")
+        super().__init__(connect(port), "varve.log.v1.Log")
         self.topic = None
 
     def values(self, name):
@@ -222,7 +227,7 @@ class Volumes(Service):
     REFUSED = ("FetchAndWriteNeedle", "VolumeTierMoveDatToRemote", "VolumeTierMoveDatFromRemote", "VolumeCopy", "Ping")
 
     def __init__(self, server, with_shards=True):
-        super().__init__(grpc.insecure_channel(f"127.0.0.1:{server.port + 10_000}"), "volume_server_pb.VolumeServer")
+        super().__init__(connect(server.port + 10_000), "volume_server_pb.VolumeServer")
         self.server, self.volume, self.with_shards = server, None, with_shards
 
     def calls(self):
