@@ -15,6 +15,8 @@ public enum MySQLError: Error, Hashable, Sendable {
   case packetTooLarge(bytesMaximum: Int)
   /// The binlog lacks the names or values of some columns, because a setting of the server was not FULL.
   case incompleteRows(setting: String)
+  /// A value of a primary key may become the same text as another value.
+  case inexactKey(column: String, characterSet: String)
 }
 
 /// Limits on what a server sends. They bound the memory and the time that a broken or hostile one can make this client use.
@@ -42,6 +44,9 @@ extension MySQLError: CustomStringConvertible {
     case .unsupported(let what): "\(what) is not supported"
     case .packetTooLarge(let bytesMaximum): "the server sent a packet of more than \(bytesMaximum) bytes"
     case .incompleteRows(let setting): "rows were written while \(setting) was not FULL"
+    case .inexactKey(let column, let characterSet):
+      "a value of the key column \(column) has U+0000, or bytes of \(characterSet) without a character of their own in Unicode, "
+        + "so that rows could be confused: change that value, or make the column a binary string"
     }
   }
 }
@@ -71,7 +76,7 @@ extension MySQLError {
     // Too many connections, server shutdown, lock wait timeout, deadlock, killed, too many connections of the user,
     // table definition changed, a replica with the same id.
     case .server(let code, _, _): [1040, 1053, 1203, 1205, 1213, 1317, 1412, 1927, 1928].contains(code)
-    case .authentication, .malformed, .unsupported, .packetTooLarge, .incompleteRows: false
+    case .authentication, .malformed, .unsupported, .packetTooLarge, .incompleteRows, .inexactKey: false
     }
   }
 }

@@ -42,7 +42,7 @@ enum CaptureError: Error, Sendable {
   var tableFailure: String? {
     switch self {
     case .log(.recordTooLarge): description
-    case .mysql(.packetTooLarge): description
+    case .mysql(.packetTooLarge), .mysql(.inexactKey): description
     case .mysql(let error) where error.serverCode != nil && !error.isTransient: description
     default: nil
     }

@@ -23,7 +23,7 @@ extension CaptureSession {
       "reading tables",
       ["tables": .int(lockedTable == nil ? snapshots.count : 1), "position": .describing(view.binlog)])
     if position == nil {
-      position = view
+      position = try await server.checked(view, replicaID: source.serverID)
     } else {
       try await stream(until: view)
     }
@@ -65,7 +65,10 @@ extension CaptureSession {
   ) async throws(CaptureError) {
     let name = Name(pending.database, pending.name)
     guard let id = try describe(table) else { return }
-    let reader = TextRowReader(table.columns)
+    let reader: TextRowReader
+    do { reader = try TextRowReader(matchingBinlog: table.columns) } catch {
+      return fail(name, cause: error.description)
+    }
     var query =
       "SELECT \(reader.selection) FROM \(MySQLConnection.quoted(name.database)).\(MySQLConnection.quoted(name.table))"
     var state = pending
@@ -146,9 +149,11 @@ extension CaptureSession {
 
   // MARK: Keys
 
-  /// Types whose values compare in a condition as they are sorted.
+  /// Columns whose values compare in a condition as they are sorted. In other character sets, the server may take the text of a value for
+  /// other bytes.
   private static func isComparable(_ column: MySQLColumn) -> Bool {
     ["tinyint", "smallint", "mediumint", "int", "bigint", "char", "varchar", "date"].contains(column.type)
+      && (["", "ascii", "latin1"].contains(column.characterSet) || column.characterSet.hasPrefix("utf"))
   }
 
   /// The key of a row, for continuing after it; empty if that is not possible.

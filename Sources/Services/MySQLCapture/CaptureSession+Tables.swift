@@ -32,7 +32,9 @@ extension CaptureSession {
     for table in selected {
       let name = Name(table.database, table.name)
       let known = captured.tables[name]
-      if position == nil || known == nil && !hasFailed(name) || requested.contains("\(name)") {
+      if let cause = obstacle(to: table) {
+        fail(name, cause: cause)
+      } else if position == nil || known == nil && !hasFailed(name) || requested.contains("\(name)") {
         requestSnapshot(of: name)
       } else if known?.keepsRows(with: table.columns.map { Varve_Canal_V1_Column($0) }) == true {
         // The configuration, or an earlier version of this program, may have given the mirror another layout.
@@ -46,6 +48,23 @@ extension CaptureSession {
           "table": .string(name),
           "cause": "the source does not have the table, or canal.tables does not select it",
         ])
+    }
+  }
+
+  /// True for a table that was described, and is still selected.
+  func isCaptured(_ name: Name) -> Bool {
+    captured.tables[name] != nil && configuration.tables.contains(database: name.database, table: name.table)
+  }
+
+  /// Reads all selected tables again, or one of them, after something that may also have created or dropped them.
+  func readAgain(only: Name? = nil) async throws(CaptureError) {
+    let present = Set(try await server.tables(configuration.tables).map { Name($0.database, $0.name) })
+    for name in present.union(knownTables).sorted() where only == nil || name == only {
+      if present.contains(name) {
+        requestSnapshot(of: name)
+      } else if configuration.tables.contains(database: name.database, table: name.table) {
+        try drop(name, because: "the source no longer has it")
+      }
     }
   }
 
@@ -132,11 +151,8 @@ extension CaptureSession {
   @discardableResult
   func describe(_ table: MySQLTable, isNew: Bool = false) throws(CaptureError) -> UInt32? {
     let name = Name(table.database, table.name)
-    if table.isVersioned || table.columns.isEmpty {
-      fail(
-        name,
-        cause: table.isVersioned
-          ? "system versioning is not supported" : "the account sees none of its columns")
+    if let cause = obstacle(to: table) {
+      fail(name, cause: cause)
       return nil
     }
     let indexes = table.indexes.map { index in
@@ -148,6 +164,15 @@ extension CaptureSession {
       }.map(\.column)
     }
     return try describe(name, table.columns, indexes: indexes, isNew: isNew)
+  }
+
+  /// The reason for which a table cannot be captured, whatever its rows are.
+  private func obstacle(to table: MySQLTable) -> String? {
+    if server.filter.omits(table.database) {
+      return "the server's binlog-do-db or binlog-ignore-db keeps its database out of the binlog"
+    }
+    if table.isVersioned { return "system versioning is not supported" }
+    return table.columns.isEmpty ? "the account sees none of its columns" : nil
   }
 
   /// The number of the table's description with these columns, which is appended if it is new.

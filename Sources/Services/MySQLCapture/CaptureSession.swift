@@ -17,7 +17,7 @@ final class CaptureSession {
   private static let turnMaximum = Duration.milliseconds(10)
 
   let configuration: MySQLCapture.Configuration
-  private let source: MySQLCapture.BinlogSource
+  let source: MySQLCapture.BinlogSource
   let server: SourceServer
   let writer: ChangeWriter
   let progress: CaptureProgress
@@ -100,13 +100,20 @@ final class CaptureSession {
     if last.server != server.identity && gtids.isEmpty {
       throw .otherServer(was: last.server, is: server.identity)
     }
-    return SourceServer.Position(binlog: BinlogPosition(file: last.file, offset: last.offset), gtids: gtids)
+    return SourceServer.Position(
+      server: last.server, binlog: BinlogPosition(file: last.file, offset: last.offset),
+      fileID: last.fileID == 0 ? nil : last.fileID, gtids: gtids)
   }
 
   // MARK: Running
 
   func run() async throws(CaptureError) {
     reportFailures()
+    if server.filter.isActive {
+      logger.warning(
+        "binlog omits statements such as TRUNCATE from sessions that have not selected a logged database",
+        ["remedy": "remove binlog-do-db and binlog-ignore-db from the server's configuration"])
+    }
     try await compareTables()
     try await warnOfForeignKeys()
     while true {
@@ -121,7 +128,8 @@ final class CaptureSession {
   func flush() async throws(CaptureError) {
     guard let position else { preconditionFailure("events have a position") }
     var event = Varve_Canal_V1_PositionReached()
-    event.server = server.identity
+    event.server = position.server
+    event.fileID = position.fileID ?? 0
     event.file = position.binlog.file
     event.offset = position.binlog.offset
     event.gtids = position.gtids.description
@@ -138,7 +146,7 @@ final class CaptureSession {
   private func isReached(_ target: SourceServer.Position) -> Bool {
     guard let position else { return true }
     if !target.gtids.isEmpty && position.gtids == target.gtids { return true }
-    return captured.position?.server ?? server.identity == server.identity && position.binlog >= target.binlog
+    return position.server == target.server && position.binlog >= target.binlog
   }
 
   // MARK: Binlog
@@ -146,6 +154,7 @@ final class CaptureSession {
   /// Reads the binlog up to a position, or until a table has to be read.
   func stream(until target: SourceServer.Position?) async throws(CaptureError) {
     guard let start = position else { preconditionFailure("the binlog is read from a position") }
+    position = try await server.checked(start, replicaID: source.serverID)
     if let target, isReached(target) { return }
     var connection = try await server.connect()
     do {
@@ -263,7 +272,7 @@ final class CaptureSession {
       end(decoder)
     case .incident(let message):
       logger.warning("binlog has a gap, all tables will be read again", ["cause": .string(message)])
-      for name in captured.tables.keys { requestSnapshot(of: name) }
+      try await readAgain()
     }
   }
 
@@ -272,7 +281,8 @@ final class CaptureSession {
     var gtids = position?.gtids ?? GTIDSet()
     // A server without global ids for all transactions is read by position.
     if let gtid = transaction.gtid { gtids.insert(gtid) } else { gtids = GTIDSet() }
-    position = SourceServer.Position(binlog: decoder.position, gtids: gtids)
+    position = SourceServer.Position(
+      server: server.identity, binlog: decoder.position, fileID: decoder.fileID, gtids: gtids)
     if transaction.isAnnounced {
       progress.update { [transaction] state in
         state.lastChange = transaction.time
@@ -330,7 +340,8 @@ final class CaptureSession {
   // MARK: Statements
 
   private func handle(_ statement: QueryEvent, _ decoder: BinlogDecoder) async throws(CaptureError) {
-    let effect = TableStatement(statement.sql)
+    let effect = TableStatement(
+      statement.sql, isUTF8: statement.isUTF8, hasBackslashEscapes: statement.hasBackslashEscapes)
     switch effect {
     case .beginTransaction:
       transaction.isOpen = true
@@ -350,7 +361,9 @@ final class CaptureSession {
   }
 
   private func apply(_ statement: TableStatement, in database: String) async throws(CaptureError) {
-    func name(_ table: TableReference) -> Name { Name(table.database ?? database, table.name) }
+    func name(_ table: TableReference) -> Name {
+      server.name(Name(table.database ?? database, table.name), among: knownTables)
+    }
     // Later rows may use other columns under the same table.
     defer { tables = [:] }
     switch statement {
@@ -358,14 +371,17 @@ final class CaptureSession {
       // With OR REPLACE, the new table has other rows.
       if captured.tables[name(table)] != nil { requestSnapshot(of: name(table)) }
       try await refresh(name(table), isNew: true)
-    case .alter(let table, let renamed, let replacesRows):
+    case .alter(let table, let renamed, let keepsRows, let partner):
       var altered = name(table)
       if let renamed {
         try rename(altered, to: name(renamed))
         altered = name(renamed)
       }
       try await refresh(altered)
-      if replacesRows && captured.tables[altered] != nil { requestSnapshot(of: altered) }
+      if !keepsRows && isCaptured(altered) { requestSnapshot(of: altered) }
+      if let partner { try await readAgain(only: name(partner)) }
+    case .repair(let tables):
+      for table in tables where isCaptured(name(table)) { requestSnapshot(of: name(table)) }
     case .rename(let renamings):
       for renaming in renamings {
         try rename(name(renaming.old), to: name(renaming.new))
@@ -374,7 +390,7 @@ final class CaptureSession {
     case .drop(let tables):
       for table in tables { try drop(name(table), because: "the source has dropped it") }
     case .dropDatabase(let dropped):
-      for name in knownTables where name.database == dropped {
+      for name in knownTables where server.isSame(name.database, dropped) {
         try drop(name, because: "the source has dropped its database")
       }
     case .truncate(let table):
@@ -382,17 +398,22 @@ final class CaptureSession {
       var event = Varve_Canal_V1_TableTruncated()
       event.table = description.table
       try writer.append(event, at: transaction.time)
-    case .changeRows(let names):
-      for table in names where captured.tables[name(table)] != nil {
-        logger.warning(
-          "binlog has a statement instead of rows, table will be read again",
-          [
-            "table": .string("\(name(table).database).\(name(table).table)"),
-            "remedy": "use binlog_format=ROW in all sessions",
-          ])
-        requestSnapshot(of: name(table))
-      }
-    case .beginTransaction, .commit, .rollback, .rollbackToSavepoint, .finishXA, .other: break
+    case .changeRows:
+      // Thousands of such statements may precede the snapshot that includes them all.
+      let unread = Set(snapshots.filter { $0.table == 0 }.map { Name($0.database, $0.name) })
+      let names = captured.tables.keys.filter { !unread.contains($0) && isCaptured($0) && !hasFailed($0) }
+      if names.isEmpty { return }
+      logger.warning(
+        "binlog has a statement instead of rows, all tables will be read again",
+        ["position": .describing(transaction.start), "remedy": "use binlog_format=ROW in all sessions"])
+      for name in names.sorted() { requestSnapshot(of: name) }
+    case .unknown:
+      // The text is not logged, because it may have passwords or the values of rows.
+      logger.warning(
+        "binlog has a statement with unknown effects, all tables will be read again",
+        ["position": .describing(transaction.start)])
+      try await readAgain()
+    case .beginTransaction, .commit, .rollback, .rollbackToSavepoint, .finishXA, .harmless: break
     }
   }
 

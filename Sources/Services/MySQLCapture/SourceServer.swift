@@ -1,3 +1,4 @@
+import Capture
 import MySQL
 import Runtime
 
@@ -10,6 +11,9 @@ struct SourceServer {
   let isMariaDB: Bool
   /// True if names of tables that differ in case stand for the same table.
   private let ignoresCase: Bool
+  /// True if the server also stores these names in lower case.
+  private let lowersCase: Bool
+  let filter: BinlogFilter
   /// The character set of each collation, by its number.
   let characterSets: [Int: String]
 
@@ -27,21 +31,29 @@ struct SourceServer {
     } catch {
       throw .mysql(error)
     }
+    try Self.check(variables, isMariaDB: isMariaDB)
+    do {
+      let status = try await Self.status(&connection)
+      filter = BinlogFilter(logged: status[2] ?? "", ignored: status[3] ?? "")
+    } catch {
+      guard error.serverCode == 1227 else { throw .mysql(error) }
+      throw .privilege(error, remedy: "GRANT REPLICATION CLIENT ON *.* TO '\(settings.user)'@'%'")
+    }
     await connection.quit()
+    lowersCase = variables["lower_case_table_names"] == "1"
     ignoresCase = variables["lower_case_table_names", default: "0"] != "0"
     identity = variables["server_uuid"] ?? "server \(variables["server_id"] ?? "")"
-    try check(variables)
   }
 
   /// Checks that the binlog still has complete events. Reading a table again is of no use before it does.
   func checkSettings() async throws(CaptureError) {
-    try check(
+    try Self.check(
       try await withConnection { connection throws(MySQLError) in
         try await connection.variables(Self.required.map(\.name))
-      })
+      }, isMariaDB: isMariaDB)
   }
 
-  private func check(_ variables: [String: String]) throws(CaptureError) {
+  private static func check(_ variables: [String: String], isMariaDB: Bool) throws(CaptureError) {
     for (name, value) in Self.required where variables[name]?.uppercased() != value {
       let remedy =
         name == "log_bin"
@@ -78,6 +90,20 @@ struct SourceServer {
   }
 
   // MARK: Catalogue
+
+  /// True if both stand for the same database or table.
+  func isSame(_ name: String, _ other: String) -> Bool {
+    ignoresCase ? name.lowercased() == other.lowercased() : name.utf8.elementsEqual(other.utf8)
+  }
+
+  /// The name under which the server keeps a table that a statement names.
+  func name(_ written: CapturedTables.Name, among known: @autoclosure () -> [CapturedTables.Name])
+    -> CapturedTables.Name
+  {
+    guard ignoresCase else { return written }
+    return known().first { isSame($0.database, written.database) && isSame($0.table, written.table) }
+      ?? (lowersCase ? .init(written.database.lowercased(), written.table.lowercased()) : written)
+  }
 
   func tables(_ selection: TableSelection) async throws(CaptureError) -> [MySQLTable] {
     try await withConnection { connection throws(MySQLError) in
@@ -118,8 +144,58 @@ struct SourceServer {
 
   /// A position in the binlog, with the ids of the transactions before it.
   struct Position {
-    var binlog: BinlogPosition
-    var gtids: GTIDSet
+    /// The identity of the server whose file it names.
+    let server: String
+    let binlog: BinlogPosition
+    /// See `BinlogDecoder.fileID`; nil if it is not known.
+    var fileID: UInt64?
+    let gtids: GTIDSet
+  }
+
+  /// Returns a position with the id of its file, and throws if the binlog is no longer the one that led to it. After a reset, the server
+  /// uses the names of files and the ids of transactions again, and would continue there without an error.
+  func checked(_ position: Position, replicaID: UInt32) async throws(CaptureError) -> Position {
+    guard position.server == identity else { return position }
+    func lost(_ reason: String) -> CaptureError {
+      .binlogLost(position: position.binlog.description, reason: "it was reset or replaced: \(reason)")
+    }
+    let file = position.binlog.file
+    let ends = try await withConnection { connection throws(MySQLError) in
+      try await connection.query("SHOW BINARY LOGS", columns: 2)
+    }.map { BinlogPosition(file: $0[0] ?? "", offset: $0[1].flatMap { UInt64($0) } ?? 0) }
+    guard let end = ends.first(where: { $0.file == file }) else {
+      if let last = ends.last, last < position.binlog,
+        last.file.split(separator: ".").dropLast() == file.split(separator: ".").dropLast()
+      {
+        throw lost("it ends at \(last)")
+      }
+      // The file was purged, and the server knows whether transactions after the position were.
+      return position
+    }
+    if end < position.binlog { throw lost("the file ends at \(end.offset)") }
+    let id = try await fileID(of: file, replicaID: replicaID)
+    if let known = position.fileID, known != id { throw lost("another file has this name") }
+    return Position(server: identity, binlog: position.binlog, fileID: id, gtids: position.gtids)
+  }
+
+  private func fileID(of file: String, replicaID: UInt32) async throws(CaptureError) -> UInt64 {
+    var connection = try await connect()
+    // The first event follows four magic bytes.
+    let start = BinlogPosition(file: file, offset: 4)
+    let decoder = BinlogDecoder(from: start, characterSets: characterSets) { _, _ in false }
+    do throws(MySQLError) {
+      try await connection.startBinlog(from: .position(start), serverID: replicaID)
+      // The server sends the name of the file, and then its format description.
+      for _ in 0..<2 {
+        try decoder.add(
+          try MySQLConnection.event(in: try await connection.receivePacket(), acknowledges: false).event)
+        while try decoder.next() != nil {}
+      }
+      guard let id = decoder.fileID else { throw .malformed("\(file) has no format description") }
+      return id
+    } catch {
+      throw .mysql(error)
+    }
   }
 
   /// Begins a transaction that sees the tables as they are at a position of the binlog.
@@ -148,7 +224,7 @@ struct SourceServer {
       try await lock.execute("SET lock_wait_timeout = 2")
       try await lock.execute("FLUSH TABLES WITH READ LOCK")
       try await connection.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT")
-      position = try await Self.end(&lock)
+      position = try await end(&lock)
       try await lock.execute("UNLOCK TABLES")
     } catch {
       if [1227, 1045].contains(error.serverCode) {
@@ -165,7 +241,7 @@ struct SourceServer {
     do {
       let name = "\(MySQLConnection.quoted(table.database)).\(MySQLConnection.quoted(table.name))"
       try await connection.execute("LOCK TABLES \(name) READ")
-      let position = try await Self.end(&connection)
+      let position = try await end(&connection)
       return isMariaDB ? try await mariaDBPosition(position.binlog, &connection) : position
     } catch {
       if [1044, 1142].contains(error.serverCode) {
@@ -181,11 +257,20 @@ struct SourceServer {
     let rows = try await connection.query(
       "SELECT BINLOG_GTID_POS(\(connection.literal(position.file)), \(position.offset))")
     guard let gtids = GTIDSet(rows.first?[0] ?? "") else { throw .malformed("the ids of transactions") }
-    return Position(binlog: position, gtids: gtids)
+    return Position(server: identity, binlog: position, gtids: gtids)
   }
 
   /// The end of the binlog.
-  private static func end(_ connection: inout MySQLConnection) async throws(MySQLError) -> Position {
+  private func end(_ connection: inout MySQLConnection) async throws(MySQLError) -> Position {
+    let row = try await Self.status(&connection)
+    guard let file = row[0], let offset = row[1].flatMap({ UInt64($0) }),
+      let gtids = GTIDSet(row.count >= 5 ? row[4] ?? "" : "")
+    else { throw .malformed("no position of the binlog") }
+    return Position(server: identity, binlog: BinlogPosition(file: file, offset: offset), gtids: gtids)
+  }
+
+  /// The binlog's file and offset, the databases that it has and omits, and in MySQL the ids of its transactions.
+  private static func status(_ connection: inout MySQLConnection) async throws(MySQLError) -> [String?] {
     let rows: [[String?]]
     do {
       rows = try await connection.query("SHOW BINARY LOG STATUS")
@@ -194,10 +279,22 @@ struct SourceServer {
       guard error.serverCode == 1064 else { throw error }
       rows = try await connection.query("SHOW MASTER STATUS")
     }
-    guard let row = rows.first, row.count >= 4, let file = row[0],
-      let offset = row[1].flatMap({ UInt64($0) }),
-      let gtids = GTIDSet(row.count >= 5 ? row[4] ?? "" : "")
-    else { throw .malformed("no position of the binlog") }
-    return Position(binlog: BinlogPosition(file: file, offset: offset), gtids: gtids)
+    guard let row = rows.first, row.count >= 4 else { throw .malformed("no position of the binlog") }
+    return row
+  }
+}
+
+/// The server's options `binlog-do-db` and `binlog-ignore-db`, each with commas between its databases.
+struct BinlogFilter {
+  let logged: String
+  let ignored: String
+
+  var isActive: Bool { !logged.isEmpty || !ignored.isEmpty }
+
+  /// True if the binlog lacks the changes of a database.
+  func omits(_ database: String) -> Bool {
+    // A name may have commas itself.
+    func isListed(in list: String) -> Bool { ",\(list),".contains(",\(database),") }
+    return logged.isEmpty ? isListed(in: ignored) : !isListed(in: logged)
   }
 }

@@ -5,18 +5,23 @@ package struct TableReference: Hashable {
   package var name: String
 }
 
-/// The effect of a statement in the binlog on tables, as far as their rows have no events of their own.
+/// The effect of a statement in the binlog on tables, as far as their rows have no events of their own. Only what is known to leave rows
+/// alone counts as harmless: a statement that is missed makes a mirror wrong for good, while one too many costs a snapshot.
 package enum TableStatement: Equatable {
   case create(TableReference)
-  /// - Parameter replacesRows: true if whole partitions or the table's file are removed or replaced.
-  case alter(TableReference, renamedTo: TableReference?, replacesRows: Bool)
+  /// - Parameters:
+  ///   - keepsRows: true if all clauses are known to leave the rows as they are.
+  ///   - partner: a table that is exchanged with a partition, or is made from one or into one.
+  case alter(
+    TableReference, renamedTo: TableReference? = nil, keepsRows: Bool, partner: TableReference? = nil)
+  case repair([TableReference])
   case rename([Renaming])
   case drop([TableReference])
   case truncate(TableReference)
   case dropDatabase(String)
-  /// Rows that were changed without events for them, because the session had another binlog_format. The names are all that occur in
-  /// the statement.
-  case changeRows(names: [TableReference])
+  /// Rows were changed without events for them, because the session had another binlog_format. Through triggers, views and functions,
+  /// they may be those of any table.
+  case changeRows
   case beginTransaction
   case commit
   case rollback
@@ -24,16 +29,21 @@ package enum TableStatement: Equatable {
   case rollbackToSavepoint
   /// Ends an XA transaction that was prepared before.
   case finishXA(isCommitted: Bool)
-  case other
+  case harmless
+  /// Any table may have been created, changed or dropped.
+  case unknown
 
   package struct Renaming: Equatable {
     let old: TableReference
     let new: TableReference
   }
 
-  package init(_ sql: String) {
-    var parser = StatementParser(sql)
-    self = parser.parse()
+  /// - Parameter isUTF8: false if the text was converted. Then only names in ASCII are certain to be the server's.
+  package init(_ sql: String, isUTF8: Bool = true, hasBackslashEscapes: Bool = true) {
+    var parser = StatementParser(sql, hasBackslashEscapes: hasBackslashEscapes)
+    let statement = parser.parse()
+    let isCertain = parser.isComplete && (isUTF8 || !parser.hasNamesBeyondASCII)
+    self = isCertain || statement == .changeRows ? statement : .unknown
   }
 }
 
@@ -42,8 +52,31 @@ private struct StatementParser {
   /// Tokens take many times the memory of their text. A longer statement inserts values, and has named its tables before.
   private static let tokensMaximum = 1 << 18
 
-  private var tokens: [Token]
+  /// The objects of CREATE, ALTER and DROP that have no rows, and the words that precede only such objects.
+  private static let objectsWithoutRows: Set<String> = [
+    "AGGREGATE", "ALGORITHM", "DATABASE", "DEFINER", "EVENT", "FUNCTION", "INSTANCE", "LIBRARY", "LOGFILE",
+    "PACKAGE", "PROCEDURE",
+    "ROLE", "SCHEMA", "SEQUENCE", "SERVER", "SPATIAL", "SQL", "TABLESPACE", "TRIGGER", "UNDO", "USER", "VIEW",
+  ]
+  /// The parts that ALTER TABLE adds, drops or renames without an effect on rows.
+  private static let partsWithoutRows: Set<String> = [
+    "CHECK", "CONSTRAINT", "FOREIGN", "FULLTEXT", "INDEX", "KEY", "SPATIAL", "UNIQUE",
+  ]
+  /// The first words of the other clauses of ALTER TABLE that have none.
+  private static let clausesWithoutRows: Set<String> = [
+    "ALGORITHM", "ALTER", "ANALYZE", "AUTO_INCREMENT", "CHARACTER", "CHARSET", "CHECK", "COALESCE", "COLLATE",
+    "COMMENT",
+    "COMPRESSION", "DEFAULT", "DISABLE", "ENABLE", "ENCRYPTION", "ENGINE", "FORCE", "KEY_BLOCK_SIZE", "LOCK",
+    "OPTIMIZE",
+    "REBUILD", "REMOVE", "ROW_FORMAT", "STATS_AUTO_RECALC", "STATS_PERSISTENT", "STATS_SAMPLE_PAGES",
+  ]
+
+  private var tokens: [Token] = []
   private var index = 0
+  /// False if the tokens end before the statement does, or within quotes.
+  private(set) var isComplete = true
+  /// True if a name that was parsed has such characters.
+  private(set) var hasNamesBeyondASCII = false
 
   private enum Token: Equatable {
     /// A keyword or an unquoted name.
@@ -51,63 +84,67 @@ private struct StatementParser {
     /// A name in backquotes, or in double quotes.
     case name(String)
     case text
-    case symbol(Character)
+    case symbol(Unicode.Scalar)
   }
-
-  init(_ sql: String) { tokens = Self.tokens(in: sql) }
 
   // MARK: Tokens
 
-  private static func tokens(in sql: String) -> [Token] {
-    var tokens: [Token] = []
-    var rest = Substring(sql)
-    while let first = rest.first, tokens.count < tokensMaximum {
-      if first.isWhitespace {
-        rest.removeFirst()
-      } else if first == "#" || rest.hasPrefix("-- ") {
-        rest = rest[(rest.firstIndex(of: "\n") ?? rest.endIndex)...]
-      } else if rest.hasPrefix("/*!") || rest.hasPrefix("/*M!") {
-        // Comments that MySQL executes; the digits of a version may follow.
-        rest = rest.dropFirst(rest.hasPrefix("/*M!") ? 4 : 3).drop { $0.isNumber }
-      } else if rest.hasPrefix("*/") {
-        rest = rest.dropFirst(2)
-      } else if rest.hasPrefix("/*") {
-        rest = rest.dropFirst(2)
-        while !rest.isEmpty && !rest.hasPrefix("*/") { rest.removeFirst() }
-        rest = rest.dropFirst(2)
-      } else if first == "`" || first == "\"" || first == "'" {
-        let text = quoted(&rest, by: first)
-        tokens.append(first == "'" ? .text : .name(text))
-      } else if isNamePart(first) {
-        let word = rest.prefix(while: isNamePart)
+  /// Scalars, because a character may include a quote or the end of a line.
+  private typealias Text = Substring.UnicodeScalarView
+
+  init(_ sql: String, hasBackslashEscapes: Bool) {
+    var rest = sql[...].unicodeScalars
+    func skip(_ prefix: String) -> Bool {
+      guard rest.starts(with: prefix.unicodeScalars) else { return false }
+      rest = rest.dropFirst(prefix.utf8.count)
+      return true
+    }
+    while let first = rest.first, tokens.count < Self.tokensMaximum {
+      if first <= " " {
+        rest = rest.dropFirst()
+      } else if Self.isNamePart(first) {
+        let word = rest.prefix(while: Self.isNamePart)
         rest = rest[word.endIndex...]
         tokens.append(.word(String(word)))
-      } else {
+      } else if first == "`" || first == "\"" || first == "'" {
+        let text = quoted(&rest, by: first, hasEscapes: hasBackslashEscapes && first != "`")
+        tokens.append(first == "'" ? .text : .name(text))
+      } else if first == "#" || (rest.dropFirst(2).first ?? " ") <= " " && skip("--") {
+        rest = rest.drop { $0 != "\n" }
+      } else if skip("/*!") || skip("/*M!") {
+        // Comments that MySQL executes; the digits of a version may follow.
+        rest = rest.drop { ("0"..."9").contains($0) }
+      } else if skip("/*") {
+        while !rest.isEmpty && !skip("*/") { rest = rest.dropFirst() }
+      } else if !skip("*/") {
         tokens.append(.symbol(first))
-        rest.removeFirst()
+        rest = rest.dropFirst()
       }
     }
-    return tokens
+    if !rest.isEmpty { isComplete = false }
   }
 
-  private static func isNamePart(_ character: Character) -> Bool {
-    character.isLetter || character.isNumber || character == "_" || character == "$" || !character.isASCII
+  private static func isNamePart(_ scalar: Unicode.Scalar) -> Bool {
+    switch scalar {
+    case "a"..."z", "A"..."Z", "0"..."9", "_", "$": true
+    default: !scalar.isASCII
+    }
   }
 
-  private static func quoted(_ rest: inout Substring, by quote: Character) -> String {
-    rest.removeFirst()
+  private mutating func quoted(_ rest: inout Text, by quote: Unicode.Scalar, hasEscapes: Bool) -> String {
+    rest = rest.dropFirst()
     var text = ""
-    while let character = rest.popFirst() {
-      if character == quote {
+    while var scalar = rest.popFirst() {
+      if scalar == quote {
         // A doubled quote stands for itself.
-        guard rest.first == quote else { break }
-        rest.removeFirst()
-      } else if character == "\\" && quote != "`" {
-        if let escaped = rest.popFirst() { text.append(escaped) }
-        continue
+        guard rest.first == quote else { return text }
+        rest = rest.dropFirst()
+      } else if scalar == "\\" && hasEscapes {
+        scalar = rest.popFirst() ?? scalar
       }
-      text.append(character)
+      text.unicodeScalars.append(scalar)
     }
+    isComplete = false
     return text
   }
 
@@ -115,23 +152,51 @@ private struct StatementParser {
 
   private var current: Token? { index < tokens.count ? tokens[index] : nil }
 
-  /// Skips a keyword if it is next.
-  private mutating func accept(_ keyword: String) -> Bool {
-    guard case .word(let word)? = current, word.uppercased() == keyword else { return false }
+  /// The next token in capitals; empty unless it is a word.
+  private var keyword: String { if case .word(let word)? = current { word.uppercased() } else { "" } }
+
+  /// Skips one of the keywords if it is next.
+  private mutating func accept(_ keywords: String...) -> Bool {
+    guard keywords.contains(keyword) else { return false }
     index += 1
     return true
   }
 
-  private mutating func accept(symbol: Character) -> Bool {
+  private mutating func accept(symbol: Unicode.Scalar) -> Bool {
     guard current == .symbol(symbol) else { return false }
     index += 1
     return true
+  }
+
+  /// Skips a token, or everything in parentheses.
+  private mutating func skip() {
+    var depth = 0
+    repeat {
+      if current == .symbol("(") { depth += 1 } else if current == .symbol(")") { depth -= 1 }
+      index += 1
+    } while depth > 0 && current != nil
+  }
+
+  private mutating func skip(past keyword: String) {
+    while current != nil && !accept(keyword) { skip() }
+  }
+
+  private mutating func skipIfExists() {
+    guard accept("IF") else { return }
+    _ = accept("NOT")
+    _ = accept("EXISTS")
+  }
+
+  /// MariaDB allows a time to wait for the lock.
+  private mutating func skipWait() {
+    if accept("WAIT") { index += 1 } else { _ = accept("NOWAIT") }
   }
 
   private mutating func identifier() -> String? {
     switch current {
     case .word(let text)?, .name(let text)?:
       index += 1
+      if !text.allSatisfy(\.isASCII) { hasNamesBeyondASCII = true }
       return text
     default: return nil
     }
@@ -145,111 +210,158 @@ private struct StatementParser {
     return TableReference(database: first, name: second)
   }
 
+  private mutating func tables() -> [TableReference]? {
+    var tables: [TableReference] = []
+    repeat {
+      guard let table = table() else { return nil }
+      tables.append(table)
+    } while accept(symbol: ",")
+    return tables
+  }
+
   mutating func parse() -> TableStatement {
-    guard case .word(let first)? = current else { return .other }
+    while accept("SET") {
+      if accept("PASSWORD", "DEFAULT") { return .harmless }
+      guard accept("STATEMENT") else { return .unknown }
+      skip(past: "FOR")
+    }
+    // MariaDB replaces events that a replica does not know by comments.
+    if tokens.isEmpty { return .harmless }
+    let first = keyword
     index += 1
-    switch first.uppercased() {
+    switch first {
     case "BEGIN": return .beginTransaction
-    case "START": return accept("TRANSACTION") ? .beginTransaction : .other
+    case "START": return accept("TRANSACTION") ? .beginTransaction : .unknown
     case "COMMIT": return .commit
     case "ROLLBACK":
       _ = accept("WORK")
       return accept("TO") ? .rollbackToSavepoint : .rollback
     case "XA":
-      if accept("START") || accept("BEGIN") { return .beginTransaction }
+      if accept("START", "BEGIN") { return .beginTransaction }
       if accept("COMMIT") { return .finishXA(isCommitted: true) }
-      return accept("ROLLBACK") ? .finishXA(isCommitted: false) : .other
+      return accept("ROLLBACK") ? .finishXA(isCommitted: false) : .harmless
     case "CREATE": return create()
     case "ALTER": return alter()
-    case "RENAME": return accept("TABLE") || accept("TABLES") ? rename() : .other
+    case "RENAME": return rename()
     case "DROP": return drop()
     case "TRUNCATE":
       _ = accept("TABLE")
-      return table().map { .truncate($0) } ?? .other
-    case "INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD": return .changeRows(names: allNames())
-    default: return .other
+      return table().map { .truncate($0) } ?? .unknown
+    case "ANALYZE", "REPAIR":
+      // MariaDB's ANALYZE also runs statements.
+      guard accept("TABLE", "TABLES", "VIEW") else { return .unknown }
+      return first == "ANALYZE" ? .harmless : tables().map { .repair($0) } ?? .unknown
+    case "INSERT", "REPLACE", "DELETE":
+      // Hosted servers write heartbeats like this into their own tables, which cannot have triggers.
+      return accept("INTO", "FROM") && tables()?.map(\.database) == ["mysql"] ? .harmless : .changeRows
+    case "UPDATE", "LOAD", "WITH", "SELECT", "DO": return .changeRows
+    case "FLUSH", "GRANT", "OPTIMIZE", "RELEASE", "REVOKE", "SAVEPOINT": return .harmless
+    default: return .unknown
     }
   }
 
+  private func otherObject() -> TableStatement {
+    Self.objectsWithoutRows.contains(keyword) ? .harmless : .unknown
+  }
+
   private mutating func create() -> TableStatement {
-    if accept("OR") { _ = accept("REPLACE") }
-    _ = accept("UNIQUE")
+    if accept("OR") && accept("REPLACE") {
+      if accept("DATABASE", "SCHEMA") { return identifier().map { .dropDatabase($0) } ?? .unknown }
+      // A sequence takes the place of a table.
+      if accept("SEQUENCE") { return .unknown }
+    }
+    let isTemporary = accept("TEMPORARY")
+    _ = accept("UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR")
     if accept("INDEX") { return indexedTable() }
-    guard accept("TABLE") else { return .other }
-    if accept("IF") { _ = accept("NOT") && accept("EXISTS") }
-    return table().map { .create($0) } ?? .other
+    if accept("REFERENCE") { return .harmless }
+    guard accept("TABLE") else { return otherObject() }
+    skipIfExists()
+    guard let created = table() else { return .unknown }
+    // If the rows of a query have events, the binlog has the statement without the query.
+    while current != nil {
+      if accept("SELECT", "TABLE") { return .unknown }
+      guard accept("VALUES") else {
+        index += 1
+        continue
+      }
+      if !accept("LESS", "IN") { return .unknown }
+    }
+    return isTemporary ? .harmless : .create(created)
   }
 
   /// The rest of a statement that creates or drops an index.
   private mutating func indexedTable() -> TableStatement {
-    while current != nil && !accept("ON") { index += 1 }
-    return table().map { .alter($0, renamedTo: nil, replacesRows: false) } ?? .other
+    skip(past: "ON")
+    return table().map { .alter($0, keepsRows: true) } ?? .unknown
   }
 
   private mutating func alter() -> TableStatement {
-    while accept("ONLINE") || accept("IGNORE") {}
-    guard accept("TABLE") else { return .other }
-    if accept("IF") { _ = accept("EXISTS") }
-    guard let altered = table() else { return .other }
-    var renamed: TableReference?
-    var replacesRows = false
-    var depth = 0
-    while let token = current {
-      switch token {
-      case .symbol("("): depth += 1
-      case .symbol(")"): depth -= 1
-      case .word(let word) where depth == 0:
-        index += 1
-        switch word.uppercased() {
-        case "RENAME":
-          if accept("COLUMN") || accept("INDEX") || accept("KEY") { continue }
-          _ = accept("TO") || accept("AS") || accept(symbol: "=")
-          renamed = table()
-        case "TRUNCATE", "EXCHANGE", "IMPORT": replacesRows = true
-        case "DROP": if accept("PARTITION") { replacesRows = true }
-        default: break
-        }
-        continue
-      default: break
-      }
+    var keepsRows = true
+    while ["ONLINE", "IGNORE"].contains(keyword) {
+      // Rows that violate a new constraint are deleted.
+      if keyword == "IGNORE" { keepsRows = false }
       index += 1
     }
-    return .alter(altered, renamedTo: renamed, replacesRows: replacesRows)
+    guard accept("TABLE") else { return otherObject() }
+    skipIfExists()
+    guard let altered = table() else { return .unknown }
+    skipWait()
+    var renamed: TableReference?
+    var partner: TableReference?
+    while current != nil {
+      if accept("RENAME") {
+        if keyword == "COLUMN" {
+          keepsRows = false
+        } else if !Self.partsWithoutRows.contains(keyword) {
+          _ = accept("TO", "AS") || accept(symbol: "=")
+          renamed = table()
+        }
+      } else if !clauseKeepsRows() {
+        keepsRows = false
+      }
+      while current != nil && !accept(symbol: ",") {
+        if accept("TABLE") {
+          partner = table()
+        } else if accept("ENGINE") {
+          // Other engines may drop rows, or read them from another source.
+          _ = accept(symbol: "=")
+          if !accept("INNODB") { keepsRows = false }
+        } else {
+          skip()
+        }
+      }
+    }
+    return .alter(altered, renamedTo: renamed, keepsRows: keepsRows, partner: partner)
+  }
+
+  private mutating func clauseKeepsRows() -> Bool {
+    if accept("ADD") { return Self.partsWithoutRows.contains(keyword) || keyword == "PARTITION" }
+    if accept("DROP") { return Self.partsWithoutRows.contains(keyword) }
+    return Self.clausesWithoutRows.contains(keyword)
   }
 
   private mutating func rename() -> TableStatement {
+    guard accept("TABLE", "TABLES") else { return accept("USER") ? .harmless : .unknown }
     var renamings: [TableStatement.Renaming] = []
-    if accept("IF") { _ = accept("EXISTS") }
+    skipIfExists()
     repeat {
-      guard let old = table() else { break }
-      // MariaDB allows a time to wait for the lock.
-      if accept("WAIT") { index += 1 } else { _ = accept("NOWAIT") }
-      guard accept("TO"), let new = table() else { break }
+      guard let old = table() else { return .unknown }
+      skipWait()
+      guard accept("TO"), let new = table() else { return .unknown }
       renamings.append(TableStatement.Renaming(old: old, new: new))
     } while accept(symbol: ",")
     return .rename(renamings)
   }
 
   private mutating func drop() -> TableStatement {
-    if accept("DATABASE") || accept("SCHEMA") {
-      if accept("IF") { _ = accept("EXISTS") }
-      return identifier().map { .dropDatabase($0) } ?? .other
+    if accept("DATABASE", "SCHEMA") {
+      skipIfExists()
+      return identifier().map { .dropDatabase($0) } ?? .unknown
     }
     if accept("INDEX") { return indexedTable() }
-    guard accept("TABLE") || accept("TABLES") else { return .other }
-    if accept("IF") { _ = accept("EXISTS") }
-    var tables: [TableReference] = []
-    repeat {
-      if let table = table() { tables.append(table) }
-    } while accept(symbol: ",")
-    return tables.isEmpty ? .other : .drop(tables)
-  }
-
-  private mutating func allNames() -> [TableReference] {
-    var names: [TableReference] = []
-    while current != nil {
-      if let name = table() { names.append(name) } else { index += 1 }
-    }
-    return names
+    if accept("TEMPORARY") { return .harmless }
+    guard accept("TABLE", "TABLES") else { return otherObject() }
+    skipIfExists()
+    return tables().map { .drop($0) } ?? .unknown
   }
 }

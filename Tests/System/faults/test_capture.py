@@ -235,6 +235,77 @@ def test_a_table_in_an_unknown_character_set_fails_alone_until_it_is_converted(s
     shop.expect_recovery()
 
 
+# Statements of a session, and the values of `v` that they leave in `t`, which had 1 and 2.
+CHANGES_WITHOUT_ROWS = [
+    (["ALTER TABLE t DROP v, ADD v int DEFAULT 7"], "7 7"),
+    (["ALTER TABLE parts EXCHANGE PARTITION p0 WITH TABLE t"], "9"),
+    (["SET binlog_format = 'STATEMENT'", "INSERT INTO triggering VALUES (1)"], "10"),
+    (["SET binlog_format = 'STATEMENT'", "LOAD DATA INFILE '{file}' INTO TABLE t"], "10 11"),
+    (["SET NAMES gbk", "RENAME TABLE t TO old, `用户` TO t".encode("gbk")], "12"),
+]
+
+
+def test_statements_that_change_rows_without_events_make_the_node_read_tables_again(shop, folder):
+    (folder / "rows").write_text("5\t11\n")
+    shop.sql(
+        "CREATE TABLE t (id int PRIMARY KEY, v int) SELECT 1 id, 1 v UNION SELECT 2, 2",
+        "CREATE TABLE parts (id int PRIMARY KEY, v int) PARTITION BY HASH (id) PARTITIONS 1 SELECT 3 id, 9 v",
+        "CREATE TABLE 用户 SELECT 12 v",
+        "CREATE TABLE triggering (id int)",
+        "CREATE TRIGGER counts AFTER INSERT ON triggering FOR EACH ROW UPDATE t SET v = v + 1",
+    )
+    shop.node.start_streaming()
+    shop.sql("ANALYZE TABLE t", "OPTIMIZE TABLE t", "FLUSH TABLES", "ALTER TABLE t FORCE", "CREATE VIEW seen AS SELECT 1")
+    shop.catch_up()
+    assert len(shop.node.lines("reading tables")) == 1
+    for statements, values in CHANGES_WITHOUT_ROWS:
+        shop.sql(*(text.format(file=folder / "rows") if "LOAD" in str(text) else text for text in statements))
+        shop.expect("SELECT v FROM t ORDER BY v", values.replace(" ", "\n"))
+
+
+def test_a_table_whose_keys_could_be_confused_fails_alone(shop):
+    table = "CREATE TABLE {} (id varchar(9) COLLATE {}_bin PRIMARY KEY, v int)"
+    sets = {"zero": "utf8mb4", "twins": "cp932", "unassigned": "gbk", "dashes": "gbk"}
+    shop.sql(*(table.format(*pair) for pair in sets.items()))
+    # The server and the C library have different characters for the keys of `dashes`.
+    shop.sql("INSERT INTO unassigned VALUES (x'aaa1', 1)", "INSERT INTO dashes VALUES (x'a1a4', 1), (x'a1aa', 2)")
+    shop.node.start_streaming()
+    shop.sql("INSERT INTO zero VALUES (x'6100', 1)", "INSERT INTO twins VALUES (x'8790', 1)", "UPDATE dashes SET v = v + 10")
+    shop.catch_up()
+    assert shop.query("SELECT v FROM dashes ORDER BY v") == "11\n12"
+    assert shop.failures() == {"shop.zero": "source", "shop.twins": "source", "shop.unassigned": "source"}
+    shop.node.wait_for_lines("table failed", 3, cause="key column id")
+
+
+def test_the_servers_options_for_names_and_databases_are_respected(folder):
+    server = MySQL(folder / "server", MARIADB, ["--lower-case-table-names=1", "--binlog-ignore-db=ignored"]).start()
+    shop = Shop(folder, server, None)
+    shop.sql("CREATE DATABASE ignored", "CREATE TABLE ignored.t (v int)", "CREATE TABLE t SELECT 1 v")
+    shop.node.settings |= {"canal.mysql.user": "root", "canal.tables": ["shop.*", "ignored.*"]}
+    shop.node.start_streaming()
+    shop.expect("SELECT v FROM shop_t", "1")
+    shop.sql("TRUNCATE SHOP.T")
+    shop.expect("SELECT v FROM shop_t", "")
+    assert shop.failures() == {"ignored.t": "source"}
+
+
+def test_a_binlog_that_was_reset_is_not_taken_for_the_old_one(shop):
+    def reset(time):
+        shop.sql(f"SET timestamp = {time}", "RESET MASTER")
+
+    reset(1_700_000_000)
+    shop.node.start_streaming()
+    shop.catch_up()
+    shop.node.stop()
+    reset(1_700_000_001)
+    # Transactions of the same size lead through the old position.
+    shop.sql(*(f"INSERT INTO good VALUES ({-number})" for number in range(1, 5)))
+    shop.node.start()
+    shop.node.wait_for_lines("capturing changes failed", cause="another file has this name")
+    shop.remote("canal", "snapshot", "--yes")
+    shop.expect("SELECT count(*) FROM good", "6")
+
+
 @pytest.mark.long
 def test_a_row_that_is_too_large_fails_alone(shop):
     shop.sql("CREATE TABLE large (id int PRIMARY KEY, content longblob)")

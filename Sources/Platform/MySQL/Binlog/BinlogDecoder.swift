@@ -27,6 +27,8 @@ public final class BinlogDecoder {
 
   /// The position after the last event, from which the server can continue.
   public private(set) var position: BinlogPosition
+  /// The time at which the current file was created, and the server's id. After a reset, files have the same names but other ids.
+  public private(set) var fileID: UInt64?
   /// The position of the current event.
   public private(set) var eventPosition: BinlogPosition
   /// Seconds since 1970 at which the current event's statement began.
@@ -94,6 +96,7 @@ public final class BinlogDecoder {
       throw .malformed("a compressed transaction within another one")
     }
     if header.type == .formatDescription {
+      fileID = UInt64(header.timestamp) << 32 | UInt64(header.serverID)
       hasChecksums = try Self.checksums(in: event)
       isMariaDB = event.slice(from: BinlogEventHeader.byteCount + 2, count: 50).withReadableBytes {
         String(mysql: $0).contains("MariaDB")
@@ -178,10 +181,10 @@ public final class BinlogDecoder {
           try GTIDEvent(mariaDB: bytes, serverID: header.serverID)
         })
     case .taggedGTID: throw .unsupported("a transaction whose global id has a tag")
-    case .query, .queryCompressed:
+    case let type? where [.query, .queryCompressed, .executeLoadQuery].contains(type):
       return .statement(
         try body.withReadableBytes { bytes throws(MySQLError) in
-          try QueryEvent(bytes, isCompressed: header.type == .queryCompressed)
+          try QueryEvent(bytes, type, characterSets: characterSets)
         })
     case .xid: return .committed
     case .xaPrepare: return .prepared

@@ -6,6 +6,7 @@ public enum BinlogEventType: UInt8, Sendable {
   case rotate = 4
   case formatDescription = 15
   case xid = 16
+  case executeLoadQuery = 18
   case tableMap = 19
   case writeRowsV1 = 23
   case updateRowsV1 = 24
@@ -81,21 +82,55 @@ public struct QueryEvent: Sendable {
   /// The database that was selected.
   public let database: String
   public let sql: String
+  /// False if the client used another character set. Characters beyond ASCII may then differ from those that the server has read.
+  public let isUTF8: Bool
+  /// False with the SQL mode `NO_BACKSLASH_ESCAPES`.
+  public let hasBackslashEscapes: Bool
 
-  /// - Parameter isCompressed: true with MariaDB's `log_bin_compress`, for the text of the statement.
-  init(_ body: UnsafeRawBufferPointer, isCompressed: Bool = false) throws(MySQLError) {
+  /// - Parameter characterSets: those of the collations, by number.
+  init(_ body: UnsafeRawBufferPointer, _ type: BinlogEventType, characterSets: [Int: String])
+    throws(MySQLError)
+  {
     var reader = WireReader(body)
     threadID = try reader.read()
     try reader.skip(4)  // duration
     let database = Int(try reader.read(UInt8.self))
     try reader.skip(2)  // error code
-    try reader.skip(Int(try reader.read(UInt16.self)))
+    let variableBytes = Int(try reader.read(UInt16.self))
+    if type == .executeLoadQuery { try reader.skip(13) }  // the file, and the place of its name
+    let session = try Self.session(try reader.readBytes(variableBytes))
     self.database = String(mysql: try reader.readBytes(database))
     try reader.skip(1)
-    sql =
-      isCompressed
-      ? try MariaDBCompression.event(&reader).withReadableBytes { String(mysql: $0) }
-      : String(mysql: reader.readRemaining())
+    let name = session.collation.map { characterSets[$0] ?? "" } ?? "utf8"
+    isUTF8 = name.hasPrefix("utf8")
+    hasBackslashEscapes = session.mode & 1 << 20 == 0
+    // The second byte of a character may look like a quote. That cannot happen in the sets without a converter, which have single bytes.
+    let characterSet = if let known = try? CharacterSet(name) { known } else { try CharacterSet("latin1") }
+    if type == .queryCompressed {
+      sql = try MariaDBCompression.event(&reader).withReadableBytes { bytes throws(MySQLError) in
+        try characterSet.text(bytes)
+      }
+    } else {
+      sql = try characterSet.text(reader.readRemaining())
+    }
+  }
+
+  /// The SQL mode and the client's collation. Servers write them before all variables that are not named here.
+  private static func session(
+    _ variables: UnsafeRawBufferPointer
+  ) throws(MySQLError) -> (mode: UInt64, collation: Int?) {
+    var reader = WireReader(variables)
+    var mode: UInt64 = 0
+    while !reader.isAtEnd {
+      switch try reader.read(UInt8.self) {
+      case 0, 3: try reader.skip(4)  // flags, or the steps of AUTO_INCREMENT
+      case 1: mode = try reader.read()
+      case 4: return (mode, Int(try reader.read(UInt16.self)))
+      case 6: try reader.skip(Int(try reader.read(UInt8.self)))  // catalogue
+      default: return (mode, nil)
+      }
+    }
+    return (mode, nil)
   }
 }
 

@@ -19,7 +19,7 @@ final class RowImageReader {
   private enum Content {
     case bytes
     case utf8
-    /// Text in another character set.
+    /// Text in another character set, or of a key, which is checked.
     case text
     /// Binary strings of fixed length lack their zeros at the end.
     case padded
@@ -44,7 +44,8 @@ final class RowImageReader {
         case "uuid": .uuid
         case "inet4": .ipv4
         case "inet6": .ipv6
-        default: column.characterSet.isEmpty ? .bytes : column.characterSet.hasPrefix("utf8") ? .utf8 : .text
+        case _ where column.characterSet.isEmpty: .bytes
+        default: column.characterSet.hasPrefix("utf8") && column.keyPosition == 0 ? .utf8 : .text
         }
       let lengthBytes =
         switch type.kind {
@@ -55,7 +56,7 @@ final class RowImageReader {
         Step(
           kind: type.kind, size: type.size, decimals: type.decimals, lengthBytes: lengthBytes,
           isUnsigned: column.isUnsigned, content: content))
-      characterSets.append(column.characterSet.isEmpty ? nil : try CharacterSet(column.characterSet))
+      characterSets.append(column.characterSet.isEmpty ? nil : try CharacterSet(of: column))
     }
     self.steps = steps
     self.characterSets = characterSets

@@ -14,6 +14,20 @@ final class CharacterSet: @unchecked Sendable {
 
   private let method: Method
   private let name: String
+  /// The column, if it belongs to a primary key.
+  private var keyColumn: String?
+  /// The converter from UTF-8, for a key whose characters the C library converts.
+  private var inverse: iconv_t?
+
+  /// A converter that refuses values of a primary key which may become the same text as others.
+  convenience init(of column: MySQLColumn) throws(MySQLError) {
+    try self.init(column.characterSet)
+    guard column.keyPosition > 0 else { return }
+    keyColumn = column.name
+    if let other = Self.libraryNames[name] {
+      inverse = try Self.converter(from: "UTF-8", to: other, for: name)
+    }
+  }
 
   /// - Parameter name: as in information_schema.
   init(_ name: String) throws(MySQLError) {
@@ -22,15 +36,23 @@ final class CharacterSet: @unchecked Sendable {
     case "utf8", "utf8mb3", "utf8mb4", "ascii": method = .utf8
     case "latin1": method = .latin1
     default:
-      guard let other = Self.libraryNames[name], let converter = iconv_open("UTF-8", other),
-        converter != iconv_t(bitPattern: -1)
-      else { throw .unsupported("character set \(name)") }
-      method = .library(converter)
+      guard let other = Self.libraryNames[name] else { throw .unsupported("character set \(name)") }
+      method = .library(try Self.converter(from: other, to: "UTF-8", for: name))
     }
+  }
+
+  private static func converter(from source: String, to target: String, for name: String) throws(MySQLError)
+    -> iconv_t
+  {
+    guard let converter = iconv_open(target, source), converter != iconv_t(bitPattern: -1) else {
+      throw .unsupported("character set \(name)")
+    }
+    return converter
   }
 
   deinit {
     if case .library(let converter) = method { iconv_close(converter) }
+    if let inverse { iconv_close(inverse) }
   }
 
   /// MySQL's character sets by the names that the C library has for them.
@@ -47,6 +69,7 @@ final class CharacterSet: @unchecked Sendable {
 
   /// Appends a CBOR text string.
   func append(_ text: UnsafeRawBufferPointer, to sink: inout ByteSink) throws(MySQLError) {
+    if let keyColumn, try !isExact(text) { throw .inexactKey(column: keyColumn, characterSet: name) }
     switch method {
     case .utf8: sink.appendText(text)
     case .latin1 where text.isASCII: sink.appendText(text)
@@ -54,12 +77,29 @@ final class CharacterSet: @unchecked Sendable {
     }
   }
 
+  /// True if the bytes can be recovered from their text, also in a store that replaces U+0000.
+  private func isExact(_ bytes: UnsafeRawBufferPointer) throws(MySQLError) -> Bool {
+    guard let inverse else {
+      if bytes.contains(0) { return false }
+      if case .latin1 = method { return true }
+      return bytes.isASCII || String(mysql: bytes).utf8.elementsEqual(bytes)
+    }
+    let converted = Array(try text(bytes).utf8)
+    return !converted.contains(0)
+      && converted.withUnsafeBytes { Self.convert($0, inverse) }?.elementsEqual(bytes) == true
+  }
+
   /// Characters that UTF-8 cannot have become U+FFFD.
   func text(_ text: UnsafeRawBufferPointer) throws(MySQLError) -> String {
     switch method {
     case .utf8: String(mysql: text)
     case .latin1: String(String.UnicodeScalarView(text.map(Self.latin1)))
-    case .library(let converter): try convert(text, converter)
+    case .library(let converter):
+      if let converted = Self.convert(text, converter) {
+        String(decoding: converted, as: UTF8.self)
+      } else {
+        throw .malformed("text that cannot be converted from \(name)")
+      }
     }
   }
 
@@ -77,7 +117,7 @@ final class CharacterSet: @unchecked Sendable {
     0x0153, 0x009d, 0x017e, 0x0178,
   ]
 
-  private func convert(_ text: UnsafeRawBufferPointer, _ converter: iconv_t) throws(MySQLError) -> String {
+  private static func convert(_ text: UnsafeRawBufferPointer, _ converter: iconv_t) -> [UInt8]? {
     var output = [CChar](repeating: 0, count: text.count * 4 + 16)
     let capacity = output.count
     var written = 0
@@ -105,8 +145,7 @@ final class CharacterSet: @unchecked Sendable {
       }
       written = capacity - space
     }
-    if isInvalid { throw .malformed("text that cannot be converted from \(name)") }
-    return String(decoding: output.prefix(written).map { UInt8(bitPattern: $0) }, as: UTF8.self)
+    return isInvalid ? nil : output.prefix(written).map { UInt8(bitPattern: $0) }
   }
 }
 

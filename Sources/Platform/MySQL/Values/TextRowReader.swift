@@ -10,17 +10,18 @@ public final class TextRowReader {
     case double
     case decimal
     case text
+    /// Text that is selected as bytes.
+    case converted(CharacterSet)
     case bytes
     case bits
   }
 
-  private let methods: [Method]
+  private var methods: [Method] = []
+  private var expressions: [String] = []
   /// The expressions to select, so that the text of each value is exact.
-  public let selection: String
+  public var selection: String { expressions.joined(separator: ", ") }
 
   public init(_ columns: [MySQLColumn]) {
-    var methods: [Method] = []
-    var expressions: [String] = []
     for column in columns {
       let name = MySQLConnection.quoted(column.name)
       var expression = name
@@ -40,8 +41,18 @@ public final class TextRowReader {
       }
       expressions.append(expression)
     }
-    self.methods = methods
-    selection = expressions.joined(separator: ", ")
+  }
+
+  /// A reader for rows that the binlog will change. It converts the text that identifies a row as the binlog's reader does, because the
+  /// server converts some characters differently.
+  public convenience init(matchingBinlog columns: [MySQLColumn]) throws(MySQLError) {
+    self.init(columns)
+    let hasKey = columns.contains { $0.keyPosition > 0 }
+    for (index, column) in columns.enumerated()
+    where !column.characterSet.isEmpty && (column.keyPosition > 0 || !hasKey) {
+      expressions[index] = "CAST(\(expressions[index]) AS BINARY)"
+      methods[index] = .converted(try CharacterSet(of: column))
+    }
   }
 
   /// Appends the CBOR array of a row to `sink`.
@@ -62,6 +73,7 @@ public final class TextRowReader {
         case .double: sink.append(try Self.double(value))
         case .decimal: sink.appendText(Self.withoutPadding(value))
         case .text: sink.appendText(value)
+        case .converted(let characterSet): try characterSet.append(value, to: &sink)
         case .bytes: sink.appendByteString(value)
         case .bits: sink.appendUnsigned(value.reduce(0) { $0 << 8 | UInt64($1) })
         }

@@ -332,6 +332,9 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
   /// True if the rows before this event were changed on the log itself, so that the source does not have them.
   public var hasOwnChanges: Bool = false
 
+  /// The second in which `file` was created, then 32 bits of the server's id, because a reset uses names again; 0: unknown.
+  public var fileID: UInt64 = 0
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.PositionReached", [
@@ -345,6 +348,7 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
     .repeated(8, Varve_Canal_V1_TopicPosition.self, MemoryLayout<Self>.offset(of: \.topics)),
     .repeated(9, Varve_Canal_V1_FailedTable.self, MemoryLayout<Self>.offset(of: \.failures)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.hasOwnChanges)),
+    .plain(11, .fixed64, MemoryLayout<Self>.offset(of: \.fileID)),
   ])
 }
 
