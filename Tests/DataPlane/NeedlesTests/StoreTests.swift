@@ -240,8 +240,8 @@ import Testing
     var store = try await fixture.open()
     try await store.allocate(1)
     _ = try await store.existingVolume(1).write(needle(1, "x"))
+    if example.hasIndex { try store.existingVolume(1).snapshot().writeLiveRows(to: "/a/1.ecx") }
     await store.close()
-    if example.hasIndex { try fixture.files.replace(atomically: "/a/1.ecx", with: ByteBuffer("x")) }
     for (index, bytes) in example.shards.enumerated() {
       let shard = try fixture.files.open(FilePath("/a/1.ec0\(index)"), [.write, .create])
       try shard.truncate(to: bytes)

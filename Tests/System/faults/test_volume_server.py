@@ -380,3 +380,53 @@ def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folde
     wait("the health to name it", lambda: b"volume 1 is damaged (2 in all)" in get(metrics_port, "/readyz"), ignoring=OSError)
     server.call("VolumeMarkWritable", message((1, 1)))
     assert server.ask("GET", THEIRS) == (200, THEIRS.encode())
+
+
+@pytest.mark.parametrize("vacuums", [False, True])
+@pytest.mark.parametrize("change", ["write", "replace", "delete", "delete all"])
+def test_shards_neither_hide_nor_replace_a_newer_volume(folder, change, vacuums):
+    server, volume = Server(folder), message((1, 1))
+    files = {MINE: b"old", THEIRS: b"old"}
+    # The first version is garbage, so that a vacuum makes the volume shorter than it was when it was encoded.
+    for fid, content in [(MINE, bytes(range(256))), *files.items()]:
+        server.put(fid, content)
+    for method in ("VolumeMarkReadonly", "VolumeEcShardsGenerate", "VolumeMarkWritable"):
+        server.call(method, volume)
+    changes = {"write": {THIRD: b"new"}, "replace": {MINE: b"new"}, "delete": {MINE: None}, "delete all": dict.fromkeys(files)}
+    for fid, content in changes[change].items():
+        assert server.ask("PUT" if content else "DELETE", fid, content)[0] in (201, 202)
+    if vacuums:
+        server.call("VacuumVolumeCompact", volume)
+        server.call("VacuumVolumeCommit", volume)
+
+    def check():
+        for fid, content in (files | changes[change]).items():
+            assert server.ask("GET", fid) == ((200, content) if content else (404, b""))
+
+    server.process.stop()
+    server.start()
+    check()
+    with pytest.raises(grpc.RpcError, match="ec volume 1 not found"):
+        server.call("VolumeEcShardsToVolume", volume)
+    server.call("VolumeEcShardsMount", message((1, 1), (3, bytes(range(14)))))
+    for method in ("VolumeMount", "VolumeUnmount"):
+        server.call(method, volume)
+        with pytest.raises(grpc.RpcError, match="changed after it was encoded"):
+            server.call("VolumeEcShardsToVolume", volume)
+    server.call("VolumeMount", volume)
+    check()
+
+
+def test_shards_keep_their_deletions_beside_an_unchanged_or_decoded_volume(folder):
+    server, volume = Server(folder), message((1, 1))
+    for fid in (MINE, THEIRS, THIRD):
+        server.put(fid, b"old")
+    server.call("VolumeEcShardsGenerate", volume)
+    server.call("VolumeEcShardsMount", message((1, 1), (3, bytes(range(14)))))
+    server.call("VolumeUnmount", volume)
+    for key, fid in enumerate((MINE, THEIRS), 1):
+        server.call("VolumeEcBlobDelete", message((1, 1), (3, key)))
+        server.process.stop()
+        server.start()
+        assert server.ask("GET", fid)[0] == 404 and server.ask("GET", THIRD) == (200, b"old")
+        server.call("VolumeEcShardsToVolume", volume)

@@ -19,6 +19,8 @@ public enum ErasureError: FileErrorWrapper, Equatable, Sendable {
   case incompleteIndex(VolumeID, String)
   /// The decoded data does not have what the index and the description say.
   case undecodable(VolumeID, String)
+  /// The volume has writes or deletions that its shards lack.
+  case outdatedShards(VolumeID)
   /// The file with the checksums is invalid.
   case unusableChecksums(VolumeID, String)
   /// More shards differ from their checksums than there are parity shards, so the checksums are stale.
@@ -48,6 +50,9 @@ extension ErasureError: CustomStringConvertible {
     case .undecodable(let id, let fault):
       "ec volume \(id): the decoded data is wrong: \(fault); keep the shards, restore the .vif and the .ecx "
         + "from another server that has some, and run ec.scrub; delete a needle only if no other is affected"
+    case .outdatedShards(let id):
+      "volume \(id) was changed after it was encoded, and its shards lack the changes: keep the volume, mount "
+        + "it if necessary, and run ec.encode to replace the shards"
     case .unusableChecksums(let id, let reason):
       "ec volume \(id): the checksums of its shards cannot be used: \(reason); remove the .ecsum file to go without"
     case .staleChecksums(let id, let shards):

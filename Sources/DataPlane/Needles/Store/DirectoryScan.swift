@@ -5,7 +5,9 @@ import Runtime
 /// that are certainly useless are removed, doubtful ones remain.
 struct DirectoryScan {
   let location: DiskLocation
-  let files: any FileSystem
+  let parts: VolumeDependencies
+
+  var files: any FileSystem { parts.files }
 
   /// Recovers interrupted vacuums, and returns the volumes to open.
   func run() throws(FileError) -> [VolumePaths] {
@@ -70,6 +72,12 @@ struct DirectoryScan {
     let info = try info(of: paths)
     let shards = ShardPresence(paths: paths, files: files)
     let dataBytes = try files.sizeIfExists(paths.path(.data))
+    if let indexed = try paths.withShardIndex(files),
+      try ShardComparison(shards: indexed, parts: parts).isNewer(paths)
+    {
+      if try !shards.mustBeKept(info) { try shards.remove() }
+      return try isWhole(paths)
+    }
     if let dataBytes, dataBytes <= Superblock.bytes, info?.shards != nil {
       // A placeholder of a volume that was erasure coded.
       try files.removeIfExists(paths.path(.data))
@@ -119,7 +127,7 @@ struct ShardPresence {
     return false
   }
 
-  /// True when the shards have to be kept, and the data file must not be opened.
+  /// True when the shards have to be kept. The data file is then opened only if it is newer.
   func mustBeKept(_ info: VolumeInfo?) throws(FileError) -> Bool {
     guard let dataBytes = try files.sizeIfExists(paths.path(.data)), dataBytes > Superblock.bytes else {
       return true

@@ -75,7 +75,7 @@ extension VolumeStore {
     let parts = parts
     for location in locations {
       let volume = try await onPool { () throws(NeedleError) -> NeedleVolume? in
-        let scan = DirectoryScan(location: location, files: parts.files)
+        let scan = DirectoryScan(location: location, parts: parts)
         let paths = try NeedleError.wrapFileErrors { () throws(FileError) in try scan.find(id) }
         return try paths.map { (paths) throws(NeedleError) in try NeedleVolume.open(paths, parts) }
       }

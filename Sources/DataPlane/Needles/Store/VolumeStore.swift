@@ -82,7 +82,7 @@ public final class VolumeStore: Sendable {
               files: parts.files)
           }
           locations.append(location)
-          let scan = DirectoryScan(location: location, files: parts.files)
+          let scan = DirectoryScan(location: location, parts: parts)
           try parts.orphanedObjects.recover(scan)
           found += try NeedleError.wrapFileErrors { () throws(FileError) in try scan.run() }.map {
             (location, $0)

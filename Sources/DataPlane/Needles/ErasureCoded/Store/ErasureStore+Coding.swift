@@ -41,7 +41,7 @@ extension ErasureStore {
   }
 
   /// Decodes a volume, whose data shards have to be mounted. The shards remain, and the volume is not opened.
-  /// Deleted needles are vacuumed.
+  /// Deleted needles are vacuumed. A volume that is newer than the shards is not replaced.
   ///
   /// - Returns: the error of the vacuum. The data of deleted needles remains if it failed.
   @discardableResult
@@ -54,6 +54,9 @@ extension ErasureStore {
       let present = Set(open.flatMap(\.shards).map(\.shard))
       if let missing = (0..<volume.counts.data).first(where: { !present.contains($0) }) {
         throw .shardNotFound(id, shard: missing)
+      }
+      try await lowPriorityParts.pool.onShards { [self] () throws(ErasureError) in
+        try requireCurrent(directories.paths)
       }
       let outcome = try await VolumeDecoder(lowPriorityParts).run(
         directories.paths, otherDirectories: directories.others,

@@ -2,8 +2,8 @@ import Disk
 public import Runtime
 
 extension ErasureStore {
-  /// Mounts all shards in the directories of a server. `volumes` has already decided which volumes take
-  /// precedence over their shards.
+  /// Mounts all shards in the directories of a server, except those that are older than their volume. `volumes` has
+  /// already decided which volumes take precedence over their shards.
   ///
   /// - Parameters:
   ///   - volumes: the volumes of the server, which are open.
@@ -36,7 +36,15 @@ extension ErasureStore {
     var failures: [Failure] = []
     for group in groups {
       let open = shards(of: group.paths.id).flatMap { $0.volume.shards.map(\.shard) }
-      for shard in group.shards where !open.contains(shard) {
+      let new = group.shards.filter { !open.contains($0) }
+      if new.isEmpty { continue }
+      do {
+        try await parts.pool.onShards { [self] () throws(ErasureError) in try requireCurrent(group.paths) }
+      } catch {
+        failures.append(Failure(paths: group.paths, error: error))
+        continue
+      }
+      for shard in new {
         do {
           try await mount(group.paths.id, collection: group.paths.collection, shard)
         } catch {
@@ -68,6 +76,7 @@ extension ErasureStore {
     var failures: [Failure] = []
     for group in kept {
       do {
+        try requireCurrent(group.paths)
         let entry = try entry(in: group.location, group.paths)
         for shard in group.shards { try entry.volume.mount(shard) }
         put(entry)

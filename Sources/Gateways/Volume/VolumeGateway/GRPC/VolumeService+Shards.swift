@@ -219,13 +219,8 @@ extension VolumeService {
   private func decode(_ shards: ErasureVolume) async throws(GRPCStatus) {
     let id = shards.id
     let existing = server.store.volume(id)
-    if let existing {
+    if existing != nil {
       // A mounted volume would go on with its old files, and lose later writes.
-      guard existing.statistics.dataBytes <= shards.info.dataFileBytes else {
-        throw GRPCStatus(
-          .failedPrecondition,
-          "volume \(id) was changed after it was encoded: decoding its shards would lose that")
-      }
       try await attempt { () async throws(NeedleError) in try await server.store.unmount(id) }
     }
     let decodingError: GRPCStatus?

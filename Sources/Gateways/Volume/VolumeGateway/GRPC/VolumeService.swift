@@ -147,7 +147,8 @@ extension GRPCStatus {
       self.init(NeedleError(error), context)
       return
     case .noIndex, .shardNotFound: code = .notFound
-    case .tooFewShards, .unknownLayout, .noLiveNeedles, .unusableChecksums, .staleChecksums, .stopped:
+    case .tooFewShards, .unknownLayout, .noLiveNeedles, .unusableChecksums, .staleChecksums, .stopped,
+      .outdatedShards:
       code = .failedPrecondition
     case .inconsistentShards, .incompleteIndex, .undecodable: code = .dataLoss
     }
