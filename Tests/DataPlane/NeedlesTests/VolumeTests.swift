@@ -66,9 +66,7 @@ import Testing
     let volume = try fixture.create()
     let size = try await volume.write(needle(1, "same")).size
     let before = volume.statistics.dataBytes
-    var renamed = needle(1, "same")
-    renamed.name = ByteBuffer("another")
-    #expect(try await volume.write(renamed) == .unchanged(size: size))
+    #expect(try await volume.write(needle(1, "same")) == .unchanged(size: size))
     #expect(volume.statistics.dataBytes == before)
     #expect(try await volume.write(needle(1, "some")) == .written(size: size))
     _ = try await volume.delete(1)

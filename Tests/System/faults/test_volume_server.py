@@ -430,3 +430,24 @@ def test_shards_keep_their_deletions_beside_an_unchanged_or_decoded_volume(folde
         server.start()
         assert server.ask("GET", fid)[0] == 404 and server.ask("GET", THIRD) == (200, b"old")
         server.call("VolumeEcShardsToVolume", volume)
+
+
+def test_the_same_data_is_stored_again_if_anything_else_differs(folder):
+    server = Server(folder)
+    uploads = [
+        ("", {}, 201),
+        ("", {}, 204),
+        ("?ttl=1m", {}, 201),
+        ("?ttl=1m", {}, 201),
+        ("", {}, 201),
+        ("?ts=1000", {}, 201),
+        ("?ts=1000", {}, 204),
+        ("?ts=2000", {}, 201),
+        ("", {}, 204),
+        ("", {"Seaweed-Owner": "anna"}, 201),
+        ("", {"Seaweed-Owner": "bert"}, 201),
+        ("", {"Content-Type": "a/b"}, 201),
+        ("", {"Content-Type": "a/c"}, 201),
+        ("", {"Content-Type": "a/c"}, 204),
+    ]
+    assert [(query, fields, server.ask("PUT", MINE + query, b"same", fields)[0]) for query, fields, _ in uploads] == uploads

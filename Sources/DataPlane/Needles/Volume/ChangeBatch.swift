@@ -94,7 +94,7 @@ struct ChangeBatch {
     if let old = volume.state.withLock({ $0.map.find(needle.id) }), old.offset != 0 {
       let stored = StoredNeedle(row: old, content: content)
       let cookie = try stored.header().cookie
-      if superblock.ttl.isNone, old.size > 0, cookie == needle.cookie, try stored.hasData(of: needle) {
+      if old.size > 0, cookie == needle.cookie, try stored.isSame(as: needle, now: now) {
         return (nil, .unchanged(size: old.size))
       }
       if !checksCookie, needle.cookie == 0 { needle.cookie = cookie }
@@ -123,7 +123,7 @@ struct ChangeBatch {
     if let old = volume.state.withLock({ $0.map.find(id) }), old.size == size, size > 0 {
       let needle = try Needle(record: record, version: version)
       let stored = StoredNeedle(row: old, content: content)
-      if try stored.header().cookie == needle.cookie, try stored.hasData(of: needle) {
+      if try stored.header().cookie == needle.cookie, try stored.isSame(as: needle, now: now) {
         return (nil, .unchanged(size: size))
       }
     }
@@ -265,24 +265,36 @@ struct StoredNeedle {
   let row: IndexEntry
   let content: VolumeFiles
 
+  /// Allows for the duration of an upload, and for the clock of the server that replicates it.
+  private static let recentSeconds: Int64 = 60
+
   func header() throws(NeedleError) -> NeedleHeader {
     let bytes = try read(at: row.offset, count: NeedleVersion.headerBytes)
     guard let header = NeedleHeader(bytes.readable) else { throw .malformed("truncated header") }
     return header
   }
 
-  /// Compares only the data. Lengths and checksums are compared first, so that hardly any different data is
-  /// read.
-  func hasData(of needle: Needle) throws(NeedleError) -> Bool {
-    let size = Int(row.size)
-    let isDataOnly = content.superblock.version == .one
-    let prefixBytes = isDataOnly ? 0 : 4
-    guard needle.data.count + prefixBytes <= size else { return false }
-    let body = row.offset + NeedleVersion.headerBytes
-    let count = isDataOnly ? size : Int(Needle.load32(try read(at: body, count: 4), at: 0))
-    guard count == needle.data.count else { return false }
-    guard Needle.load32(try read(at: body + size, count: 4), at: 0) == needle.checksum else { return false }
-    return try read(at: body + prefixBytes, count: count) == needle.data
+  /// True if storing `needle` would change nothing that matters. Lengths and checksums are compared first, so that hardly any
+  /// different data is read.
+  ///
+  /// - Parameter now: in nanoseconds since 1970.
+  func isSame(as needle: Needle, now: UInt64) throws(NeedleError) -> Bool {
+    let (size, version) = (Int(row.size), content.superblock.version)
+    // A TTL begins again with each write.
+    guard needle.ttl.isNone, needle.bodyBytes(version: version) == size else { return false }
+    let checksum = try read(at: row.offset + NeedleVersion.headerBytes + size, count: 4)
+    guard Needle.load32(checksum, at: 0) == needle.checksum else { return false }
+    let record = try read(at: row.offset, count: version.recordBytes(size: row.size))
+    // A damaged record is replaced.
+    guard let old = try? Needle(record: record, version: version), old.data == needle.data else {
+      return false
+    }
+    if version == .one { return true }
+    // An upload that names no modification time gets the current one, which is no reason to store it again.
+    let isRecent =
+      abs(Int64(clamping: needle.lastModified) - Int64(now / 1_000_000_000)) <= Self.recentSeconds
+    return old.flags == needle.flags && old.ttl.isNone && old.name == needle.name && old.mime == needle.mime
+      && old.pairs == needle.pairs && (old.lastModified == needle.lastModified || isRecent)
   }
 
   private func read(at offset: Int, count: Int) throws(NeedleError) -> ByteBuffer {
