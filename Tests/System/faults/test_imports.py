@@ -84,3 +84,23 @@ def test_the_state_of_kafka_clients_is_not_written_beside_a_node(folder):
         for topic in ("__consumer_offsets", "__transaction_state"):
             assert "only the node writes" in node.run("log", "append", topic, "x", code=USAGE).stderr
             assert "stop the node" in load(node, export(node, "jobs"), "--topic", topic, code=TEMPORARY_FAILURE).stderr
+
+
+def test_export_fails_if_the_first_segment_is_lost(folder):
+    node = Node(folder)
+    node.run("log", "topic", "create", "jobs", "--segment-bytes=4KiB")
+    node.run("log", "append", "jobs", "--batch=10", input=f"{'x' * 100}\n" * 100)
+    first, second, *_ = sorted(node.data.glob("log/jobs-0/*.log"))
+    first.unlink()
+
+    def check():
+        for words in (["export"], ["cat"], ["export", "--from=1d"], ["cat", "--from=0"]):
+            assert "no segment before offset" in node.run("log", *words, "jobs", code=65).stderr
+        assert len(node.run("log", "cat", "jobs", f"--from={int(second.stem)}").stdout.splitlines()) == 100 - int(second.stem)
+
+    check()
+    node.start()
+    check()
+    node.stop()
+    node.run("log", "repair", "jobs", "--yes")
+    node.run("log", "export", "jobs")

@@ -70,8 +70,27 @@ public struct PartitionInspector: Sendable {
   public func reader(
     from start: ReadStart, options: BatchReader.Options = BatchReader.Options()
   ) throws(LogError) -> BatchReader {
-    try refresh()
-    return try BatchReader(source, from: start, options: options)
+    // The segments are listed first, because retention changes the manifest before it deletes them.
+    let listing = try refresh()
+    let manifest = try LogError.wrapFileErrors { () throws(FileError) in try PartitionManifest.read(directory)
+    }
+    guard let manifest, let base = listing.first?.base,
+      let lost = manifest.missing(before: base, logStart: .offset(listing.logStart))
+    else { return try BatchReader(source, from: start, options: options) }
+    // A reader that may want records of the lost segments must not take their loss for retention.
+    switch start {
+    case .beginning: break
+    case .offset(let offset) where lost.contains(offset.value): break
+    case .offset, .end: return try BatchReader(source, from: start, options: options)
+    case .time:
+      let reader = try BatchReader(source, from: start, options: options)
+      if reader.nextOffset.value > base { return reader }
+    }
+    throw .damaged(
+      Corruption(
+        partition: id, segment: directory.log(manifest.firstSegment), position: 0,
+        expected: "records from offset \(lost.lowerBound) on, which retention has not deleted",
+        found: "no segment before offset \(base)"))
   }
 
   /// Blocks until there is a record at or after `offset`.
