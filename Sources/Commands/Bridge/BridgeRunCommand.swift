@@ -13,7 +13,8 @@ struct BridgeRunCommand: DataCommand {
     "run", "Run bridges without a node.",
     purpose: """
       A running node runs its bridges itself, so this is for a stopped one. The command may \
-      be killed at any time: the next run continues without losing or repeating a record.
+      be killed at any time: the next run continues without losing or repeating a record. With --until-end it \
+      waits for open transactions in the source, and names them.
       """,
     examples: [
       CommandExample("varve bridge run -c varve.yaml", "Run all bridges of the configuration."),
@@ -24,6 +25,8 @@ struct BridgeRunCommand: DataCommand {
     exitCodes: BridgeCommands.exitCodes)
 
   private static let checkInterval = Duration.milliseconds(200)
+  /// Transactions that end within a few checks are not worth a note.
+  private static let checksBeforeNote = 5
 
   var options = ConfigurationOptions()
   var names: [EntryName] = []
@@ -43,7 +46,7 @@ struct BridgeRunCommand: DataCommand {
     let bridges = try configuration.bridges(named: names.map(\.text), logger: logger)
     let directories = LogDirectories(anyEngineIn: FilePath(configuration.data))
     let states = try await WritableLog.with(directories, mayCreate: true, logger: logs.logger("log")) { log in
-      await run(bridges.map { KafkaBridge($0, log: log, logger: logger, time: SystemTime()) })
+      try await run(bridges.map { KafkaBridge($0, log: log, logger: logger, time: SystemTime()) }, console)
     }
     let errors = states.compactMap(\.error)
     if let error = errors.first {
@@ -51,17 +54,39 @@ struct BridgeRunCommand: DataCommand {
     }
     let records = states.reduce(0) { $0 + $1.records }
     try console.print("copied \(records) records of \(states.count) partitions")
+    let skipped = states.reduce(0) { $0 + $1.skipped }
+    if skipped > 0 {
+      try console.print(
+        "skipped \(skipped) records whose header \(BridgeNames.origin) says that they came from the target")
+    }
   }
 
   /// Runs the bridges; without `--until-end` for ever.
-  private func run(_ bridges: [KafkaBridge]) async -> [BridgeProgress.State] {
-    await withTaskGroup(of: Void.self) { group in
+  private func run(_ bridges: [KafkaBridge], _ console: Console) async throws -> [BridgeProgress.State] {
+    try await withThrowingTaskGroup(of: Void.self) { group in
       for bridge in bridges { group.addTask { await bridge.run() } }
+      var checks: [String: Int] = [:]
       while !untilEnd || !bridges.allSatisfy(\.progress.isFinished) {
+        if untilEnd {
+          let waits = bridges.flatMap(Self.waits)
+          checks = Dictionary(waits.map { ($0, checks[$0, default: 0] + 1) }, uniquingKeysWith: max)
+          for wait in waits where checks[wait] == Self.checksBeforeNote { try console.note(wait) }
+        }
         do throws(CancellationError) { try await SystemTime().sleep(for: Self.checkInterval) } catch { break }
       }
       group.cancelAll()
     }
     return bridges.flatMap(\.progress.partitions.values)
+  }
+
+  /// Describes the transactions that a bridge waits for.
+  private static func waits(of bridge: KafkaBridge) -> [String] {
+    let remedy =
+      bridge.configuration.direction == .in
+      ? "its producer or its timeout ends it"
+      : "stop this command and start the node, which ends it after its timeout"
+    return bridge.progress.partitions.filter(\.value.awaitsTransaction).map { id, state in
+      "waiting for the open transaction at offset \(state.position) of \(id.topic)-\(id.index): \(remedy)"
+    }
   }
 }

@@ -25,6 +25,10 @@ public final class BridgeProgress: Sendable {
     /// Records and their bytes that were copied since the start.
     public var records = 0
     public var bytes = 0
+    /// Records that were left out since the start, because they came from the target.
+    public var skipped = 0
+    /// The records from `position` on cannot be read until a transaction in the source has ended.
+    public var awaitsTransaction = false
     /// All records that the source had at the last reading are copied.
     public var isAtEnd = false
     /// The reason why the partition is not copied now.

@@ -86,14 +86,21 @@ struct InboundBatches: Sendable {
   /// Continues after a position that was read to without a record, such as the end of a transaction.
   mutating func skip(to source: Int64) { position.source = max(position.source, source) }
 
+  /// True if the record was first appended to the local log.
+  func isFromTarget(_ stored: StoredRecord) -> Bool {
+    guard let origin = stored.record.headers.first(where: { $0.key == BridgeNames.origin }) else {
+      return false
+    }
+    return origin.value == ByteBuffer(localID)
+  }
+
   /// Nil if the record comes from the local log.
   private func local(_ stored: StoredRecord) -> Record? {
+    if isFromTarget(stored) { return nil }
     var record = stored.record
     record.timestamp = stored.timestamp
     record.headers.removeAll { $0.key == BridgeNames.position }
-    if let origin = record.headers.first(where: { $0.key == BridgeNames.origin }) {
-      return origin.value == ByteBuffer(localID) ? nil : record
-    }
+    if record.headers.contains(where: { $0.key == BridgeNames.origin }) { return record }
     record.headers.append(RecordHeader(key: BridgeNames.origin, value: ByteBuffer(sourceID)))
     return record
   }

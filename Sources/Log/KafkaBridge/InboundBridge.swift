@@ -71,7 +71,7 @@ struct InboundBridge {
       try await take(events)
       if now >= storing {
         try await storePositions()
-        await reportEnds()
+        await reportEnds(of: partitions.keys)
         storing = now.advanced(by: Self.storingInterval)
       }
       if now >= commit {
@@ -103,7 +103,9 @@ struct InboundBridge {
       if let error = outcome.error { failures[outcome.partition.id] = error }
     }
     for (id, end) in ends where failures[id] == nil { partitions[id]?.skip(to: end) }
-    for id in Set(records.keys).union(ends.keys) { report(id, isAtEnd: ends[id] != nil) }
+    // The consumer's end is that of the committed records, which an open transaction holds back.
+    if !ends.isEmpty { await reportEnds(of: ends.keys) }
+    for id in Set(records.keys).union(ends.keys) { report(id, readableEnd: ends[id]) }
     if failures.isEmpty { return }
     try await storePositions()
     for (id, error) in failures { stop(id, error) }
@@ -135,18 +137,21 @@ struct InboundBridge {
     }
   }
 
-  private mutating func report(_ id: BridgeProgress.Partition, isAtEnd: Bool) {
+  private mutating func report(_ id: BridgeProgress.Partition, readableEnd: Int64?) {
     guard let partition = partitions[id] else { return }
     progress.update(id) { state in
       state.position = partition.position.source
       state.end = max(state.end, state.position)
       state.records += partition.copied
       state.bytes += partition.bytes
-      state.isAtEnd = isAtEnd
+      state.skipped += partition.skipped
+      state.isAtEnd = readableEnd != nil && state.lag == 0
+      state.awaitsTransaction = readableEnd == state.position && state.lag > 0
       state.error = nil
     }
     partitions[id]?.copied = 0
     partitions[id]?.bytes = 0
+    partitions[id]?.skipped = 0
   }
 
   // MARK: Failures
@@ -290,8 +295,8 @@ struct InboundBridge {
     }
   }
 
-  private func reportEnds() async {
-    let positions = sourcePositions
+  private func reportEnds(of ids: some Sequence<BridgeProgress.Partition>) async {
+    let positions = ids.map { KafkaPosition(topic: $0.topic, partition: $0.index, offset: 0) }
     do {
       for end in try await consumer.knownEnds(of: positions) {
         progress.update(.init(topic: end.topic, index: end.partition)) {

@@ -15,6 +15,8 @@ struct InboundPartition: Sendable {
   private var batchesSincePair = batchesPerPair
   /// Records and bytes that were appended since the last report.
   var (copied, bytes) = (0, 0)
+  /// Records that were left out since the last report, because they came from the local log.
+  var skipped = 0
 
   /// The last record of an earlier run, until it was read again.
   var unconfirmed: RecordFingerprint?
@@ -58,12 +60,14 @@ struct InboundPartition: Sendable {
   mutating func append(_ records: [StoredRecord]) async throws(BridgeError) {
     try unconfirmed?.require(among: records, of: id)
     unconfirmed = nil
+    let returning = records.count { $0.offset >= position.source && batches.isFromTarget($0) }
     while true {
       var next = batches
       let pending = next.add(records, bytesMaximum: partition.settings.batchBytesMaximum)
       if try await append(pending) {
         next.noteTarget(batches.position.target)
         batches = next
+        skipped += returning
         return
       }
       // The log has forgotten the producer, because many others were active since. A new one begins at 0.

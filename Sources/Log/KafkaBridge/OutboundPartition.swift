@@ -112,6 +112,7 @@ struct OutboundPartition: Sendable {
           try await subscription.waitForMore(atMost: Self.commitInterval)
         }
       } else {
+        bridge.progress.update(id) { $0.awaitsTransaction = true }
         try await awaitEndOfTransaction()
       }
     }
@@ -208,7 +209,7 @@ struct OutboundPartition: Sendable {
     progress.skipped += end - progress.position.source - Int64(copied.count)
     if copied.isEmpty && progress.skipped < Self.recordsMaximum {
       progress.position = position
-      return report(position.source)
+      return report(position.source, skipped: records.count)
     }
     let offsets: [Int64]
     do {
@@ -234,7 +235,9 @@ struct OutboundPartition: Sendable {
       position.target = last + 1
     }
     progress.position = position
-    report(position.source, copied: copied.count, bytes: copied.reduce(0) { $0 + $1.record.contentBytes })
+    report(
+      position.source, copied: copied.count, bytes: copied.reduce(0) { $0 + $1.record.contentBytes },
+      skipped: records.count - copied.count)
     try await commit(&progress, with: producer)
   }
 
@@ -254,13 +257,15 @@ struct OutboundPartition: Sendable {
 
   // MARK: Reports
 
-  private func report(_ position: Int64, copied: Int = 0, bytes: Int = 0) {
+  private func report(_ position: Int64, copied: Int = 0, bytes: Int = 0, skipped: Int = 0) {
     let end = partition.extent().end.value
     bridge.progress.update(id) { state in
       state.position = position
       state.end = end
       state.records += copied
       state.bytes += bytes
+      state.skipped += skipped
+      state.awaitsTransaction = false
       state.isAtEnd = false
       state.error = nil
     }
