@@ -169,11 +169,27 @@ package final class Principals: Sendable {
       // A revocation must hold even so.
       logger.error("reading the access key failed", ["cause": .error(error)])
     }
-    let principals = stored.map { key?.unlock($0) ?? $0.principal }
+    let principals = stored.map { effectivePrincipal(of: $0, key) }
     rules.principals.replace(.log, with: principals)
     rules.owners.setRead(.principals, true)
     warn(ofLocked: Set(principals.filter { $0.token == nil }.map(\.name)))
     return loaded
+  }
+
+  /// The principal with its secrets, and without the topics that its grantor could not grant now.
+  private func effectivePrincipal(of stored: StoredPrincipal, _ key: AccessKey?) -> Principal {
+    var principal = key?.unlock(stored) ?? stored.principal
+    let suspended = stored.suspendedTopics(under: rules.reserved)
+    principal.topics?.removeAll(where: suspended.contains)
+    if !suspended.isEmpty && !rules.principals.all.contains(principal) {
+      logger.warning(
+        "topics of a principal are ignored, because they are reserved and its grantor did not have them",
+        [
+          "principal": .string(principal.name), "topics": .string(suspended.joined(separator: " ")),
+          "hint": .string("if it should read them, revoke it and add it again on the node's machine"),
+        ])
+    }
+    return principal
   }
 
   private func read() async throws -> (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)? {

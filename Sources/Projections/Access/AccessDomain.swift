@@ -35,7 +35,8 @@ public struct AccessDomain: Domain {
   public func decide(
     _ command: AccessCommand, in context: DecisionContext, reading tables: TableReader
   ) async throws(DatabaseError) -> Decision<AccessDomain> {
-    let existing = try await StoredPrincipal.all(in: tables).map(\.principal)
+    let stored = try await StoredPrincipal.all(in: tables)
+    let existing = stored.map(\.principal)
     switch command {
     case .add(let principal, let salt, let grantor):
       if let reason = principal.invalidity { return .refused(.invalid(reason)) }
@@ -46,7 +47,9 @@ public struct AccessDomain: Domain {
         return .refused(.signInTaken(by: other.name))
       }
       if existing.count >= principalsMaximum { return .refused(.full(maximum: principalsMaximum)) }
-      let event = Varve_Access_V1_PrincipalAdded(principal, salt: salt, actor: grantor.name)
+      let event = Varve_Access_V1_PrincipalAdded(
+        principal, vouchedTopics: grantor.vouchedTopics(of: principal, among: stored), salt: salt,
+        actor: grantor.name)
       return .accepted([NewEvent(.added(event), about: principal.name)], reply: Reply())
     case .revoke(let name, let grantor):
       do {

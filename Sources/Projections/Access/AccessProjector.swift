@@ -25,11 +25,12 @@ public enum AccessEvent: DomainEvent {
 
 extension Varve_Access_V1_PrincipalAdded {
   /// Leaves out the token and the key.
-  init(_ principal: Principal, salt: ByteBuffer, actor: String) {
+  init(_ principal: Principal, vouchedTopics: [String], salt: ByteBuffer, actor: String) {
     self.init()
     name = principal.name
     right = Varve_Access_V1_Right(principal.permission)
     topics = principal.topics ?? []
+    self.vouchedTopics = vouchedTopics
     groups = principal.groups ?? []
     transactionalIds = principal.transactionalIDs ?? []
     if let user = principal.files {
@@ -79,18 +80,18 @@ extension AccessDomain {
   {
     switch event {
     case .added(let event):
-      let lists = [event.topics, event.groups, event.transactionalIds].map {
+      let lists = [event.topics, event.groups, event.transactionalIds, event.vouchedTopics].map {
         JSONValue.array($0.map { .string($0) }).text()
       }
       let files = event.files
       try tables.write(
         """
         INSERT INTO principals (name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids,
-          certificate, subject, digest, salt, added_by, added_ms)
-        VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15)
+          certificate, subject, digest, salt, added_by, added_ms, vouched_topics)
+        VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16)
         """, event.name, event.right.number, lists[0], lists[1], lists[2], files.right.number, files.uid,
         files.gid, JSONValue.array(files.gids.map { .integer($0) }).text(), event.certificate, event.subject,
-        event.digest, event.salt, event.actor, position.time)
+        event.digest, event.salt, event.actor, position.time, lists[3])
     case .revoked(let event): try tables.write("DELETE FROM principals WHERE name = ?1", event.name)
     }
   }
@@ -104,6 +105,15 @@ public struct StoredPrincipal: Equatable, Sendable {
   public let addedBy: String
   /// In milliseconds since 1970.
   public let addedAt: Int64
+  /// Those of its topics that may open reserved topics.
+  let vouchedTopics: [String]
+
+  /// The entries of its list of topics that are not in force, because they name topics that have become reserved since the grant.
+  public func suspendedTopics(under reserved: ReservedNames) -> [String] {
+    // This right includes the reserved topics.
+    if principal.permission == .node { return [] }
+    return (principal.topics ?? []).filter { reserved.isOpened(by: $0) && !vouchedTopics.contains($0) }
+  }
 }
 
 extension StoredPrincipal {
@@ -112,7 +122,7 @@ extension StoredPrincipal {
     let rows = try await tables.rows(
       """
       SELECT name, log_right, topics, consumer_groups, transactional_ids, files_right, uid, gid, gids, certificate, subject,
-        digest, salt, added_by, added_ms
+        digest, salt, added_by, added_ms, vouched_topics
       FROM principals
       """
     ) { row throws(DatabaseError) in try read(&row) }
@@ -135,8 +145,13 @@ extension StoredPrincipal {
     principal.subject = subject.isEmpty ? nil : subject
     let digest: ByteBuffer = try row.take()
     principal.digest = Digest(digest.readable)
+    let (salt, addedBy, addedAt): (ByteBuffer, String, Int64) = (
+      try row.take(), try row.take(), try row.take()
+    )
+    // The events of earlier releases vouch for nothing, but the owner has always been able to grant everything.
+    let vouched = try list(row.take(), \.string) ?? (addedBy == Grantor.ownerName ? principal.topics : nil)
     return StoredPrincipal(
-      principal: principal, salt: try row.take(), addedBy: try row.take(), addedAt: try row.take())
+      principal: principal, salt: salt, addedBy: addedBy, addedAt: addedAt, vouchedTopics: vouched ?? [])
   }
 
   /// Nil for an empty list.

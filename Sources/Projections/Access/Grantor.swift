@@ -2,6 +2,9 @@ public import Log
 
 /// The caller that adds or revokes a principal. Nobody can grant more than they have, or revoke a principal that has more.
 public struct Grantor: Sendable {
+  /// The name under which nodes record the owner of the data directory.
+  static let ownerName = "owner"
+
   /// The name that events record.
   public let name: String
   /// Nil for the owner of the data directory, who could change its files anyway.
@@ -41,16 +44,23 @@ public struct Grantor: Sendable {
     return nil
   }
 
+  /// The topics of `other` that the grantor could grant even if they were reserved. The configuration can reserve them later.
+  func vouchedTopics(of other: Principal, among stored: [StoredPrincipal]) -> [String] {
+    let topics = other.topics ?? []
+    guard let own, own.permission < .node else { return topics }
+    // A grantor of the log passes on only what was vouched for in its own grant.
+    let named =
+      own.source == .log ? stored.first { $0.principal.name == own.name }?.vouchedTopics : own.topics
+    return topics.filter((named ?? []).filter { $0 != "*" }.includes)
+  }
+
   private func mayGrant(topic pattern: String, _ own: Principal) -> Bool {
     let topics = own.topics ?? ["*"]
     guard topics.includes(pattern) else { return false }
-    if own.permission == .node || pattern == "*" { return true }
+    if own.permission == .node || !reserved.isOpened(by: pattern) { return true }
     // Naming a reserved topic opens it, so the grantor's own list must name it too.
     if reserved.topics.contains(pattern) { return topics.contains(pattern) }
-    let opensReserved = reserved.topicPrefixes.contains {
-      pattern.stem.hasPrefix($0) || pattern.hasSuffix("*") && $0.hasPrefix(pattern.stem)
-    }
-    return !opensReserved || topics.filter { $0 != "*" }.includes(pattern)
+    return topics.filter { $0 != "*" }.includes(pattern)
   }
 
   private static func excess(of files: Principal.Files, over own: Principal.Files?) -> String? {
@@ -61,6 +71,17 @@ public struct Grantor: Sendable {
       files.user == own.user && Set(files.groups + [files.group]).isSubset(of: own.groups + [own.group])
     return isSameUser || own.permission >= .manage
       ? nil : "the right manage on files, which is needed for other users and groups than your own"
+  }
+}
+
+extension ReservedNames {
+  /// True if this entry in a list of topics opens a reserved topic.
+  func isOpened(by pattern: String) -> Bool {
+    if pattern == "*" { return false }
+    return topics.contains(pattern)
+      || topicPrefixes.contains {
+        pattern.stem.hasPrefix($0) || pattern.hasSuffix("*") && $0.hasPrefix(pattern.stem)
+      }
   }
 }
 

@@ -235,3 +235,34 @@ def test_nodes_on_a_kafka_cluster_share_their_principals(folder):
     wait("the token on the second node", lambda: api(second, secret)[0] == 200)
     access(second, "revoke", "anna")
     wait("the revocation on the first node", lambda: api(first, secret, path="/overview")[0] == 401)
+
+
+def test_a_grant_opens_topics_that_become_reserved_only_if_its_grantor_had_them(folder):
+    node = Node(folder).start()
+    secrets = {"manager": access(node, "add", "manager", "--right=manage")}
+    secrets["trusted"] = access(node, "add", "trusted", "--right=manage", "--topic=dbz.*")
+    grants = [
+        ("manager", "spy", "read"),
+        ("manager", "agent", "manage"),
+        ("agent", "helper", "read"),
+        ("trusted", "reader", "read"),
+    ]
+    for grantor, name, right in grants:
+        status, reply = api(node, secrets[grantor], "POST", body={"name": name, "right": right, "topics": ["dbz.shop.*"]})
+        assert status == 200, reply
+        secrets[name] = reply["secret"]
+    for topic in ("dbz.shop.users", "jobs"):
+        node.run("log", "topic", "create", topic)
+    node.run("log", "append", "dbz.shop.users", "hash")
+    access(node, "revoke", "trusted")
+
+    def readers():
+        return {name for name, secret in secrets.items() if api(node, secret, path="/topics/dbz.shop.users/records")[0] == 200}
+
+    assert readers() == {"manager", "spy", "agent", "helper", "reader"}
+    node.stop()
+    node.settings["canal.debezium_prefix"] = "dbz"
+    node.start()
+    assert readers() == {"reader"}
+    assert api(node, secrets["spy"], path="/topics/jobs/records")[0] == 403
+    node.run("replay", "--verify")

@@ -32,5 +32,11 @@ enum AccessMigrations {
           PRIMARY KEY (name)
         ) STRICT, WITHOUT ROWID;
         """#),
+    Migration(
+      2, "vouched_topics",
+      #"""
+        -- Those of `topics` that may open reserved topics, as a JSON array.
+        ALTER TABLE principals ADD COLUMN vouched_topics TEXT NOT NULL DEFAULT '[]';
+        """#),
   ]
 }

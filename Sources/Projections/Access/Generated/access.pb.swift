@@ -113,6 +113,10 @@ public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
   /// Who added it.
   public var actor: String = ""
 
+  /// Those of `topics` that the actor could have granted even if they were reserved. The others open no reserved topic, also none that
+  /// becomes reserved later.
+  public var vouchedTopics: [String] = []
+
   private var _files: Varve_Access_V1_FileRights?
   private var _digest: ByteBuffer?
   private var _salt: ByteBuffer?
@@ -131,6 +135,7 @@ public struct Varve_Access_V1_PrincipalAdded: Protobuf.Message {
     .plain(9, .bytes, MemoryLayout<Self>.offset(of: \._digest)),
     .plain(10, .bytes, MemoryLayout<Self>.offset(of: \._salt)),
     .plain(11, .string, MemoryLayout<Self>.offset(of: \.actor)),
+    .repeated(12, .string, MemoryLayout<Self>.offset(of: \.vouchedTopics)),
   ])
 }
 
