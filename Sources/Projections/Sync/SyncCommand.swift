@@ -44,8 +44,8 @@ public enum SyncCommand: Sendable {
 
 /// A change within a space.
 public enum SpaceChange: Sendable {
-  /// Changes records atomically.
-  case push([RecordChange])
+  /// Changes records atomically. The reply repeats `digest`.
+  case push([RecordChange], digest: ByteBuffer? = nil)
   /// Records an uploaded file.
   case recordFile(NewFile)
   /// Appends to the membership log.
@@ -304,7 +304,7 @@ extension RateLimitKey {
 extension SpaceChange {
   fileprivate func check() throws(SyncError) {
     switch self {
-    case .push(let changes): try Self.check(changes)
+    case .push(let changes, _): try Self.check(changes)
     case .recordFile(let file): if file.size < 0 { throw .invalidSize(file.size) }
     case .appendMember(_, let actor): try actor?.check()
     case .revoke, .beginEpoch, .completeEpoch, .rewrapRecords, .rewrapFiles, .renewCursors:

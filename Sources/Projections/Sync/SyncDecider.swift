@@ -76,7 +76,7 @@ struct SyncDecider {
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
     var cursors: [UUID: SpaceCursor]?
     let existing: StoredSpace?
-    if case .push(let changes) = change, changes.count == 1 {
+    if case .push(let changes, _) = change, changes.count == 1 {
       let found = try await queries.space(id, withCursorOf: changes[0].id)
       existing = found?.space
       cursors = [changes[0].id: found?.cursor ?? 0]
@@ -107,7 +107,8 @@ struct SyncDecider {
     from connection: UUID?
   ) async throws(DatabaseError) -> Decision<SyncDomain> {
     switch change {
-    case .push(let changes): try await push(changes, to: space, knowing: cursors, from: connection)
+    case .push(let changes, let digest):
+      try await push(changes, to: space, knowing: cursors, from: connection).repeating(digest)
     case .recordFile(let file): try await record(file, in: space)
     case .appendMember(let member, let actor):
       try await append(member, to: space, by: actor, from: connection)
@@ -250,5 +251,13 @@ extension SyncDecider {
     var reply = Reply()
     reply.count = event.count
     return .accepted([NewEvent(.invitationsPurged(event), about: EventKey.invitations)], reply: reply)
+  }
+}
+
+extension Decision<SyncDomain> {
+  fileprivate func repeating(_ digest: ByteBuffer?) -> Self {
+    guard let digest, case .accepted(let events, var reply) = self else { return self }
+    reply.pushDigest = digest
+    return .accepted(events, reply: reply)
   }
 }

@@ -299,3 +299,16 @@ def test_a_personal_space_keeps_its_records_when_its_creation_is_lost(server):
     alice = Client(server.start(), "alice")
     assert alice.push(b"three")["cursor"] == 3
     assert alice.pull() == [b"one", b"two", b"three"]
+
+
+def test_an_operation_id_does_not_confirm_other_changes(server):
+    anna, record = Client(server, "anna"), change(0, b"one")
+
+    def push(record):
+        return anna.call("push", space=anna.space, changes=[record], op_id=b"0123456789abcdef")
+
+    first = push(record)
+    for other in (change(0, b"one"), record | {"blob": b"two"}, record | {"expected_cursor": 1}):
+        assert push(other).get("error") == "bad_request"
+    assert first["ok"] and push(record) == first
+    assert anna.pull() == [b"one"]

@@ -38,7 +38,14 @@ public struct Varve_Sync_Api_V1_SyncReply: Protobuf.Message {
 
   public var expiresMs: Int64 = 0
 
+  /// The digest that came with a push, by which a retry is told from another push with the same operation id.
+  public var pushDigest: ByteBuffer {
+    get { self._pushDigest ?? ByteBuffer() }
+    set { self._pushDigest = newValue.isEmpty ? nil : newValue }
+  }
+
   private var _invitationID: ByteBuffer?
+  private var _pushDigest: ByteBuffer?
 
   public init() {}
 
@@ -52,5 +59,6 @@ public struct Varve_Sync_Api_V1_SyncReply: Protobuf.Message {
     .plain(7, .bytes, MemoryLayout<Self>.offset(of: \._invitationID)),
     .plain(8, .int64, MemoryLayout<Self>.offset(of: \.createdMs)),
     .plain(9, .int64, MemoryLayout<Self>.offset(of: \.expiresMs)),
+    .plain(10, .bytes, MemoryLayout<Self>.offset(of: \._pushDigest)),
   ])
 }

@@ -36,7 +36,7 @@ struct SpaceModel {
   /// Applies a change, and returns the expected reply.
   mutating func apply(_ change: SpaceChange) -> Reply {
     switch change {
-    case .push(let changes): return push(changes)
+    case .push(let changes, _): return push(changes)
     case .recordFile(let file): return record(file)
     case .appendMember(let member, _):
       if member.expectedVersion != members.count { return .refused(.versionConflict(current: members.count)) }

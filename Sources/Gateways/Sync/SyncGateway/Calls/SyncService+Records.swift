@@ -1,4 +1,5 @@
 import Core
+import Crypto
 import Database
 import Observability
 import Projections
@@ -32,7 +33,8 @@ extension SyncService {
   func push(
     _ call: PushCall, to space: SpaceID, by caller: Caller
   ) async throws(RPCError) -> SpaceCursor {
-    let command = SyncCommand.change(space, .push(try call.records()), by: caller)
+    let digest = call.operation == nil ? nil : call.digest
+    let command = SyncCommand.change(space, .push(try call.records(), digest: digest), by: caller)
     let reply: SyncDomain.Reply
     do throws(CommandError<SyncError>) {
       let id = call.operation.map { command.identifier(of: $0) }
@@ -40,11 +42,29 @@ extension SyncService {
     } catch {
       throw RPCError(pushing: error, logger)
     }
+    // The replies that earlier releases have stored have no digest.
+    guard reply.pushDigest.isEmpty || reply.pushDigest == digest else {
+      throw RPCError(.badRequest, "the op_id was used for a push with other changes")
+    }
     return SpaceCursor(reply.cursor)
   }
 }
 
 extension PushCall {
+  /// The digest of the changes.
+  fileprivate var digest: ByteBuffer {
+    var hash = SHA256()
+    for change in changes {
+      hash.update(
+        ByteBuffer(
+          "\(change.id) \(change.expectedCursor) \(change.blob?.count ?? -1) \(change.dek?.count ?? -1) "))
+      for case let bytes? in [change.blob, change.dek] { hash.update(bytes) }
+    }
+    var digest = ByteBuffer()
+    digest.append(hash.finalize())
+    return digest
+  }
+
   fileprivate func records() throws(RPCError) -> [RecordChange] {
     let ids: [UUID]
     do throws(ErrorCode) { ids = try recordIDs() } catch { throw RPCError(error, "the push is malformed") }
