@@ -12,14 +12,16 @@ struct VerifyCommand: DataCommand {
     purpose: """
       Checks all durable records. Missing or unreadable records are damage and exit \
       with code 65. Indexes that can be rebuilt, leftover files and the incomplete end of a log that was not \
-      closed are reported but are not an error. --acks also checks all records that `varve log append --acks` \
-      acknowledged.
+      closed are reported but are not an error. --acks also checks that there is a record at each offset that \
+      `varve log append --acks` wrote down. It does not compare contents, so it cannot notice that a restored log \
+      has given these offsets to other records.
       """,
     examples: [
       CommandExample("varve log verify --data ./data", "Verify the whole log."),
       CommandExample("varve log verify jobs -p 0 --json", "Verify a partition, with JSON output."),
       CommandExample(
-        "varve log verify jobs --acks acks.txt", "After a crash, check that no acknowledged record is lost."),
+        "varve log verify jobs --acks acks.txt",
+        "After a crash, check that every acknowledged offset has a record."),
     ],
     exitCodes: ExitCodes.readingLog)
 
@@ -109,7 +111,7 @@ struct VerifyCommand: DataCommand {
     let shown = missing.prefix(10).map { String($0) }.joined(separator: ", ")
     try console.print(
       missing.isEmpty
-        ? "\(partition): no acknowledged record of \(count) is missing"
+        ? "\(partition): all \(count) acknowledged offsets have a record; contents are not compared"
         : "\(partition): \(missing.count) of \(count) acknowledged records are MISSING: offsets \(shown)"
           + (missing.count > 10 ? ", …" : ""))
   }
