@@ -20,9 +20,6 @@ struct CrashRecovery {
   private let service: FileService
   private var checkpointer: Checkpointer { service.checkpointer }
 
-  /// False if the log may be a backup. Chunks that it does not need may then be all that is left of later writes.
-  private var isLogCurrent: Bool { service.logCopies?.confirmsLog ?? false }
-
   init(_ service: FileService) { self.service = service }
 
   func run(isRecovery: Bool) async throws(FileOperationError) {
@@ -37,6 +34,9 @@ struct CrashRecovery {
         firstWrites[InodeNumber(event.inode)] = position.time
       }
     }
+    // A backup lacks later writes, and a log from the copies may lack the record of its last sync. Chunks that such a log does
+    // not need may be all that is left of synced content.
+    let isLogCurrent = !isRecovery && service.logCopies?.confirmsLog == true
     if isLogCurrent { checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end } }
     try await skipLostNumbers(hasCrashed: events.leaksFrom != nil, isRecovery: isRecovery)
 
@@ -52,7 +52,7 @@ struct CrashRecovery {
     service.state.withLock { $0.hasRolledBack = !plan.files.isEmpty || !plan.names.isEmpty }
     try await changeNames(plan.names)
     for (inode, rollback) in plan.files.sorted(by: { $0.key < $1.key }) {
-      try await apply(rollback, to: inode)
+      try await apply(rollback, to: inode, removesChunks: isLogCurrent)
     }
     // Once the sync is recorded, nothing remembers that these stripes lack chunks.
     await Repairer(service).repairQueued()
@@ -77,7 +77,7 @@ struct CrashRecovery {
   /// Clients may still know inodes whose creation the log has lost. With the same numbers, new files would get their writes.
   private func skipLostNumbers(hasCrashed: Bool, isRecovery: Bool) async throws(FileOperationError) {
     let mayLackSyncedEvents =
-      isRecovery || service.logCopies?.contradictsLog == true || (hasCrashed && !isLogCurrent)
+      isRecovery || service.logCopies?.contradictsLog == true || (hasCrashed && service.logCopies?.matchesLog != true)
     guard hasCrashed || mayLackSyncedEvents else { return }
     // Such a log does not tell how far the numbers had got, nor how often they were skipped. But they rise more slowly than the
     // microseconds since 1970.
@@ -216,7 +216,7 @@ struct CrashRecovery {
     }
   }
 
-  private func apply(_ rollback: ContentHistory.Rollback, to inode: InodeNumber)
+  private func apply(_ rollback: ContentHistory.Rollback, to inode: InodeNumber, removesChunks: Bool)
     async throws(FileOperationError)
   {
     let (file, content) = (try await service.inode(inode), rollback.content)
@@ -232,7 +232,7 @@ struct CrashRecovery {
       _ = try await service.submit(.write(change))
       (stripes, removed) = (stripes.dropFirst(part), removed.dropFirst(part))
     } while !stripes.isEmpty || !removed.isEmpty
-    if isLogCurrent { service.garbage.add(rollback.discarded.map { service.location(of: $0, in: file) }) }
+    if removesChunks { service.garbage.add(rollback.discarded.map { service.location(of: $0, in: file) }) }
   }
 }
 

@@ -214,6 +214,27 @@ def move(folder, source, target, *disks):
         os.rename(folder / source.format(disk), folder / target.format(disk))
 
 
+def test_an_outdated_copy_does_not_vouch_for_a_backup(folder, mount):
+    with start(folder, 5) as node:
+        fsync(write(mount / "old", b"content"))
+        node.kill()
+        shutil.copytree(folder / "data", folder / "backup", ignore=shutil.ignore_patterns("*.sock"))
+        move(folder, "{}", "away-{}", "d0")
+        wait_for_copies(node.start(), "d1", "d2")
+        write(mount / "new", randbytes(8 * STRIPE))
+        node.stop()
+        move(folder, "backup", "data", "")
+        move(folder, "away-{}", "{}", "d0")
+        move(folder, "{}", "away-{}", "d1", "d2")
+        chunks = node.chunks()
+        node.start()
+        # A node that collects leaks has finished long before it has read all chunks twice.
+        for _ in range(2):
+            node.files("verify", "--deep", code=None)
+        node.stop()
+        assert node.lines("leaked chunks removed") == [] and node.chunks() == chunks
+
+
 def test_recover_does_not_ignore_current_copies_that_return(folder, mount):
     with start(folder, 3) as node:
         write(mount / "old", b"content")

@@ -36,6 +36,8 @@ public final class LogCopies: Sendable {
     /// True after a comparison has found a copy of `files` that the log contains, or any copy that it does not contain.
     var hasMatched = false
     var hasDiffered = false
+    /// The disks on which the log contains the copy of `files`, or that have none.
+    var agreeing: Set<DiskNumber> = []
   }
 
   private static let updateInterval = Duration.seconds(1)
@@ -94,8 +96,13 @@ public final class LogCopies: Sendable {
     state.withLock { $0.current }.values.joined().compactMap(\.logFailure).first
   }
 
-  /// True if the copies that were found show that the log has lost no synced events.
-  var confirmsLog: Bool { state.withLock { $0.hasMatched && !$0.hasDiffered } }
+  /// True if copies were found, and the log has all their events. They may be outdated.
+  var matchesLog: Bool { state.withLock { $0.hasMatched && !$0.hasDiffered } }
+
+  /// True if the log has lost no synced events: it matches the copies, and no disk is away that may have a newer one.
+  var confirmsLog: Bool {
+    matchesLog && state.withLock { $0.agreeing }.isSuperset(of: chunks.disks.map(\.number))
+  }
 
   /// True if a copy was found with events that the log lacks.
   var contradictsLog: Bool { state.withLock { $0.hasDiffered } }
@@ -298,7 +305,12 @@ public final class LogCopies: Sendable {
   {
     let files = try chunks.logCopy(on: disk)
     if case .contained(let end) = try await partition.compare(withCopy: files, of: topic) {
-      if topic == .files && end.next > 0 { state.withLock { $0.hasMatched = true } }
+      if topic == .files {
+        state.withLock { state in
+          state.agreeing.insert(disk)
+          if end.next > 0 { state.hasMatched = true }
+        }
+      }
       return end
     }
     state.withLock { $0.hasDiffered = true }
