@@ -182,9 +182,8 @@ struct CrashRecovery {
       // The stripe stays if the former disks may return.
       return hasTornChunk || excused.isEmpty ? .torn : .readable
     }
-    // A disk that is away might complete the stripe. But nobody was promised this write, and waiting would hold up all others.
-    if isUnsynced && hasTornChunk && damage.count > stripe.parityChunks { return .torn }
     if damage.count > gone.count { checkpointer.uncheckedStripes.append(id) }
+    // A disk that is away may complete the stripe, and the write may have been synced: `fsync` does not wait for its record.
     if damage.count > stripe.parityChunks { return .unknown }
     if !gone.isEmpty { service.repairs.queue.add(id) }
     return .readable

@@ -313,15 +313,18 @@ def test_one_torn_stripe_undoes_the_whole_save_once_the_disks_are_there(folder):
         node.verify_and_stop()
 
 
-def test_a_save_that_is_torn_on_one_disk_while_another_is_away_is_undone_at_once(folder):
+def test_a_save_that_is_torn_on_one_disk_while_another_is_away_waits_for_that_disk(folder):
     with start(folder) as node:
-        old, _, chunks = save_in_all_ways(node)
+        old, new, chunks = save_in_all_ways(node)
         for chunk in chunks:
             if "/d1/" in chunk:
                 os.truncate(chunk, 0)
         os.rename(folder / "d0", folder / "away")
-        assert contents(node.start()) == {save.__name__: old for save in WAYS}
-        assert node.lines("a write may be torn") == []
+        node.start().wait_for_lines("a write may be torn")
+        assert node.lines("torn write rolled back") == []
+        node.stop()
+        os.rename(folder / "away", folder / "d0")
+        assert contents(node.start()) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
 
 
 def tear(folder, node):
