@@ -111,6 +111,7 @@ public struct RedundancyMonitor: Sendable {
     if let shortage = service.logCopies?.shortage {
       problems.append("\(shortage), see `varve files verify --quick`")
     }
+    if let divergence = service.logCopies?.divergence { problems.append(divergence) }
     return problems
   }
 

@@ -205,6 +205,11 @@ def test_a_copy_with_other_events_is_kept(folder, mount):
         assert "other events than its copies on the disks d0" in node.files("recover", code=BAD_CONFIGURATION)
         node.start().wait_for_lines("log copy set aside, since it has events that the log lacks", disk="d0")
         assert [read(path) for path in folder.glob("d0/log-copy/files.aside-*/*.log")] == [copy]
+        node.stop()
+        [aside] = folder.glob("d0/log-copy/files.aside-*")
+        assert str(aside) in node.start().files("health-check", code=ISSUES_FOUND)
+        shutil.rmtree(aside)
+        node.wait_until("the health", lambda: node.command("files", "health-check", code=None).returncode == 0)
         node.verify_and_stop()
 
 
@@ -212,6 +217,23 @@ def move(folder, source, target, *disks):
     for disk in disks:
         shutil.rmtree(folder / target.format(disk), ignore_errors=True)
         os.rename(folder / source.format(disk), folder / target.format(disk))
+
+
+def test_a_former_data_directory_is_refused_after_a_recovery(folder, mount):
+    with start(folder, 3, NO_CHECKPOINTS) as node:
+        fsync(mount)
+        (mount / "not in the copies").mkdir()
+        node.kill()
+        os.rename(folder / "data", folder / "former")
+        node.files("recover")
+        node.store("/new", b"new")
+        copies = copied_bytes(folder)
+        os.rename(folder / "data", folder / "current")
+        os.rename(folder / "former", folder / "data")
+        assert "d0, d1 have other and later changes" in node.files("list", code=BAD_CONFIGURATION)
+        assert copied_bytes(folder) == copies
+        move(folder, "current", "data", "")
+        assert node.retrieve("/new") == b"new"
 
 
 def test_an_outdated_copy_does_not_vouch_for_a_backup(folder, mount):

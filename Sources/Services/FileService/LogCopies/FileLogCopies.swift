@@ -27,7 +27,16 @@ package struct FileLogCopies {
 
   /// Refuses a log that lacks the last events of a copy.
   func requireCurrent(_ log: EventLog) async throws {
-    let ahead = try await recovery.disksAhead(of: log)
+    let (ahead, diverged) = try await recovery.disksNewer(than: log)
+    if !diverged.isEmpty {
+      let disks = diverged.joined(separator: ", ")
+      throw CommandFailure(
+        .configuration,
+        "the disks \(disks) have other and later changes of the file system than the data directory",
+        hint:
+          "they were used with another data directory since: name that with --data, or if it is lost, move this one away "
+          + "and run `varve files recover`; to give up the later changes, rename \(DiskLogCopy.directoryName) on \(disks)")
+    }
     if ahead.isEmpty { return }
     throw CommandFailure(
       .configuration,
@@ -67,14 +76,7 @@ package struct FileLogCopies {
 
   /// The directories of the copies that a node has set aside, and that `recover` does not read.
   package var setAside: [FilePath] {
-    paths.values.sorted().flatMap { disk in
-      let directory = disk / DiskLogCopy.directoryName
-      // A disk that cannot be read is reported when its copy is.
-      let entries = (try? LocalFileSystem().list(directory)) ?? []
-      return entries.filter { entry in
-        CopiedTopic.allCases.contains { entry.name.hasPrefix("\($0.rawValue).aside-") }
-      }.map { directory / $0.name }
-    }
+    paths.values.sorted().flatMap { disk in CopiedTopic.allCases.flatMap { $0.copiesSetAside(on: disk) } }
   }
 
   /// Continues the log from the copies.
@@ -183,5 +185,18 @@ package struct FileLogCopies {
       // It is gone, or its disk has failed.
       return false
     }
+  }
+}
+
+extension CopiedTopic {
+  /// The beginning of the name of a copy that was set aside.
+  var asidePrefix: String { "\(rawValue).aside-" }
+
+  /// Blocks.
+  func copiesSetAside(on disk: FilePath) -> [FilePath] {
+    let directory = disk / DiskLogCopy.directoryName
+    // A disk that cannot be read is reported when its copy is.
+    let entries = (try? LocalFileSystem().list(directory)) ?? []
+    return entries.filter { $0.name.hasPrefix(asidePrefix) }.map { directory / $0.name }
   }
 }

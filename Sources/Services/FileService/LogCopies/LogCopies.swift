@@ -38,6 +38,8 @@ public final class LogCopies: Sendable {
     var hasDiffered = false
     /// The disks on which the log contains the copy of `files`, or that have none.
     var agreeing: Set<DiskNumber> = []
+    /// The copies of `files` that were set aside, in this run or an earlier one.
+    var setAside: [DiskNumber: [FilePath]] = [:]
   }
 
   private static let updateInterval = Duration.seconds(1)
@@ -90,6 +92,16 @@ public final class LogCopies: Sendable {
     if current < wanted { return "\(current) of \(wanted) copies of the log are current" }
     return logFailure == nil
       ? nil : "only the topic files is copied to the disks, since cluster cannot be read"
+  }
+
+  /// A description for operators while a disk has changes that the log lacks.
+  var divergence: String? {
+    let setAside = state.withLock { $0.setAside }
+    let paths = chunks.disks.flatMap { setAside[$0.number] ?? [] }
+    if paths.isEmpty { return nil }
+    return "files may be missing, since the log lacks changes that were set aside in "
+      + paths.map { "\($0)" }.joined(separator: ", ")
+      + ", see \"If the log is lost\" in docs/guides/files/overview.md"
   }
 
   private var logFailure: LogError? {
@@ -263,6 +275,20 @@ public final class LogCopies: Sendable {
       }
     }
     for (disk, copy) in found { state.withLock { $0.behind[disk] = copy } }
+    let known = state.withLock { $0.setAside }
+    for disk in online where unknown.contains(disk.number) || known[disk.number]?.isEmpty == false {
+      await findCopiesSetAside(on: disk)
+    }
+  }
+
+  private func findCopiesSetAside(on disk: DiskInfo) async {
+    let root = disk.configuration.path
+    do {
+      guard let paths = try await readUnlessStalled({ CopiedTopic.files.copiesSetAside(on: root) }) else { return }
+      state.withLock { $0.setAside[disk.number] = paths }
+    } catch {
+      logger.warning("reading a log copy failed", ["disk": .string(disk.id), "cause": .describing(error)])
+    }
   }
 
   /// Continues the topics of current copies that could not be read from the log.
@@ -314,7 +340,7 @@ public final class LogCopies: Sendable {
       return end
     }
     state.withLock { $0.hasDiffered = true }
-    let aside = "\(topic.rawValue).aside-\(time.wall.milliseconds)"
+    let aside = "\(topic.asidePrefix)\(time.wall.milliseconds)"
     try await files.setAside(topic, as: aside)
     logger.error(
       "log copy set aside, since it has events that the log lacks",

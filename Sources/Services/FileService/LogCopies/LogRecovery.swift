@@ -44,20 +44,34 @@ public struct LogRecovery {
     self.logger = logger
   }
 
-  /// Returns the disks whose copies continue the log. An event that is appended to it now would make that impossible.
-  public func disksAhead(of log: EventLog) async throws(LogError) -> [String] {
-    var ahead = Set<String>()
+  /// Returns the disks whose copies are newer than the log.
+  ///
+  /// - Returns: `ahead` continue the log, which an event that is appended to it now would make impossible. `diverged` have
+  ///   other changes of files than the log, and later ones.
+  func disksNewer(than log: EventLog) async throws(LogError) -> (ahead: [String], diverged: [String]) {
+    var (ahead, diverged) = (Set<String>(), [String]())
     for topic in CopiedTopic.allCases {
       let partition = try log.partition(of: topic)
       for (disk, files) in copies {
         do {
-          if try await partition.compare(withCopy: files, of: topic) == .ahead { ahead.insert(disk) }
+          let comparison = try await partition.compare(withCopy: files, of: topic)
+          if comparison == .ahead { ahead.insert(disk) }
+          guard comparison == .diverged, topic == .files else { continue }
+          let source = Source(disk: disk, files: files, bases: try await files.segments(of: topic))
+          if try await isLater(source, than: partition) { diverged.append(disk) }
         } catch {
           warn(of: disk, error)
         }
       }
     }
-    return ahead.sorted()
+    return (ahead.sorted(), diverged)
+  }
+
+  private func isLater(_ source: Source, than files: Partition) async throws(LogError) -> Bool {
+    var reader = TopicReader(files, from: max(0, files.extent().end.value - 1))
+    // A log that ends with a gap was repaired by an operator who chose to ignore the copies.
+    guard let last = try await reader.nextBatch(), !TopicReader.isFillers(last) else { return false }
+    return await latestTime(of: .files, in: source) > last.header.maxTimestamp
   }
 
   /// Returns true if the copies have all events in a range.
@@ -160,15 +174,20 @@ public struct LogRecovery {
         warn(of: disk, error)
         continue
       }
-      guard var next = source.bases.last else { continue }
-      var (cursor, latest) = (SegmentCursor(await read(next, of: topic, source)), Int64.min)
-      while let batch = cursor.batch(at: next) {
-        cursor.skip(batch)
-        (next, latest) = (batch.header.nextOffset, batch.header.maxTimestamp)
-      }
-      found.append((source, latest))
+      if !source.bases.isEmpty { found.append((source, await latestTime(of: topic, in: source))) }
     }
     return found.sorted { $0.latest > $1.latest }.map(\.source)
+  }
+
+  /// The time of the last intact batch in the last segment of a copy, in milliseconds since 1970.
+  private func latestTime(of topic: CopiedTopic, in source: Source) async -> Int64 {
+    guard var next = source.bases.last else { return .min }
+    var (cursor, latest) = (SegmentCursor(await read(next, of: topic, source)), Int64.min)
+    while let batch = cursor.batch(at: next) {
+      cursor.skip(batch)
+      (next, latest) = (batch.header.nextOffset, batch.header.maxTimestamp)
+    }
+    return latest
   }
 
   /// Returns no bytes for a segment that cannot be read, so that the other copies bridge it.
