@@ -317,7 +317,8 @@ extension FileService {
     try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
       do throws(FileOperationError) { try await self.storeDirty(of: file) } catch {
         // The new content may only fit in the place of the old one.
-        guard error.number == .noSpace, let truncation = file.withBuffer({ $0.beginCommitOfTruncation() })
+        guard error.number == .noSpace, !self.lacksDisks(for: file.coding),
+          let truncation = file.withBuffer({ $0.beginCommitOfTruncation() })
         else { throw error }
         try await self.commit(truncation, of: file)
         try await self.storeDirty(of: file)

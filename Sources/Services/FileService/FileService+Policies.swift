@@ -45,6 +45,20 @@ extension FileService {
     )
   }
 
+  /// True if so many disks are away that no stripe can be stored, however much space there is.
+  func lacksDisks(for coding: StripeCoding) -> Bool {
+    let placement = chunks.placement
+    let parity = min(coding.parityChunks, placement.parityChunksMinimum ?? .max)
+    return chunks.disks.count { $0.state != .offline && !$0.isDraining } <= (placement.allowsDegraded ? 0 : parity)
+  }
+
+  /// Refuses to empty a file that could not get new content.
+  func checkReplacing(_ file: OpenFile) throws(FileOperationError) {
+    try checkParity(of: file.coding)
+    guard lacksDisks(for: file.coding) else { return }
+    throw FileOperationError(.noSpace, "too few disks are online to store new content, see `varve files disk list`")
+  }
+
   /// Sets a policy; nil removes it.
   func setPolicy(_ coding: ErasureCoding?, of path: ScopePath) async throws(FileOperationError) {
     guard let cluster else { throw FileOperationError(.notSupported, "there is no cluster") }

@@ -259,6 +259,7 @@ public final class LocalFileOperations: FileOperations {
     if mode.contains(.truncate) {
       do {
         let file = try handle(opened.handle).file
+        if mode.contains(.write) { try service.checkReplacing(file) }
         try await service.dropPrivileges(of: file, byRoot: caller.user == 0)
         if mode.contains(.write) {
           try await service.beginReplacing(file)

@@ -11,7 +11,7 @@ from random import randbytes
 import pytest
 
 from ..harness import get, run, wait
-from .files_node import ISSUES_FOUND, FilesNode, write
+from .files_node import ISSUES_FOUND, FilesNode, read, write
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -237,3 +237,23 @@ def test_a_new_disk_is_filled_from_the_others(folder):
         with away(node, "d0"):
             assert unreadable(node, files) == []
         finish(node)
+
+
+def test_a_file_is_not_emptied_while_too_few_disks_are_online_to_write_it(folder):
+    (folder / "mnt").mkdir()
+    settings = {"files.data_chunks": 2, "files.parity_chunks": 1, "files.mounts": ["mnt"], "files.disk_check_interval": "100ms"}
+    with FilesNode.with_disks(folder, 3, settings).start() as node:
+        paths = [write(folder / "mnt" / name, b"old") for name in ("opened before", "opened after")]
+        run(["sync", folder / "mnt"])
+        with pytest.raises(OSError, match="No space"), open(paths[0], "wb", buffering=0) as file:
+            file.write(b"new")
+            for disk in ("d0", "d1"):
+                os.rename(folder / disk, folder / f"away-{disk}")
+            node.wait_until("offline disks", lambda: len(node.lines("disk offline")) >= 2)
+        with pytest.raises(OSError, match="No space"):
+            open(paths[1], "wb")
+        node.stop()
+        for disk in ("d0", "d1"):
+            os.rename(folder / f"away-{disk}", folder / disk)
+        node.start()
+        assert [read(path) for path in paths] == [b"old", b"old"]
