@@ -175,6 +175,8 @@ public struct FileAdministrator: FileAdministration {
       guard error.number == .noSpace else { throw error }
       throw FileOperationError(.noSpace, "no other disk can take the chunks of \(name): add one first")
     }
+    // The number of copies depends on the stripes.
+    try await RedundancyMonitor(service).refresh(isExact: false)
     await service.logCopies?.catchUp()
     try await disks.cluster.change(
       .retireDisk(node, id, reason: isForced ? "given up" : DiskRegistry.drainedReason))

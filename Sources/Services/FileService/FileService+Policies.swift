@@ -109,6 +109,17 @@ extension FileService {
 }
 
 extension StripeCoding {
+  /// Returns a coding with at least this parity, if the disks are enough for it. Data chunks make room.
+  func keeping(parityChunks parity: Int, on disks: Int) -> StripeCoding {
+    guard parity > parityChunks, parity < disks else { return self }
+    do {
+      return try StripeCoding(
+        dataChunks: min(dataChunks, min(disks, 255) - parity), parityChunks: parity, stripeBytes: stripeBytes)
+    } catch {
+      return self
+    }
+  }
+
   fileprivate init(_ coding: ErasureCoding) throws(FileOperationError) {
     do {
       try self.init(

@@ -311,7 +311,8 @@ public final class FileService: Sendable {
     return file
   }
 
-  /// Returns how new stripes of a file are stored: by its own policy, or by that of its directory.
+  /// Returns how new stripes of a file are stored: by its own policy, or by that of its directory, but with no less parity than
+  /// the file has.
   func coding(of inode: StoredInode, isNew: Bool) async throws(FileOperationError) -> StripeCoding {
     let (number, policies) = (inode.attributes.inode, state.withLock { $0.policies })
     var coding = policies.standard
@@ -325,7 +326,12 @@ public final class FileService: Sendable {
       coding =
         found.0.flatMap { StripeCoding(parsing: $0) } ?? found.1.map { policies.coding(of: $0) } ?? coding
     }
-    return coding.with(stripeBytes: inode.attributes.storedBytes == 0 ? 0 : inode.stripeBytes)
+    if inode.attributes.storedBytes == 0 { return coding }
+    let first = try await read { queries throws(DatabaseError) in
+      try await queries.stripes(of: number, from: 0, maximum: 1).first
+    }
+    return coding.keeping(parityChunks: first?.parityChunks ?? 0, on: chunks.disks.count)
+      .with(stripeBytes: inode.stripeBytes)
   }
 
   /// The policies for new stripes.

@@ -138,6 +138,7 @@ public struct RedundancyMonitor: Sendable {
       (state.conditions, state.redundancy) = (conditions, redundancy)
       if reads { state.read = (position, now) }
     }
+    service.logCopies?.follow(storedParity: groups.map(\.layout.parityChunks).max() ?? 0)
     logChange(from: before.redundancy, to: redundancy)
   }
 

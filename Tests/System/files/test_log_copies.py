@@ -413,6 +413,24 @@ def test_copies_follow_the_disks_and_the_policies(folder, mount):
         node.verify_and_stop()
 
 
+def test_content_and_names_keep_their_parity_when_a_policy_no_longer_applies(folder, mount):
+    with start(folder, 4) as node:
+        (mount / "safe").mkdir()
+        os.setxattr(mount / "safe", "user.wormfs.policy", f"2+2/{STRIPE}".encode())
+        write(mount / "safe/file", randbytes(2 * STRIPE))
+        node.command("cluster", "policy", "remove", "/safe")
+        node.stop()
+        node.start()
+        content = read(write(mount / "safe/file", randbytes(2 * STRIPE)))
+        assert "Safe from the loss of 2 disks: 2 stripes" in node.files("stats")
+        os.rename(mount / "safe", mount / "renamed")
+        wait_for_copies(node, "d0", "d1", "d2")
+        node.stop()
+        lose(folder, "data", "d0", "d1")
+        node.files("recover")
+        assert node.retrieve("/renamed/file") == content
+
+
 @pytest.mark.needs("root", "fuse", "loop")
 def test_neither_a_full_nor_a_frozen_disk_stops_the_copies(folder, mount):
     disks = [LoopDisk(folder / f"d{number}", 32 << 20) for number in range(3)]

@@ -24,7 +24,10 @@ public final class LogCopies: Sendable {
   }
 
   private struct State {
+    /// The most parity chunks of any policy.
     var parity = 0
+    /// The most of any stripe; nil until the stripes have been counted.
+    var storedParity: Int?
     /// Changed only under `appending`.
     var current: [DiskNumber: Copy] = [:]
     /// The other disks that were compared with the log, with or without events. Changed only under `updating`.
@@ -77,8 +80,14 @@ public final class LogCopies: Sendable {
     state.withLock { $0.parity = parity }
   }
 
+  /// Does the same for content that has more parity than the policies give now.
+  func follow(storedParity: Int) { state.withLock { $0.storedParity = storedParity } }
+
   /// The number of copies that there should be.
-  var wanted: Int { min(state.withLock { $0.parity } + 1, max(1, chunks.disks.count { !$0.isDraining })) }
+  var wanted: Int {
+    let parity = state.withLock { max($0.parity, $0.storedParity ?? 0) }
+    return min(parity + 1, max(1, chunks.disks.count { !$0.isDraining }))
+  }
 
   /// The number of copies that have all synced events.
   var current: Int {
@@ -245,6 +254,7 @@ public final class LogCopies: Sendable {
           isFull: disk.isFull, totalBytes: disk.totalBytes)
       }
     }
+    let isWantedKnown = state.withLock { $0.storedParity != nil }
     let wanted = wanted
     let chosen = CopyCandidate.choose(wanted, of: candidates)
     let lagging = behind.filter { chosen.contains($0.key) }
@@ -253,7 +263,7 @@ public final class LogCopies: Sendable {
       return true
     }
     // While a topic cannot be read, a surplus copy may be the only one that has it.
-    if chosen.count == wanted && logFailure == nil { await removeCopies(except: chosen) }
+    if isWantedKnown && chosen.count == wanted && logFailure == nil { await removeCopies(except: chosen) }
     return false
   }
 
