@@ -71,7 +71,7 @@ struct FileRecoverCommand: DataCommand {
   }
 
   func execute(_ console: Console) async throws {
-    var givenUp: Int64 = 0
+    var restored = LogRecovery.Report()
     let report = try await FilesRecovery.with(try configuration.load(console).value, isForced: isForced) {
       recovery in
       for copy in recovery.copiesSetAside {
@@ -79,9 +79,8 @@ struct FileRecoverCommand: DataCommand {
           "\(copy) was set aside and is not read, but may have events that the log lacks: "
             + "see \"If the log is lost\" in docs/guides/files/overview.md")
       }
-      let restored = try await recovery.recoverLog()
+      restored = try await recovery.recoverLog()
       try print(restored, console)
-      givenUp = restored.givenUp
       let progress = ProgressReporter(
         ProgressState("recovering", unit: .items("directories"), total: MetadataRecovery.directories),
         console: console)
@@ -93,14 +92,31 @@ struct FileRecoverCommand: DataCommand {
     for path in report.skipped {
       try console.note("\(path) is as the log has it; a later change is incomplete, or could not be copied")
     }
-    if report.lostStripes > 0 {
+    try judge(report, after: restored)
+  }
+
+  /// Throws unless all files are back.
+  private func judge(_ report: MetadataRecovery.Report, after restored: LogRecovery.Report) throws {
+    if report.isEmpty && !restored.hasCopy {
       throw CommandFailure(
-        .lost, "\(report.lostStripes) stripes have too few chunks", hint: "varve files verify names the files"
-      )
+        .lost, "nothing was recovered: the disks have neither a copy of the log nor chunks of files",
+        hint: "mount all disks and list them in files.disks, also those that `varve files disk add` has added")
     }
-    if givenUp > 0 {
+    let offline =
+      report.offlineDisks.isEmpty ? "" : " without the disks \(report.offlineDisks.joined(separator: ", "))"
+    let remount = offline.isEmpty ? "" : "mount these disks and run this again; "
+    if case let lost = max(report.lostStripes, report.unreadableStripes), lost > 0 {
       throw CommandFailure(
-        .lost, "the recovery is finished, but the log lacks \(givenUp) events that an earlier repair gave up",
+        .lost, "\(lost) stripes have too few chunks\(offline)", hint: remount + "varve files verify names the files")
+    }
+    if report.hasUndecidedWrites {
+      throw CommandFailure(
+        .lost, "the last writes cannot be read\(offline), so a node would keep all files read-only",
+        hint: remount + "see \"Power failures\" in docs/guides/files/overview.md for disks that are lost")
+    }
+    if restored.givenUp > 0 {
+      throw CommandFailure(
+        .lost, "the recovery is finished, but the log lacks \(restored.givenUp) events that an earlier repair gave up",
         hint: "files may be missing, empty or outdated: compare them with a backup")
     }
   }

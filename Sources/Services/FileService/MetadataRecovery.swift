@@ -24,6 +24,13 @@ public struct MetadataRecovery {
     public var lostStripes = 0
     /// The paths of files whose later content is incomplete, or could not be copied.
     public var skipped: [String] = []
+    /// True if the file system has nothing but its root.
+    public var isEmpty = false
+    public var offlineDisks: [String] = []
+    /// The stripes of all files that have too few chunks on the disks that are online.
+    public var unreadableStripes = 0
+    /// True if only the disks that are offline can tell whether the last writes are whole.
+    public var hasUndecidedWrites = false
   }
 
   /// A whole file that waits for its name.
@@ -59,6 +66,12 @@ public struct MetadataRecovery {
     }
     await service.checkpoint()
     try await service.checkpointer.sync()
+    let monitor = RedundancyMonitor(service)
+    try await monitor.refresh(isExact: true)
+    report.unreadableStripes = monitor.lostStripes
+    report.hasUndecidedWrites = service.checkpointer.hasUndecidedWrites
+    report.offlineDisks = service.chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
+    report.isEmpty = try await service.read { queries throws(DatabaseError) in try await queries.inodeCount() } <= 1
     return report
   }
 

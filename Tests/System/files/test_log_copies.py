@@ -318,6 +318,40 @@ def test_recover_takes_no_disk_over_while_those_with_the_copies_are_away(folder,
         node.verify_and_stop()
 
 
+def test_recover_waits_for_the_disk_that_completes_a_synced_write(folder, mount):
+    with start(folder, 3, NO_CHECKPOINTS) as node:
+        content = randbytes(STRIPE)
+        fsync(write(mount / "file", content))
+        node.kill()
+        lose(folder, "data")
+        os.truncate(*node.chunks("d2"), 100)
+        move(folder, "{}", "away-{}", "d0")
+        assert "the last writes cannot be read without the disks d0" in node.files("recover", code=DATA_LOST)
+        node.start().stop()
+        move(folder, "away-{}", "{}", "d0")
+        node.start()
+        assert read(mount / "file") == content
+
+
+def test_recover_fails_if_it_leaves_files_missing_or_unreadable(folder):
+    node = FilesNode.with_disks(folder, 5, SETTINGS)
+    node.store("/file", randbytes(STRIPE))
+    for disk in ("d0", "d4"):
+        node.files("disk", "retire", disk)
+    disks = node.settings["files.disks"]
+    lose(folder, "data")
+    node.settings["files.disks"] = {"d0": disks["d0"]}
+    assert "those of the disks d0 were moved to others" in node.files("recover", code=BAD_CONFIGURATION)
+    node.settings["files.disks"] = {"d4": disks["d4"]}
+    assert "nothing was recovered" in node.files("recover", code=DATA_LOST)
+    lose(folder, "data")
+    node.settings["files.disks"] = {name: disks[name] for name in ("d1", "d2", "d3")}
+    move(folder, "{}", "away-{}", "d2", "d3")
+    assert "1 stripes have too few chunks without the disks d2, d3" in node.files("recover", code=DATA_LOST)
+    move(folder, "away-{}", "{}", "d2", "d3")
+    node.files("recover")
+
+
 def test_names_are_copied_while_the_topic_cluster_is_damaged(folder, mount):
     with start(folder, 3) as node:
         write(mount / "old", b"content")

@@ -138,17 +138,19 @@ package struct FileLogCopies {
   /// copies of the old one may be on missing disks.
   private func requireOwnDisks(ofLogAt log: FilePath, isForced: Bool) async throws {
     let files = LocalFileSystem()
-    var hasCopy = false
+    var (hasCopy, formerHolders) = (false, [String]())
     for (name, copy) in copies.sorted(by: { $0.key < $1.key }) {
       let owner: FilePath?
       do {
-        if try await copy.segments(of: .files).isEmpty { continue }
+        let isEmpty = try await copy.segments(of: .files).isEmpty
+        hasCopy = hasCopy || !isEmpty
         owner = try await copy.dataDirectory()
+        if isEmpty && owner != nil { formerHolders.append(name) }
+        if isEmpty { continue }
       } catch {
         logger.warning("reading a log copy failed", ["disk": .string(name), "cause": .error(error)])
         continue
       }
-      hasCopy = true
       guard let owner, isOtherLog(in: owner, than: log) else { continue }
       throw CommandFailure(
         .configuration, "files.disks.\(name) belongs to the data directory \(owner), which still has its log",
@@ -173,6 +175,13 @@ package struct FileLogCopies {
         .configuration, "files.disks.\(name): \(path) is the disk \(marker.diskID)",
         hint: "give the disks the names that they had; if they have them, the marker is damaged: \(renewal)")
     }
+    if hasCopy || isForced || formerHolders.isEmpty { return }
+    throw CommandFailure(
+      .configuration,
+      "no copy of the log was found: those of the disks \(formerHolders.joined(separator: ", ")) were moved to others",
+      hint:
+        "list all disks in files.disks, also those that `varve files disk add` has added; if they are lost, --force recovers "
+        + "from the chunks alone")
   }
 
   private func isOtherLog(in owner: FilePath, than log: FilePath) -> Bool {

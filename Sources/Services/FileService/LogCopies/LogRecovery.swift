@@ -17,6 +17,8 @@ public struct LogRecovery {
     public var endsAtDamage = false
     /// The offsets of all topics that got a filler, because a repair had given up their events.
     public var givenUp: Int64 = 0
+    /// False if no disk has a copy.
+    public var hasCopy = false
 
     public init() {}
   }
@@ -108,6 +110,7 @@ public struct LogRecovery {
     let logEnd = partition.extent().end.value
     var merger = CopyMerger(segments: sources.map(\.bases), logEnd: logEnd)
     var (reader, report) = (TopicReader(partition, from: merger.next), Report())
+    report.hasCopy = true
     let appender = BatchAppender(partition)
     var intact = try await Self.logged { () throws(LogError) in try salvaged.map(SalvagedBatches.init) }
     while true {
