@@ -32,7 +32,7 @@ struct FileRepairCommand: DataCommand {
     "repair", "Write missing and damaged chunks again.",
     purpose: """
       A node does this by itself, at a limited rate, but waits for disks that are offline. This command does not: their \
-      chunks go to other disks, and a disk whose directory was deleted is created again, as is a damaged marker.
+      chunks go to other disks, and a damaged marker is written again. Only `varve files disk add` replaces a disk.
       """,
     examples: [CommandExample("varve files repair", "Repair everything that can be repaired.")],
     exitCodes: [.found, .lost] + ExitCodes.projections)
@@ -188,7 +188,7 @@ struct FileCheckRun: ArgumentGroup {
       result.logIsUnreadable
       ? "the log in the data directory cannot be read: stop the node and run: varve files recover"
       : repairs
-        ? "\(Self.remountHint); otherwise add a disk or retire the failed one: varve files disk"
+        ? "\(Self.remountHint); otherwise mount the failed disk, replace it with `varve files disk add NAME PATH`, or retire it"
         : "run: varve files repair"
     throw CommandFailure(.found, "\(unrepaired) issues\(repairs ? " remain" : "")", hint: hint)
   }

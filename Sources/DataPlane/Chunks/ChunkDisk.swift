@@ -16,8 +16,8 @@ protocol ChunkDisk: Sendable {
 
   /// Prepares a new disk, see `DiskMarker.initialize`.
   func initialize() async throws(ChunkError)
-  /// Returns what the disk has lost if it needs a new marker. Nil also for a disk that is not mounted.
-  func markerLoss() async throws(ChunkError) -> MarkerLoss?
+  /// Returns whether the marker is missing or malformed, while the directories of the chunks are still there.
+  func hasLostMarker() async throws(ChunkError) -> Bool
   /// Checks the marker, opens the disk and returns its space. It throws `DiskError.remounted` until `close`.
   ///
   /// - Parameter writes: also checks that the disk stores a file.
@@ -53,14 +53,6 @@ protocol ChunkDisk: Sendable {
   ///
   /// - Parameter index: describes the file, and has no entries yet.
   func write(_ index: ChunkIndex, of names: [ChunkFileName], in folder: String) async throws(ChunkError)
-}
-
-/// The reason why a disk needs a new marker.
-public enum MarkerLoss: Sendable {
-  /// The marker is missing or malformed, and the chunks are still there.
-  case markerOnly
-  /// The marker was deleted with the content.
-  case wholeDisk
 }
 
 /// The time for which a caller waits for a disk. It depends on what else the caller could do.

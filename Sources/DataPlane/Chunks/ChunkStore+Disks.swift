@@ -26,12 +26,13 @@ extension ChunkStore {
     await check(number)
   }
 
-  /// Initializes the disks again that have lost their marker in this way, and returns them.
-  public func initializeDisks(after loss: MarkerLoss) async throws(ChunkError) -> [DiskInfo] {
+  /// Writes the markers of the disks that have lost nothing else, and returns these. Only an operator can tell whether a disk
+  /// without any content was deleted or is just not mounted.
+  public func restoreMarkers() async throws(ChunkError) -> [DiskInfo] {
     var initialized: [DiskInfo] = []
     for info in disks {
       do {
-        guard try await disk(info.number).markerLoss() == loss else { continue }
+        guard try await disk(info.number).hasLostMarker() else { continue }
       } catch {
         log.debug("disk not examined", ["disk": .string(info.id), "cause": .error(error)])
         continue

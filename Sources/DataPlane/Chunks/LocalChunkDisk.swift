@@ -68,17 +68,15 @@ final class LocalChunkDisk: ChunkDisk {
     }
   }
 
-  func markerLoss() async throws(ChunkError) -> MarkerLoss? {
+  func hasLostMarker() async throws(ChunkError) -> Bool {
     try await run(.read) { [self] _ throws(FileError) in
       do throws(DiskMarkerError) {
         _ = try DiskMarker(at: root, in: files)
-        return nil
+        return false
       } catch {
         if case .file(let cause) = error { throw cause }
       }
-      if try files.hasTopDirectories(in: root) { return .markerOnly }
-      // A disk that is not mounted has no marker either. It leaves an empty directory, as its root or above it.
-      return try files.list(try files.exists(root) ? root : root.parent).isEmpty ? nil : .wholeDisk
+      return try files.hasTopDirectories(in: root)
     }
   }
 

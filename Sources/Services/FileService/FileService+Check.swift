@@ -86,26 +86,20 @@ extension FileService {
   }
 
   private func repairMarkers() async throws(FileOperationError) -> [FileIssue] {
-    func initialize(after loss: MarkerLoss, _ text: (FilePath) -> String) async throws(FileOperationError)
-      -> [FileIssue]
-    {
-      let disks: [DiskInfo]
-      do { disks = try await chunks.initializeDisks(after: loss) } catch { throw FileOperationError(error) }
-      return disks.map { disk in
-        var issue = FileIssue(
-          kind: .offlineDisk, severity: .major,
-          description: "disk \(disk.id): \(text(disk.configuration.path))")
-        issue.isRepaired = true
-        return issue
-      }
+    let disks: [DiskInfo]
+    do { disks = try await chunks.restoreMarkers() } catch { throw FileOperationError(error) }
+    let issues = disks.map { disk in
+      var issue = FileIssue(
+        kind: .offlineDisk, severity: .major,
+        description: "disk \(disk.id): the marker of \(disk.configuration.path) was written again")
+      issue.isRepaired = true
+      return issue
     }
-    var issues = try await initialize(after: .markerOnly) { "the marker of \($0) was written again" }
-    // With empty disks in the place of the missing ones, the next start would see no tear, and never roll back.
+    // No chunk may change while a rollback waits for the next start.
     if let refusal {
       let reasons = issues.map(\.description) + [refusal.reason ?? ""]
       throw FileOperationError(refusal.number, reasons.joined(separator: "; "))
     }
-    issues += try await initialize(after: .wholeDisk) { "\($0) was deleted, and is a new disk now" }
     if !issues.isEmpty { RedundancyMonitor(self).suspectEmptiedDisk() }
     return issues
   }

@@ -96,6 +96,12 @@ class FilesNode(Node):
     def chunks(self, disk="d*"):
         return sorted(path for pattern in ("*", "*/*") for path in glob.glob(f"{self.folder}/{disk}/*/{pattern}.dat"))
 
+    def replace_disks(self, *names):
+        """Puts empty disks in the place of lost ones, and waits for their chunks."""
+        for name in names:
+            self.files("disk", "add", name, self.folder / self.settings["files.disks"][name]["path"], "--min-free=0")
+        self.files("repair")
+
     def remove_log_copies(self):
         """Leaves the disks with nothing but chunks, as if those with the copies of the log had been lost."""
         for copy in self.folder.glob("*/log-copy"):

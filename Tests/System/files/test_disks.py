@@ -85,6 +85,7 @@ def test_reads_and_writes_go_on_while_a_disk_is_deleted(folder):
             try:
                 delete(f"{folder}/d1")
                 assert "OfflineDisk" in node.files("verify", code=None)
+                node.files("disk", "add", "d1", folder / "d1", "--min-free=0")
                 node.files("repair", code=None)
             finally:
                 is_done.set()
@@ -93,8 +94,39 @@ def test_reads_and_writes_go_on_while_a_disk_is_deleted(folder):
         # Now the disk has all that it had.
         delete(f"{folder}/d2")
         compare(node, files)
-        node.files("repair")
+        node.replace_disks("d2")
         finish(node, files)
+
+
+def test_repair_creates_no_disk_in_the_place_of_one_that_may_not_be_mounted(folder):
+    with start(folder, 3) as node:
+        files = fill(node)
+        node.stop()
+        for disk in ("d0", "d1"):
+            os.rename(folder / disk, folder / f"away-{disk}")
+        write(folder / "d1/NOT_MOUNTED", b"")
+        node.files("repair", code=DATA_LOST)
+        assert not (folder / "d0").exists() and os.listdir(folder / "d1") == ["NOT_MOUNTED"]
+        shutil.rmtree(folder / "d1")
+        for disk in ("d0", "d1"):
+            os.rename(folder / f"away-{disk}", folder / disk)
+        finish(node.start(), files)
+
+
+def test_a_disk_that_is_mounted_over_its_replacement_gets_the_chunks_that_it_hides(folder):
+    with start(folder, 3, FAST_CHECKS) as node:
+        node.stop()
+        os.rename(folder / "d0", folder / "away")
+        node.start().replace_disks("d0")
+        files = fill(node)
+        run(["sync", folder / "mnt"])
+        run(["mount", "--bind", folder / "away", folder / "d0"])
+        try:
+            node.wait_for_lines("disk suspect", disk="d0")
+            wait("the rebuilding", lambda: is_clean(node))
+            finish(node, files)
+        finally:
+            run(["umount", "--lazy", folder / "d0"])
 
 
 def test_disk_that_was_away_gets_the_chunks_that_it_missed(folder):
@@ -352,7 +384,7 @@ def test_recovery_rebuilds_a_lost_data_directory(folder):
         assert "varve files recover" in node.files("list", code=BAD_CONFIGURATION)
         assert node.files("recover", "--force") == f"{len(files) + 1} files recovered, 1 of them in /lost+found\n"
         node.files("recover")
-        node.files("repair")
+        node.replace_disks("d2")
         node.start()
         after = os.stat(f"{folder}/mnt/sparse")
         assert (after.st_uid, after.st_gid, after.st_mode, after.st_mtime_ns) == (7, 8, before.st_mode, before.st_mtime_ns)

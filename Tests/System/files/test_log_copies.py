@@ -75,11 +75,6 @@ def lose(folder, *names):
         shutil.rmtree(folder / name)
 
 
-def replace(node, disk):
-    node.files("disk", "add", disk.path.name, disk.path / "chunks", "--min-free=0")
-    node.files("repair")
-
-
 def test_a_tree_survives_the_loss_of_the_data_directory_and_of_two_disks(folder, mount):
     source = folder / "source"
     for name, size in (("photos/2025/IMG_1.jpg", 3 * STRIPE + 1), ("photos/文件", 1), ("empty", 0), ("program", 100)):
@@ -122,7 +117,7 @@ def test_a_tree_survives_the_loss_of_the_data_directory_and_of_two_disks(folder,
         for path in leftovers:
             if os.path.exists(path):
                 os.unlink(path)
-        node.files("repair")
+        node.replace_disks("d0", "d1")
         assert len(holders(folder)) == 3
         node.verify_and_stop()
 
@@ -142,7 +137,7 @@ def test_what_was_synced_survives_a_power_cut_that_destroys_the_data_directory(f
             disk.remount()
         lose(folder, "data", "d0/chunks")
         node.files("recover")
-        replace(node.start(), disks[0])
+        node.start().replace_disks("d0")
         assert tree(mount) == before
         node.verify_and_stop()
 
@@ -496,7 +491,7 @@ def test_neither_a_full_nor_a_frozen_disk_stops_the_copies(folder, mount):
         node.kill()
         lose(folder, "data", "d1/chunks")
         node.files("recover")
-        replace(node.start(), disks[1])
+        node.start().replace_disks("d1")
         assert tree(mount) == before
         node.verify_and_stop()
 

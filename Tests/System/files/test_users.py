@@ -143,6 +143,7 @@ def test_node_without_root_uses_its_own_files(folder):
     assert node.shell("echo remote >remote/shared/fourth; cat mnt/shared/fourth") == "remote\n"
     client.stop()
     node.shell("rm -r d1; test $(cat mnt/shared/fourth) = remote")
+    node.files("disk", "add", "d1", node.folder / "d1", "--min-free=0")
     node.files("repair")
     node.shell("rm mnt/first")
     node.files("restore", "/first", "--path", "/restored/first")
