@@ -100,14 +100,16 @@ struct FileRecoverCommand: DataCommand {
     if report.isEmpty && !restored.hasCopy {
       throw CommandFailure(
         .lost, "nothing was recovered: the disks have neither a copy of the log nor chunks of files",
-        hint: "mount all disks and list them in files.disks, also those that `varve files disk add` has added")
+        hint: "mount all disks and list them in files.disks, also those that `varve files disk add` has added"
+      )
     }
     let offline =
       report.offlineDisks.isEmpty ? "" : " without the disks \(report.offlineDisks.joined(separator: ", "))"
     let remount = offline.isEmpty ? "" : "mount these disks and run this again; "
     if case let lost = max(report.lostStripes, report.unreadableStripes), lost > 0 {
       throw CommandFailure(
-        .lost, "\(lost) stripes have too few chunks\(offline)", hint: remount + "varve files verify names the files")
+        .lost, "\(lost) stripes have too few chunks\(offline)",
+        hint: remount + "varve files verify names the files")
     }
     if report.hasUndecidedWrites {
       throw CommandFailure(
@@ -116,7 +118,8 @@ struct FileRecoverCommand: DataCommand {
     }
     if restored.givenUp > 0 {
       throw CommandFailure(
-        .lost, "the recovery is finished, but the log lacks \(restored.givenUp) events that an earlier repair gave up",
+        .lost,
+        "the recovery is finished, but the log lacks \(restored.givenUp) events that an earlier repair gave up",
         hint: "files may be missing, empty or outdated: compare them with a backup")
     }
   }

@@ -77,7 +77,8 @@ struct CrashRecovery {
   /// Clients may still know inodes whose creation the log has lost. With the same numbers, new files would get their writes.
   private func skipLostNumbers(hasCrashed: Bool, isRecovery: Bool) async throws(FileOperationError) {
     let mayLackSyncedEvents =
-      isRecovery || service.logCopies?.contradictsLog == true || (hasCrashed && service.logCopies?.matchesLog != true)
+      isRecovery || service.logCopies?.contradictsLog == true
+      || (hasCrashed && service.logCopies?.matchesLog != true)
     guard hasCrashed || mayLackSyncedEvents else { return }
     // Such a log does not tell how far the numbers had got, nor how often they were skipped. But they rise more slowly than the
     // microseconds since 1970.

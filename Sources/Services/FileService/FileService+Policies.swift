@@ -49,14 +49,16 @@ extension FileService {
   func lacksDisks(for coding: StripeCoding) -> Bool {
     let placement = chunks.placement
     let parity = min(coding.parityChunks, placement.parityChunksMinimum ?? .max)
-    return chunks.disks.count { $0.state != .offline && !$0.isDraining } <= (placement.allowsDegraded ? 0 : parity)
+    return chunks.disks.count { $0.state != .offline && !$0.isDraining }
+      <= (placement.allowsDegraded ? 0 : parity)
   }
 
   /// Refuses to empty a file that could not get new content.
   func checkReplacing(_ file: OpenFile) throws(FileOperationError) {
     try checkParity(of: file.coding)
     guard lacksDisks(for: file.coding) else { return }
-    throw FileOperationError(.noSpace, "too few disks are online to store new content, see `varve files disk list`")
+    throw FileOperationError(
+      .noSpace, "too few disks are online to store new content, see `varve files disk list`")
   }
 
   /// Sets a policy; nil removes it.
@@ -109,7 +111,7 @@ extension FileService {
 }
 
 extension StripeCoding {
-  /// Returns a coding with at least this parity, if the disks are enough for it. Data chunks make room.
+  /// Returns a coding with at least this parity, if the disks are enough for it. It may have fewer data chunks.
   func keeping(parityChunks parity: Int, on disks: Int) -> StripeCoding {
     guard parity > parityChunks, parity < disks else { return self }
     do {

@@ -71,7 +71,8 @@ public struct MetadataRecovery {
     report.unreadableStripes = monitor.lostStripes
     report.hasUndecidedWrites = service.checkpointer.hasUndecidedWrites
     report.offlineDisks = service.chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
-    report.isEmpty = try await service.read { queries throws(DatabaseError) in try await queries.inodeCount() } <= 1
+    report.isEmpty =
+      try await service.read { queries throws(DatabaseError) in try await queries.inodeCount() } <= 1
     return report
   }
 

@@ -35,7 +35,8 @@ package struct FileLogCopies {
         "the disks \(disks) have other and later changes of the file system than the data directory",
         hint:
           "they were used with another data directory since: name that with --data, or if it is lost, move this one away "
-          + "and run `varve files recover`; to give up the later changes, rename \(DiskLogCopy.directoryName) on \(disks)")
+          + "and run `varve files recover`; to give up the later changes, rename \(DiskLogCopy.directoryName) on \(disks)"
+      )
     }
     if ahead.isEmpty { return }
     throw CommandFailure(

@@ -80,7 +80,7 @@ public final class LogCopies: Sendable {
     state.withLock { $0.parity = parity }
   }
 
-  /// Does the same for content that has more parity than the policies give now.
+  /// Also covers content that has more parity than the current policies.
   func follow(storedParity: Int) { state.withLock { $0.storedParity = storedParity } }
 
   /// The number of copies that there should be.
@@ -294,7 +294,9 @@ public final class LogCopies: Sendable {
   private func findCopiesSetAside(on disk: DiskInfo) async {
     let root = disk.configuration.path
     do {
-      guard let paths = try await readUnlessStalled({ CopiedTopic.files.copiesSetAside(on: root) }) else { return }
+      guard let paths = try await readUnlessStalled({ CopiedTopic.files.copiesSetAside(on: root) }) else {
+        return
+      }
       state.withLock { $0.setAside[disk.number] = paths }
     } catch {
       logger.warning("reading a log copy failed", ["disk": .string(disk.id), "cause": .describing(error)])
