@@ -240,7 +240,8 @@ def test_power_cut_of_some_disks_leaves_the_old_or_the_new_file(folder):
             mount_again()
         node.start()
         assert {outcome(path, old, new) for path in paths.values()} <= {"old", "new"}
-        # This is not to sync in the middle of the next save.
+        # Neither of them is to sync in the middle of the next save.
+        node.wait_for_lines("leaked chunks removed")
         node.files("repair")
     node.verify_and_stop()
 
