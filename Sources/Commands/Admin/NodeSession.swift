@@ -60,6 +60,12 @@ final class NodeSession {
     isStayingLocal = true
   }
 
+  /// Like `stayLocal`, for operations that only read the segments of the node's log.
+  func stayLocalToScan() async throws {
+    _ = try local(try await configurationForSegments())
+    isStayingLocal = true
+  }
+
   // MARK: Operations
 
   /// Runs an operation. For a job it shows the progress, and returns the result.
@@ -146,6 +152,17 @@ final class NodeSession {
       return configuration
     }
     return try ownConfiguration()
+  }
+
+  /// A configuration that is only good for reading the segments of the node's log. Loading the real one takes longer than most
+  /// reads, and is not needed if a running node reports that its events are in its own log.
+  func configurationForSegments() async throws -> NodeConfiguration {
+    guard options.url == nil, !options.configuration.hasSettings(console.environment),
+      try await callIfRunning(NodeOperations.overview, Nothing())?.log == LogPlace.ownLog.setting
+    else { return try await configuration() }
+    var configuration = NodeConfiguration()
+    configuration.data = try dataPath().string
+    return configuration
   }
 
   // MARK: Ways

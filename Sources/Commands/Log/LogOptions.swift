@@ -75,7 +75,7 @@ struct LogTargetOptions: ArgumentGroup {
         }
         return try await WritableLog.with(directories, mayCreate: mayCreate) { try await run(on: .open($0)) }
       }
-      if case .scan = use, node.url == nil { try await session.stayLocal() }
+      if case .scan = use, node.url == nil { try await session.stayLocalToScan() }
       return try await body(session)
     }
   }
@@ -171,7 +171,9 @@ extension LogSelection where Location == LogTargetOptions {
   func inspectors(_ console: Console) async throws -> [PartitionInspector] {
     try await inspectors {
       if let log = location.log { return LogDirectories(log: FilePath(log)) }
-      return try await location.node.with(console) { try await $0.configuration().segmentDirectories() }
+      return try await location.node.with(console) {
+        try await $0.configurationForSegments().segmentDirectories()
+      }
     }
   }
 }

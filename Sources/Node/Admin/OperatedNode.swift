@@ -77,7 +77,12 @@ package final class OperatedNode: Sendable {
   }
 
   /// Opens the files of the node's own log for reading, which needs no lock. Use them in `blocking`.
-  package func logDirectory() throws -> LogDirectory { try configuration.logDirectories.openForReading() }
+  package func logDirectory() throws -> LogDirectory {
+    try configuration.logDirectories.openForReading(beside: startedLog)
+  }
+
+  /// The node's own log, if this process has opened it.
+  package var startedLog: EventLog? { presentFeatures?.started(LogFeature.self) }
 
   /// Runs a blocking call on a thread of the pool.
   package func blocking<Output: Sendable>(_ body: @escaping @Sendable () throws -> Output) async throws

@@ -97,7 +97,7 @@ package enum DomainEvents {
     _ body: (any EventSource) async throws -> Result
   ) async throws -> Result {
     guard let log = try configuration.connectToLog(on: loop, logger: .disabled) else {
-      let log = try configuration.logDirectories.openForReading(hint: hint)
+      let log = try configuration.logDirectories.openForReading(beside: writer, hint: hint)
       return try await body(DirectoryEventSource(log, pool: loop.pool, writer: writer))
     }
     return try await log.connected { try await body(log.events) }

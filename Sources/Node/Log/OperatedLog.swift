@@ -66,9 +66,9 @@ extension OperatedNode {
 
   func segmentFiles() throws -> LogDirectory {
     if case .files(let directory) = separateLog { return directory }
-    if case .open(let log) = separateLog { return try LogDirectories(log: log.path).openForReading() }
+    if case .open(let log) = separateLog { return LogDirectory(of: log) }
     guard separateLog == nil else { throw Self.needsAdminPort }
-    return try configuration.segmentDirectories().openForReading()
+    return try configuration.segmentDirectories().openForReading(beside: startedLog)
   }
 
   private static var needsAdminPort: CommandFailure {

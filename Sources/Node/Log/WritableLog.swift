@@ -84,7 +84,12 @@ package struct LogDirectories: Sendable {
   }
 
   /// Opens the log for reading, which needs no lock and works beside a running node.
-  package func openForReading(hint: String = LogDirectories.creationHint) throws -> LogDirectory {
+  ///
+  /// - Parameter open: the log, if this process has it open.
+  package func openForReading(beside open: EventLog? = nil, hint: String = LogDirectories.creationHint) throws
+    -> LogDirectory
+  {
+    if let open { return LogDirectory(of: open) }
     try requireLog(hint: hint)
     return try LogDirectory(path: log, files: LocalFileSystem())
   }

@@ -75,7 +75,9 @@ package struct DomainAccess<Decider: Domain>: Sendable {
       throw CommandFailure(.unavailable, "\(name) are not open: \(reason)", hint: "`varve status` shows more")
     }
     if !mayCreate {
-      let exists = try await DomainEvents.read(configuration, on: node.loop, hint: hint) {
+      let exists = try await DomainEvents.read(
+        configuration, on: node.loop, hint: hint, writer: node.startedLog
+      ) {
         try await $0.contains(domain.topic)
       }
       if !exists { throw missing }
@@ -118,7 +120,7 @@ package struct DomainAccess<Decider: Domain>: Sendable {
     let configuration = node.configuration
     let models = try ReadModelStorage(configuration)
     return try await TemporaryEventLoop.with { loop in
-      try await DomainEvents.read(configuration, on: loop, hint: hint) { source in
+      try await DomainEvents.read(configuration, on: loop, hint: hint, writer: node.startedLog) { source in
         try await models.with(.reading, on: loop) { models in
           guard try await models.hasTopic(of: domain, in: source) else { throw missing }
           guard let model = try await models.openForReading(domain, of: source, on: loop) else {

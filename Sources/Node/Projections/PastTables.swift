@@ -26,7 +26,8 @@ extension NodeCall {
     try await withCleanup {
       try await TemporaryEventLoop.with { loop in
         let file = directory / "tables.sqlite"
-        let positions = try await DomainEvents.read(node.configuration, on: loop) { log in
+        let positions = try await DomainEvents.read(node.configuration, on: loop, writer: node.startedLog) {
+          log in
           try await Replay(projection, from: log).build(file, to: end, on: loop)
         }
         try await body(file, positions.values.reduce(0) { $0 + $1.value }, loop)

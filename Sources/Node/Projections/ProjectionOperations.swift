@@ -320,7 +320,7 @@ struct StoredProjections {
     }
     let configuration = call.node.configuration
     let storage = try ReadModelStorage(configuration)
-    let writer = call.node.serving?.started(LogFeature.self)
+    let writer = call.node.startedLog
     return try await TemporaryEventLoop.with { loop in
       try await DomainEvents.read(configuration, on: loop, writer: writer) { log in
         try await storage.with(access, on: loop) {
