@@ -12,8 +12,8 @@ struct ImportCommand: DataCommand {
     purpose: """
       Records keep their keys, headers, timestamps and partitions, and get new offsets. The topic's \
       limits of size, its need for keys and append-time do not apply to them. The whole export is \
-      checked before its first record is imported. To resume an \
-      interrupted import, repeat it with the same file and options: records that were already imported are \
+      checked before its first record is imported. An interrupted import is \
+      reported by `varve status` and `varve log topic list`. To resume it, repeat it with the same file and options: records that were already imported are \
       skipped, as long as the topic still tracks the import as a producer. An export can be imported into a \
       topic once. A topic that only the node writes must be empty, and the node \
       stopped.

@@ -139,7 +139,9 @@ extension NodeConfiguration {
     ])
     if let prefix = canal.debeziumPrefix { reserved.topicPrefixes = ["\(prefix)."] }
     reserved.internalTopics.formUnion(KafkaBroker.internalTopics)
-    reserved.consumerPrefixes = ["canal:", "bangumi:", "bridge:", "snapshot."]
+    reserved.consumerPrefixes = [
+      "canal:", "bangumi:", "bridge:", "snapshot.", UnfinishedImport.consumerPrefix,
+    ]
     reserved.positionTopics = [BridgeNames.positions, BridgeNames.offsets]
     return reserved
   }

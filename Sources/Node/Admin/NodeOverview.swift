@@ -71,6 +71,10 @@ package struct NodeOverview: Codable, Sendable {
     services = Self.services(of: features, report, node.configuration)
     attention = findings(
       certificates: context.provided(ListenerTLS.self).flatMap(\.report), at: context.time.wall)
+    for found in node.startedLog?.consumers.compactMap(UnfinishedImport.init) ?? [] {
+      attention.append(
+        Finding(severity: .warning, subject: "topic \(found.topic)", text: found.text, remedy: found.remedy))
+    }
   }
 
   /// The features in the order of their start, and then the other components that report their health, such as bridges.

@@ -72,7 +72,8 @@ package final class OperatedNode: Sendable {
 
   /// Returns the running value of a feature. Throws if it is off, or is waiting for something.
   package func running<Needed: Feature>(_ feature: Needed.Type) async throws -> Needed.Running {
-    _ = try await log()
+    let log = try await log()
+    if serving == nil { try UnfinishedImport.requireNone(in: log, reserved: configuration.reservedNames) }
     return try await features().running(feature)
   }
 

@@ -41,6 +41,11 @@ package struct LogFeature: NodeFeature {
     }
     // A command changes nothing but what it was asked to, and its configuration need not be the node's.
     guard scope.isServing else { return log }
+    try UnfinishedImport.requireNone(in: log, reserved: reserved)
+    for found in log.consumers.compactMap(UnfinishedImport.init) {
+      logger.warning(
+        "import is not finished", ["topic": .string(found.topic.text), "hint": .string(found.remedy)])
+    }
     try await log.restoreCompleteTopics()
     for (name, change) in topics.sorted(by: { $0.key < $1.key }) {
       do {

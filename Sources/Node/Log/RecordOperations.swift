@@ -115,6 +115,7 @@ package enum RecordOperations {
     var lines = RecordLines(
       try await ranges(of: partitions, from: request.from, to: request.to, call), decodes: false)
     // A response carries its warnings before its first line.
+    try await UnfinishedImport.warn(of: request.topic, call)
     for partition in partitions {
       let gaps = try await call.node.blocking { try KnownGaps.load(partition.directory).gaps.ranges }
       guard let first = gaps.first else { continue }
@@ -199,8 +200,10 @@ package enum RecordOperations {
         try await log.createTopic(name, try settings(of: header, for: name, call))
       }
       var records = try await begin(header, into: log.topic(name), byKey: request.byKey, call)
-      try await export.add(to: &records)
-      try await warnOfRemovedRecords(records.summary, in: name, call)
+      try await UnfinishedImport(of: header, into: name).marking(in: log) {
+        try await export.add(to: &records)
+      }
+      if records.summary.duplicates > 0 { try await warnOfRemovedRecords(in: log.topic(name), call) }
       return LogAPI.Imported(
         topic: name.text, appended: records.summary.appended, alreadyThere: records.summary.duplicates)
     } cleanup: {
@@ -248,23 +251,15 @@ package enum RecordOperations {
     return records
   }
 
-  /// A topic remembers that it has imported a record even after the record is gone. An operator who is told only that all records
-  /// are imported might delete the last complete copy.
-  private static func warnOfRemovedRecords(
-    _ summary: LogImport.Summary, in topic: TopicName, _ call: NodeCall
-  )
-    async throws
-  {
-    if summary.duplicates == 0 { return }
-    let counts = try await inspect(topic.text, nil, "count", call) { partition, progress in
-      try PartitionStatistics.collect(partition, progress: progress).total.records
-    }
-    let (kept, exported) = (counts.reduce(0, +), summary.appended + summary.duplicates)
-    if kept >= exported { return }
+  /// A topic remembers that it has imported a record even after the record is gone. Without a warning, an operator might delete the
+  /// export, which is then the last complete copy.
+  private static func warnOfRemovedRecords(in topic: Topic, _ call: NodeCall) async throws {
+    guard try await call.node.blocking({ try topic.partitions.contains { try $0.mayHaveRemovedRecords() } })
+    else { return }
     call.warn(
       """
-      \(topic) has only \(kept) records, and the export \(exported): a repair, retention or compaction has removed some that \
-      were imported earlier. To get all of them, import into another topic with --topic
+      \(topic.name) may lack records that were imported earlier, since a repair, retention or compaction has removed some of its \
+      records. To get all of them, import into another topic with --topic
       """)
   }
 
@@ -318,6 +313,7 @@ package enum RecordOperations {
         if node.serving == nil, try log.holder() == nil { try log.checkDirectories() }
       }
     }
+    try await UnfinishedImport.warn(of: request.topic, call)
     return try await inspect(request.topic, request.partition, "verify", call) { partition, progress in
       var options = PartitionVerification.Options()
       options.records = !request.batchesOnly

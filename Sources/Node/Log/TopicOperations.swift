@@ -16,6 +16,7 @@ package enum TopicOperations {
     example: ListRequest()
   ) { request, call in
     let topics = try await call.node.logCatalog().topicDescriptions()
+    try await UnfinishedImport.warn(of: nil, call)
     let visible = topics.filter { call.caller.allows(.describe, on: .topic($0.name.text)) }
     return try Page(visible.map(LogAPI.Topic.init), request, sortedBy: \.topic)
   }
@@ -50,6 +51,7 @@ package enum TopicOperations {
   ) { request, call in
     let name = try TopicName(allowingInternal: request.topic)
     let state = try await call.node.logCatalog().topicState(name)
+    try await UnfinishedImport.warn(of: name.text, call)
     return LogAPI.TopicDetails(state, try await consumers(call).filter { $0.topic == name.text })
   }
 
@@ -165,6 +167,8 @@ package enum TopicOperations {
       consequence = "retention may delete the events that follow its snapshot"
     } else if consumer.text.hasPrefix("canal:") || consumer.text.hasPrefix("bangumi:") {
       consequence = "the node may repeat or skip work, such as appending past messages to their topics again"
+    } else if consumer.text.hasPrefix(UnfinishedImport.consumerPrefix) {
+      consequence = "a topic that lacks a part of an import looks complete"
     } else {
       return
     }

@@ -1,12 +1,13 @@
 """Imports of faulty exports, and their repetition, neither lose nor double a record."""
 
 import json
+import re
 
 from ..files.files_node import BAD_DATA, USAGE
 from ..harness import Node
 from .test_flipped_bits import RECORD, flip_batch, segment
 
-TEMPORARY_FAILURE = 75
+UNAVAILABLE, TEMPORARY_FAILURE = 69, 75
 VALUES = [str(number) for number in range(1200)]
 
 
@@ -44,10 +45,54 @@ def test_a_repeated_import_warns_of_records_that_are_gone(folder):
         node.run("log", "append", "jobs", input="\n".join(VALUES))
         lines = export(node, "jobs")
         load(node, lines, "--topic=copy")
-        assert "has only" not in load(node, lines, "--topic=copy").stderr
+        assert "warning" not in load(node, lines, "--topic=copy").stderr
         flip_batch(segment(node, "copy"), 1, RECORD)
         node.run("log", "repair", "copy", "--yes")
-        assert "copy has only 700 records, and the export 1200" in load(node, lines, "--topic=copy").stderr
+        node.run("log", "append", "copy", input="\n".join(VALUES))
+        assert "copy may lack records" in load(node, lines, "--topic=copy").stderr
+
+
+def interrupt_import(node, topic):
+    """Interrupts an import into `topic` after its first batch, and returns the lines of its export."""
+    node.run("log", "topic", "create", "jobs")
+    node.run("log", "append", "jobs", input="\n".join(VALUES))
+    lines = export(node, "jobs")
+    (node.folder / "export").write_text("\n".join(lines))
+    node.run("log", "topic", "create", topic, "--segment-bytes=8KiB", "--batch-bytes-maximum=4KiB", "--record-bytes-maximum=1KiB")
+    # The second batch begins a segment, which fails at the snapshot. An import leaves the same after an error as after a kill.
+    obstacle = segment(node, topic).with_name(f"{500:020}.snapshot")
+    obstacle.mkdir()
+    assert node.run("log", "import", "export", "--topic", topic, code=None).returncode != 0
+    obstacle.rmdir()
+    assert node.run("log", "cat", topic, "--value-only").stdout.split() == VALUES[:500]
+    return lines
+
+
+def test_an_import_that_was_interrupted_is_reported_until_it_is_repeated(folder):
+    def reports():
+        commands = ["status", "log topic list", "log topic describe copy", "log verify", "log export copy"]
+        results = [node.run(*line.split()) for line in commands]
+        return {"into copy is not finished" in result.stdout + result.stderr for result in results}
+
+    with Node(folder) as node:
+        lines = interrupt_import(node, "copy")
+        node.start().wait_for_lines("import is not finished", topic="copy")
+        assert reports() == {True}
+        assert "with the same file" in load(node, export(node, "jobs"), "--topic=copy", code=BAD_DATA).stderr
+        load(node, lines, "--topic=copy")
+        assert reports() == {False}
+        assert node.run("log", "cat", "copy", "--value-only").stdout.split() == VALUES
+
+
+def test_a_node_does_not_use_a_part_of_its_events(folder):
+    with Node(folder) as node:
+        interrupt_import(node, "sync")
+        refusal = node.run("cluster", "init", "lake", code=BAD_DATA).stderr
+        assert "into sync is not finished" in refusal
+        failure = node.run("serve", "--set=admin.listen=127.0.0.1:0", code=UNAVAILABLE).stderr
+        assert "into sync is not finished" in failure and "repeat `varve log import`" in failure
+        node.run(*re.search(r"`varve (log consumers remove .*)`", refusal)[1].split())
+        node.run("cluster", "init", "lake")
 
 
 def test_the_events_of_one_domain_are_not_imported_into_another(folder):
