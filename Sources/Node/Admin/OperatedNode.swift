@@ -1,6 +1,7 @@
 package import AdminGateway
 import Cluster
 import CommandLine
+import Core
 package import Disk
 package import Log
 package import Observability
@@ -121,6 +122,19 @@ package final class OperatedNode: Sendable {
     for entry in pendingEntries.withLock({ exchange(&$0, with: []) }) {
       try await AuditTopic.append(entry, to: log)
     }
+  }
+}
+
+extension OperationCall where Host == OperatedNode {
+  /// Like `write`, for work that has a thread of its own. It blocks the thread while the client is slow.
+  func writeBlocking(_ lines: ByteBuffer) throws {
+    let (failure, sent) = (LockedValue<(any Error)?>(nil), ThreadSemaphore())
+    node.loop.spawn {
+      do { try await write(lines) } catch { failure.withLock { $0 = error } }
+      sent.signal()
+    }
+    sent.wait()
+    if let error = failure.withLock({ $0 }) { throw error }
   }
 }
 

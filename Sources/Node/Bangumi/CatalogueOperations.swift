@@ -300,13 +300,10 @@ private final class SQLOutput: Sendable {
       return pending.count >= Self.blockBytes
     }
     guard isFull else { return }
-    let (lines, sent) = (takeLines(), ThreadSemaphore())
-    call.node.loop.spawn { [self] in
-      do { try await call.write(lines) } catch { failure.withLock { $0 = error } }
-      sent.signal()
+    do { try call.writeBlocking(takeLines()) } catch {
+      failure.withLock { $0 = error }
+      throw .cancelled
     }
-    sent.wait()
-    if failure.withLock({ $0 != nil }) { throw .cancelled }
   }
 
   func flush() async throws { try await call.write(takeLines()) }

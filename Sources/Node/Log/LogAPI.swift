@@ -328,6 +328,28 @@ package enum LogAPI {
     }
   }
 
+  package struct Dump: Codable, Sendable {
+    let topic: String
+    let partition: Int?
+    /// The base offset of the only segment to dump.
+    let segment: Int64?
+    /// Includes the records of each batch.
+    package var records = false
+    /// Includes the bytes of each batch header.
+    package var hex = false
+    /// Responds with lines of `DumpText`, instead of an object for each part of a file.
+    package var text = false
+
+    package init(topic: String, partition: Int? = nil, segment: Int64? = nil) {
+      (self.topic, self.partition, self.segment) = (topic, partition, segment)
+    }
+  }
+
+  /// The next lines of a dump for people.
+  package struct DumpText: Codable, Sendable {
+    package let text: String
+  }
+
   package struct Issue: Codable, Sendable {
     package let severity: String
     package let topic: String

@@ -2,14 +2,16 @@ package import AdminGateway
 import CommandLine
 import Configuration
 import Core
+import Disk
 import HTTP
+import JSON
 import Log
 import RecordStreams
 import Runtime
 
 /// The operations that move records into and out of the event log, or read all of them.
 package enum RecordOperations {
-  static let all: [AnyNodeOperation] = [append, read, export, `import`, statistics, verify]
+  static let all: [AnyNodeOperation] = [append, read, export, `import`, statistics, verify, dump]
 
   package static let appendedRecordsMaximum = 100_000
   package static let followedPartitionsMaximum = 256
@@ -227,7 +229,7 @@ package enum RecordOperations {
     for partitions in 0...topic.partitions.count {
       let other = try run(keyedOver: partitions).producer
       guard other != records.producer, known.contains(other) else { continue }
-      let way = partitions == 0 ? "without --by-key" : "with --by-key over \(partitions) partitions"
+      let way = partitions == 0 ? "without --by-key" : "with --by-key over \(partitions.counted("partition"))"
       throw CommandFailure(
         .usage, "this export has been imported into \(topic.name) \(way), in whole or in part",
         hint: "resume it in the same way, or import into another topic with --topic")
@@ -320,6 +322,58 @@ package enum RecordOperations {
       return LogAPI.Verification(
         try PartitionVerification(partition, options: options).run(progress: progress))
     }
+  }
+
+  package static let dump = NodeOperation(
+    "log dump", .get, "/topics/{topic}/dump", right: .read,
+    "Dump the files of a topic's partitions field by field, even if they are invalid.",
+    example: LogAPI.Dump(topic: "jobs"), kind: .writesLines
+  ) { request, call in
+    let partitions = try await call.node.inspectors(of: request.topic, partition: request.partition)
+    // A thread of its own, since it waits while the client is slow.
+    let hasFiles = try await TemporaryEventLoop.with { loop in
+      try await loop.pool.perform { try partitions.count { try dump($0, request, call) } > 0 }
+    }
+    if !hasFiles, let segment = request.segment {
+      throw CommandFailure(
+        .data, "there is no segment \(segment)", hint: "`varve log stat --segments` lists the segments")
+    }
+    return Nothing()
+  }
+
+  /// Sends the dump of a partition. It blocks.
+  ///
+  /// - Returns: false if the request selects none of its files.
+  private static func dump(_ partition: PartitionInspector, _ request: LogAPI.Dump, _ call: NodeCall) throws
+    -> Bool
+  {
+    // The right to read a topic covers neither the paths of the node's machine nor records that were deleted by a request.
+    let first = call.caller.rights == nil ? nil : try partition.extent().first.value
+    func select(_ row: DumpRow) -> DumpRow? {
+      guard let first else { return row }
+      switch row {
+      case .file(let path, let bytes):
+        return .file(FilePath(partition.id.directoryName) / path.name, bytes: bytes)
+      case .record(let record) where record.offset < first: return nil
+      default: return row
+      }
+    }
+    let formatter = DumpFormatter(isJSON: !request.text, showsRecords: request.records, showsHex: request.hex)
+    let paths = try PartitionDump(LocalFileSystem()).contents(
+      of: partition.directory.path, base: request.segment)
+    for path in paths {
+      do {
+        try formatter.dump(path, select: select) { lines in
+          guard request.text else { return try call.writeBlocking(lines) }
+          let part = LogAPI.DumpText(text: lines.withReadableBytes { String(decoding: $0, as: UTF8.self) })
+          try call.writeBlocking(ByteBuffer(try JSONValue(encoding: part).text() + "\n"))
+        }
+      } catch let error as FileError where error.isNotFound {
+        // A running node has removed the file since it was listed.
+        continue
+      }
+    }
+    return !paths.isEmpty
   }
 
   /// Reads partitions one after the other, each as a step of the job.

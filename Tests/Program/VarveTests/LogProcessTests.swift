@@ -156,7 +156,7 @@ import Testing
     try bench.must("topic", "create", "jobs")
     try bench.must("append", "jobs", "hello", "--key", "k")
     let dump = try bench.must("dump", "jobs", "--records", "--hex").output
-    #expect(dump.contains(/@0  offsets 0 to 0  1 records  .* crc [0-9a-f]{8} valid/))
+    #expect(dump.contains(/@0  offsets 0 to 0  1 record  .* crc [0-9a-f]{8} valid/))
     #expect(dump.contains("key k  value hello"))
     #expect(dump.contains("high watermark 1"))
     #expect(dump.contains("topic_id: "))

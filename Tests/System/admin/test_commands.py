@@ -26,7 +26,6 @@ LOCAL = {
         *["bangumi serve", "bangumi worker canal", "bangumi worker timeline", "server", "worker canal", "worker timeline"],
     ],
     "describes the program, and needs no node": ["config schema", "man", "completions"],
-    "reads the node's files": ["log dump"],
     "needs the node stopped": ["log repair", "log migrate", "files recover"],
 }
 # The operations that no token may use, by the reason.
@@ -52,6 +51,7 @@ def examples(command, page):
     """The arguments of a command's examples without their node, and without what is for the shell. Without examples: none."""
     lines = re.findall(rf"(?:^ +|\| )varve {command}\b([^|<>&\n]*)", page.partition("\nExamples:")[2], re.MULTILINE)
     lines = [line.replace("02…", "02" * 33).replace("--output ", "--output new-") for line in lines]
+    lines = [line for line in lines if command != "log dump" or "--file" not in line]
     found = [shlex.split(re.sub(r" (--data|--node|--token-file|--tls-ca|--config|-c) \S+", "", line)) for line in lines]
     return [words for words in found if not LOCAL_OPTIONS & set(words)] or [[]]
 
@@ -69,7 +69,6 @@ def test_every_command_is_an_operation_or_says_why_not(folder):
         owners = [operation.name for operation in operations(node.admin_port) if operation.right == "owner"]
         assert sorted(owners) == sorted(name for names in OWNERS_ONLY.values() for name in names)
         node.run("log", "topic", "create", "jobs")
-        node.run("log", "dump", "jobs", "-p", 0)
         kafka = ["--set", "event_log.kafka.brokers=127.0.0.1:1"]
         for words in (["log", "repair", "jobs"], ["log", "migrate", "to-kafka", *kafka], ["files", "recover", *node.arguments()]):
             assert "locked by process" in node.run(*words, code=75).stderr

@@ -11,6 +11,8 @@ from .api import PREFIX, principals, send, token
 from .test_admin import afar, objects
 
 TOKENS = principals(ops={"right": "node"}, shop={"right": "append", "topics": ["shop.*"]})
+# The file `log-start` after a request to delete the records before offset 1.
+LOG_START_1 = bytes.fromhex("564c5331 0000000000000001 09a05967")
 
 STORY = [
     (0, "log topic create jobs --partitions 2 --cleanup compact"),
@@ -38,6 +40,7 @@ STORY = [
     (0, "log cat copy --value-only"),
     (0, "log topic delete jobs --yes"),
     (65, "log topic describe jobs"),
+    (65, "log dump copy --segment 7"),
     (0, "replay --projection cluster"),
     (0, "projections drop cluster 1"),
     (65, "projections drop cluster 2"),
@@ -90,6 +93,52 @@ def test_the_records_before_a_damaged_one_are_printed_from_afar(folder):
         assert result.returncode != 0 and result.stdout == "intact\n"
 
 
+def test_files_of_the_log_are_dumped_from_afar(folder):
+    with Node(folder, {"access.tokens": TOKENS}).start() as node:
+        node.run("log", "topic", "create", "shop.orders")
+        node.run("log", "append", "shop.orders", input="\n".join(f"order-{number}" for number in range(3000)))
+        for options in (["--records", "--hex"], ["--json"]):
+            here = node.run("log", "dump", "shop.orders", *options).stdout
+            there = afar(node, "log", "dump", "shop.orders", *options, name="shop").stdout
+            assert there == re.sub(r"[^\s\"]*data/log/", "", here) != here
+        assert "value order-2999" in afar(node, "log", "dump", "shop.orders", "--records", name="shop").stdout
+        for place in (["--file", "data/access.key"], ["--partition-dir", "data"]):
+            afar(node, "log", "dump", *place, code=64)
+        assert send(node.admin_port, "GET", f"{PREFIX}/topics/..%2Flog%2Fshop.orders/dump", "ops").status in (400, 404, 422)
+
+
+def test_records_that_were_deleted_are_not_dumped_from_afar(folder):
+    with Node(folder, {"access.tokens": TOKENS}) as node:
+        node.run("log", "topic", "create", "shop.orders")
+        node.run("log", "append", "shop.orders", input="deleted\nkept")
+        (node.data / "log/shop.orders-0/log-start").write_bytes(LOG_START_1)
+        dump = afar(node.start(), "log", "dump", "shop.orders", "--records", name="shop").stdout
+        assert re.findall(r"value (\w+)", dump) == ["kept"]
+
+
+def test_commands_see_acknowledged_records_after_a_power_cut(folder):
+    with Node(folder).start() as node:
+        lagging = {path: path.read_bytes() for path in node.data.glob("log/*/durable-end")}
+        node.run("log", "topic", "create", "jobs")
+        node.run("log", "append", "jobs", "first")
+        lagging |= {path: path.read_bytes() for path in node.data.glob("log/jobs-0/durable-end")}
+        node.run("log", "append", "jobs", "second")
+        node.kill()
+        for path, content in lagging.items():
+            path.write_bytes(content)
+        assert node.run("log", "cat", "jobs", "--value-only").stdout.split() == ["first", "second"]
+        assert objects(node.run("log", "export", "jobs"))[-1]["records"] == 2
+
+
+def test_reading_beside_a_node_does_not_load_its_configuration(folder):
+    (folder / "secret").write_text(token("ops"))
+    with Node(folder, {"access.tokens": {"ops": {"token_file": "secret", "right": "read"}}}).start() as node:
+        node.run("log", "topic", "create", "jobs")
+        (folder / "secret").unlink()
+        for command in ("tail", "export", "stat", "verify", "dump"):
+            node.run("log", command, "jobs")
+
+
 def test_a_token_sees_and_changes_only_its_topics(folder):
     with Node(folder, {"access.tokens": TOKENS}).start() as node:
         for topic in ("shop.orders", "wages"):
@@ -97,7 +146,15 @@ def test_a_token_sees_and_changes_only_its_topics(folder):
             node.run("log", "consumers", "commit", "billing", topic, "0")
         for listing in (["topic", "list"], ["consumers", "list"]):
             assert [item["topic"] for item in objects(afar(node, "log", *listing, "--json", name="shop"))] == ["shop.orders"]
-        for line in ("append wages x", "cat wages", "export cluster", "consumers commit own wages 0", "consumers remove billing"):
+        for line in (
+            "append wages x",
+            "cat wages",
+            "dump wages",
+            "dump cluster",
+            "export cluster",
+            "consumers commit own wages 0",
+            "consumers remove billing",
+        ):
             afar(node, "log", *line.split(), name="shop", code=77)
         assert len(objects(node.run("log", "consumers", "list", "--json"))) == 2
         assert send(node.admin_port, "GET", f"{PREFIX}/projections/cluster/tables/nodes", "shop").status == 403
