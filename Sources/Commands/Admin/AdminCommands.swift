@@ -34,7 +34,7 @@ struct StatusCommand: DataCommand {
       let head = [
         "Varve \(node.version), \(node.ready ? "ready" : "not ready"), started \(node.startedAt.brief)",
         "data    \(node.data), \(size(node.freeBytes)) of \(size(node.totalBytes)) free",
-        "log     \(node.log)" + (node.topics.map { ", \($0) \($0 == 1 ? "topic" : "topics")" } ?? ""),
+        "log     \(node.log)" + (node.topics.map { ", \($0.counted("topic"))" } ?? ""),
         "tables  \(node.tables ?? "not open")", "jobs    \(node.runningJobs) running", "",
       ]
       let findings = node.attention.flatMap {

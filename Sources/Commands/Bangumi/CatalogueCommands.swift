@@ -60,7 +60,7 @@ struct CatalogueImportCommand: DataCommand {
         return current.map { SQLLine.file($0.name).encoded }
       }
     }
-    try console.print("\(imported.rows) rows of \(imported.tables) tables imported")
+    try console.print("\(imported.rows.counted("row")) of \(imported.tables.counted("table")) imported")
   }
 }
 

@@ -50,10 +50,11 @@ struct BridgeRunCommand: DataCommand {
     }
     let errors = states.compactMap(\.error)
     if let error = errors.first {
-      throw CommandFailure(.data, "\(errors.count) partitions are not copied; the first: \(error)")
+      throw CommandFailure(
+        .data, "\(errors.count.counted("partition is", "partitions are")) not copied; the first: \(error)")
     }
     let records = states.reduce(0) { $0 + $1.records }
-    try console.print("copied \(records) records of \(states.count) partitions")
+    try console.print("copied \(records.counted("record")) of \(states.count.counted("partition"))")
     let skipped = states.reduce(0) { $0 + $1.skipped }
     if skipped > 0 {
       try console.print(

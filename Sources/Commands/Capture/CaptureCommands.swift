@@ -34,7 +34,7 @@ struct CaptureStatusCommand: DataCommand {
         .text("GTIDS"))
       table.append(
         status.server,
-        status.topics.isEmpty ? "\(status.file):\(status.offset)" : "\(status.topics.count) partitions",
+        status.topics.isEmpty ? "\(status.file):\(status.offset)" : status.topics.count.counted("partition"),
         "\(status.tables)", "\(status.pendingTables.count)", "\(status.failedTables.count)",
         status.gtids.isEmpty ? "-" : status.gtids)
       return table.text(width: nil, hasColor: console.outputTraits.hasColor).dropLast()

@@ -88,7 +88,7 @@ struct FileRecoverCommand: DataCommand {
       return try await recovery.recoverFromChunks { progress.advance(to: $0) }
     }
     try console.print(
-      "\(report.files) files recovered, \(report.unnamedFiles) of them in \(report.directory)")
+      "\(report.files.counted("file")) recovered, \(report.unnamedFiles) of them in \(report.directory)")
     for path in report.skipped {
       try console.note("\(path) is as the log has it; a later change is incomplete, or could not be copied")
     }
@@ -108,7 +108,7 @@ struct FileRecoverCommand: DataCommand {
     let remount = offline.isEmpty ? "" : "mount these disks and run this again; "
     if case let lost = max(report.lostStripes, report.unreadableStripes), lost > 0 {
       throw CommandFailure(
-        .lost, "\(lost) stripes have too few chunks\(offline)",
+        .lost, "\(lost.counted("stripe has", "stripes have")) too few chunks\(offline)",
         hint: remount + "varve files verify names the files")
     }
     if report.hasUndecidedWrites {
@@ -119,14 +119,15 @@ struct FileRecoverCommand: DataCommand {
     if restored.givenUp > 0 {
       throw CommandFailure(
         .lost,
-        "the recovery is finished, but the log lacks \(restored.givenUp) events that an earlier repair gave up",
+        "the recovery is finished, but the log lacks \(restored.givenUp.counted("event")) that an earlier repair gave up",
         hint: "files may be missing, empty or outdated: compare them with a backup")
     }
   }
 
   private func print(_ report: LogRecovery.Report, _ console: Console) throws {
     if let last = report.last {
-      try console.print("\(report.events) events restored from the copies of the log, the last of \(last)")
+      try console.print(
+        "\(report.events.counted("event")) restored from the copies of the log, the last of \(last)")
     }
     if report.endsAtDamage {
       try console.print(
@@ -168,8 +169,8 @@ struct FileCheckRun: ArgumentGroup {
       try console.printJSON(last)
     } else {
       try console.print(
-        "\(last.files) files with \(last.stripes) stripes checked: "
-          + (last.issues == 0 ? "no issues" : "\(last.issues) issues, \(last.repaired) repaired"))
+        "\(last.files.counted("file")) with \(last.stripes.counted("stripe")) checked: "
+          + (last.issues == 0 ? "no issues" : "\(last.issues.counted("issue")), \(last.repaired) repaired"))
     }
     try Self.judge(result, repairs: repairs, removesOrphans: removesOrphans)
   }
@@ -180,7 +181,7 @@ struct FileCheckRun: ArgumentGroup {
     if last.lostStripes > 0 {
       throw CommandFailure(
         .lost,
-        "\(last.lostStripes) stripes have lost more chunks than their parity can replace"
+        "\(last.lostStripes.counted("stripe has", "stripes have")) lost more chunks than parity can replace"
           + (removesOrphans ? "; no orphans were removed, since they may be these chunks" : ""),
         hint:
           "bring back missing disks; \(Self.remountHint); if the log was damaged or restored, stop the node and run: varve files recover"
@@ -193,7 +194,9 @@ struct FileCheckRun: ArgumentGroup {
       : repairs
         ? "\(Self.remountHint); otherwise mount the failed disk, replace it with `varve files disk add NAME PATH`, or retire it"
         : "run: varve files repair"
-    throw CommandFailure(.found, "\(unrepaired) issues\(repairs ? " remain" : "")", hint: hint)
+    throw CommandFailure(
+      .found, repairs ? unrepaired.counted("issue remains", "issues remain") : unrepaired.counted("issue"),
+      hint: hint)
   }
 
   /// Checks through the gRPC API, and prints the issues as they are found.

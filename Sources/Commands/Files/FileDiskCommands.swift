@@ -111,6 +111,7 @@ struct FileDiskRetireCommand: DataCommand {
         movedChunks: Int(clamping: last.stripes), lostChunks: Int(clamping: last.lostStripes))
     }
     if options.isJSON { return try console.printJSON(disk) }
-    try console.print("disk \(name) retired: \(disk.movedChunks) chunks moved, \(disk.lostChunks) given up")
+    try console.print(
+      "disk \(name) retired: \(disk.movedChunks.counted("chunk")) moved, \(disk.lostChunks) given up")
   }
 }

@@ -52,13 +52,14 @@ struct FileImportCommand: DataCommand {
     let (refused, unreadable) = (counts[.refused] ?? 0, counts[.unreadable] ?? 0)
     if !options.isJSON {
       try console.print(
-        "\(counts[.imported] ?? 0) files imported (\(bytes.sizeText)), \(counts[.present] ?? 0) present already, "
+        "\((counts[.imported] ?? 0).counted("file")) imported (\(bytes.sizeText)), \(counts[.present] ?? 0) present already, "
           + "\(refused) refused, \(unreadable) unreadable")
     }
-    if unreadable > 0 { throw CommandFailure(.lost, "\(unreadable) files cannot be read") }
+    if unreadable > 0 { throw CommandFailure(.lost, "\(unreadable.counted("file")) cannot be read") }
     if refused > 0 {
       throw CommandFailure(
-        .found, "\(refused) files were refused", hint: "remove the causes, and import again")
+        .found, "\(refused.counted("file was", "files were")) refused",
+        hint: "remove the causes, and import again")
     }
   }
 
@@ -181,7 +182,7 @@ private struct FolderImport {
       return nil
     }
     var notes = folder.index == nil ? ["its \(ChunkIndex.fileName) is missing or malformed"] : []
-    if damaged > 0 { notes.append("\(damaged) chunks were missing or corrupt") }
+    if damaged > 0 { notes.append("\(damaged.counted("chunk was", "chunks were")) missing or corrupt") }
     (report.outcome, report.bytes) = (.imported, stored.size)
     report.note = notes.isEmpty ? nil : notes.joined(separator: "; ")
   }

@@ -99,7 +99,7 @@ struct FileRestoreCommand: DataCommand {
     try print(tree.summary, console)
     if problems.isEmpty { return }
     throw CommandFailure(
-      .found, "\(problems.values.reduce(0, +)) paths are not as they were",
+      .found, problems.values.reduce(0, +).counted("path is not as it was", "paths are not as they were"),
       hint: problems["exists"] == nil ? nil : "to restore the skipped ones to another path, add --path PATH")
   }
 

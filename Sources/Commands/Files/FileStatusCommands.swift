@@ -129,13 +129,13 @@ struct FileStatsCommand: DataCommand {
         Lost stripes: \(status.lostStripes)
       """)
     for level in status.redundancy {
-      let disks = level.spareDisks == 1 ? "1 disk" : "\(level.spareDisks) disks"
+      let disks = level.spareDisks.counted("disk")
       let label = level.spareDisks == 0 ? "At risk if a disk fails" : "Safe from the loss of \(disks)"
-      try console.print("  \(label): \(level.stripes) stripes, \(level.bytes.sizeText)")
+      try console.print("  \(label): \(level.stripes.counted("stripe")), \(level.bytes.sizeText)")
     }
     if status.activity.isEmpty { return }
     try console.print(
-      "  In progress: \(status.activity), \(status.examinedStripes) of \(status.stripesToExamine) stripes examined"
+      "  In progress: \(status.activity), \(status.examinedStripes) of \(status.stripesToExamine.counted("stripe")) examined"
     )
   }
 }

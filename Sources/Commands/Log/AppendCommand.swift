@@ -169,7 +169,7 @@ extension LogAPI.Appended {
       let (first, last) = (range.firstOffset, range.nextOffset - 1)
       return "partition \(range.partition) at \(first == last ? "\(last)" : "\(first) to \(last)")"
     }
-    let count = "\(records) \(records == 1 ? "record" : "records") appended to \(topic)"
+    let count = "\(records.counted("record")) appended to \(topic)"
     return offsets.isEmpty ? count : "\(count): \(offsets.joined(separator: ", "))"
   }
 }

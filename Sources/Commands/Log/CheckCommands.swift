@@ -64,7 +64,10 @@ struct VerifyCommand: DataCommand {
         hint: "verify the topic of the file with all of its partitions")
     }
     try Self.judge(reports)
-    if missing > 0 { throw CommandFailure(.data, "\(missing) acknowledged records are missing") }
+    if missing > 0 {
+      throw CommandFailure(
+        .data, "\(missing.counted("acknowledged record is", "acknowledged records are")) missing")
+    }
   }
 
   /// Throws if a partition is damaged.
@@ -87,10 +90,10 @@ struct VerifyCommand: DataCommand {
     let omitted = summary.findings - report.issues.count
     try console.print(
       "\(summary.topic)-\(summary.partition): \(summary.damaged ? "DAMAGED" : "ok"), offsets \(summary.firstOffset) to "
-        + "\(summary.endOffset), \(summary.records) records in \(summary.batches) batches, "
-        + "\(ByteSize(bytes: summary.bytes).approximate) in \(summary.segments) \(summary.segments == 1 ? "segment" : "segments")"
+        + "\(summary.endOffset), \(summary.records.counted("record")) in \(summary.batches.counted("batch", "batches")), "
+        + "\(ByteSize(bytes: summary.bytes).approximate) in \(summary.segments.counted("segment"))"
         + (summary.wasLive ? ", being written" : "")
-        + (omitted == 0 ? "" : ", and \(omitted) issues not shown"))
+        + (omitted == 0 ? "" : ", and \(omitted.counted("issue")) not shown"))
   }
 
   private struct Acknowledgements: Encodable {

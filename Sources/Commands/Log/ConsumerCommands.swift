@@ -11,7 +11,7 @@ extension LogAPI.Consumer {
       .text("CONSUMER"), .text("KIND"), .text("TOPIC"), .number("PARTITION"), .number("POSITION"),
       .number("LAG"), .text("COMMITTED"))
     for consumer in consumers {
-      let members = consumer.members.map { "\($0) \($0 == 1 ? "member" : "members")" }
+      let members = consumer.members.map { $0.counted("member") }
       let details = [consumer.state, members].compactMap(\.self).joined(separator: ", ")
       table.append(
         consumer.consumer, details.isEmpty ? consumer.kind : "\(consumer.kind) (\(details))",
@@ -123,6 +123,6 @@ struct ConsumerRemoveCommand: DataCommand {
     var request = LogAPI.ConsumerRemoval(consumer: name, topic: topic, partition: partition)
     request.force = isForced
     let count = try await target.call(TopicOperations.removeConsumer, request, .change(), console).partitions
-    try console.print("\(name) removed from \(count) \(count == 1 ? "partition" : "partitions")")
+    try console.print("\(name) removed from \(count.counted("partition"))")
   }
 }

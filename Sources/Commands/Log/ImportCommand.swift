@@ -70,6 +70,6 @@ struct ImportCommand: DataCommand {
     progress.stop()
     if isJSON { return try console.printJSON(imported) }
     let there = imported.alreadyThere == 0 ? "" : ", \(imported.alreadyThere) already imported"
-    try console.print("\(imported.appended) records imported into \(imported.topic)\(there)")
+    try console.print("\(imported.appended.counted("record")) imported into \(imported.topic)\(there)")
   }
 }

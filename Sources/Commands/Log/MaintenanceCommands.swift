@@ -40,7 +40,7 @@ struct RetentionCommand: DataCommand {
       table.append(
         "\(part.partition)", "\(part.segmentsDeleted)", ByteSize(bytes: part.bytesDeleted).approximate,
         "\(part.firstOffset)",
-        part.heldBackBy.map { "\($0) (\(part.segmentsHeldBack) segments)" } ?? "-")
+        part.heldBackBy.map { "\($0) (\(part.segmentsHeldBack.counted("segment")))" } ?? "-")
     }
     try console.print(table)
   }
@@ -79,7 +79,7 @@ struct CompactCommand: DataCommand {
         "\(part.before.records) to \(part.after.records)",
         "\(ByteSize(bytes: part.before.bytes).approximate) to \(ByteSize(bytes: part.after.bytes).approximate)",
         "\(part.keys)",
-        part.heldBackBy.map { "\($0) (\(part.tombstonesHeldBack) deletions)" } ?? "-")
+        part.heldBackBy.map { "\($0) (\(part.tombstonesHeldBack.counted("deletion")))" } ?? "-")
     }
     try console.print(table)
   }

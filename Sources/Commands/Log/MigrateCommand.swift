@@ -61,7 +61,7 @@ struct MigrateCommand: DataCommand {
     }
     progress.stop()
     for (topic, events) in report {
-      try console.print("\(topic): \(events) \(events == 1 ? "event" : "events") copied; both logs are equal")
+      try console.print("\(topic): \(events.counted("event")) copied; both logs are equal")
     }
     let engine = direction == .toKafka ? EventLogConfiguration.Engine.kafka : .segments
     try console.print("set event_log.engine to \(engine.rawValue), and start the node")

@@ -46,7 +46,7 @@ struct TopicCreateCommand: DataCommand {
     let count = created.partitions
     try console.print(
       created.isNew
-        ? "topic \(topic) created with \(count) \(count == 1 ? "partition" : "partitions")"
+        ? "topic \(topic) created with \(count.counted("partition"))"
         : "topic \(topic) already exists")
   }
 }

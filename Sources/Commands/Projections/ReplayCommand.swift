@@ -159,7 +159,7 @@ struct ReplayCommand: DataCommand {
 
   private func report(_ built: ProjectionAPI.Built, _ console: Console) throws {
     if isJSON { return try console.printJSON(built) }
-    try console.print("\(built.projection): \(built.done) from \(built.offsets) offsets")
+    try console.print("\(built.projection): \(built.done) from \(built.offsets.counted("offset"))")
     guard let old = built.replaced else { return }
     try console.print(
       "generation \(old) is kept: `varve projections drop \(built.projection) \(old)` deletes it")
@@ -171,7 +171,8 @@ struct ReplayCommand: DataCommand {
     for table in tables {
       lines.append(
         "\(table.projection).\(table.table)", String(table.rows), String(table.digest.prefix(16)),
-        table.holds ? "yes" : "NO, replayed: \(table.rowsReplayed) rows, \(table.digestReplayed.prefix(16))")
+        table.holds
+          ? "yes" : "NO, replayed: \(table.rowsReplayed.counted("row")), \(table.digestReplayed.prefix(16))")
     }
     try console.print(lines)
     for table in tables {

@@ -108,7 +108,7 @@ package struct NodeOverview: Codable, Sendable {
     }
     if let lostStripes, lostStripes > 0 {
       add(
-        .error, "file system", "\(lostStripes) \(lostStripes == 1 ? "stripe" : "stripes") cannot be read",
+        .error, "file system", "\(lostStripes.counted("stripe")) cannot be read",
         remedy:
           "bring back the disks that `varve files disk list` shows as offline; `varve files verify` names the files"
       )

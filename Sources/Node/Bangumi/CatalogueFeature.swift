@@ -3,6 +3,7 @@ import BangumiGateway
 import BangumiStore
 import BangumiWorkers
 import Capture
+import CommandLine
 import Core
 import Database
 import HTTPClient
@@ -170,7 +171,7 @@ struct CatalogueFeature: NodeFeature {
   {
     let missing = domain.domain.missingTables
     if !missing.isEmpty {
-      var reason = "\(missing.count) tables are missing, such as \(missing[0])"
+      var reason = "\(missing.count.counted("table is", "tables are")) missing, such as \(missing[0])"
       if canImport { reason += ": import them with `varve bangumi import`" }
       return .notReady(reason: reason)
     }

@@ -151,6 +151,6 @@ package struct DomainAccess<Decider: Domain>: Sendable {
 
   private func warning(lag: Int) -> String? {
     lag <= 0
-      ? nil : "\(name) are \(lag) \(lag == 1 ? "event" : "events") behind the log; \(updater) updates them"
+      ? nil : "\(name) are \(lag.counted("event")) behind the log; \(updater) updates them"
   }
 }

@@ -155,7 +155,7 @@ package final class OpenProjections: Sendable {
         reasons.append("\(status.projection), \(status.partition): \(explain(error))")
       } else if status.backlog > 0 {
         reasons.append(
-          "\(status.projection), \(status.partition): catching up, \(status.backlog) events left")
+          "\(status.projection), \(status.partition): catching up, \(status.backlog.counted("event")) left")
       }
     }
     return reasons.isEmpty ? .ready : .notReady(reason: reasons.joined(separator: "; "))

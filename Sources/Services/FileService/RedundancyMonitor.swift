@@ -1,4 +1,5 @@
 import Chunks
+import CommandLine
 import Core
 import Database
 import Disk
@@ -93,14 +94,18 @@ public struct RedundancyMonitor: Sendable {
     let (disks, redundancy, coding) = (service.chunks.disks, redundancy, service.policies.standard)
     for state in [DiskState.offline, .suspect] {
       let count = disks.count { $0.state == state }
-      if count > 0 { problems.append("\(count) disks are \(state.rawValue), see `varve files disk list`") }
+      if count > 0 {
+        problems.append(
+          "\(count.counted("disk is", "disks are")) \(state.rawValue), see `varve files disk list`")
+      }
     }
     if redundancy.lostStripes > 0 {
-      problems.append("\(redundancy.lostStripes) stripes are lost, see `varve files verify`")
+      problems.append(
+        "\(redundancy.lostStripes.counted("stripe is", "stripes are")) lost, see `varve files verify`")
     }
     if redundancy.degradedStripes > 0 {
       problems.append(
-        "\(redundancy.degradedStripes) stripes lack chunks and \(redundancy.unprotected.stripes) may not survive "
+        "\(redundancy.degradedStripes.counted("stripe lacks", "stripes lack")) chunks and \(redundancy.unprotected.stripes) may not survive "
           + "the loss of another disk, see `varve files stats`")
     }
     let width = service.chunks.placement.dataChunks(

@@ -136,7 +136,7 @@ def test_a_node_without_the_api_takes_an_import_and_exports_it_in_many_blocks(fo
     (folder / "rows.sql").write_text("".join(f"INSERT INTO chii_subjects VALUES ({name[0]},'{name}');\n" for name in names))
     with Node(folder).start() as node:
         imported = node.run("bangumi", "import", "table.sql", "rows.sql")
-        assert imported.stdout == "10 rows of 1 tables imported\n" and "the API also needs" in imported.stderr
+        assert imported.stdout == "10 rows of 1 table imported\n" and "the API also needs" in imported.stderr
         assert re.findall(r"\(\d,'(\d+)'\)", node.run("bangumi", "export").stdout) == names
 
 

@@ -41,9 +41,9 @@ def test_chunks_of_lost_stripes_are_kept_and_recovered(folder):
     errors = node.files("repair", "--orphans", code=DATA_LOST)
     assert node.chunks() == chunks
     assert "no orphans were removed" in errors and "varve files recover" in errors
-    node.wait_until("the health", lambda: "1 stripes are lost" in health(node), ignoring=OSError)
+    node.wait_until("the health", lambda: "1 stripe is lost" in health(node), ignoring=OSError)
     node.stop()
-    assert "1 files recovered" in node.files("recover")
+    assert "1 file recovered" in node.files("recover")
     assert "0 files recovered" in node.files("recover")
     assert node.start().retrieve(file) == content
     node.verify_and_stop()
@@ -59,5 +59,5 @@ def test_a_chunk_that_a_readable_stripe_lacks_is_kept(folder):
     node.wait_until("the scrub", lambda: node.lines("chunks found that the log does not know") or node.lines("orphans removed"))
     assert node.chunks() == chunks
     node.files("verify", code=ISSUES_FOUND)
-    node.wait_until("the health", lambda: "1 disks are offline" in health(node), ignoring=OSError)
+    node.wait_until("the health", lambda: "1 disk is offline" in health(node), ignoring=OSError)
     assert "degraded" in health(node)

@@ -382,7 +382,7 @@ def test_import_takes_what_is_readable_and_reports_the_rest(folder):
             shutil.rmtree(path)
         node.stop()
         result = node.command("files", "import", root, code=ISSUES_FOUND)
-        assert result.stdout.splitlines()[-1] == "1 files imported (8.79 KiB), 6 present already, 1 refused, 0 unreadable"
+        assert result.stdout.splitlines()[-1] == "1 file imported (8.79 KiB), 6 present already, 1 refused, 0 unreadable"
         assert f"refused: /taken ({wormfs.folder_of('/taken')}): /taken exists" in result.stdout
         assert node.retrieve(lost) == lost_data, "the file that was lost"
 
@@ -396,7 +396,7 @@ def test_moving_from_wormfs_leaves_its_chunks_untouched(folder):
         os.utime(path, (0, 0))
     write(folder / CONFIGURATION, PLAIN)
     with FilesNode(folder, options=["-c", CONFIGURATION]) as node:
-        assert node.files("import", "data/chunks") == "1 files imported (97.7 KiB), 0 present already, 0 refused, 0 unreadable\n"
+        assert node.files("import", "data/chunks") == "1 file imported (97.7 KiB), 0 present already, 0 refused, 0 unreadable\n"
         node.start()
         remote = FilesNode(folder, options=["--node", node.address, "--key-file", "data/varve/identities/local.psk"])
         second, _ = wormfs.store(root, "/second", b"second")

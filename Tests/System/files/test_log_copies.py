@@ -152,7 +152,7 @@ def test_chunks_add_what_was_written_after_the_last_sync(folder, mount):
         write(mount / "later", files["later"])
         node.kill()
         lose(folder, "data")
-        assert node.files("recover").endswith("\n1 files recovered, 0 of them in /lost+found\n")
+        assert node.files("recover").endswith("\n1 file recovered, 0 of them in /lost+found\n")
         node.start()
         assert {path.name: read(path) for path in mount.rglob("*") if path.is_file()} == files
         node.verify_and_stop()
@@ -342,7 +342,7 @@ def test_recover_fails_if_it_leaves_files_missing_or_unreadable(folder):
     lose(folder, "data")
     node.settings["files.disks"] = {name: disks[name] for name in ("d1", "d2", "d3")}
     move(folder, "{}", "away-{}", "d2", "d3")
-    assert "1 stripes have too few chunks without the disks d2, d3" in node.files("recover", code=DATA_LOST)
+    assert "1 stripe has too few chunks without the disks d2, d3" in node.files("recover", code=DATA_LOST)
     move(folder, "away-{}", "{}", "d2", "d3")
     node.files("recover")
 

@@ -110,7 +110,7 @@ def test_torn_writes_change_nothing_that_was_synced(node, mount):
         file.write(b"later")
     lose_data_directory(node)
     result = node.command("files", "recover", code=DATA_LOST)
-    assert result.stdout.endswith("1 files recovered, 1 of them in /lost+found\n")
+    assert result.stdout.endswith("1 file recovered, 1 of them in /lost+found\n")
     assert all(f"/{name} is as the log has it" in result.stderr for name in ("torn", "gap", "cut"))
     node.start()
     assert {name: read(mount / name) for name in old} == old
