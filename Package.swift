@@ -30,7 +30,7 @@ enum Optimization: String {
 let testable: Set = [
   "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Cluster", "Commands", "Crypto", "Database",
   "FileService",
-  "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "Log",
+  "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "LibP2P", "Log",
   "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Observability", "Projections", "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket",
   "websocket-probe",
@@ -147,6 +147,7 @@ let platform: [Target] = [
   library("CommandLine", in: "Platform", .off, ["Core", "Runtime"]),
   library("Observability", in: "Platform", .speed, ["CLinux", "Core", "Runtime"]),
   library("TLS", in: "Platform", .speed, ["COpenSSL", "Core", "Crypto", "Runtime"]),
+  library("LibP2P", in: "Platform", .speed, ["Core", "Crypto", "Protobuf", "Runtime"]),
   library("Images", in: "Platform", .size, ["Core"] + (hasImages ? ["CGD"] : [])),
   library("HTTP", in: "Platform", .speed, ["CNghttp2", "Core", "CZlib", "CZstd", "Runtime"]),
   library("HTTPServer", in: "Platform", .speed, ["Core", "HTTP", "JSON", "Observability", "Runtime", "TLS"]),
@@ -420,6 +421,7 @@ let suites: [Target] = [
       "KafkaClient", "KafkaLog", "Log", "Node", "Observability", "Projections", "Runtime", "TestKit",
     ]),
   tests("KafkaProtocolTests", in: "Gateways", ["Core", "KafkaProtocol", "KafkaTestKit", "TestKit"]),
+  tests("LibP2PTests", in: "Platform", ["Core", "Crypto", "LibP2P", "Protobuf", "Runtime", "TestKit"]),
   tests(
     "LogGatewayTests", in: "Gateways",
     [
@@ -552,7 +554,8 @@ let suites: [Target] = [
   fuzzTargets([
     "AdminGateway", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto",
     "Disk", "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
-    "KafkaProtocol", "Log", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability",
+    "KafkaProtocol", "LibP2P", "Log", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node",
+    "Observability",
     "Projections", "Protobuf", "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway",
     "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
   ]),

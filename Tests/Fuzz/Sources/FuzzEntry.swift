@@ -52,6 +52,7 @@ let allTargets: [FuzzTarget] = [
   jwkFuzz,
   kafkaRecordFuzz,
   kafkaRequestFuzz,
+  libp2pUpgradeFuzz,
   lockHolderFuzz,
   logCopyFuzz,
   logSideFilesFuzz,
@@ -94,6 +95,7 @@ let allTargets: [FuzzTarget] = [
   wikiTextFuzz,
   wormFSConfigurationFuzz,
   xmlFuzz,
+  yamuxFuzz,
 ]
 
 @main enum Fuzz {

@@ -98,7 +98,7 @@ enum ImportRules {
     ["Core"],
     ["JSON", "CBOR", "XML", "Configuration", "Runtime", "Images"],
     ["Crypto", "Protobuf", "Disk", "CommandLine", "Observability", "HTTP"],
-    ["TLS"],
+    ["TLS", "LibP2P"],
     ["HTTPServer", "HTTPClient", "MySQL", "Redis"],
     ["WebSocket", "GRPC", "S3", "Identity"],
   ]

@@ -1,0 +1,75 @@
+import Core
+import Crypto
+
+/// One direction of a Noise session: a key, and the number of messages under it, which is their nonce.
+final class NoiseCipher {
+  /// A message has a length of two bytes, which includes its tag.
+  static let plaintextBytesMaximum = Int(UInt16.max) - AEADTag.byteCount
+
+  private var cipher: AEADCipher
+  private var messages: UInt64 = 0
+
+  init(_ secret: SecretBytes) {
+    guard let key = try? AEADKey(.chaCha20Poly1305, secret) else {
+      preconditionFailure("SHA-256 gives keys of the right length")
+    }
+    cipher = key.cipher()
+  }
+
+  func encrypt(_ message: inout ByteBuffer, associatedData: ByteBuffer) throws(PeerError) {
+    let nonce = nextNonce()
+    do {
+      try cipher.seal(&message, nonce: nonce, associatedData: associatedData.readable)
+    } catch {
+      throw .authenticationFailed
+    }
+  }
+
+  func decrypt(_ message: inout ByteBuffer, associatedData: ByteBuffer) throws(PeerError) {
+    let nonce = nextNonce()
+    do {
+      try cipher.open(&message, nonce: nonce, associatedData: associatedData.readable)
+    } catch {
+      throw .authenticationFailed
+    }
+  }
+
+  /// Moves all of `plaintext` to `output`, as encrypted messages.
+  func encryptAll(_ plaintext: inout ByteBuffer, to output: inout ByteBuffer) throws(PeerError) {
+    while !plaintext.isEmpty {
+      var message = plaintext.split(min(plaintext.count, Self.plaintextBytesMaximum))
+      try encrypt(&message, associatedData: ByteBuffer())
+      output.appendNoiseMessage(message)
+    }
+  }
+
+  /// Moves the content of all complete messages from `input` to `plaintext`.
+  func decryptAll(_ input: inout ByteBuffer, to plaintext: inout ByteBuffer) throws(PeerError) {
+    while var message = input.takeNoiseMessage() {
+      try decrypt(&message, associatedData: ByteBuffer())
+      plaintext.append(message)
+    }
+  }
+
+  private func nextNonce() -> AEADNonce {
+    defer { messages += 1 }
+    return AEADNonce(littleEndianCounter: messages)
+  }
+}
+
+/// The framing of Noise messages: a big-endian length of two bytes, then the content.
+extension ByteBuffer {
+  mutating func appendNoiseMessage(_ message: ByteBuffer) {
+    append(bigEndian: UInt16(message.count))
+    append(message)
+  }
+
+  /// Removes the first message, or returns nil if it is incomplete.
+  mutating func takeNoiseMessage() -> ByteBuffer? {
+    guard count >= 2 else { return nil }
+    let length = Int(self[0]) << 8 | Int(self[1])
+    guard count >= 2 + length else { return nil }
+    consume(2)
+    return split(length)
+  }
+}

@@ -1,0 +1,134 @@
+public import Core
+public import Protobuf
+public import Runtime
+
+/// A stream of one protocol to a peer. Like a TCP connection it carries bytes in both directions, each with its own end. At
+/// most one task reads and one writes at a time.
+///
+/// `@unchecked Sendable`: it is used on its connection's loop only, where `PeerHost` runs all code that gets a stream. Each call
+/// checks that.
+public final class PeerStream: @unchecked Sendable {
+  /// The default limit on a received message.
+  public static let messageBytesMaximum = 1 << 20
+
+  /// Received bytes that are not consumed yet.
+  public var input = ByteBuffer()
+
+  let id: YamuxSession.StreamID
+  let connection: PeerConnection
+  private let readable: AsyncCondition
+  private let writable: AsyncCondition
+
+  init(_ id: YamuxSession.StreamID, of connection: PeerConnection) {
+    self.id = id
+    self.connection = connection
+    readable = AsyncCondition(connection.loop)
+    writable = AsyncCondition(connection.loop)
+  }
+
+  /// The authenticated identity of the other side.
+  public var peer: PeerID { connection.peer }
+
+  public var loop: EventLoop { connection.loop }
+
+  // MARK: Bytes
+
+  /// Appends received bytes to `input`, waiting for the first.
+  ///
+  /// - Returns: the number of added bytes; 0 at the end of the stream.
+  public func receive(until deadline: MonotonicInstant = .never) async throws(PeerError) -> Int {
+    precondition(loop.isCurrent, "a stream is used on its loop")
+    while let data = try connection.session.read(id) {
+      connection.flush()
+      if !data.isEmpty {
+        if input.isEmpty { input = data } else { input.append(data) }
+        return data.count
+      }
+      try await wait(for: readable, until: deadline)
+    }
+    return 0
+  }
+
+  /// Sends bytes, suspending while the peer has too many unread. A failure resets the stream, since a part may have been sent.
+  public func send(_ data: ByteBuffer, until deadline: MonotonicInstant = .never) async throws(PeerError) {
+    precondition(loop.isCurrent, "a stream is used on its loop")
+    if let failure = connection.failure { throw failure }
+    var data = data
+    do {
+      while true {
+        try connection.session.write(&data, to: id)
+        connection.flush()
+        if data.isEmpty { return }
+        try await wait(for: writable, until: deadline)
+      }
+    } catch {
+      connection.session.reset(id)
+      connection.flush()
+      readable.wake()
+      throw error
+    }
+  }
+
+  /// Ends the sending direction. Reading stays possible.
+  public func finishWriting() {
+    precondition(loop.isCurrent, "a stream is used on its loop")
+    connection.session.finish(id)
+    connection.flush()
+  }
+
+  // MARK: Messages
+
+  /// Sends a message, preceded by its length.
+  public func send(_ message: some Message, until deadline: MonotonicInstant = .never) async throws {
+    var data = ByteBuffer()
+    data.appendDelimited(try message.serializedBytes())
+    try await send(data, until: deadline)
+  }
+
+  /// Returns the next message, or nil at the end of the stream.
+  public func receive<Received: Message>(
+    _ type: Received.Type, bytesMaximum: Int = messageBytesMaximum, until deadline: MonotonicInstant = .never
+  ) async throws(PeerError) -> Received? {
+    repeat {
+      if let bytes = try input.takeDelimited(bytesMaximum: bytesMaximum) {
+        do {
+          return try Received(serializedBytes: bytes)
+        } catch {
+          throw .protocolViolation("a message is malformed: \(error)")
+        }
+      }
+    } while try await receive(until: deadline) > 0
+    guard input.isEmpty else { throw .protocolViolation("a stream ended inside a message") }
+    return nil
+  }
+
+  // MARK: Internal
+
+  /// Agrees with the peer on the stream's protocol, and returns its name.
+  func negotiate(_ role: Multistream.Role, until deadline: MonotonicInstant) async throws(PeerError) -> String
+  {
+    var output = ByteBuffer()
+    var selection = Multistream(role, output: &output)
+    repeat {
+      let selected = try selection.receive(&input, output: &output)
+      if !output.isEmpty { try await send(output.split(output.count), until: deadline) }
+      if let selected { return selected }
+    } while try await receive(until: deadline) > 0
+    throw .streamReset
+  }
+
+  /// Has the waiting tasks look at the stream again.
+  func wake() {
+    readable.wake()
+    writable.wake()
+  }
+
+  private func wait(for condition: AsyncCondition, until deadline: MonotonicInstant) async throws(PeerError) {
+    if let failure = connection.failure { throw failure }
+    switch await condition.wait(until: deadline) {
+    case .woken: return
+    case .timedOut: throw .network(.timedOut)
+    case .cancelled: throw connection.failure ?? .network(.cancelled)
+    }
+  }
+}
