@@ -192,14 +192,15 @@ def test_needles_from_another_server_survive_a_power_failure(folder, method):
 def test_the_tail_of_a_damaged_volume_fails(folder):
     source, target = Server(folder / "source"), Server(folder / "target", "-volume.allowUntrustedRemoteEndpoints")
     source.put(MINE, b"first")
-    second = (source.folder / "1.dat").stat().st_size
     source.put(THEIRS, b"second")
+    # The search for the beginning of the tail does not read this record.
+    third = (source.folder / "1.dat").stat().st_size
     source.put(THIRD, b"third")
     with open(source.folder / "1.dat", "r+b") as data:
         # The highest byte of the record's size.
-        data.seek(second + 12)
+        data.seek(third + 12)
         data.write(b"\x40")
-    with pytest.raises(grpc.RpcError, match=f"damaged at offset {second}"):
+    with pytest.raises(grpc.RpcError, match=f"damaged at offset {third}"):
         target.call("VolumeTailReceiver", message((1, 1), (3, 1), (4, f"127.0.0.1:{source.port}")))
 
 
