@@ -91,13 +91,17 @@ package enum RecordOperations {
     }
     let partitions = try await call.node.inspectors(of: request.topic, partition: request.partition)
     if request.follow { try checkFollowed(partitions.count) }
-    let ranges = try await ranges(
-      of: partitions, from: request.from, to: request.to, last: request.last, follows: request.follow, call)
-    var lines = RecordLines(ranges, decodes: !request.undecoded, limit: request.limit ?? .max)
-    try await write(&lines, to: call)
+    var lines = RecordLines([], decodes: false)
+    try await call.withReadPlace {
+      let ranges = try await ranges(
+        of: partitions, from: request.from, to: request.to, last: request.last, follows: request.follow, call)
+      lines = RecordLines(ranges, decodes: !request.undecoded, limit: request.limit ?? .max)
+      try await write(&lines, to: call)
+    }
+    // A follower that waits for new records holds none, and so needs no place meanwhile.
     while request.follow && lines.resume() {
       try await SystemTime().sleep(for: followInterval)
-      try await write(&lines, to: call)
+      try await call.withReadPlace(waits: true) { try await write(&lines, to: call) }
     }
     return Nothing()
   }
@@ -131,9 +135,11 @@ package enum RecordOperations {
       id: UUID(version4: &random), topic: partitions.first?.id.topic ?? .metadata,
       partitions: (partitions.map(\.id.index).max() ?? 0) + 1, exportedAt: SystemTime().wall.milliseconds,
       settings: settings.map { ExportHeader.Setting(key: $0.key, value: $0.text) })
-    try await write(.header(header), to: call)
-    try await write(&lines, to: call)
-    try await write(.end(records: lines.count, uncommitted: lines.uncommitted), to: call)
+    try await call.withReadPlace {
+      try await write(.header(header), to: call)
+      try await write(&lines, to: call)
+      try await write(.end(records: lines.count, uncommitted: lines.uncommitted), to: call)
+    }
     return Nothing()
   }
 
@@ -156,15 +162,13 @@ package enum RecordOperations {
   }
 
   private static func write(_ lines: inout RecordLines, to call: NodeCall) async throws {
-    while true {
-      let block: ByteBuffer?
-      (block, lines) = try await call.node.blocking { [lines] in
-        var lines = lines
-        return (try lines.next(), lines)
-      }
-      guard let block else { return }
+    // If the pool got a copy, it would copy all unread records of a batch for each block.
+    let shared = LockedValue(lines)
+    lines = RecordLines([], decodes: false)
+    while let block = try await call.node.blocking({ try shared.withLock { try $0.next() } }) {
       try await call.write(block)
     }
+    lines = shared.withLock { $0 }
   }
 
   private static func write(_ line: ExportLine, to call: NodeCall) async throws {
@@ -330,9 +334,12 @@ package enum RecordOperations {
     example: LogAPI.Dump(topic: "jobs"), kind: .writesLines
   ) { request, call in
     let partitions = try await call.node.inspectors(of: request.topic, partition: request.partition)
-    // A thread of its own, since it waits while the client is slow.
-    let hasFiles = try await TemporaryEventLoop.with { loop in
-      try await loop.pool.perform { try partitions.count { try dump($0, request, call) } > 0 }
+    var hasFiles = false
+    try await call.withReadPlace {
+      // A thread of its own, since it waits while the client is slow.
+      hasFiles = try await TemporaryEventLoop.with { loop in
+        try await loop.pool.perform { try partitions.count { try dump($0, request, call) } > 0 }
+      }
     }
     if !hasFiles, let segment = request.segment {
       throw CommandFailure(

@@ -21,14 +21,18 @@ final class VolumeMapAPI: Sendable {
     (self.tokenFile, logger) = (tokenFile, context.logger("admin"))
     let node = OperatedNode(NodeConfiguration(), on: context.loops.next())
     closed = APIResponder(
-      ofMapIn: node, AdminAPI(for: node, logger: logger), .tokens { [access] _ in access }, logger)
+      ofMapIn: node, AdminAPI(for: node, logger: logger), Self.authentication(by: access), logger)
     try loadToken()
+  }
+
+  private static func authentication(by access: LogAccess) -> APIResponder.Authentication {
+    .tokens(source: "the volume server takes the one from its -adminTokenFile") { _ in access }
   }
 
   var responder: APIResponder { open.withLock { $0 } ?? closed }
 
   func serve(_ api: AdminAPI, of node: OperatedNode) {
-    open.withLock { $0 = APIResponder(ofMapIn: node, api, .tokens { [access] _ in access }, logger) }
+    open.withLock { $0 = APIResponder(ofMapIn: node, api, Self.authentication(by: access), logger) }
   }
 
   func suspend() { open.withLock { $0 = nil } }

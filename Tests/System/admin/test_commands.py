@@ -186,7 +186,8 @@ def test_a_volume_server_serves_its_map_only_to_its_token(folder):
     (folder / "events").rename(folder / "away")
     (folder / "events").touch()
     server.start(*flags, "-id=new")
-    assert send(port, "GET", f"{PREFIX}/volumes").status == 401
+    refusal = send(port, "GET", f"{PREFIX}/volumes")
+    assert refusal.status == 401 and "-adminTokenFile" in refusal.json["hint"]
     assert "/readyz" in volumes("volumes", "list", code=75).stderr
     server.process.stop()
     (folder / "events").unlink()

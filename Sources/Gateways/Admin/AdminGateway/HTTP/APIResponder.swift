@@ -14,7 +14,10 @@ public final class APIResponder: HTTPHandler {
     /// Only the owner of the data directory can connect.
     case owner
     /// Each request has a bearer token. The rules are requested only once the API is open.
-    case tokens(@Sendable (_ token: String) async throws -> LogAccess)
+    /// `source` tells a client without a token where to get one.
+    case tokens(
+      source: String = "`varve access add` on the node's machine makes one",
+      @Sendable (_ token: String) async throws -> LogAccess)
   }
 
   static let lineType = "application/x-ndjson"
@@ -107,7 +110,7 @@ public final class APIResponder: HTTPHandler {
   }
 
   private func caller(_ request: HTTPRequestHead, from address: IPAddress?) async throws -> Caller {
-    guard case .tokens(let rules) = authentication else { return .owner(at: "socket") }
+    guard case .tokens(let source, let rules) = authentication else { return .owner(at: "socket") }
     // Browsers add no bearer token by themselves, so other sites have none. This is the second barrier.
     let isOwnOrigin = request.fields["origin"].map { $0.hasSuffix("://\(request.authority ?? "")") } ?? true
     guard isOwnOrigin, ["same-origin", "none"].contains(request.fields["sec-fetch-site"] ?? "none") else {
@@ -118,8 +121,7 @@ public final class APIResponder: HTTPHandler {
     guard words.count == 2, words[0].lowercased() == "bearer" else {
       throw CommandFailure(
         .permission, "the admin API needs a token",
-        hint:
-          "`varve access add` on the node's machine makes one; name its file with --token-file, or send it as a bearer token",
+        hint: "\(source); name its file with --token-file, or send it as a bearer token",
         reason: "unauthenticated")
     }
     // The principals of the log are not known yet.
@@ -205,6 +207,7 @@ public final class APIResponder: HTTPHandler {
         await call.reply()
         try await Self.send(lines, of: call, &exchange)
         isIdle = false
+      case .awaitsSending: await call.reply()
       case .tick:
         // Only writing reveals that a client has gone. JSON allows a space before the next line's value.
         if isIdle { try await Self.send(ByteBuffer(" "), of: call, &exchange) }

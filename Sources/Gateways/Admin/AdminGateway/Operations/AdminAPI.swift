@@ -11,6 +11,8 @@ public import Runtime
 public final class AdminAPI: Sendable {
   /// The maximum number of operations at work, with their streams.
   public static let callsMaximum = 128
+  /// The maximum number of operations that read and send records at the same time.
+  public static let readsMaximum = 8
   /// The memory for the lines of unfinished requests. One principal's half of it can hold the longest line.
   public static let requestBytesMaximum = 2 * LineBuffer.lineBytesMaximum
   /// The number of changes a minute that a principal may try in vain, if only their work checks its right.
@@ -45,6 +47,7 @@ public final class AdminAPI: Sendable {
 
   private let jobs: JobTable
   private let memory = MemoryBudget(bytesMaximum: AdminAPI.requestBytesMaximum)
+  private let reads = ReadPlaces()
   private let loop: EventLoop
   private let time: any TimeSource
   private let logger: Logger
@@ -108,6 +111,7 @@ public final class AdminAPI: Sendable {
       case .lines(let block):
         try await output(block)
         await call.reply()
+      case .awaitsSending: await call.reply()
       case .tick: break
       case .ended(let result): return try result.get()
       }
@@ -119,7 +123,8 @@ public final class AdminAPI: Sendable {
   func begin(_ operation: BoundOperation, _ request: JSONValue, from origin: RequestOrigin) async
     -> RunningCall
   {
-    let call = RunningCall(operation.route, request, origin, jobs: jobs, memory: memory, time: time)
+    let call = RunningCall(
+      operation.route, request, origin, jobs: jobs, memory: memory, reads: reads, time: time)
     do {
       try await authorize(call)
       let work = try operation.prepare(request)

@@ -21,6 +21,29 @@ public struct RequestMemory: Sendable {
   public func release() { reservation?.resize(to: 0) }
 }
 
+/// The places for reads of records. A read holds a whole decoded batch for as long as its client is slow, and the size of that is not
+/// known beforehand, so reads are limited by their number. Those of the owner are not counted.
+final class ReadPlaces: Sendable {
+  private let holders = LockedValue<[Caller]>([])
+
+  /// Returns false if the caller has used up its share.
+  func take(for caller: Caller) -> Bool {
+    if caller.rights == nil { return true }
+    return holders.withLock { holders in
+      guard caller.hasShare(of: AdminAPI.readsMaximum, heldBy: holders) else { return false }
+      holders.append(caller)
+      return true
+    }
+  }
+
+  func release(for caller: Caller) {
+    if caller.rights == nil { return }
+    holders.withLock { holders in
+      if let index = holders.firstIndex(where: { $0.name == caller.name }) { holders.remove(at: index) }
+    }
+  }
+}
+
 /// Allows each client a number of failures a minute.
 struct FailureLimit<Client: Hashable> {
   private let maximum: Int

@@ -49,6 +49,25 @@ public struct OperationCall<Host: Sendable>: Sendable {
   /// Returns an empty reservation, for work that collects the request's lines.
   public func reserveMemory() -> RequestMemory { running.reserveMemory() }
 
+  /// Runs `body`, which reads and writes records, in one of the few places for that.
+  ///
+  /// - Parameter waits: waits for a place however long it takes. Otherwise the request is refused after a second.
+  public func withReadPlace(waits: Bool = false, _ body: () async throws -> Void) async throws {
+    let deadline = running.time.monotonic.advanced(by: .seconds(1))
+    while !running.reads.take(for: caller) {
+      guard waits || running.time.monotonic < deadline else {
+        throw CommandFailure(
+          .temporary, "\(caller.name) may start no more reads of records until one has ended",
+          hint: "read fewer topics at a time", reason: "too_many_requests")
+      }
+      try await running.time.sleep(for: .milliseconds(50))
+    }
+    defer { running.reads.release(for: caller) }
+    try await body()
+    // The last lines may be long, too.
+    _ = try await running.exchange(.awaitsSending)
+  }
+
   /// Waits for more of the request's lines: one or more whole ones with their line breaks, of which the very last may be missing.
   /// Returns nil at the end, and throws if the request breaks off.
   public func read() async throws -> ByteBuffer? {
@@ -97,8 +116,10 @@ final class RunningCall: Sendable {
   enum Event: Sendable {
     /// The driver replies with the next lines of the request.
     case needsLines
-    /// The driver replies when it has sent them.
+    /// The driver replies when it is ready for the next ones.
     case lines(ByteBuffer)
+    /// The driver replies when it has sent all lines.
+    case awaitsSending
     /// The driver may check that the client of a stream is still there.
     case tick
     case ended(Result<OperationOutcome, Problem>)
@@ -124,6 +145,7 @@ final class RunningCall: Sendable {
   let fingerprint: String
   let jobs: JobTable
   private let memory: MemoryBudget
+  let reads: ReadPlaces
   let time: any TimeSource
   let state = LockedValue(State())
   let events: AsyncStream<Event>
@@ -134,7 +156,7 @@ final class RunningCall: Sendable {
 
   init(
     _ route: OperationRoute, _ request: JSONValue, _ origin: RequestOrigin, jobs: JobTable,
-    memory: MemoryBudget, time: any TimeSource
+    memory: MemoryBudget, reads: ReadPlaces, time: any TimeSource
   ) {
     self.route = route
     self.origin = origin
@@ -145,6 +167,7 @@ final class RunningCall: Sendable {
     fingerprint = origin.idempotencyKey == nil ? "" : Self.digest(of: [route.name, request.text()])
     self.jobs = jobs
     self.memory = memory
+    self.reads = reads
     self.time = time
     // The work waits for the reply to each event, so only ticks can pile up.
     (events, sink) = AsyncStream.makeStream(of: Event.self)
