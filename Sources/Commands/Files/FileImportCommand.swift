@@ -126,7 +126,7 @@ private struct FolderImport {
 
   /// WormFS takes any text as a path.
   private static func absolute(_ path: String) -> String {
-    "/" + path.split(separator: "/").filter { $0 != "." }.joined(separator: "/")
+    "/" + path.pathNames.joined(separator: "/")
   }
 
   private static func failure(_ error: any Error) -> CommandFailure? {

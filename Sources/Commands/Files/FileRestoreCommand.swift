@@ -38,7 +38,7 @@ struct FileRestoreCommand: DataCommand {
     arguments.argument(
       "PATH-OR-ID", \.file, .string(bytes: 1...4095),
       "Path in the file system, or id of a file; without it, deleted files are listed.")
-    arguments.rule("--as-of needs a path") { $0.asOf == nil || $0.file?.hasPrefix("/") == true }
+    arguments.rule("--as-of needs a path") { $0.asOf == nil || $0.file?.beginsWithSlash == true }
     arguments.rule("--path needs a path or an id to restore") { $0.destination == nil || $0.file != nil }
   }
 

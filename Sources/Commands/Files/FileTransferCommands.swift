@@ -32,7 +32,7 @@ struct FileStoreCommand: DataCommand {
     arguments.flag("replace", \.replaces, "Replace a file that has the path.")
     arguments.flag("reject-empty", \.rejectsEmpty, "Refuse an empty file, as WormFS does.")
     arguments.rule("SOURCE and PATH must be given once") { $0.source.count == 1 && $0.path.count == 1 }
-    arguments.rule("PATH must begin with /") { $0.path.value.hasPrefix("/") }
+    arguments.rule("PATH must begin with /") { $0.path.value.beginsWithSlash }
   }
 
   func execute(_ console: Console) async throws {
@@ -198,7 +198,7 @@ extension Wormfs_Ref {
   /// A file by its path, which begins with a slash, or its id.
   init(naming text: String) throws {
     self.init()
-    if text.hasPrefix("/") {
+    if text.beginsWithSlash {
       target = .path(text)
     } else if let id = UUID(text) {
       target = .fileID(id.bytes)

@@ -18,7 +18,7 @@ package final class CommandSocket: Sendable {
   package init(in data: FilePath, ofVolumeMap: Bool = false) {
     path = data / (ofVolumeMap ? "volumes.sock" : "admin.sock")
     // The prefix keeps a directory whose name begins with @ out of the abstract namespace.
-    let direct = path.string.hasPrefix("/") ? path.string : "./\(path)"
+    let direct = path.string.beginsWithSlash ? path.string : "./\(path)"
     // An address has only 108 bytes. The link to an open directory is short however long its path is.
     directory =
       direct.utf8.count > SocketAddress.pathBytesMaximum

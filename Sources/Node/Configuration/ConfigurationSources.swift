@@ -72,7 +72,7 @@ package struct ConfigurationSources: Codable, Sendable {
 
   static func absolute(_ path: String, in directory: String) -> FilePath {
     FilePath(
-      path.hasPrefix("/") ? path : "\(directory)/\(path.hasPrefix("./") ? String(path.dropFirst(2)) : path)")
+      path.beginsWithSlash ? path : "\(directory)/\(path.hasPrefix("./") ? String(path.dropFirst(2)) : path)")
   }
 }
 

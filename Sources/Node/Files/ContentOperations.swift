@@ -108,7 +108,7 @@ package enum ContentOperations {
     subject: ["file"]
   ) { (request, call) -> Nothing in
     try await call.withFiles(about: request.file) { files in
-      if request.file.hasPrefix("/") {
+      if request.file.beginsWithSlash {
         let entry = try await files.paths.entry(at: request.file)
         try await files.client.unlink(entry.name, in: entry.directory, as: .administrator)
       } else {
@@ -160,7 +160,7 @@ extension FilesFeature.Running {
 
   /// - Parameter file: a path, which begins with a slash, or an id.
   fileprivate func inode(of file: String) async throws -> InodeNumber {
-    if file.hasPrefix("/") { return try await paths.inode(at: file) }
+    if file.beginsWithSlash { return try await paths.inode(at: file) }
     return try await administrator.inode(of: try FilesOperations.fileID(file))
   }
 }

@@ -185,7 +185,7 @@ package enum FilesOperations {
     "Restore what was deleted at and below a path.",
     example: FilesAPI.TreeRestore(path: "/photos", destination: nil, asOf: nil), kind: .job, subject: ["path"]
   ) { (request, call) -> FilesAPI.RestoredTree in
-    guard request.path.hasPrefix("/") else { throw CommandFailure(.usage, "the path must begin with /") }
+    guard request.path.beginsWithSlash else { throw CommandFailure(.usage, "the path must begin with /") }
     var (result, progress) = (FilesAPI.RestoredTree(), JobStep?.none)
     try await call.withFiles(about: request.path) { files in
       let restore = RestoreRequest(request.path, asOf: request.asOf, destination: request.destination)

@@ -212,7 +212,7 @@ package struct VolumeOptions: Sendable {
 
 extension FilePath {
   fileprivate func resolving(_ path: String) -> FilePath {
-    path.hasPrefix("/") ? FilePath(path) : self / path
+    path.beginsWithSlash ? FilePath(path) : self / path
   }
 }
 

@@ -5,7 +5,9 @@ import contextlib
 import http.client
 import json
 import os
+import socket
 import sqlite3
+import struct
 import uuid
 
 from ..files import wormfs_directory as wormfs
@@ -121,6 +123,15 @@ def test_files_are_stored_and_changed_through_the_admin_port(folder):
         node.verify_and_stop()
 
 
+def test_a_name_may_begin_with_a_combining_character(folder):
+    path = "/\u0301a"
+    with FilesNode.with_disks(folder, 3, TOKENS).start() as node:
+        for way in (node.run, lambda *words: peer(node, *words)):
+            way("files", "store", node.source("content"), path)
+            assert way("files", "retrieve", path).stdout == "content"
+            way("files", "delete", path)
+
+
 def test_the_past_is_the_same_from_afar(folder):
     def tables(name):
         with contextlib.closing(sqlite3.connect(folder / name)) as database:
@@ -190,6 +201,23 @@ def test_a_database_named_from_afar_gets_nothing_of_the_nodes_machine(folder):
         node.run("sync", "federation-keygen", "--domain", "here.example.com")
         assert "private signing key" in peer(node, "sync", *exporting, url, code=NO_PERMISSION).stderr
         assert "secret" not in node.run("audit", "--json").stdout + node.run("jobs", "list", "--json").stdout
+
+
+def test_a_database_that_keeps_libpq_busy_holds_up_only_its_own_job(folder):
+    def authenticate(kind, data):
+        connection.sendall(b"R" + struct.pack("!ii", 8 + len(data), kind) + data)
+
+    settings = TOKENS | {"sync.http.listen": f"127.0.0.1:{free_port()}", "sync.trial_accounts": True, "runtime.loops": 1}
+    with socket.create_server(("127.0.0.1", 0)) as server, Node(folder, settings).start() as node:
+        server.settimeout(PATIENCE)
+        url = f"postgres://sync:secret@127.0.0.1:{server.getsockname()[1]}/sync?sslmode=disable"
+        assert send(node.admin_port, "POST", f"{PREFIX}/sync/import", "peer", {"url": url}).status == 202
+        with server.accept()[0] as connection:
+            connection.recv(1000)
+            authenticate(10, b"SCRAM-SHA-256\0\0")
+            nonce = connection.recv(1000).split(b",r=")[1]
+            authenticate(11, b"r=" + nonce + b"a,s=c2FsdA==,i=2147483647")
+            assert "another import or export" in peer(node, "sync", "export", "--to-database", url, code=TRY_LATER).stderr
 
 
 def test_the_first_signing_key_needs_no_restart(folder):
