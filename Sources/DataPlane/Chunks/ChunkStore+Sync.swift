@@ -22,6 +22,10 @@ final class SyncRounds: Sendable {
     var stripes: [StoredStripe] = []
     /// Set when the round has ended. Its callers share it.
     let outcome = LockedValue<Outcome?>(nil)
+
+    func stripes(on disks: Set<DiskNumber>) -> [StoredStripe] {
+      disks.isEmpty ? [] : stripes.filter { !disks.isDisjoint(with: $0.disks.compactMap(\.self)) }
+    }
   }
 
   struct Outcome {
@@ -41,6 +45,7 @@ final class SyncRounds: Sendable {
     /// Stalled disks that a round went around. Each round tries them again.
     var skipped: Set<DiskNumber> = []
     var unsyncedStripes: [StoredStripe] = []
+    var doubtfulStripes: [StoredStripe] = []
     /// Disks that have had a loss, or have stalled in a round, until `takeSyncFailure`.
     var unsyncedDisks: Set<DiskNumber> = []
   }
@@ -100,6 +105,15 @@ extension ChunkStore {
       defer { state.unsyncedStripes = [] }
       return state.unsyncedStripes
     }
+  }
+
+  /// The stripes that a `sync` has made durable without one of their disks, which had failed, stalled or been mounted again.
+  /// The oldest come first.
+  public var doubtfulStripes: [StoredStripe] { syncs.state.withLock { $0.doubtfulStripes } }
+
+  /// Forgets the oldest of the `doubtfulStripes`, after the caller has checked them.
+  public func dismissDoubts(first count: Int) {
+    syncs.state.withLock { $0.doubtfulStripes.removeFirst(count) }
   }
 
   /// Has the next `sync` include the disks of a stripe that an earlier process wrote.
@@ -189,13 +203,17 @@ extension ChunkStore {
       outcome.unsynced.merge(syncs.losses(since: first)) { failure, _ in failure }
     }
     for disk in stalled { outcome.unsynced[disk] = "\(DiskError.stalled(disk))" }
-    let unsynced =
-      stalled.isEmpty ? [] : round.stripes.filter { !stalled.isDisjoint(with: $0.disks.compactMap(\.self)) }
+    let losses = syncs.state.withLock { $0.losses }
+    let lossy = round.dependencies.flatMap { stripe in
+      stripe.disks.filter { losses[$0]?.epoch ?? -1 >= stripe.epoch }
+    }
+    let (unsynced, doubtful) = (round.stripes(on: stalled), round.stripes(on: stalled.union(lossy)))
     syncs.state.withLock { state in
       (state.running, state.skipped) = (nil, stalled)
       if !outcome.isDurable { state.failures += 1 }
       state.unsyncedDisks.formUnion(stalled)
       state.unsyncedStripes += unsynced.prefix(SyncRounds.stripesMaximum - state.unsyncedStripes.count)
+      state.doubtfulStripes += doubtful.prefix(SyncRounds.stripesMaximum - state.doubtfulStripes.count)
     }
     pending.withLock { $0 = outcome }
     return outcome

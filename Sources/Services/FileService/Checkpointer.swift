@@ -92,6 +92,9 @@ final class Checkpointer: Sendable {
     set { state.withLock { $0.uncheckedStripes = newValue } }
   }
 
+  /// True while stripes of this run or an earlier one may lack chunks of which the tables do not know.
+  var hasStripesInDoubt: Bool { !uncheckedStripes.isEmpty || !chunks.doubtfulStripes.isEmpty }
+
   /// The events of earlier runs during which chunks may have been leaked; nil when those are collected.
   var earlierLeaks: Range<Int64>? {
     get { state.withLock { $0.earlierLeaks } }
@@ -180,8 +183,8 @@ final class Checkpointer: Sendable {
     if known.hasUndecidedWrites {
       // Content may be lost, so the next start examines all that was written since, and undoes what is torn.
       (record.offset, record.kept) = (known.verified, known.start..<max(known.start, end))
-    } else if !known.uncheckedStripes.isEmpty || chunks.hasUnsyncedChunks {
-      // All content is durable, and a disk that is away or stalled costs only redundancy. The next start restores that.
+    } else if hasStripesInDoubt || chunks.hasUnsyncedChunks {
+      // All content is durable, and a disk that has failed or stalled costs only redundancy. The next start restores that.
       (record.offset, record.kept) = (known.verified, 0..<end)
     }
     let (verified, next) = (record.offset, try await submit(record).next.value)

@@ -28,8 +28,12 @@ struct CrashRecovery {
     // A feed waits for further events, so this record marks the end.
     let end = try await checkpointer.recordStart(after: verified)
     var (events, firstWrites) = (UnsyncedEvents(), [InodeNumber: Int64]())
+    var moved: Set<StripeID> = []
     try await service.readEvents(min(verified, end)..<end) { event, position in
       events.add(event, at: position.offset)
+      if case .stripesMoved(let event) = event {
+        moved.formUnion(event.stripes.map { StripeID(inode: InodeNumber(event.inode), index: $0.index) })
+      }
       if case .written(let event) = event, firstWrites[InodeNumber(event.inode)] == nil {
         firstWrites[InodeNumber(event.inode)] = position.time
       }
@@ -40,7 +44,12 @@ struct CrashRecovery {
     if isLogCurrent { checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end } }
     try await skipLostNumbers(hasCrashed: events.leaksFrom != nil, isRecovery: isRecovery)
 
-    let conditions = try await examine(events, firstWrites: firstWrites)
+    var conditions = try await examine(events, firstWrites: firstWrites)
+    // The sync of a repair may have gone around a disk too.
+    for id in moved {
+      guard let listed = try await service.stripe(id) else { continue }
+      try await examine([listed.stripe], of: id.inode, into: &conditions)
+    }
     if events.syncedUntil > verified {
       // The plan cannot undo what it does not see.
       let unsynced = min(events.syncedUntil, end)..<end

@@ -65,6 +65,7 @@ extension FileService {
     }
     if report.stopped == nil && only == nil {
       RedundancyMonitor(self).record(lostStripes: report.lostStripes)
+      if options.repairs { await Repairer(self).repairUnchecked() }
     }
     if report.stopped == nil && (options.removesOrphans || options.depth == .deep && only == nil) {
       // Lost stripes suggest that the log is behind the disks, so that it cannot tell what is an orphan.

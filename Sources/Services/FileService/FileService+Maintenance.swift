@@ -26,7 +26,10 @@ extension FileService {
         await self.periodically("files-repair-unsynced") { await Repairer(self).repairUnsynced() }
       }
       group.addTask {
-        await self.periodically("files-repair-unchecked") { await Repairer(self).repairUnchecked() }
+        let interval = min(self.configuration.checkpointInterval, .seconds(1))
+        await PeriodicJob("files-repair-unchecked", every: interval, time: self.time).run {
+          await Repairer(self).repairUnchecked()
+        }
       }
       group.addTask { await self.logCopies?.maintain() }
     }

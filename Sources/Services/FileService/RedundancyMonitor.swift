@@ -99,6 +99,9 @@ public struct RedundancyMonitor: Sendable {
           "\(count.counted("disk is", "disks are")) \(state.rawValue), see `varve files disk list`")
       }
     }
+    if service.checkpointer.hasStripesInDoubt && disks.allSatisfy({ $0.state == .online }) {
+      problems.append("a disk may have lost its last writes, which are being checked and repaired")
+    }
     if redundancy.lostStripes > 0 {
       problems.append(
         "\(redundancy.lostStripes.counted("stripe is", "stripes are")) lost, see `varve files verify`")

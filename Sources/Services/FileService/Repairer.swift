@@ -19,6 +19,8 @@ final class RepairState: Sendable {
   let redundancy = LockedValue(RedundancyMonitor.State())
   /// Held while `redundancy` is computed.
   let refreshing = AsyncMutex()
+  /// Held while the stripes in doubt are checked.
+  let checking = AsyncMutex()
 }
 
 /// Changes the chunks of stripes without changing their content.
@@ -34,14 +36,54 @@ struct Repairer: Sendable {
 
   // MARK: Repair
 
-  /// Repairs the stripes that the start could not check, once all disks are there.
+  /// Repairs the stripes that the start could not check and those that a sync has left in doubt, once all disks are there.
   func repairUnchecked() async {
-    func canCheck() -> Bool { !Task.isCancelled && chunks.disks.allSatisfy { $0.state == .online } }
+    await state.checking.lock()
+    defer { state.checking.unlock() }
+    let arrivals = chunks.diskArrivals
+    func canCheck() -> Bool {
+      !Task.isCancelled && chunks.diskArrivals == arrivals && chunks.disks.allSatisfy { $0.state == .online }
+    }
+    guard service.checkpointer.hasStripesInDoubt, canCheck() else { return }
+    let doubtful = chunks.doubtfulStripes
+    // Until a disk that has stalled is synced, its chunks may be in the page cache only.
+    if chunks.hasUnsyncedChunks { await service.checkpointer.run() }
+    if chunks.hasUnsyncedChunks { return }
     for id in service.checkpointer.uncheckedStripes {
       guard canCheck() else { return }
       _ = await repair(id, replacesOffline: false)
     }
     if canCheck() { service.checkpointer.uncheckedStripes = [] }
+    var checked = 0
+    for stripe in doubtful {
+      guard canCheck(), await repair(doubtful: stripe), canCheck() else { break }
+      checked += 1
+    }
+    chunks.dismissDoubts(first: checked)
+  }
+
+  /// Returns false if the stripe cannot be checked yet.
+  private func repair(doubtful stripe: StoredStripe) async -> Bool {
+    do {
+      guard let id = try await id(of: stripe) else { return true }
+      if await hasUncommittedContent(id),
+        try await service.stripe(id)?.stripe.version ?? 0 < FileStripe(stripe).version
+      {
+        return false
+      }
+      _ = await repair(id, replacesOffline: false)
+      return true
+    } catch {
+      // The query has logged its failure.
+      return false
+    }
+  }
+
+  /// Returns nil if the stripe's file is gone.
+  private func id(of stripe: StoredStripe) async throws(FileOperationError) -> StripeID? {
+    try await service.read { queries throws(DatabaseError) in
+      try await queries.inode(withID: stripe.fileID)
+    }.map { StripeID(inode: $0.attributes.inode, index: stripe.index) }
   }
 
   /// Repairs the stripes in which reads have found damage.
@@ -60,11 +102,8 @@ struct Repairer: Sendable {
         continue
       }
       do {
-        let file = try await service.read { queries throws(DatabaseError) in
-          try await queries.inode(withID: stripe.fileID)
-        }
-        guard let inode = file?.attributes.inode else { continue }
-        _ = try await restore(StripeID(inode: inode, index: stripe.index), replacesOffline: true)
+        guard let id = try await id(of: stripe) else { continue }
+        _ = try await restore(id, replacesOffline: true)
       } catch {
         if Task.isCancelled { return }
         service.logger.warning(

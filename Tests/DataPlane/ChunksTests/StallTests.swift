@@ -222,6 +222,7 @@ struct StallTests {
       try await fixture.thaw()
       try await fixture.store.sync()
       #expect(!fixture.store.hasUnsyncedChunks && fixture.store.syncFailures == 0)
+      #expect(fixture.store.doubtfulStripes == [stripe])
     }
   }
 

@@ -261,6 +261,39 @@ def test_power_cut_of_disks_that_loses_no_content_needs_no_restart(folder):
     node.verify_and_stop()
 
 
+@pytest.mark.needs("loop")
+@pytest.mark.parametrize("course", ["stop", "kill", "recover", "late return"])
+def test_chunks_that_a_sync_went_around_are_repaired_after_a_restart(folder, course):
+    machine = Machine(folder)
+    node, failing, content = machine.node.start(), machine.disks[0], randbytes(3 * STRIPE)
+    sync_directory(machine.mount)
+    write(machine.mount / "file", content)
+    cut_power([failing])
+    sync_directory(machine.mount)
+    with_fsync(f"{machine.mount}/later", content)
+    if course == "stop":
+        node.stop()
+    else:
+        node.kill()
+        watchdog.abort_mounts(machine.mount)
+    failing.unmount()
+    if course == "late return":
+        node.start()
+    failing.mount()
+    if course == "recover":
+        for entry in machine.data.path.iterdir():
+            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+        node.files("recover")
+    elif course == "late return":
+        node.files("disk", "list")
+        node.wait_until("the repair", lambda: node.run("files", "health-check", code=None).returncode == 0)
+        node.stop()
+    else:
+        node.start().stop()
+    machine.disks[1].unmount()
+    assert node.start().retrieve("/file") == content
+
+
 # Without real disks, so that the test decides which chunks are lost
 
 
