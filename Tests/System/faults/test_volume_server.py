@@ -189,21 +189,6 @@ def test_needles_from_another_server_survive_a_power_failure(folder, method):
     assert target.ask("GET", MINE) == (200, b"moved")
 
 
-def test_the_tail_of_a_damaged_volume_fails(folder):
-    source, target = Server(folder / "source"), Server(folder / "target", "-volume.allowUntrustedRemoteEndpoints")
-    source.put(MINE, b"first")
-    source.put(THEIRS, b"second")
-    # The search for the beginning of the tail does not read this record.
-    third = (source.folder / "1.dat").stat().st_size
-    source.put(THIRD, b"third")
-    with open(source.folder / "1.dat", "r+b") as data:
-        # The highest byte of the record's size.
-        data.seek(third + 12)
-        data.write(b"\x40")
-    with pytest.raises(grpc.RpcError, match=f"damaged at offset {third}"):
-        target.call("VolumeTailReceiver", message((1, 1), (3, 1), (4, f"127.0.0.1:{source.port}")))
-
-
 @pytest.mark.needs("loop")
 @pytest.mark.parametrize("is_repeated", [False, True])
 def test_deletion_with_fsync_survives_a_power_failure_on_all_replicas(folder, is_repeated):

@@ -99,9 +99,6 @@ public struct NeedleRecordIterator: Sendable {
   /// Offset of the next record.
   public var offset: Int { scan.offset }
 
-  /// False if `next` has stopped at bytes that are no record.
-  public var isAtEnd: Bool { scan.offset >= scan.end }
-
   /// The next record; nil at the end, and at bytes that are no record. Blocks.
   public mutating func next() throws(NeedleError) -> ScannedRecord? {
     try NeedleError.wrapFileErrors { () throws(FileError) in try scan.next() }
@@ -137,7 +134,7 @@ struct DataFileIterator {
   private let version: NeedleVersion
   /// Offset of the next record.
   private(set) var offset: Int
-  let end: Int
+  private let end: Int
   private var window = ByteBuffer()
   private var windowStart = 0
 

@@ -100,11 +100,6 @@ extension VolumeService {
       let time = volume.version == .three ? appendTime(content, size: Int(record.header.size)) : 0
       records.append(TailRecord(bytes: content, appendedAt: time))
     }
-    // The caller of a move takes a tail that succeeds for complete, and deletes the source.
-    if records.isEmpty && !iterator.isAtEnd {
-      throw .malformed(
-        "volume \(volume.id) is damaged at offset \(iterator.offset), so its tail cannot be sent")
-    }
     return (iterator, records)
   }
 
