@@ -40,6 +40,13 @@ public protocol FileAdministration: Sendable {
     _ options: FileCheckOptions, found: (FileIssue) async -> Void, progress: (FileCheckReport) async -> Void
   ) async throws(FileOperationError) -> FileCheckReport
 
+  // MARK: Durability
+
+  /// Covers all changes that have been committed; nil if there is no log.
+  var mark: LogMark? { get }
+  /// True if all changes before the mark of an earlier run are in the log, were not undone, and have been synced since.
+  func isDurable(_ mark: LogMark) async throws(FileOperationError) -> Bool
+
   // MARK: Locks
 
   /// Records that a client is about to hold locks, so that it can reclaim them after a restart of the node.

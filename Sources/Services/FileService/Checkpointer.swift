@@ -62,7 +62,10 @@ final class Checkpointer: Sendable {
     self.logger = logger
   }
 
-  private var end: Int64 { namespace.positions.first?.next.value ?? 0 }
+  var end: Int64 { namespace.positions.first?.next.value ?? 0 }
+
+  /// No start undoes the events before this offset.
+  var syncedOffset: Int64 { state.withLock { $0.verified } }
 
   // MARK: Start and stop
 

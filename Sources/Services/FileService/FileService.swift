@@ -54,6 +54,8 @@ public final class FileService: Sendable {
     /// True if the start has lacked the disks to tell whether writes are torn. Changes would get in the way of their rollback.
     var isReadOnly = false
     var hasRolledBack = false
+    /// The end of the log after the start.
+    var startOffset: Int64 = 0
     /// The number of times that deleted files have given way to new content.
     var purges = 0
   }
@@ -123,6 +125,8 @@ public final class FileService: Sendable {
     try await CrashRecovery(self).run(isRecovery: isRecovery)
     let isReadOnly = checkpointer.hasUndecidedWrites && !isRecovery
     state.withLock { ($0.started, $0.isReadOnly) = (time.wall, isReadOnly) }
+    let end = checkpointer.end
+    state.withLock { $0.startOffset = end }
     gracePeriod.begin(
       awaiting: try await read { queries throws(DatabaseError) in try await queries.lockHolders() })
   }

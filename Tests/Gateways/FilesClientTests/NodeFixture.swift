@@ -248,6 +248,11 @@ struct TestAdministration: FileAdministration {
     FileCheckReport()
   }
 
+  /// The model has no log, so clients go by the boot id, as with nodes of earlier releases.
+  var mark: LogMark? { nil }
+
+  func isDurable(_ mark: LogMark) -> Bool { false }
+
   /// The model has no grace period.
   func addLockHolder(_ client: Core.UUID) async throws(FileOperationError) {}
 

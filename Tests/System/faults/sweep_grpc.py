@@ -196,6 +196,7 @@ class Files(Service):
             **dict.fromkeys(["data", "value", "target"], b"x"),
             "name": existing if name in ("Lookup", "Unlink", "Rmdir") else absent,
             "XattrRequest.name": b"user.a",
+            "mark": "1.1.2.0",
             "old_name": existing,
             "new_name": absent,
             "path": path,

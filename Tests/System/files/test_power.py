@@ -1,6 +1,7 @@
 """Power failures on real disks, and the chunks that crashes leak."""
 
 import concurrent.futures
+import contextlib
 import ctypes
 import errno
 import json
@@ -431,12 +432,34 @@ def test_chunks_that_are_torn_on_one_disk_are_repaired_by_the_start(folder, is_a
         assert contents(node.start()) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
 
 
-def test_fsync_of_a_remote_mount_fails_after_a_rollback(folder):
-    with start(folder) as node:
-        remote, old = folder / "remote", randbytes(2 * STRIPE)
-        remote.mkdir()
-        client = Process([VARVE, "mount", node.address, remote], folder / "remote.log", cwd=folder)
+@contextlib.contextmanager
+def remote_mount(node):
+    remote = node.folder / "remote"
+    remote.mkdir()
+    client = Process([VARVE, "mount", node.address, remote], node.folder / "remote.log", cwd=node.folder)
+    try:
         client.wait_until("the mount", lambda: "node ready" in client.output() and os.path.ismount(remote))
+        yield remote, client
+    finally:
+        client.stop()
+
+
+def fsync_fails(path):
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    except OSError as error:
+        assert error.errno == errno.EIO
+        return True
+    finally:
+        os.close(descriptor)
+    return False
+
+
+@pytest.mark.parametrize("by_command", [False, True])
+def test_fsync_of_a_remote_mount_fails_after_a_rollback(folder, by_command):
+    with start(folder) as node, remote_mount(node) as (remote, _):
+        old = randbytes(2 * STRIPE)
         with_fsync(remote / "file", old)
         durable = set(node.chunks())
         with open(remote / "file", "r+b", buffering=0) as file:
@@ -445,10 +468,38 @@ def test_fsync_of_a_remote_mount_fails_after_a_rollback(folder):
             node.kill()
             for chunk in set(node.chunks()) - durable:
                 os.truncate(chunk, 0)
+            if by_command:
+                node.files("repair")
             assert node.start().retrieve("/file") == old
             with pytest.raises(OSError, match="Input/output"):
                 os.fsync(file.fileno())
-        client.stop()
+
+
+def test_fsync_of_a_remote_mount_fails_once_if_the_log_has_lost_its_changes(folder):
+    machine = Machine(folder)
+    with machine.node as node, remote_mount(node.start()) as (remote, client):
+        names = ["written", "chmod", "spared"]
+        for name in names:
+            write(remote / name, b"old")
+        for end in (node.kill, node.stop):
+            write(remote / "spared", b"kept")
+            end()
+            node.start()
+            assert not fsync_fails(remote / "spared") and not fsync_fails(remote)
+        assert "may have lost" not in client.output()
+
+        # The node's own checkpoints count as well as the mount's syncs.
+        write(remote / "spared", b"synced by another client")
+        assert not fsync_fails(machine.mount)
+        write(remote / "written", b"new")
+        os.chmod(remote / "chmod", 0o600)
+        machine.cut()
+        node.start()
+        assert read(machine.mount / "written") == b"old"
+        paths = [remote / name for name in names] + [remote]
+        assert [fsync_fails(path) for path in paths] == [True, True, False, True]
+        assert not any(fsync_fails(path) for path in paths)
+        assert "the node may have lost unsynced changes" in client.output()
 
 
 def test_killed_node_undoes_nothing(folder):

@@ -45,6 +45,9 @@ final class NodeSession: Sendable {
   let isAdmin: Bool
   /// Changes when the node's machine restarts.
   let bootID: String
+  /// The same for all sessions between which the node cannot have lost changes. Without marks, only the boot id tells.
+  let run: String
+  private let latestMark: LockedValue<LogMark?>
   private let namespace: UUID
   private let channels: NodeChannels
   private let options: GRPCCallOptions
@@ -63,6 +66,8 @@ final class NodeSession: Sendable {
     self.namespace = namespace
     name = response.session
     bootID = response.bootID
+    run = response.mark.isEmpty ? response.bootID : String(response.epoch)
+    latestMark = LockedValue(LogMark(response.mark))
     lifetime = .milliseconds(response.ttlMs)
     isAdmin = response.role == FileUser.Role.admin.rawValue
     var options = GRPCCallOptions()
@@ -90,6 +95,9 @@ final class NodeSession: Sendable {
   /// clock for files never stands still or goes back.
   var lastSeenChange: Timestamp { Timestamp(nanoseconds: latestChange.load(ordering: .relaxed)) }
 
+  /// Covers all changes whose responses have arrived; nil if the node sends no marks.
+  var mark: LogMark? { latestMark.withLock { $0 } }
+
   /// Converts the attributes in a response.
   func received(_ message: Wormfs_Attr) throws(CallError) -> FileAttributes {
     guard let attributes = FileAttributes(message) else {
@@ -110,11 +118,15 @@ final class NodeSession: Sendable {
     _ method: GRPCMethod<Request, Response>, _ request: Request, waits: Bool = false, timeout: Duration? = nil
   ) async throws(CallError) -> Response {
     let stream = try await start(method, waits: waits, timeout: timeout)
-    return try await stream.call { () throws(GRPCStatus) in
+    let response = try await stream.call { () throws(GRPCStatus) in
       try await stream.requests.send(request)
       try await stream.requests.finish()
       return try await stream.only()
     }
+    if let mark = stream.responses.trailingMetadata.text(LogMark.trailer).flatMap({ LogMark($0) }) {
+      latestMark.withLock { if mark.end >= $0?.end ?? 0 { $0 = mark } }
+    }
+    return response
   }
 
   func start<Request, Response>(

@@ -36,8 +36,6 @@ final class RemoteFile: Sendable {
     var loss: FileOperationError?
     /// The error of all further changes and flushes, after changes could not be repeated.
     var refusal: FileOperationError?
-    /// The boot ids that the node has had since the first flush of writes that are not synced.
-    var unsyncedBoots: Set<String> = []
     /// The end of the file, as far as this client knows.
     var end: UInt64
     /// The last generation that the node has reported.
@@ -85,7 +83,6 @@ final class RemoteFile: Sendable {
     try state.withLock { (state) throws(CallError) in
       if session.isAbandoned { throw .sessionEnded }
       (state.handle, state.session) = (handle, session)
-      if !state.unsyncedBoots.isEmpty { state.unsyncedBoots.insert(session.bootID) }
     }
   }
 
@@ -190,10 +187,6 @@ final class RemoteFile: Sendable {
     }
     kept.add(-bytes)
   }
-
-  func noteFlush(inBoot id: String) { _ = state.withLock { $0.unsyncedBoots.insert(id) } }
-
-  func takeUnsyncedBoots() -> Set<String> { state.withLock { exchange(&$0.unsyncedBoots, with: []) } }
 
   /// Forgets all writes, and has the next flush fail.
   func lose(_ error: FileOperationError) {

@@ -78,7 +78,8 @@ extension RemoteFileSystem {
     if let handle { file = try files.file(handle) }
     if let size = change.size { try await storeWrites(of: inode, beforeResizingTo: size) }
     let before = LockedValue<ContentVersion?>(nil)
-    let attributes = try await performChange { [file] attempt throws(CallError) in
+    let attributes = try await performChange(of: { (_: FileAttributes) in [inode] }) {
+      [file] attempt throws(CallError) in
       if !attempt.doubtful.isEmpty && !change.onlyTruncates {
         let found = try await attempt.session.attributes(of: inode)
         if change.isApplied(in: found) { return found }
@@ -125,7 +126,7 @@ extension RemoteFileSystem {
   public func create(_ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await performChange { attempt throws(CallError) in
+    try await performChange(of: { [directory, $0.inode] }) { attempt throws(CallError) in
       if let created = try await self.created(name, in: directory, as: caller, attempt) { return created }
       try await attempt.doubtful.checkNotExecuted(witness: directory, in: attempt.session)
       let response: Wormfs_AttrResponse
@@ -173,7 +174,7 @@ extension RemoteFileSystem {
   public func link(_ inode: InodeNumber, as name: ByteBuffer, in directory: InodeNumber, as caller: Caller)
     async throws(FileOperationError) -> FileAttributes
   {
-    try await performChange { attempt throws(CallError) in
+    try await performChange(of: { _ in [directory, inode] }) { attempt throws(CallError) in
       if !attempt.doubtful.isEmpty, let found = try await self.find(name, in: directory, as: caller, attempt),
         found.inode == inode
       {
@@ -208,7 +209,7 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, in directory: InodeNumber, as caller: Caller,
     _ method: GRPCMethod<Wormfs_UnlinkRequest, Wormfs_Empty>
   ) async throws(FileOperationError) {
-    try await performChange { attempt throws(CallError) in
+    try await performChange(of: { _ in [directory] }) { attempt throws(CallError) in
       if !attempt.doubtful.isEmpty {
         guard let found = try await self.find(name, in: directory, as: caller, attempt) else { return }
         try attempt.doubtful.checkNotExecuted(witness: found)
@@ -226,7 +227,7 @@ extension RemoteFileSystem {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
-    try await performChange { attempt throws(CallError) in
+    try await performChange(of: { _ in [directory, newDirectory] }) { attempt throws(CallError) in
       if let doubt = attempt.doubtful.first {
         guard let source = try await self.find(name, in: directory, as: caller, attempt) else {
           let target = try await self.find(newName, in: newDirectory, as: caller, attempt)
@@ -278,11 +279,19 @@ extension RemoteFileSystem {
   }
 
   public func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError) {
+    try await syncNode(through: inode)
+    try unsynced.reportLoss(of: inode, isDirectory: true)
+  }
+
+  /// Makes all that the node has committed durable.
+  func syncNode(through directory: InodeNumber) async throws(FileOperationError) {
+    let changes = unsynced.lastNumber
     try await perform { attempt throws(CallError) in
       var request = Wormfs_HandleRequest()
-      request.ino = inode.rawValue
+      request.ino = directory.rawValue
       request.brief = true
       _ = try await attempt.session.call(Methods.fsync, request)
+      try await self.unsynced.noteSync(through: changes, in: attempt.session)
     }
   }
 
@@ -315,7 +324,7 @@ extension RemoteFileSystem {
   ) async throws(FileOperationError) {
     // Earlier writes would remove the capabilities if they were repeated after a restart of the node.
     if name == ExtendedAttributeName.capabilities { try await storeWrites(of: inode) }
-    try await performChange { attempt throws(CallError) in
+    try await performChange(of: { _ in [inode] }) { attempt throws(CallError) in
       try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
       var request = Self.request(name, of: inode)
       request.value = value
@@ -329,7 +338,7 @@ extension RemoteFileSystem {
   public func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
     async throws(FileOperationError)
   {
-    try await performChange { attempt throws(CallError) in
+    try await performChange(of: { _ in [inode] }) { attempt throws(CallError) in
       try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
       var request = Self.request(name, of: inode)
       request.request = attempt.request

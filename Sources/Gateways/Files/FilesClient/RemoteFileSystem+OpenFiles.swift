@@ -16,7 +16,7 @@ extension RemoteFileSystem {
     _ node: NewNode, as name: ByteBuffer, in directory: InodeNumber, _ mode: OpenMode, as caller: Caller
   ) async throws(FileOperationError) -> OpenedFile {
     if node.kind != .file { throw FileOperationError(.invalid) }
-    return try await performChange { attempt throws(CallError) in
+    return try await performChange(of: { [directory, $0.attributes.inode] }) { attempt throws(CallError) in
       if mode.contains(.exclusive),
         let file = try await self.created(name, in: directory, as: caller, attempt)
       {
@@ -62,7 +62,8 @@ extension RemoteFileSystem {
       try await self.open(inode, mode, as: caller, attempt, before: before)
     }
     if mode.isDisjoint(with: [.write, .truncate]) { return try await perform(body) }
-    return try await performChange(body)
+    // A writer keeps its truncation until it flushes.
+    return try await performChange(of: { _ in mode.contains(.write) ? [] : [inode] }, body)
   }
 
   private func open(
@@ -236,6 +237,7 @@ extension RemoteFileSystem {
       request.size = range.upperBound - range.lowerBound
       request.mode = UInt32(bitPattern: mode)
       let response = try await attempt.session.call(Methods.fallocate, request)
+      self.unsynced.note([file.inode], in: attempt.session)
       self.files.noteVersion(try attempt.session.received(response.attr))
     }
   }
@@ -250,30 +252,28 @@ extension RemoteFileSystem {
 
   public func sync(_ handle: FileHandle) async throws(FileOperationError) {
     let file = try files.file(handle)
-    let boots = files.files(of: file.inode).flatMap { $0.takeUnsyncedBoots() }
-    let boot = try await store(file, syncs: true)
+    try await store(file, syncs: true)
     try file.reportLoss()
-    if boots.contains(where: { $0 != boot }) {
-      throw FileOperationError(.inputOutput, "the node has restarted, and may have lost writes")
-    }
+    try unsynced.reportLoss(of: file.inode, isDirectory: false)
   }
 
-  /// Stores what was written, which then need not be kept. Returns the boot id of the node.
-  @discardableResult
-  func store(_ file: RemoteFile, syncs: Bool = false) async throws(FileOperationError) -> String {
-    let writes = file.doneWrites
+  /// Stores what was written, which then need not be kept.
+  func store(_ file: RemoteFile, syncs: Bool = false) async throws(FileOperationError) {
+    let (writes, changes) = (file.doneWrites, unsynced.lastNumber)
     // After an error they are kept, so that a later flush cannot succeed without them.
-    let boot = try await perform { attempt throws(CallError) in
+    try await perform { attempt throws(CallError) in
       var request = Wormfs_HandleRequest()
       request.handle = try await self.files.handle(of: file, in: attempt.session)
       request.brief = writes.isEmpty
       let response = try await attempt.session.call(syncs ? Methods.fsync : Methods.flush, request)
       if !request.brief { self.files.noteVersion(try attempt.session.received(response.attr)) }
-      return attempt.session.bootID
+      if syncs {
+        try await self.unsynced.noteSync(through: changes, in: attempt.session)
+      } else if !writes.isEmpty {
+        self.unsynced.note([file.inode], in: attempt.session)
+      }
     }
-    if !syncs && !writes.isEmpty { file.noteFlush(inBoot: boot) }
     file.drop { writes.contains($0) }
-    return boot
   }
 
   /// Stores kept writes until the task is cancelled. The longer they wait, the likelier others change the file.
@@ -283,6 +283,10 @@ extension RemoteFileSystem {
         do throws(FileOperationError) { try await store(file) } catch {
           logger.debug("storing writes failed; they are kept", ["cause": .error(error)])
         }
+      }
+      guard unsynced.isFull else { return }
+      do throws(FileOperationError) { try await syncNode(through: .root) } catch {
+        logger.debug("syncing changes failed", ["cause": .error(error)])
       }
     }
   }

@@ -14,7 +14,8 @@ public import TLS
 ///
 /// While no node can be reached, operations wait. Open files and locks survive that, and the restart of a node: writes that the
 /// node may have had only in memory are kept until the next flush and repeated if `Repetition` finds that safe. The error of
-/// lost writes is thrown by the next `flush`, `sync` or `close`.
+/// lost writes is thrown by the next `flush`, `sync` or `close`. If the node may have lost changes that were
+/// flushed but not synced, the next `sync` fails: see `UnsyncedChanges`.
 public final class RemoteFileSystem: FileOperations {
   public struct Configuration: Sendable {
     /// Nodes, of which the first that can be reached is used.
@@ -68,6 +69,7 @@ public final class RemoteFileSystem: FileOperations {
   private let channels: NodeChannels
   private let connector: NodeConnector
   let files: OpenFiles
+  let unsynced: UnsyncedChanges
   /// Held while writes are flushed because there are too many.
   let flushing = AsyncSemaphore(permits: 1)
   private let storing = LockedValue<Task<Void, Never>?>(nil)
@@ -87,10 +89,13 @@ public final class RemoteFileSystem: FileOperations {
     channels = NodeChannels(nodes, on: group) { GRPCChannel($0, on: $1, logger: logger) }
     let files = OpenFiles(KeptBytes(maximum: configuration.keptBytesMaximum), logger: logger)
     self.files = files
+    let unsynced = UnsyncedChanges(logger: logger)
+    self.unsynced = unsynced
     connector = NodeConnector(
       channels, nodes: configuration.nodes.map(\.description), on: group.next(), logger: logger
     ) { session throws(CallError) in
       try await files.restore(in: session)
+      try await unsynced.checkEarlierRuns(in: session)
     }
     let loop = group.next()
     let task = loop.spawn { await self.storeRegularly(on: loop) }
@@ -126,13 +131,18 @@ public final class RemoteFileSystem: FileOperations {
 
   /// Like `perform`, for a change by name or inode. It fails if locks are lost meanwhile: they may have protected what it
   /// changes, and the next holder may have written since.
+  ///
+  /// - Parameter inodes: those that the node has changed in its log, given the result.
   func performChange<Output: Sendable>(
+    of inodes: @escaping @Sendable (Output) -> [InodeNumber],
     _ body: @escaping @Sendable (Attempt) async throws(CallError) -> Output
   ) async throws(FileOperationError) -> Output {
     let losses = files.lockLosses
     return try await perform { attempt throws(CallError) in
       if self.files.lockLosses != losses { throw .failed(OpenFiles.lostLock) }
-      return try await body(attempt)
+      let output = try await body(attempt)
+      self.unsynced.note(inodes(output), in: attempt.session)
+      return output
     }
   }
 

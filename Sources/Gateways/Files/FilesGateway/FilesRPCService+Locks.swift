@@ -211,8 +211,22 @@ extension FilesRPCService {
     response.role = user.role.rawValue
     response.namespace = session.namespace.bytes
     response.bootID = configuration.bootID
+    response.mark = administration.mark?.description ?? ""
     response.now = Wormfs_Time(time.wall)
     return response
+  }
+
+  public func checkMark(
+    _ request: Wormfs_CheckMarkRequest, _ call: GRPCCall
+  ) async throws(GRPCStatus) -> Wormfs_CheckMarkResponse {
+    try await respond(to: call) { _ throws(FileOperationError) in
+      guard let mark = LogMark(request.mark) else {
+        throw FileOperationError(.invalid, "the mark is not one that a node has sent")
+      }
+      var response = Wormfs_CheckMarkResponse()
+      response.isDurable = try await administration.isDurable(mark)
+      return response
+    }
   }
 
   public func closeSession(

@@ -241,11 +241,13 @@ extension FilesRPCService {
   public func flush(
     _ request: Wormfs_HandleRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Wormfs_AttrResponse {
-    try await respond(to: call) { client throws(FileOperationError) in
+    let flushed = try await respond(to: call) { client throws(FileOperationError) in
       let open = try handle(request.handle, of: client)
       try await client.files.flush(open.handle)
       return try await response(of: open.inode, client, isBrief: request.brief)
     }
+    try addMark(to: call)
+    return flushed
   }
 
   public func fsync(

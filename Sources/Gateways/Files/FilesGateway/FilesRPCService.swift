@@ -97,7 +97,14 @@ public final class FilesRPCService: Sendable {
     _ body: (Client) async throws(FileOperationError) -> Output
   ) async throws(GRPCStatus) -> Output {
     let client = try client(of: call, access)
-    return try await attempt(call) { () throws(FileOperationError) in try await body(client) }
+    let output = try await attempt(call) { () throws(FileOperationError) in try await body(client) }
+    if access == .changing { try addMark(to: call) }
+    return output
+  }
+
+  /// Gives the client what it needs to ask a later run whether the changes so far have survived.
+  func addMark(to call: GRPCCall) throws(GRPCStatus) {
+    if let mark = administration.mark { try call.trailingMetadata.append(LogMark.trailer, mark.description) }
   }
 
   /// Responds like `respond`. If the client repeats the request, because it lost the response, it gets the first one.

@@ -1648,8 +1648,11 @@ public struct Wormfs_OpenSessionResponse: Protobuf.Message {
   public var hasNow: Bool { self._now != nil }
   public mutating func clearNow() { self._now = nil }
 
-  /// Changes when the node's machine has restarted, which may have lost what was flushed and not synced.
+  /// Changes when the node's machine has restarted, which may have lost what was flushed and not synced. `mark` reveals more losses.
   public var bootID: String = ""
+
+  /// The state of the node's log, as in the trailer `wormfs-mark`. Empty from nodes without `CheckMark`.
+  public var mark: String = ""
 
   private var _user: Wormfs_Caller?
   private var _namespace: ByteBuffer?
@@ -1666,6 +1669,35 @@ public struct Wormfs_OpenSessionResponse: Protobuf.Message {
     .plain(7, .bytes, MemoryLayout<Self>.offset(of: \._namespace)),
     .optional(8, Wormfs_Time.self, MemoryLayout<Self>.offset(of: \._now)),
     .plain(9, .string, MemoryLayout<Self>.offset(of: \.bootID)),
+    .plain(10, .string, MemoryLayout<Self>.offset(of: \.mark)),
+  ])
+}
+
+/// The message `wormfs.CheckMarkRequest`.
+public struct Wormfs_CheckMarkRequest: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// The last mark that the client has from an earlier run.
+  public var mark: String = ""
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CheckMarkRequest", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.mark)),
+  ])
+}
+
+/// The message `wormfs.CheckMarkResponse`.
+public struct Wormfs_CheckMarkResponse: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// False if a change before the mark may have been lost or undone.
+  public var isDurable: Bool = false
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "wormfs.CheckMarkResponse", [
+    .plain(1, .bool, MemoryLayout<Self>.offset(of: \.isDurable)),
   ])
 }
 
@@ -2649,7 +2681,7 @@ public enum Wormfs_WormFSService {
 
   /// A Base64 FileDescriptorSet of the service's file and its imports, without comments.
   public static let descriptors = """
-      CqpuChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
+      CtxvChN3b3JtZnMvd29ybWZzLnByb3RvEgZ3b3JtZnMiBwoFRW1wdHkiLAoEVGltZRIQCgNzZWMYASABKANSA3NlYxISCgRuc2Vj\
       GAIgASgNUgRuc2VjIs8FCgRBdHRyEhAKA2lubxgBIAEoBFIDaW5vEhcKB2ZpbGVfaWQYAiABKAxSBmZpbGVJZBIlCgRraW5kGAMg\
       ASgOMhEud29ybWZzLkF0dHIuS2luZFIEa2luZBISCgRtb2RlGAQgASgNUgRtb2RlEhQKBW5saW5rGAUgASgNUgVubGluaxIQCgN1\
       aWQYBiABKA1SA3VpZBIQCgNnaWQYByABKA1SA2dpZBISCgRzaXplGAggASgEUgRzaXplEhYKBmJsb2NrcxgJIAEoBFIGYmxvY2tz\
@@ -2733,111 +2765,113 @@ public enum Wormfs_WormFSService {
       YWl0TXMSGAoHcmVjbGFpbRgEIAEoCFIHcmVjbGFpbSJ6CgxMb2NrUmVzcG9uc2USJAoEbG9jaxgBIAEoCzIQLndvcm1mcy5Mb2Nr\
       SW5mb1IEbG9jaxIYCgdncmFudGVkGAIgASgIUgdncmFudGVkEioKB2Jsb2NrZXIYAyABKAsyEC53b3JtZnMuTG9ja0luZm9SB2Js\
       b2NrZXIiSAoST3BlblNlc3Npb25SZXF1ZXN0EhoKCHByZXZpb3VzGAEgASgJUghwcmV2aW91cxIWCgZjbGllbnQYAiABKAlSBmNs\
-      aWVudCLrAQoTT3BlblNlc3Npb25SZXNwb25zZRIYCgdzZXNzaW9uGAEgASgJUgdzZXNzaW9uEhUKBnR0bF9tcxgCIAEoDVIFdHRs\
+      aWVudCL/AQoTT3BlblNlc3Npb25SZXNwb25zZRIYCgdzZXNzaW9uGAEgASgJUgdzZXNzaW9uEhUKBnR0bF9tcxgCIAEoDVIFdHRs\
       TXMSFAoFZXBvY2gYAyABKARSBWVwb2NoEiIKBHVzZXIYBSABKAsyDi53b3JtZnMuQ2FsbGVyUgR1c2VyEhIKBHJvbGUYBiABKAlS\
       BHJvbGUSHAoJbmFtZXNwYWNlGAcgASgMUgluYW1lc3BhY2USHgoDbm93GAggASgLMgwud29ybWZzLlRpbWVSA25vdxIXCgdib290\
-      X2lkGAkgASgJUgZib290SWQiXwoQTGlzdEZpbGVzUmVxdWVzdBIWCgZwcmVmaXgYASABKAlSBnByZWZpeBIWCgZjdXJzb3IYAiAB\
-      KAxSBmN1cnNvchIbCglwYWdlX3NpemUYAyABKA1SCHBhZ2VTaXplItMBCghGaWxlSW5mbxIXCgdmaWxlX2lkGAEgASgMUgZmaWxl\
-      SWQSEgoEcGF0aBgCIAEoCVIEcGF0aBISCgRzaXplGAMgASgEUgRzaXplEiEKDHN0cmlwZV9jb3VudBgEIAEoBFILc3RyaXBlQ291\
-      bnQSHwoLY2h1bmtfY291bnQYBSABKARSCmNodW5rQ291bnQSJgoHY3JlYXRlZBgGIAEoCzIMLndvcm1mcy5UaW1lUgdjcmVhdGVk\
-      EhoKCGNoZWNrc3VtGAcgASgHUghjaGVja3N1bSJuChFMaXN0RmlsZXNSZXNwb25zZRImCgVmaWxlcxgBIAMoCzIQLndvcm1mcy5G\
-      aWxlSW5mb1IFZmlsZXMSHwoLbmV4dF9jdXJzb3IYAiABKAxSCm5leHRDdXJzb3ISEAoDZW5kGAMgASgIUgNlbmQibgoOVG90YWxz\
-      UmVzcG9uc2USFAoFZmlsZXMYASABKARSBWZpbGVzEhQKBWJ5dGVzGAIgASgEUgVieXRlcxIYCgdzdHJpcGVzGAMgASgEUgdzdHJp\
-      cGVzEhYKBmNodW5rcxgEIAEoBFIGY2h1bmtzIsgBChhMaXN0RGVsZXRlZEZpbGVzUmVzcG9uc2USOwoFZmlsZXMYASADKAsyJS53\
-      b3JtZnMuTGlzdERlbGV0ZWRGaWxlc1Jlc3BvbnNlLkZpbGVSBWZpbGVzGm8KBEZpbGUSFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlk\
-      EhIKBHBhdGgYAiABKAlSBHBhdGgSEgoEc2l6ZRgDIAEoBFIEc2l6ZRImCgdkZWxldGVkGAQgASgLMgwud29ybWZzLlRpbWVSB2Rl\
-      bGV0ZWQiQQoSUmVzdG9yZUZpbGVSZXF1ZXN0EhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRwYXRoIikK\
-      E1Jlc3RvcmVGaWxlUmVzcG9uc2USEgoEcGF0aBgBIAEoCVIEcGF0aCJtChJSZXN0b3JlVHJlZVJlcXVlc3QSEgoEcGF0aBgBIAEo\
-      CVIEcGF0aBIhCgVhc19vZhgCIAEoCzIMLndvcm1mcy5UaW1lUgRhc09mEiAKC2Rlc3RpbmF0aW9uGAMgASgJUgtkZXN0aW5hdGlv\
-      biLaAgoTUmVzdG9yZVRyZWVSZXNwb25zZRI/Cghwcm9ibGVtcxgBIAMoCzIjLndvcm1mcy5SZXN0b3JlVHJlZVJlc3BvbnNlLlBy\
-      b2JsZW1SCHByb2JsZW1zEiIKBXNpbmNlGAIgASgLMgwud29ybWZzLlRpbWVSBXNpbmNlEhQKBXRvdGFsGAMgASgEUgV0b3RhbBIa\
-      CghyZXN0b3JlZBgEIAEoBFIIcmVzdG9yZWQSGAoHc2tpcHBlZBgFIAEoBFIHc2tpcHBlZBInCg9yZXN0b3JlZF9iZWZvcmUYBiAB\
-      KARSDnJlc3RvcmVkQmVmb3JlEhQKBW9sZGVyGAcgASgEUgVvbGRlchpTCgdQcm9ibGVtEhIKBGtpbmQYASABKAlSBGtpbmQSEgoE\
-      cGF0aBgCIAEoCVIEcGF0aBIgCgtkZXNjcmlwdGlvbhgDIAEoCVILZGVzY3JpcHRpb24iyQEKEUNoZWNrRmlsZXNSZXF1ZXN0EjIK\
-      BG1vZGUYASABKA4yHi53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QuTW9kZVIEbW9kZRIXCgdmaWxlX2lkGAIgASgMUgZmaWxlSWQS\
-      FgoGcmVwYWlyGAMgASgIUgZyZXBhaXISJQoOcmVtb3ZlX29ycGhhbnMYBCABKAhSDXJlbW92ZU9ycGhhbnMiKAoETW9kZRILCgdT\
-      SEFMTE9XEAASCQoFUVVJQ0sQARIICgRERUVQEAIiogQKEkNoZWNrRmlsZXNSZXNwb25zZRI4CgZpc3N1ZXMYASADKAsyIC53b3Jt\
-      ZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlLklzc3VlUgZpc3N1ZXMSFAoFZmlsZXMYAiABKARSBWZpbGVzEhgKB3N0cmlwZXMYAyABKARS\
-      B3N0cmlwZXMSFgoGY2h1bmtzGAQgASgEUgZjaHVua3MSFAoFYnl0ZXMYBSABKARSBWJ5dGVzEhgKB29ycGhhbnMYBiABKARSB29y\
-      cGhhbnMSIQoMbG9zdF9zdHJpcGVzGAcgASgEUgtsb3N0U3RyaXBlcxIQCgNlbmQYCCABKAhSA2VuZBIYCgdzdG9wcGVkGAkgASgJ\
-      UgdzdG9wcGVkGooCCgVJc3N1ZRISCgRraW5kGAEgASgJUgRraW5kEhoKCHNldmVyaXR5GAIgASgJUghzZXZlcml0eRIXCgdmaWxl\
-      X2lkGAMgASgMUgZmaWxlSWQSEgoEcGF0aBgEIAEoCVIEcGF0aBIhCgxzdHJpcGVfaW5kZXgYBSABKARSC3N0cmlwZUluZGV4Eh8K\
-      C2NodW5rX2luZGV4GAYgASgNUgpjaHVua0luZGV4EiAKC2Rlc2NyaXB0aW9uGAcgASgJUgtkZXNjcmlwdGlvbhIdCgpjYW5fcmVw\
-      YWlyGAggASgIUgljYW5SZXBhaXISHwoLaXNfcmVwYWlyZWQYCSABKAhSCmlzUmVwYWlyZWQimAIKEFN0b3JlRmlsZVJlcXVlc3QS\
-      EgoEcGF0aBgBIAEoCVIEcGF0aBISCgRtb2RlGAIgASgNUgRtb2RlEiYKBnBvbGljeRgDIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBv\
-      bGljeRISCgRkYXRhGAQgASgMUgRkYXRhEhwKCWV4Y2x1c2l2ZRgFIAEoCFIJZXhjbHVzaXZlEhcKB2ZpbGVfaWQYBiABKAxSBmZp\
-      bGVJZBIiCgVtdGltZRgHIAEoCzIMLndvcm1mcy5UaW1lUgVtdGltZRIXCgRzaXplGAggASgESABSBHNpemWIAQESGQoFY3JjMzIY\
-      CSABKAdIAVIFY3JjMzKIAQFCBwoFX3NpemVCCAoGX2NyYzMyIlYKEVN0b3JlRmlsZVJlc3BvbnNlEhcKB2ZpbGVfaWQYASABKAxS\
-      BmZpbGVJZBISCgRzaXplGAIgASgEUgRzaXplEhQKBWNyYzMyGAMgASgHUgVjcmMzMiI0ChNSZXRyaWV2ZUZpbGVSZXF1ZXN0Eh0K\
-      A3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiIqChRSZXRyaWV2ZUZpbGVSZXNwb25zZRISCgRkYXRhGAEgASgMUgRkYXRhIjIK\
-      EURlbGV0ZUZpbGVSZXF1ZXN0Eh0KA3JlZhgBIAEoCzILLndvcm1mcy5SZWZSA3JlZiJdChRTdG9yYWdlUG9saWN5UmVxdWVzdBId\
-      CgpzY29wZV9wYXRoGAEgASgJUglzY29wZVBhdGgSJgoGcG9saWN5GAIgASgLMg4ud29ybWZzLlBvbGljeVIGcG9saWN5Ij8KFVN0\
-      b3JhZ2VQb2xpY3lSZXNwb25zZRImCgZwb2xpY3kYASABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kiLAoRTm9kZUhlYWx0aFJl\
-      cXVlc3QSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkIl4KDkFkZERpc2tSZXF1ZXN0EhIKBG5hbWUYASABKAlSBG5hbWUSEgoEcGF0\
-      aBgCIAEoCVIEcGF0aBIkCg5taW5fZnJlZV9ieXRlcxgDIAEoBFIMbWluRnJlZUJ5dGVzIj0KEVJldGlyZURpc2tSZXF1ZXN0EhIK\
-      BG5hbWUYASABKAlSBG5hbWUSFAoFZm9yY2UYAiABKAhSBWZvcmNlIrkBCgpEaXNrU3RhdHVzEhcKB2Rpc2tfaWQYASABKAlSBmRp\
-      c2tJZBISCgRwYXRoGAIgASgJUgRwYXRoEh8KC3RvdGFsX2J5dGVzGAMgASgEUgp0b3RhbEJ5dGVzEh0KCmZyZWVfYnl0ZXMYBCAB\
-      KARSCWZyZWVCeXRlcxIUCgVzdGF0ZRgFIAEoCVIFc3RhdGUSFAoFZXJyb3IYBiABKAlSBWVycm9yEhIKBG5hbWUYByABKAlSBG5h\
-      bWUi+wEKCk5vZGVTdGF0dXMSFwoHbm9kZV9pZBgBIAEoCVIGbm9kZUlkEhcKB3BlZXJfaWQYAiABKAlSBnBlZXJJZBIUCgVzdGF0\
-      ZRgDIAEoCVIFc3RhdGUSKQoJbGFzdF9zZWVuGAQgASgLMgwud29ybWZzLlRpbWVSCGxhc3RTZWVuEhUKBnJ0dF9tcxgFIAEoDVIF\
-      cnR0TXMSHwoLYXBwbGllZF9zZXEYBiABKARSCmFwcGxpZWRTZXESKAoFZGlza3MYByADKAsyEi53b3JtZnMuRGlza1N0YXR1c1IF\
-      ZGlza3MSGAoHdmVyc2lvbhgIIAEoCVIHdmVyc2lvbiKeBAoVQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEhIKBHRlcm0YASABKARSBHRl\
-      cm0SFgoGbWFzdGVyGAIgASgJUgZtYXN0ZXISKAoFbm9kZXMYAyADKAsyEi53b3JtZnMuTm9kZVN0YXR1c1IFbm9kZXMSKQoQZGVn\
-      cmFkZWRfc3RyaXBlcxgEIAEoBFIPZGVncmFkZWRTdHJpcGVzEiEKDGxvc3Rfc3RyaXBlcxgFIAEoBFILbG9zdFN0cmlwZXMSJQoO\
-      cmVwYWlyX2JhY2tsb2cYBiABKARSDXJlcGFpckJhY2tsb2cSSAoKcmVkdW5kYW5jeRgHIAMoCzIoLndvcm1mcy5DbHVzdGVyU3Rh\
-      dHVzUmVzcG9uc2UuUmVkdW5kYW5jeVIKcmVkdW5kYW5jeRIlCg5uYXJyb3dfc3RyaXBlcxgIIAEoBFINbmFycm93U3RyaXBlcxIa\
-      CghhY3Rpdml0eRgJIAEoCVIIYWN0aXZpdHkSKQoQZXhhbWluZWRfc3RyaXBlcxgKIAEoBFIPZXhhbWluZWRTdHJpcGVzEiMKDXRv\
-      dGFsX3N0cmlwZXMYCyABKARSDHRvdGFsU3RyaXBlcxpdCgpSZWR1bmRhbmN5Eh8KC3NwYXJlX2Rpc2tzGAEgASgNUgpzcGFyZURp\
-      c2tzEhgKB3N0cmlwZXMYAiABKARSB3N0cmlwZXMSFAoFYnl0ZXMYAyABKARSBWJ5dGVzIogBChFMaXN0Tm9kZXNSZXNwb25zZRI0\
-      CgVub2RlcxgBIAMoCzIeLndvcm1mcy5MaXN0Tm9kZXNSZXNwb25zZS5Ob2RlUgVub2Rlcxo9CgROb2RlEhcKB25vZGVfaWQYASAB\
-      KAlSBm5vZGVJZBIcCglhZGRyZXNzZXMYAiADKAlSCWFkZHJlc3NlcyKiAQoTSGVhbHRoQ2hlY2tSZXNwb25zZRI6CgZzdGF0dXMY\
-      ASABKA4yIi53b3JtZnMuSGVhbHRoQ2hlY2tSZXNwb25zZS5TdGF0dXNSBnN0YXR1cxIaCghwcm9ibGVtcxgCIAMoCVIIcHJvYmxl\
-      bXMiMwoGU3RhdHVzEgsKB1VOS05PV04QABILCgdTRVJWSU5HEAESDwoLTk9UX1NFUlZJTkcQAiLeAQoJTWV0YUV2ZW50EhAKA3Nl\
-      cRgBIAEoBFIDc2VxEioKBGtpbmQYAiABKA4yFi53b3JtZnMuTWV0YUV2ZW50LktpbmRSBGtpbmQSEAoDaW5vGAMgASgEUgNpbm8S\
-      FgoGcGFyZW50GAQgASgEUgZwYXJlbnQSHgoKZ2VuZXJhdGlvbhgFIAEoBFIKZ2VuZXJhdGlvbhISCgRuYW1lGAYgASgMUgRuYW1l\
-      IjUKBEtpbmQSDwoLVU5TUEVDSUZJRUQQABIJCgVJTk9ERRABEggKBE5BTUUQAhIHCgNBTEwQAzKlGAoNV29ybUZTU2VydmljZRI1\
-      CgZMb29rdXASFS53b3JtZnMuTG9va3VwUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHR2V0QXR0chIWLndvcm1mcy5H\
-      ZXRBdHRyUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNwoHU2V0QXR0chIWLndvcm1mcy5TZXRBdHRyUmVxdWVzdBoULndv\
-      cm1mcy5BdHRyUmVzcG9uc2USOQoIVHJ1bmNhdGUSFy53b3JtZnMuVHJ1bmNhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25z\
-      ZRIzCgVNa2RpchIULndvcm1mcy5Na2RpclJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEi0KBVJtZGlyEhUud29ybWZzLlVu\
-      bGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkSLgoGVW5saW5rEhUud29ybWZzLlVubGlua1JlcXVlc3QaDS53b3JtZnMuRW1wdHkS\
-      LgoGUmVuYW1lEhUud29ybWZzLlJlbmFtZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSNwoHU3ltbGluaxIWLndvcm1mcy5TeW1saW5r\
-      UmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USPQoIUmVhZExpbmsSFy53b3JtZnMuUmVhZExpbmtSZXF1ZXN0Ghgud29ybWZz\
-      LlJlYWRMaW5rUmVzcG9uc2USMQoETGluaxITLndvcm1mcy5MaW5rUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtu\
-      b2QSFC53b3JtZnMuTWtub2RSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI8CgdSZWFkRGlyEhYud29ybWZzLlJlYWREaXJS\
-      ZXF1ZXN0Ghcud29ybWZzLlJlYWREaXJSZXNwb25zZTABEjoKCEdldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoYLndvcm1m\
-      cy5HZXRYYXR0clJlc3BvbnNlEi8KCFNldFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRI8CglMaXN0\
-      WGF0dHISFC53b3JtZnMuWGF0dHJSZXF1ZXN0Ghkud29ybWZzLkxpc3RYYXR0clJlc3BvbnNlEjIKC1JlbW92ZVhhdHRyEhQud29y\
-      bWZzLlhhdHRyUmVxdWVzdBoNLndvcm1mcy5FbXB0eRIvCgZTdGF0RnMSDS53b3JtZnMuRW1wdHkaFi53b3JtZnMuU3RhdEZzUmVz\
-      cG9uc2USNwoGQ3JlYXRlEhUud29ybWZzLkNyZWF0ZVJlcXVlc3QaFi53b3JtZnMuQ3JlYXRlUmVzcG9uc2USMQoET3BlbhITLndv\
-      cm1mcy5PcGVuUmVxdWVzdBoULndvcm1mcy5PcGVuUmVzcG9uc2USMwoEUmVhZBITLndvcm1mcy5SZWFkUmVxdWVzdBoULndvcm1m\
-      cy5SZWFkUmVzcG9uc2UwARI2CgVXcml0ZRIULndvcm1mcy5Xcml0ZVJlcXVlc3QaFS53b3JtZnMuV3JpdGVSZXNwb25zZSgBEjsK\
-      CUZhbGxvY2F0ZRIYLndvcm1mcy5GYWxsb2NhdGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGbHVzaBIVLndvcm1m\
-      cy5IYW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI0CgVGc3luYxIVLndvcm1mcy5IYW5kbGVSZXF1ZXN0GhQud29y\
-      bWZzLkF0dHJSZXNwb25zZRI2CgdSZWxlYXNlEhUud29ybWZzLkhhbmRsZVJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0K\
-      ClJlYWRTdHJpcGUSFS53b3JtZnMuU3RyaXBlUmVxdWVzdBoWLndvcm1mcy5TdHJpcGVSZXNwb25zZTABEj4KC1dyaXRlU3RyaXBl\
-      EhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53b3JtZnMuU3RyaXBlUmVzcG9uc2UoARI4CgtBY3F1aXJlTG9jaxITLndvcm1mcy5M\
-      b2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNgoJUmVuZXdMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZz\
-      LkxvY2tSZXNwb25zZRI4CgtSZWxlYXNlTG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USNQoI\
-      VGVzdExvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEkYKC09wZW5TZXNzaW9uEhoud29ybWZz\
-      Lk9wZW5TZXNzaW9uUmVxdWVzdBobLndvcm1mcy5PcGVuU2Vzc2lvblJlc3BvbnNlEiwKDENsb3NlU2Vzc2lvbhINLndvcm1mcy5F\
-      bXB0eRoNLndvcm1mcy5FbXB0eRJCCglMaXN0RmlsZXMSGC53b3JtZnMuTGlzdEZpbGVzUmVxdWVzdBoZLndvcm1mcy5MaXN0Rmls\
-      ZXNSZXNwb25zZTABEjIKCUdldFRvdGFscxINLndvcm1mcy5FbXB0eRoWLndvcm1mcy5Ub3RhbHNSZXNwb25zZRJCCglTdG9yZUZp\
-      bGUSGC53b3JtZnMuU3RvcmVGaWxlUmVxdWVzdBoZLndvcm1mcy5TdG9yZUZpbGVSZXNwb25zZSgBEksKDFJldHJpZXZlRmlsZRIb\
-      Lndvcm1mcy5SZXRyaWV2ZUZpbGVSZXF1ZXN0Ghwud29ybWZzLlJldHJpZXZlRmlsZVJlc3BvbnNlMAESNgoKRGVsZXRlRmlsZRIZ\
-      Lndvcm1mcy5EZWxldGVGaWxlUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFChBMaXN0RGVsZXRlZEZpbGVzEg0ud29ybWZzLkVtcHR5\
-      GiAud29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZTABEkYKC1Jlc3RvcmVGaWxlEhoud29ybWZzLlJlc3RvcmVGaWxlUmVx\
-      dWVzdBobLndvcm1mcy5SZXN0b3JlRmlsZVJlc3BvbnNlEkgKC1Jlc3RvcmVUcmVlEhoud29ybWZzLlJlc3RvcmVUcmVlUmVxdWVz\
-      dBobLndvcm1mcy5SZXN0b3JlVHJlZVJlc3BvbnNlMAESRQoKQ2hlY2tGaWxlcxIZLndvcm1mcy5DaGVja0ZpbGVzUmVxdWVzdBoa\
-      Lndvcm1mcy5DaGVja0ZpbGVzUmVzcG9uc2UwARIwCgdBZGREaXNrEhYud29ybWZzLkFkZERpc2tSZXF1ZXN0Gg0ud29ybWZzLkVt\
-      cHR5EkUKClJldGlyZURpc2sSGS53b3JtZnMuUmV0aXJlRGlza1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAES\
-      TwoQU2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9saWN5UmVz\
-      cG9uc2USTwoQR2V0U3RvcmFnZVBvbGljeRIcLndvcm1mcy5TdG9yYWdlUG9saWN5UmVxdWVzdBodLndvcm1mcy5TdG9yYWdlUG9s\
-      aWN5UmVzcG9uc2USQAoQR2V0Q2x1c3RlclN0YXR1cxINLndvcm1mcy5FbXB0eRodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9u\
-      c2USSQoNR2V0Tm9kZUhlYWx0aBIZLndvcm1mcy5Ob2RlSGVhbHRoUmVxdWVzdBodLndvcm1mcy5DbHVzdGVyU3RhdHVzUmVzcG9u\
-      c2USNQoJTGlzdE5vZGVzEg0ud29ybWZzLkVtcHR5Ghkud29ybWZzLkxpc3ROb2Rlc1Jlc3BvbnNlEjkKC0hlYWx0aENoZWNrEg0u\
-      d29ybWZzLkVtcHR5Ghsud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2USMQoLV2F0Y2hFdmVudHMSDS53b3JtZnMuRW1wdHkaES53\
-      b3JtZnMuTWV0YUV2ZW50MAFiBnByb3RvMw==
+      X2lkGAkgASgJUgZib290SWQSEgoEbWFyaxgKIAEoCVIEbWFyayImChBDaGVja01hcmtSZXF1ZXN0EhIKBG1hcmsYASABKAlSBG1h\
+      cmsiMgoRQ2hlY2tNYXJrUmVzcG9uc2USHQoKaXNfZHVyYWJsZRgBIAEoCFIJaXNEdXJhYmxlIl8KEExpc3RGaWxlc1JlcXVlc3QS\
+      FgoGcHJlZml4GAEgASgJUgZwcmVmaXgSFgoGY3Vyc29yGAIgASgMUgZjdXJzb3ISGwoJcGFnZV9zaXplGAMgASgNUghwYWdlU2l6\
+      ZSLTAQoIRmlsZUluZm8SFwoHZmlsZV9pZBgBIAEoDFIGZmlsZUlkEhIKBHBhdGgYAiABKAlSBHBhdGgSEgoEc2l6ZRgDIAEoBFIE\
+      c2l6ZRIhCgxzdHJpcGVfY291bnQYBCABKARSC3N0cmlwZUNvdW50Eh8KC2NodW5rX2NvdW50GAUgASgEUgpjaHVua0NvdW50EiYK\
+      B2NyZWF0ZWQYBiABKAsyDC53b3JtZnMuVGltZVIHY3JlYXRlZBIaCghjaGVja3N1bRgHIAEoB1IIY2hlY2tzdW0ibgoRTGlzdEZp\
+      bGVzUmVzcG9uc2USJgoFZmlsZXMYASADKAsyEC53b3JtZnMuRmlsZUluZm9SBWZpbGVzEh8KC25leHRfY3Vyc29yGAIgASgMUgpu\
+      ZXh0Q3Vyc29yEhAKA2VuZBgDIAEoCFIDZW5kIm4KDlRvdGFsc1Jlc3BvbnNlEhQKBWZpbGVzGAEgASgEUgVmaWxlcxIUCgVieXRl\
+      cxgCIAEoBFIFYnl0ZXMSGAoHc3RyaXBlcxgDIAEoBFIHc3RyaXBlcxIWCgZjaHVua3MYBCABKARSBmNodW5rcyLIAQoYTGlzdERl\
+      bGV0ZWRGaWxlc1Jlc3BvbnNlEjsKBWZpbGVzGAEgAygLMiUud29ybWZzLkxpc3REZWxldGVkRmlsZXNSZXNwb25zZS5GaWxlUgVm\
+      aWxlcxpvCgRGaWxlEhcKB2ZpbGVfaWQYASABKAxSBmZpbGVJZBISCgRwYXRoGAIgASgJUgRwYXRoEhIKBHNpemUYAyABKARSBHNp\
+      emUSJgoHZGVsZXRlZBgEIAEoCzIMLndvcm1mcy5UaW1lUgdkZWxldGVkIkEKElJlc3RvcmVGaWxlUmVxdWVzdBIXCgdmaWxlX2lk\
+      GAEgASgMUgZmaWxlSWQSEgoEcGF0aBgCIAEoCVIEcGF0aCIpChNSZXN0b3JlRmlsZVJlc3BvbnNlEhIKBHBhdGgYASABKAlSBHBh\
+      dGgibQoSUmVzdG9yZVRyZWVSZXF1ZXN0EhIKBHBhdGgYASABKAlSBHBhdGgSIQoFYXNfb2YYAiABKAsyDC53b3JtZnMuVGltZVIE\
+      YXNPZhIgCgtkZXN0aW5hdGlvbhgDIAEoCVILZGVzdGluYXRpb24i2gIKE1Jlc3RvcmVUcmVlUmVzcG9uc2USPwoIcHJvYmxlbXMY\
+      ASADKAsyIy53b3JtZnMuUmVzdG9yZVRyZWVSZXNwb25zZS5Qcm9ibGVtUghwcm9ibGVtcxIiCgVzaW5jZRgCIAEoCzIMLndvcm1m\
+      cy5UaW1lUgVzaW5jZRIUCgV0b3RhbBgDIAEoBFIFdG90YWwSGgoIcmVzdG9yZWQYBCABKARSCHJlc3RvcmVkEhgKB3NraXBwZWQY\
+      BSABKARSB3NraXBwZWQSJwoPcmVzdG9yZWRfYmVmb3JlGAYgASgEUg5yZXN0b3JlZEJlZm9yZRIUCgVvbGRlchgHIAEoBFIFb2xk\
+      ZXIaUwoHUHJvYmxlbRISCgRraW5kGAEgASgJUgRraW5kEhIKBHBhdGgYAiABKAlSBHBhdGgSIAoLZGVzY3JpcHRpb24YAyABKAlS\
+      C2Rlc2NyaXB0aW9uIskBChFDaGVja0ZpbGVzUmVxdWVzdBIyCgRtb2RlGAEgASgOMh4ud29ybWZzLkNoZWNrRmlsZXNSZXF1ZXN0\
+      Lk1vZGVSBG1vZGUSFwoHZmlsZV9pZBgCIAEoDFIGZmlsZUlkEhYKBnJlcGFpchgDIAEoCFIGcmVwYWlyEiUKDnJlbW92ZV9vcnBo\
+      YW5zGAQgASgIUg1yZW1vdmVPcnBoYW5zIigKBE1vZGUSCwoHU0hBTExPVxAAEgkKBVFVSUNLEAESCAoEREVFUBACIqIEChJDaGVj\
+      a0ZpbGVzUmVzcG9uc2USOAoGaXNzdWVzGAEgAygLMiAud29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZS5Jc3N1ZVIGaXNzdWVzEhQK\
+      BWZpbGVzGAIgASgEUgVmaWxlcxIYCgdzdHJpcGVzGAMgASgEUgdzdHJpcGVzEhYKBmNodW5rcxgEIAEoBFIGY2h1bmtzEhQKBWJ5\
+      dGVzGAUgASgEUgVieXRlcxIYCgdvcnBoYW5zGAYgASgEUgdvcnBoYW5zEiEKDGxvc3Rfc3RyaXBlcxgHIAEoBFILbG9zdFN0cmlw\
+      ZXMSEAoDZW5kGAggASgIUgNlbmQSGAoHc3RvcHBlZBgJIAEoCVIHc3RvcHBlZBqKAgoFSXNzdWUSEgoEa2luZBgBIAEoCVIEa2lu\
+      ZBIaCghzZXZlcml0eRgCIAEoCVIIc2V2ZXJpdHkSFwoHZmlsZV9pZBgDIAEoDFIGZmlsZUlkEhIKBHBhdGgYBCABKAlSBHBhdGgS\
+      IQoMc3RyaXBlX2luZGV4GAUgASgEUgtzdHJpcGVJbmRleBIfCgtjaHVua19pbmRleBgGIAEoDVIKY2h1bmtJbmRleBIgCgtkZXNj\
+      cmlwdGlvbhgHIAEoCVILZGVzY3JpcHRpb24SHQoKY2FuX3JlcGFpchgIIAEoCFIJY2FuUmVwYWlyEh8KC2lzX3JlcGFpcmVkGAkg\
+      ASgIUgppc1JlcGFpcmVkIpgCChBTdG9yZUZpbGVSZXF1ZXN0EhIKBHBhdGgYASABKAlSBHBhdGgSEgoEbW9kZRgCIAEoDVIEbW9k\
+      ZRImCgZwb2xpY3kYAyABKAsyDi53b3JtZnMuUG9saWN5UgZwb2xpY3kSEgoEZGF0YRgEIAEoDFIEZGF0YRIcCglleGNsdXNpdmUY\
+      BSABKAhSCWV4Y2x1c2l2ZRIXCgdmaWxlX2lkGAYgASgMUgZmaWxlSWQSIgoFbXRpbWUYByABKAsyDC53b3JtZnMuVGltZVIFbXRp\
+      bWUSFwoEc2l6ZRgIIAEoBEgAUgRzaXpliAEBEhkKBWNyYzMyGAkgASgHSAFSBWNyYzMyiAEBQgcKBV9zaXplQggKBl9jcmMzMiJW\
+      ChFTdG9yZUZpbGVSZXNwb25zZRIXCgdmaWxlX2lkGAEgASgMUgZmaWxlSWQSEgoEc2l6ZRgCIAEoBFIEc2l6ZRIUCgVjcmMzMhgD\
+      IAEoB1IFY3JjMzIiNAoTUmV0cmlldmVGaWxlUmVxdWVzdBIdCgNyZWYYASABKAsyCy53b3JtZnMuUmVmUgNyZWYiKgoUUmV0cmll\
+      dmVGaWxlUmVzcG9uc2USEgoEZGF0YRgBIAEoDFIEZGF0YSIyChFEZWxldGVGaWxlUmVxdWVzdBIdCgNyZWYYASABKAsyCy53b3Jt\
+      ZnMuUmVmUgNyZWYiXQoUU3RvcmFnZVBvbGljeVJlcXVlc3QSHQoKc2NvcGVfcGF0aBgBIAEoCVIJc2NvcGVQYXRoEiYKBnBvbGlj\
+      eRgCIAEoCzIOLndvcm1mcy5Qb2xpY3lSBnBvbGljeSI/ChVTdG9yYWdlUG9saWN5UmVzcG9uc2USJgoGcG9saWN5GAEgASgLMg4u\
+      d29ybWZzLlBvbGljeVIGcG9saWN5IiwKEU5vZGVIZWFsdGhSZXF1ZXN0EhcKB25vZGVfaWQYASABKAlSBm5vZGVJZCJeCg5BZGRE\
+      aXNrUmVxdWVzdBISCgRuYW1lGAEgASgJUgRuYW1lEhIKBHBhdGgYAiABKAlSBHBhdGgSJAoObWluX2ZyZWVfYnl0ZXMYAyABKARS\
+      DG1pbkZyZWVCeXRlcyI9ChFSZXRpcmVEaXNrUmVxdWVzdBISCgRuYW1lGAEgASgJUgRuYW1lEhQKBWZvcmNlGAIgASgIUgVmb3Jj\
+      ZSK5AQoKRGlza1N0YXR1cxIXCgdkaXNrX2lkGAEgASgJUgZkaXNrSWQSEgoEcGF0aBgCIAEoCVIEcGF0aBIfCgt0b3RhbF9ieXRl\
+      cxgDIAEoBFIKdG90YWxCeXRlcxIdCgpmcmVlX2J5dGVzGAQgASgEUglmcmVlQnl0ZXMSFAoFc3RhdGUYBSABKAlSBXN0YXRlEhQK\
+      BWVycm9yGAYgASgJUgVlcnJvchISCgRuYW1lGAcgASgJUgRuYW1lIvsBCgpOb2RlU3RhdHVzEhcKB25vZGVfaWQYASABKAlSBm5v\
+      ZGVJZBIXCgdwZWVyX2lkGAIgASgJUgZwZWVySWQSFAoFc3RhdGUYAyABKAlSBXN0YXRlEikKCWxhc3Rfc2VlbhgEIAEoCzIMLndv\
+      cm1mcy5UaW1lUghsYXN0U2VlbhIVCgZydHRfbXMYBSABKA1SBXJ0dE1zEh8KC2FwcGxpZWRfc2VxGAYgASgEUgphcHBsaWVkU2Vx\
+      EigKBWRpc2tzGAcgAygLMhIud29ybWZzLkRpc2tTdGF0dXNSBWRpc2tzEhgKB3ZlcnNpb24YCCABKAlSB3ZlcnNpb24ingQKFUNs\
+      dXN0ZXJTdGF0dXNSZXNwb25zZRISCgR0ZXJtGAEgASgEUgR0ZXJtEhYKBm1hc3RlchgCIAEoCVIGbWFzdGVyEigKBW5vZGVzGAMg\
+      AygLMhIud29ybWZzLk5vZGVTdGF0dXNSBW5vZGVzEikKEGRlZ3JhZGVkX3N0cmlwZXMYBCABKARSD2RlZ3JhZGVkU3RyaXBlcxIh\
+      Cgxsb3N0X3N0cmlwZXMYBSABKARSC2xvc3RTdHJpcGVzEiUKDnJlcGFpcl9iYWNrbG9nGAYgASgEUg1yZXBhaXJCYWNrbG9nEkgK\
+      CnJlZHVuZGFuY3kYByADKAsyKC53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlLlJlZHVuZGFuY3lSCnJlZHVuZGFuY3kSJQoO\
+      bmFycm93X3N0cmlwZXMYCCABKARSDW5hcnJvd1N0cmlwZXMSGgoIYWN0aXZpdHkYCSABKAlSCGFjdGl2aXR5EikKEGV4YW1pbmVk\
+      X3N0cmlwZXMYCiABKARSD2V4YW1pbmVkU3RyaXBlcxIjCg10b3RhbF9zdHJpcGVzGAsgASgEUgx0b3RhbFN0cmlwZXMaXQoKUmVk\
+      dW5kYW5jeRIfCgtzcGFyZV9kaXNrcxgBIAEoDVIKc3BhcmVEaXNrcxIYCgdzdHJpcGVzGAIgASgEUgdzdHJpcGVzEhQKBWJ5dGVz\
+      GAMgASgEUgVieXRlcyKIAQoRTGlzdE5vZGVzUmVzcG9uc2USNAoFbm9kZXMYASADKAsyHi53b3JtZnMuTGlzdE5vZGVzUmVzcG9u\
+      c2UuTm9kZVIFbm9kZXMaPQoETm9kZRIXCgdub2RlX2lkGAEgASgJUgZub2RlSWQSHAoJYWRkcmVzc2VzGAIgAygJUglhZGRyZXNz\
+      ZXMiogEKE0hlYWx0aENoZWNrUmVzcG9uc2USOgoGc3RhdHVzGAEgASgOMiIud29ybWZzLkhlYWx0aENoZWNrUmVzcG9uc2UuU3Rh\
+      dHVzUgZzdGF0dXMSGgoIcHJvYmxlbXMYAiADKAlSCHByb2JsZW1zIjMKBlN0YXR1cxILCgdVTktOT1dOEAASCwoHU0VSVklORxAB\
+      Eg8KC05PVF9TRVJWSU5HEAIi3gEKCU1ldGFFdmVudBIQCgNzZXEYASABKARSA3NlcRIqCgRraW5kGAIgASgOMhYud29ybWZzLk1l\
+      dGFFdmVudC5LaW5kUgRraW5kEhAKA2lubxgDIAEoBFIDaW5vEhYKBnBhcmVudBgEIAEoBFIGcGFyZW50Eh4KCmdlbmVyYXRpb24Y\
+      BSABKARSCmdlbmVyYXRpb24SEgoEbmFtZRgGIAEoDFIEbmFtZSI1CgRLaW5kEg8KC1VOU1BFQ0lGSUVEEAASCQoFSU5PREUQARII\
+      CgROQU1FEAISBwoDQUxMEAMy5xgKDVdvcm1GU1NlcnZpY2USNQoGTG9va3VwEhUud29ybWZzLkxvb2t1cFJlcXVlc3QaFC53b3Jt\
+      ZnMuQXR0clJlc3BvbnNlEjcKB0dldEF0dHISFi53b3JtZnMuR2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjcK\
+      B1NldEF0dHISFi53b3JtZnMuU2V0QXR0clJlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjkKCFRydW5jYXRlEhcud29ybWZz\
+      LlRydW5jYXRlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USMwoFTWtkaXISFC53b3JtZnMuTWtkaXJSZXF1ZXN0GhQud29y\
+      bWZzLkF0dHJSZXNwb25zZRItCgVSbWRpchIVLndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlVubGluaxIV\
+      Lndvcm1mcy5VbmxpbmtSZXF1ZXN0Gg0ud29ybWZzLkVtcHR5Ei4KBlJlbmFtZRIVLndvcm1mcy5SZW5hbWVSZXF1ZXN0Gg0ud29y\
+      bWZzLkVtcHR5EjcKB1N5bWxpbmsSFi53b3JtZnMuU3ltbGlua1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEj0KCFJlYWRM\
+      aW5rEhcud29ybWZzLlJlYWRMaW5rUmVxdWVzdBoYLndvcm1mcy5SZWFkTGlua1Jlc3BvbnNlEjEKBExpbmsSEy53b3JtZnMuTGlu\
+      a1JlcXVlc3QaFC53b3JtZnMuQXR0clJlc3BvbnNlEjMKBU1rbm9kEhQud29ybWZzLk1rbm9kUmVxdWVzdBoULndvcm1mcy5BdHRy\
+      UmVzcG9uc2USPAoHUmVhZERpchIWLndvcm1mcy5SZWFkRGlyUmVxdWVzdBoXLndvcm1mcy5SZWFkRGlyUmVzcG9uc2UwARI6CghH\
+      ZXRYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaGC53b3JtZnMuR2V0WGF0dHJSZXNwb25zZRIvCghTZXRYYXR0chIULndvcm1m\
+      cy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSPAoJTGlzdFhhdHRyEhQud29ybWZzLlhhdHRyUmVxdWVzdBoZLndvcm1mcy5M\
+      aXN0WGF0dHJSZXNwb25zZRIyCgtSZW1vdmVYYXR0chIULndvcm1mcy5YYXR0clJlcXVlc3QaDS53b3JtZnMuRW1wdHkSLwoGU3Rh\
+      dEZzEg0ud29ybWZzLkVtcHR5GhYud29ybWZzLlN0YXRGc1Jlc3BvbnNlEjcKBkNyZWF0ZRIVLndvcm1mcy5DcmVhdGVSZXF1ZXN0\
+      GhYud29ybWZzLkNyZWF0ZVJlc3BvbnNlEjEKBE9wZW4SEy53b3JtZnMuT3BlblJlcXVlc3QaFC53b3JtZnMuT3BlblJlc3BvbnNl\
+      EjMKBFJlYWQSEy53b3JtZnMuUmVhZFJlcXVlc3QaFC53b3JtZnMuUmVhZFJlc3BvbnNlMAESNgoFV3JpdGUSFC53b3JtZnMuV3Jp\
+      dGVSZXF1ZXN0GhUud29ybWZzLldyaXRlUmVzcG9uc2UoARI7CglGYWxsb2NhdGUSGC53b3JtZnMuRmFsbG9jYXRlUmVxdWVzdBoU\
+      Lndvcm1mcy5BdHRyUmVzcG9uc2USNAoFRmx1c2gSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2US\
+      NAoFRnN5bmMSFS53b3JtZnMuSGFuZGxlUmVxdWVzdBoULndvcm1mcy5BdHRyUmVzcG9uc2USNgoHUmVsZWFzZRIVLndvcm1mcy5I\
+      YW5kbGVSZXF1ZXN0GhQud29ybWZzLkF0dHJSZXNwb25zZRI9CgpSZWFkU3RyaXBlEhUud29ybWZzLlN0cmlwZVJlcXVlc3QaFi53\
+      b3JtZnMuU3RyaXBlUmVzcG9uc2UwARI+CgtXcml0ZVN0cmlwZRIVLndvcm1mcy5TdHJpcGVSZXF1ZXN0GhYud29ybWZzLlN0cmlw\
+      ZVJlc3BvbnNlKAESOAoLQWNxdWlyZUxvY2sSEy53b3JtZnMuTG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjYKCVJl\
+      bmV3TG9jaxITLndvcm1mcy5Mb2NrUmVxdWVzdBoULndvcm1mcy5Mb2NrUmVzcG9uc2USOAoLUmVsZWFzZUxvY2sSEy53b3JtZnMu\
+      TG9ja1JlcXVlc3QaFC53b3JtZnMuTG9ja1Jlc3BvbnNlEjUKCFRlc3RMb2NrEhMud29ybWZzLkxvY2tSZXF1ZXN0GhQud29ybWZz\
+      LkxvY2tSZXNwb25zZRJGCgtPcGVuU2Vzc2lvbhIaLndvcm1mcy5PcGVuU2Vzc2lvblJlcXVlc3QaGy53b3JtZnMuT3BlblNlc3Np\
+      b25SZXNwb25zZRIsCgxDbG9zZVNlc3Npb24SDS53b3JtZnMuRW1wdHkaDS53b3JtZnMuRW1wdHkSQAoJQ2hlY2tNYXJrEhgud29y\
+      bWZzLkNoZWNrTWFya1JlcXVlc3QaGS53b3JtZnMuQ2hlY2tNYXJrUmVzcG9uc2USQgoJTGlzdEZpbGVzEhgud29ybWZzLkxpc3RG\
+      aWxlc1JlcXVlc3QaGS53b3JtZnMuTGlzdEZpbGVzUmVzcG9uc2UwARIyCglHZXRUb3RhbHMSDS53b3JtZnMuRW1wdHkaFi53b3Jt\
+      ZnMuVG90YWxzUmVzcG9uc2USQgoJU3RvcmVGaWxlEhgud29ybWZzLlN0b3JlRmlsZVJlcXVlc3QaGS53b3JtZnMuU3RvcmVGaWxl\
+      UmVzcG9uc2UoARJLCgxSZXRyaWV2ZUZpbGUSGy53b3JtZnMuUmV0cmlldmVGaWxlUmVxdWVzdBocLndvcm1mcy5SZXRyaWV2ZUZp\
+      bGVSZXNwb25zZTABEjYKCkRlbGV0ZUZpbGUSGS53b3JtZnMuRGVsZXRlRmlsZVJlcXVlc3QaDS53b3JtZnMuRW1wdHkSRQoQTGlz\
+      dERlbGV0ZWRGaWxlcxINLndvcm1mcy5FbXB0eRogLndvcm1mcy5MaXN0RGVsZXRlZEZpbGVzUmVzcG9uc2UwARJGCgtSZXN0b3Jl\
+      RmlsZRIaLndvcm1mcy5SZXN0b3JlRmlsZVJlcXVlc3QaGy53b3JtZnMuUmVzdG9yZUZpbGVSZXNwb25zZRJICgtSZXN0b3JlVHJl\
+      ZRIaLndvcm1mcy5SZXN0b3JlVHJlZVJlcXVlc3QaGy53b3JtZnMuUmVzdG9yZVRyZWVSZXNwb25zZTABEkUKCkNoZWNrRmlsZXMS\
+      GS53b3JtZnMuQ2hlY2tGaWxlc1JlcXVlc3QaGi53b3JtZnMuQ2hlY2tGaWxlc1Jlc3BvbnNlMAESMAoHQWRkRGlzaxIWLndvcm1m\
+      cy5BZGREaXNrUmVxdWVzdBoNLndvcm1mcy5FbXB0eRJFCgpSZXRpcmVEaXNrEhkud29ybWZzLlJldGlyZURpc2tSZXF1ZXN0Ghou\
+      d29ybWZzLkNoZWNrRmlsZXNSZXNwb25zZTABEk8KEFNldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGljeVJlcXVl\
+      c3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEk8KEEdldFN0b3JhZ2VQb2xpY3kSHC53b3JtZnMuU3RvcmFnZVBvbGlj\
+      eVJlcXVlc3QaHS53b3JtZnMuU3RvcmFnZVBvbGljeVJlc3BvbnNlEkAKEEdldENsdXN0ZXJTdGF0dXMSDS53b3JtZnMuRW1wdHka\
+      HS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEkkKDUdldE5vZGVIZWFsdGgSGS53b3JtZnMuTm9kZUhlYWx0aFJlcXVlc3Qa\
+      HS53b3JtZnMuQ2x1c3RlclN0YXR1c1Jlc3BvbnNlEjUKCUxpc3ROb2RlcxINLndvcm1mcy5FbXB0eRoZLndvcm1mcy5MaXN0Tm9k\
+      ZXNSZXNwb25zZRI5CgtIZWFsdGhDaGVjaxINLndvcm1mcy5FbXB0eRobLndvcm1mcy5IZWFsdGhDaGVja1Jlc3BvbnNlEjEKC1dh\
+      dGNoRXZlbnRzEg0ud29ybWZzLkVtcHR5GhEud29ybWZzLk1ldGFFdmVudDABYgZwcm90bzM=
       """
 
   /// The service's methods.
@@ -2981,6 +3015,10 @@ public enum Wormfs_WormFSService {
     /// Releases the session's handles and locks.
     public static let closeSession = GRPC.GRPCMethod<Wormfs_Empty, Wormfs_Empty>(
       GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "CloseSession"), .unary)
+
+    /// Checks whether the changes that an earlier run of the node has acknowledged have survived.
+    public static let checkMark = GRPC.GRPCMethod<Wormfs_CheckMarkRequest, Wormfs_CheckMarkResponse>(
+      GRPC.GRPCPath(service: Wormfs_WormFSService.name, method: "CheckMark"), .unary)
 
     /// Lists files by path. Needs the role admin, because it shows all files.
     public static let listFiles = GRPC.GRPCMethod<Wormfs_ListFilesRequest, Wormfs_ListFilesResponse>(
@@ -3163,6 +3201,9 @@ public enum Wormfs_WormFSService {
         },
         .unary(Methods.closeSession) { request, call throws(GRPC.GRPCStatus) in
           try await provider.closeSession(request, call)
+        },
+        .unary(Methods.checkMark) { request, call throws(GRPC.GRPCStatus) in
+          try await provider.checkMark(request, call)
         },
         .serverStreaming(Methods.listFiles) { request, responses, call throws(GRPC.GRPCStatus) in
           try await provider.listFiles(request, responses, call)
@@ -3403,6 +3444,11 @@ public protocol Wormfs_WormFSServiceProvider: Sendable {
   func closeSession(
     _ request: Wormfs_Empty, _ call: GRPC.GRPCCall
   ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty
+
+  /// Checks whether the changes that an earlier run of the node has acknowledged have survived.
+  func checkMark(
+    _ request: Wormfs_CheckMarkRequest, _ call: GRPC.GRPCCall
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_CheckMarkResponse
 
   /// Lists files by path. Needs the role admin, because it shows all files.
   func listFiles(
@@ -3759,6 +3805,13 @@ public struct Wormfs_WormFSServiceClient: Sendable {
     _ request: Wormfs_Empty, _ options: GRPC.GRPCCallOptions = .init()
   ) async throws(GRPC.GRPCStatus) -> Wormfs_Empty {
     try await self.caller.unary(Wormfs_WormFSService.Methods.closeSession, request, options)
+  }
+
+  /// Checks whether the changes that an earlier run of the node has acknowledged have survived.
+  public func checkMark(
+    _ request: Wormfs_CheckMarkRequest, _ options: GRPC.GRPCCallOptions = .init()
+  ) async throws(GRPC.GRPCStatus) -> Wormfs_CheckMarkResponse {
+    try await self.caller.unary(Wormfs_WormFSService.Methods.checkMark, request, options)
   }
 
   /// Lists files by path. Needs the role admin, because it shows all files.

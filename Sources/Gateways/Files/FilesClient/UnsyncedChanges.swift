@@ -1,0 +1,120 @@
+import Core
+import Disk
+import FileInterface
+import FilesProtocol
+import GRPC
+import Namespace
+import Observability
+import Runtime
+
+/// The inodes with changes that a node has committed but may not have synced, and those whose changes may be lost.
+///
+/// The client cannot repeat such changes. Like Linux after a failed writeback, it fails the next sync instead.
+final class UnsyncedChanges: Sendable {
+  /// The changes that one run of a node has acknowledged.
+  private struct Run {
+    let bootID: String
+    var mark: LogMark?
+    /// The number of the last change of each inode, and the end of the log after it.
+    var inodes: [InodeNumber: (number: UInt64, end: Int64)] = [:]
+    var lastNumber: UInt64 = 0
+  }
+
+  private struct State {
+    /// By `NodeSession.run`.
+    var runs: [String: Run] = [:]
+    var lastNumber: UInt64 = 0
+    var lost: Set<InodeNumber> = []
+    /// The sync of any directory covers all files, so the next one reports a loss too.
+    var failsAnyDirectory = false
+  }
+
+  private static let inodesMaximum = 1 << 18
+
+  private let logger: Logger
+  private let state = LockedValue(State())
+
+  init(logger: Logger) { self.logger = logger }
+
+  /// A sync that begins now covers the changes up to this number.
+  var lastNumber: UInt64 { state.withLock { $0.lastNumber } }
+
+  /// True if the client should sync to save memory, because the node's marks do not show its checkpoints.
+  var isFull: Bool { state.withLock { $0.runs.values.contains { $0.inodes.count > Self.inodesMaximum } } }
+
+  /// Notes a change whose response has arrived.
+  func note(_ inodes: [InodeNumber], in session: NodeSession) {
+    if inodes.isEmpty { return }
+    let mark = session.mark
+    state.withLock { state in
+      var run = state.runs.removeValue(forKey: session.run) ?? Run(bootID: session.bootID, mark: mark)
+      if let mark, let last = run.mark, mark.end >= last.end {
+        if mark.synced > last.synced { run.inodes = run.inodes.filter { $0.value.end > mark.synced } }
+        run.mark = mark
+      }
+      state.lastNumber += 1
+      run.lastNumber = state.lastNumber
+      for inode in inodes { run.inodes[inode] = (run.lastNumber, run.mark?.end ?? 0) }
+      state.runs[session.run] = run
+    }
+  }
+
+  /// Forgets the changes that a sync has made durable.
+  func noteSync(through number: UInt64, in session: NodeSession) async throws(CallError) {
+    // A response of an earlier run may have arrived after the session was opened.
+    try await checkEarlierRuns(in: session)
+    state.withLock { state in
+      guard var run = state.runs.removeValue(forKey: session.run) else { return }
+      run.inodes = run.inodes.filter { $0.value.number > number }
+      if !run.inodes.isEmpty { state.runs[session.run] = run }
+    }
+  }
+
+  /// Finds out whether the changes of earlier runs have survived.
+  func checkEarlierRuns(in session: NodeSession) async throws(CallError) {
+    while let (name, run) = state.withLock({ $0.runs.first { $0.key != session.run } }) {
+      if session.isAbandoned { throw .sessionEnded }
+      let isDurable = try await isDurable(run, in: session)
+      let isCurrent = state.withLock { state in
+        guard state.runs[name]?.lastNumber == run.lastNumber else { return false }
+        state.runs[name] = nil
+        if !isDurable {
+          state.lost.formUnion(run.inodes.keys)
+          state.failsAnyDirectory = true
+        }
+        return true
+      }
+      if isCurrent && !isDurable {
+        logger.error(
+          "the node may have lost unsynced changes",
+          [
+            "inodes": .int(run.inodes.count),
+            "effect": "the next fsync of each of them, and of a directory, fails",
+            "hint": "check what was changed through this mount just before the node failed",
+          ])
+      }
+    }
+  }
+
+  private func isDurable(_ run: Run, in session: NodeSession) async throws(CallError) -> Bool {
+    guard let mark = run.mark else { return run.bootID == session.bootID }
+    var request = Wormfs_CheckMarkRequest()
+    request.mark = mark.description
+    do {
+      return try await session.call(Wormfs_WormFSService.Methods.checkMark, request).isDurable
+    } catch {
+      guard case .failed(let cause) = error, cause.number != .interrupted else { throw error }
+      logger.warning("checking for lost changes failed", ["cause": .error(cause)])
+      return false
+    }
+  }
+
+  /// Throws the error of lost changes, once.
+  func reportLoss(of inode: InodeNumber, isDirectory: Bool) throws(FileOperationError) {
+    let isLost = state.withLock { state in
+      let coversLoss = isDirectory && exchange(&state.failsAnyDirectory, with: false)
+      return state.lost.remove(inode) != nil || coversLoss
+    }
+    if isLost { throw FileOperationError(.inputOutput, "the node has restarted, and may have lost changes") }
+  }
+}

@@ -1,0 +1,60 @@
+import Core
+import Disk
+public import FileInterface
+import Log
+public import Namespace
+import Projections
+import Runtime
+
+/// Decides from the events around a `LogMark` whether the changes before it have survived, without I/O.
+struct MarkCheck {
+  let mark: LogMark
+
+  /// The offset from which the events matter.
+  var first: Int64 { max(0, min(max(mark.start, mark.synced), mark.end - 1)) }
+
+  /// Returns whether the changes are durable; nil if later events decide.
+  func verdict(after event: NamespaceEvent, at position: EventPosition) -> Bool? {
+    if position.offset < mark.end {
+      // Another run has written in the place of lost events. The time also reveals one that has begun before `first`.
+      if case .chunksSynced(let record) = event, record.hasLeaksFrom, record.leaksFrom == position.offset,
+        position.offset >= mark.start
+      {
+        return false
+      }
+      return position.time > mark.time ? false : nil
+    }
+    switch event {
+    case .written(let write) where write.isRollback: return false
+    case .chunksSynced(let record):
+      let synced = record.keptFrom <= record.offset ? max(record.offset, record.keptUntil) : record.offset
+      return synced >= mark.end ? true : nil
+    default: return nil
+    }
+  }
+}
+
+extension FileAdministrator {
+  public var mark: LogMark? {
+    LogMark(
+      start: service.state.withLock { $0.startOffset }, synced: service.checkpointer.syncedOffset,
+      end: service.checkpointer.end, time: service.time.wall.milliseconds)
+  }
+
+  public func isDurable(_ mark: LogMark) async throws(FileOperationError) -> Bool {
+    // Each start ends with a sync, so the events of this run do not matter.
+    let (check, start) = (MarkCheck(mark: mark), service.state.withLock { $0.startOffset })
+    guard mark.end < start, let partition = service.namespace.positions.first?.partition else { return false }
+    do {
+      var feed = try service.namespace.events(from: ConsistencyToken(partition, next: LogOffset(check.first)))
+      while true {
+        for entry in try await feed.next() where entry.eventPosition.offset >= check.first {
+          if let verdict = check.verdict(after: entry.event, at: entry.eventPosition) { return verdict }
+          if entry.eventPosition.offset >= start - 1 { return false }
+        }
+      }
+    } catch {
+      throw FileOperationError(.inputOutput, "reading the events of an earlier run failed: \(error)")
+    }
+  }
+}
