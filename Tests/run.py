@@ -169,7 +169,8 @@ def plan(options):
         command += ["-k", options.only] if options.only else ["-n", PYTEST_WORKERS]
         # Autobahn, which is long, tests one of the probes.
         after = everything if options.long else varve
-        jobs.append(SystemTests("System", command + ["--long"] * options.long, limit, after, env))
+        # They share the cores with the compiler, and each of them has a limit of its own.
+        jobs.append(SystemTests("System", command + ["--long"] * options.long, 2 * limit, after, env))
     for path in targets:
         if is_chosen("Swift", *path.parts):
             pattern = f"^{path.name}\\..*{options.only or ''}"
