@@ -56,9 +56,9 @@ struct DamageTests {
     let fixture = try await StoreFixture(disks: 8, files: files)
     let stripe = try await fixture.write(content(1000), .fourPlusTwo)
     for chunk in damaged { try fixture.corrupt(chunk, of: stripe, fromEnd: 200) }
-    let before = files.faults.record.count
+    let before = files.faults.calls
     let repaired = try await fixture.store.repair(stripe)
-    let written = files.faults.record[before...].filter { $0.operation == .write }.map(\.path)
+    let written = files.faults.record.filter { $0.number > before && $0.operation == .write }.map(\.path)
     #expect(try written.sorted() == damaged.map { try fixture.path($0, of: repaired) }.sorted())
     #expect(try await fixture.store.check(repaired, .deep).isEmpty)
     #expect(Set(repaired.disks.compactMap(\.self)).count == 6)

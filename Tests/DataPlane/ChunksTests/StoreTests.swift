@@ -72,9 +72,9 @@ struct StoreTests {
     let files = SimulatedFileSystem()
     let fixture = try await StoreFixture(files: files)
     let stripe = try await fixture.write(content(4000), .fourPlusTwo)
-    let before = files.faults.record.count
+    let before = files.faults.calls
     _ = try await fixture.store.read(stripe, range: 1500..<1600)
-    let opened = files.faults.record[before...].filter { $0.operation == .open }.map(\.path)
+    let opened = files.faults.record.filter { $0.number > before && $0.operation == .open }.map(\.path)
     #expect(try opened == [fixture.path(1, of: stripe)])
   }
 
