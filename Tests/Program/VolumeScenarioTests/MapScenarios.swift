@@ -146,6 +146,8 @@ import VolumeProtocol
       }
       for server in [first, second] { try expectMap(of: server, []) }
       try await scenario.allocate(1, collection: "c")
+      // A report that is still running would find the shards before it knows their origin.
+      try expectMap(of: first, ["1 writable"])
       try await scenario.put(1, in: 1, "hello")
       try await scenario.encode(1, in: "c", opening: Array(0..<5) + [9])
       try expect(first, "1  c           0-4,9   5-8,10-13  10+4  hdd   \(first.folder.path("data"))")

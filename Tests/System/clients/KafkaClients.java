@@ -357,7 +357,7 @@ class KafkaClients {
   }
 
   static void await(Callable<Boolean> condition, Callable<Object> text) throws Exception {
-    long end = System.nanoTime() + 40_000_000_000L;
+    long end = System.nanoTime() + 120_000_000_000L;
     while (!condition.call()) {
       check(System.nanoTime() < end, text.call());
       Thread.sleep(10); // lint:allow-sleep

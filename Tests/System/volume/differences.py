@@ -688,6 +688,10 @@ def run(ports, seed, count):
     for number in range(count):
         request = beginning.pop() if beginning else generator.next()
         go, ours = (ask(port, request.wire(tag)) for port, tag in zip(ports, tags))
+        if request.method in ("POST", "PUT") and (go.status, ours.status) == (204, 201):
+            # Go's server ignores an upload of the same data whatever else differs. After other data it stores it, as ours has.
+            ask(ports[0], Request("PUT", request.target.partition("?")[0], body=b"other data").wire(tags[0]))
+            go = ask(ports[0], request.wire(tags[0]))
         if request.method == "DELETE" and go.status == 500:
             # Go's server may have deleted some parts of a file before it found the one that it cannot: they are put back.
             for part in generator.beginning():
