@@ -124,6 +124,8 @@ import Testing
         await monitor.problems().contains { $0.hasPrefix("3 stripes lack chunks and 3 may not survive") })
       #expect(monitor.redundancy.unprotected.bytes == 3000)
       #expect(try await Rebuilder(service).improve())
+      // The disk was removed before its chunks were synced.
+      await Repairer(service).repairUnchecked()
       #expect(await monitor.problems() == [])
       #expect(monitor.redundancy.bySpareDisks[1]?.stripes == 3 && monitor.redundancy.narrowStripes == 3)
       #expect(try await client.content(of: "file") == Self.content)

@@ -52,8 +52,8 @@ import Testing
     try await fixture.expect(Self.new, in: "file")
   }
 
-  @Test("A repair does not replace the disks that a rollback waits for", arguments: [[1, 2], [2]])
-  func repairWhileUndecided(returning: [Int]) async throws {
+  @Test("A repair does not replace the disks that a rollback waits for")
+  func repairWhileUndecided() async throws {
     let fixture = try FileServiceFixture(disks: 3)
     try await fixture.withService { try await $0.connect(as: Self.client).write(Self.old, as: "file") }
     let synced = Set(fixture.chunkPaths())
@@ -64,18 +64,21 @@ import Testing
     for disk in [1, 2] { try move(fixture.disk(disk), to: "\(fixture.disk(disk)).away") }
     var repair = FileCheckOptions.quick
     repair.repairs = true
-    try await fixture.withService(creatingDisks: false) { service in
-      let error = await #expect(throws: FileOperationError.self) { try await service.check(repair) { _ in } }
-      #expect(error?.number == .readOnly)
+    // As long as one of them is away, it could complete the stripe.
+    for returning in [2, 1] {
+      try await fixture.withService(creatingDisks: false) { service in
+        let error = await #expect(throws: FileOperationError.self) {
+          try await service.check(repair) { _ in }
+        }
+        #expect(error?.number == .readOnly)
+      }
+      #expect(!FileManager.default.fileExists(atPath: fixture.disk(returning)))
+      try bringBack([returning], of: fixture)
     }
-    #expect(![1, 2].contains { FileManager.default.fileExists(atPath: fixture.disk($0)) })
-    try bringBack(returning, of: fixture)
     try await fixture.withService(creatingDisks: false) { service in
-      // This replaces a disk that has not returned.
       let report = try await service.check(repair) { _ in }
       #expect(report.lostStripes == 0)
     }
-    #expect(FileManager.default.fileExists(atPath: fixture.disk(1)))
     try await fixture.expect(Self.old, in: "file")
   }
 
