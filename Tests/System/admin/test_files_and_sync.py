@@ -141,6 +141,8 @@ def test_the_past_is_the_same_from_afar(folder):
         node.store("/old", "content")
         offset = next(line["position"] for line in objects(node.run("projections", "list", "--json")) if line["topic"] == "files")
         node.files("delete", "/old")
+        # A replay reads only what the log has synced, as it has after this.
+        node.store("/later", "content")
         listing, replay = ["files", "list", "--as-of", offset], ["replay", "--projection", "files", "--as-of", offset, "--output"]
         # A crash has left this behind.
         write(node.data / ".tmp-past/tables.sqlite", "damaged")

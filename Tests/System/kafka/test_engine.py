@@ -153,7 +153,7 @@ def test_bridge_until_the_end_waits_for_an_open_transaction(folder, cluster, bef
     bridge = Process([VARVE, *bridge_run(node, "in", cluster)], output, cwd=node.folder)
     bridge.wait_until("the note", lambda: f"open transaction at offset {len(before)} of orders-0" in output.read_text())
     producer.abort_transaction(PATIENCE)
-    wait("the end", lambda: f"copied {len(before) + 1} records" in output.read_text())
+    wait("the end", lambda: f"copied {len(before) + 1} record" in output.read_text())
     assert command(node, "log", "cat", "orders", "--value-only").split() == [*before, "last"]
 
 
