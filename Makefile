@@ -17,7 +17,7 @@ run: varve ## build varve and start a node on DATA (default data), with every se
 
 varve: ## build bin/varve
 	@scripts/setup --run-only
-	@[ -d .build ] || echo "The first build takes 6 to 12 minutes on 2 cores, depending on their speed."
+	@[ -d .build ] || echo "The first build takes 6 to 16 minutes on 2 cores, depending on their speed."
 	scripts/build -c $(CONFIGURATION) --product varve
 	@mkdir -p bin && ln -sf "$$(swift build -c $(CONFIGURATION) --show-bin-path)/varve" bin/varve
 
