@@ -208,24 +208,6 @@ extension Wormfs_Ref {
   }
 }
 
-extension FilePath {
-  /// Gives this path to a new file once `fill` has written all of it.
-  func writeWhole(mode: FileMode, _ fill: (File) async throws -> Void) async throws {
-    let files = LocalFileSystem()
-    let (temporary, path) = try files.createTemporaryFile(in: parent, for: name, mode: mode)
-    do {
-      try await fill(temporary)
-      try temporary.sync()
-      try temporary.close()
-      try files.rename(path, to: self)
-    } catch {
-      try files.remove(path)
-      throw error
-    }
-    try files.syncDirectory(parent)
-  }
-}
-
 extension UInt64 {
   /// A number of bytes for people, such as `1.43 GiB`.
   var sizeText: String { ByteSize(bytes: Int(clamping: self)).approximate }

@@ -68,23 +68,33 @@ extension Console {
   /// Lets `body` write to a new file, which appears only when it is complete, or without a path to standard output.
   func write(to output: String?, _ body: ((ByteBuffer) throws -> Void) async throws -> Void) async throws {
     guard let path = output.map({ FilePath($0) }) else { return try await body { try write($0.readable) } }
-    let files = LocalFileSystem()
-    if try files.exists(path) {
+    if try LocalFileSystem().exists(path) {
       throw CommandFailure(.cannotCreate, "\(path) already exists", hint: "choose another file")
     }
-    let (file, temporary) = try files.createTemporaryFile(in: path.parent, for: path.name)
-    do {
+    try await path.writeWhole(mode: .file) { file in
       var position = 0
       try await body { bytes in
         try file.write(bytes, at: position)
         position += bytes.count
       }
-      try file.sync()
-      try file.close()
-      try files.renameDurably(temporary, to: path)
+    }
+  }
+}
+
+extension FilePath {
+  /// Gives this path to a new file once `fill` has written all of it.
+  func writeWhole(mode: FileMode, _ fill: (File) async throws -> Void) async throws {
+    let files = LocalFileSystem()
+    let (temporary, path) = try files.createTemporaryFile(in: parent, for: name, mode: mode)
+    do {
+      try await fill(temporary)
+      try temporary.sync()
+      try temporary.close()
+      try files.rename(path, to: self)
     } catch {
-      try files.remove(temporary)
+      try files.remove(path)
       throw error
     }
+    try files.syncDirectory(parent)
   }
 }
