@@ -38,7 +38,7 @@ public struct Varve_Sync_Api_V1_SyncReply: Protobuf.Message {
 
   public var expiresMs: Int64 = 0
 
-  /// The digest that came with a push, by which a retry is told from another push with the same operation id.
+  /// The digest that came with a push, which distinguishes a retry from another push with the same operation id.
   public var pushDigest: ByteBuffer {
     get { self._pushDigest ?? ByteBuffer() }
     set { self._pushDigest = newValue.isEmpty ? nil : newValue }
