@@ -21,8 +21,7 @@ extension ChunkStore {
     try await writeFile([bytes], chunk, of: stripe, to: target, .untilStalled)
     var moved = stripe
     moved.disks[chunk] = target
-    // The original may be removed next, so this disk must not fail.
-    try await sync(target, since: epoch)
+    try await sync(rewritten: [chunk], of: moved, since: epoch)
     return moved
   }
 

@@ -118,14 +118,14 @@ extension ChunkStore {
     for damage in found { repaired.disks[damage.chunk] = nil }
     let chunks = found.map(\.chunk).sorted()
     let description = await description(of: repaired)
-    try await write(inspection.encoded, chunks, of: &repaired, description)
-    let written = Set(chunks.filter { repaired.disks[$0] != nil })
+    let epoch = try await write(inspection.encoded, chunks, of: &repaired, description)
+    let written = chunks.filter { repaired.disks[$0] != nil }
     // Without a replacement, the chunk is needed when its disk comes back.
     for damage in found where !written.contains(damage.chunk) && !repaired.disks.contains(damage.disk) {
       if await mayComeBack(damage) { repaired.disks[damage.chunk] = damage.disk }
     }
     if written.isEmpty { return repaired }
-    try await sync()
+    try await sync(rewritten: written, of: repaired, since: epoch)
     let damage = try await check(repaired, .shallow).filter { written.contains($0.chunk) }
     guard damage.isEmpty else { throw .notRepaired(damage) }
     return repaired

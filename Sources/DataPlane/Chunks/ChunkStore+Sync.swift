@@ -79,15 +79,20 @@ final class SyncRounds: Sendable {
   /// True if a disk has chunks for the next round.
   func isPending(_ disk: DiskNumber) -> Bool { state.withLock { $0.next.disks.contains(disk) } }
 
-  /// Records a stripe whose write began in an epoch.
+  /// Records a stripe with new content, whose write began in an epoch.
   func add(_ stripe: StoredStripe, since epoch: Int) {
     let disks = stripe.disks.compactMap(\.self).sorted()
-    let dependency = Dependency(
-      disks: disks, spareChunks: max(0, disks.count - stripe.dataChunks), epoch: epoch)
+    add(stripe, Dependency(disks: disks, spareChunks: max(0, disks.count - stripe.dataChunks), epoch: epoch))
+  }
+
+  /// Returns the outcome of the round that the stripe is in.
+  @discardableResult
+  func add(_ stripe: StoredStripe, _ dependency: Dependency) -> LockedValue<Outcome?> {
     state.withLock { state in
-      state.next.disks.formUnion(disks)
+      state.next.disks.formUnion(dependency.disks)
       state.next.dependencies.insert(dependency)
       if state.next.stripes.count < Self.stripesMaximum { state.next.stripes.append(stripe) }
+      return state.next.outcome
     }
   }
 }
@@ -145,18 +150,20 @@ extension ChunkStore {
         ? state.running ?? (state.skipped.isEmpty ? nil : state.next.outcome) : state.next.outcome
     }
     guard let round, case let outcome = await finish(round), !outcome.isDurable else { return }
-    throw .notDurable(disks: outcome.unsynced.keys.sorted(), reason: outcome.unsynced.values.min() ?? "")
+    throw ChunkError(unsynced: outcome.unsynced)
   }
 
-  /// Makes what was written to one disk since an epoch durable, and throws if that disk fails or stalls.
-  func sync(_ disk: DiskNumber, since epoch: Int) async throws(ChunkError) {
-    let round = syncs.state.withLock { state in
-      state.next.requested.insert(disk)
-      return state.next.outcome
-    }
-    if let reason = await finish(round).unsynced[disk] ?? syncs.losses(since: epoch)[disk] {
-      throw .notDurable(disks: [disk], reason: reason)
-    }
+  /// Makes chunks durable that a repair, a move or a new encoding has written since an epoch, and throws if one of their disks
+  /// fails or stalls. That is not one of the `syncFailures`, since the content is still in the chunks that they were made from.
+  func sync(rewritten chunks: [Int], of stripe: StoredStripe, since epoch: Int) async throws(ChunkError) {
+    let disks = chunks.compactMap { stripe.disks[$0] }.sorted()
+    let outcome = await finish(
+      syncs.add(stripe, SyncRounds.Dependency(disks: disks, spareChunks: disks.count, epoch: epoch)))
+    // The chunks that they were made from may be among those that this round has lost.
+    guard outcome.isDurable else { throw ChunkError(unsynced: outcome.unsynced) }
+    let unsynced = outcome.unsynced.merging(syncs.losses(since: epoch)) { failure, _ in failure }
+      .filter { disks.contains($0.key) }
+    guard unsynced.isEmpty else { throw ChunkError(unsynced: unsynced) }
   }
 
   /// Returns the outcome of a round, and runs it unless another caller has.
@@ -233,5 +240,11 @@ extension ChunkStore {
       groups[group] = isBetter ? [number] + members : members + [number]
     }
     return closed + groups.values
+  }
+}
+
+extension ChunkError {
+  fileprivate init(unsynced reasons: [DiskNumber: String]) {
+    self = .notDurable(disks: reasons.keys.sorted(), reason: reasons.values.min() ?? "")
   }
 }

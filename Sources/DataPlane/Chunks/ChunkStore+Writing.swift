@@ -5,6 +5,9 @@ import Observability
 import Runtime
 
 extension ChunkStore {
+  /// A stripe that no sync knows of yet, and the `SyncRounds.epoch` in which its first chunk was written.
+  private typealias Written = (stripe: StoredStripe, epoch: Int)
+
   /// Encodes the content of a stripe and writes its chunks, with fewer data chunks if there are too few disks for its coding.
   /// They are durable after `sync`.
   ///
@@ -12,22 +15,21 @@ extension ChunkStore {
   public func write(
     _ content: [ByteBuffer], of stripe: NewStripe
   ) async throws(ChunkError) -> StoredStripe {
-    try await waitingForStalledDisks(needing: stripe.coding.parityChunks + 1) { patience throws(ChunkError) in
-      try await write(content, of: stripe, patience)
-    }
+    let (stored, epoch) = try await writeAroundStalledDisks(content, of: stripe)
+    syncs.add(stored, since: epoch)
+    return stored
   }
 
   /// Repeats a write that a stalled disk has prevented: at once without that disk, and if the others are too few, whenever disks
   /// have stalled or returned. A disk that is only slow must not make a write fail.
-  ///
-  /// - Parameter needed: the least number of disks with which the write can succeed.
-  private func waitingForStalledDisks<Output>(
-    needing needed: Int, _ write: (Patience) async throws(ChunkError) -> Output
-  ) async throws(ChunkError) -> Output {
+  private func writeAroundStalledDisks(
+    _ content: [ByteBuffer], of stripe: NewStripe
+  ) async throws(ChunkError) -> Written {
+    let needed = stripe.coding.parityChunks + 1
     var patience = Patience.untilStalled
     while !Task.isCancelled {
       let stalled = disks.filter(\.isStalled).map(\.number)
-      do { return try await write(patience) } catch {
+      do { return try await write(content, of: stripe, patience) } catch {
         if error.isStall { continue }
         guard case .placement = error else { throw error }
         if disks.filter(\.isStalled).map(\.number) != stalled { continue }
@@ -47,7 +49,7 @@ extension ChunkStore {
   /// Writes the widest stripe that the disks take with all its parity.
   private func write(
     _ content: [ByteBuffer], of stripe: NewStripe, _ patience: Patience
-  ) async throws(ChunkError) -> StoredStripe {
+  ) async throws(ChunkError) -> Written {
     let (coding, contentBytes) = (stripe.coding, content.reduce(0) { $0 + $1.count })
     guard contentBytes <= coding.stripeBytes else {
       throw .invalid("\(contentBytes) bytes do not fit into a stripe of \(coding.stripeBytes)")
@@ -71,9 +73,9 @@ extension ChunkStore {
     return try await write(content, of: stripe, dataChunks: 1, spareChunks: spareChunks, patience)
   }
 
-  /// Writes the content of a stripe again as a new version, as wide as its policy and the disks allow.
+  /// Writes the content of a stripe again as a new version, as wide as its policy and the disks allow, and makes it durable.
   ///
-  /// The caller syncs, stores the result, and then removes the old version.
+  /// The caller stores the result, and then removes the old version.
   public func recode(
     _ stripe: StoredStripe, version: UInt64, stripeBytes: Int
   ) async throws(ChunkError) -> StoredStripe {
@@ -95,12 +97,17 @@ extension ChunkStore {
       fileID: stripe.fileID, folder: stripe.folder, index: stripe.index, version: version,
       offset: stripe.offset,
       coding: coding, description: await description(of: stripe))
-    return try await write([content], of: new)
+    let (recoded, epoch) = try await writeAroundStalledDisks([content], of: new)
+    do { try await sync(rewritten: Array(recoded.disks.indices), of: recoded, since: epoch) } catch {
+      await remove([recoded])
+      throw error
+    }
+    return recoded
   }
 
   private func write(
     _ content: [ByteBuffer], of stripe: NewStripe, dataChunks: Int, spareChunks: Int, _ patience: Patience
-  ) async throws(ChunkError) -> StoredStripe {
+  ) async throws(ChunkError) -> Written {
     let (coding, contentBytes) = (stripe.coding, content.reduce(0) { $0 + $1.count })
     let codec = codec(dataChunks: dataChunks, parityChunks: coding.parityChunks)
     let encoded = try await compute(bytes: contentBytes) { () throws(ChunkError) in
@@ -114,9 +121,9 @@ extension ChunkStore {
       policyDataChunks: dataChunks < coding.dataChunks ? coding.dataChunks : 0)
     var description = stripe.description
     description.stripeBytes = UInt64(coding.stripeBytes)
-    try await write(
+    let epoch = try await write(
       encoded, Array(0..<codec.chunks), of: &stored, description, spareChunks: spareChunks, patience)
-    return stored
+    return (stored, epoch)
   }
 
   /// Writes chunks of a stripe to disks that have none of it, and sets their disks.
@@ -124,11 +131,12 @@ extension ChunkStore {
   /// Disks that fail are replaced.
   ///
   /// - Parameter spareChunks: the least that the stripe must have afterwards. A repair adds as many chunks as it can.
+  /// - Returns: the `SyncRounds.epoch` before the first chunk, for the caller's sync.
   /// - Throws: `DiskError.stalled` if no other disk can take the chunk of one that has stalled meanwhile.
   func write(
     _ encoded: StripeCodec.EncodedStripe, _ chunks: [Int], of stripe: inout StoredStripe,
     _ description: FileDescription, spareChunks: Int = 0, _ patience: Patience = .untilStalled
-  ) async throws(ChunkError) {
+  ) async throws(ChunkError) -> Int {
     let headers = try headers(encoded, chunks, of: stripe, description)
     let fileBytes = encoded.shardBytes + (headers.first?.count ?? 0)
     let epoch = syncs.epoch
@@ -175,7 +183,7 @@ extension ChunkStore {
       pending = unwritten.sorted()
       attempt += 1
     }
-    syncs.add(stripe, since: epoch)
+    return epoch
   }
 
   /// Chooses disks for chunks: fewer than wanted if the stripe still gets `spareChunks`.

@@ -140,7 +140,7 @@ final class Checkpointer: Sendable {
   private func syncChunks() async throws(FileOperationError) {
     var cause = "a sync has failed"
     do { try await chunks.sync() } catch { cause = "\(error)" }
-    // The failure may also have been reported to a repair.
+    // The failure may also have been reported to a repair that has shared the sync.
     guard hasLostWrites else { return }
     if !state.withLock({ exchange(&$0.hasLoggedLoss, with: true) }) {
       logger.error(

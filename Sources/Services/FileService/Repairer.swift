@@ -224,10 +224,6 @@ struct Repairer: Sendable {
       await chunks.remove([after])
       return false
     }
-    do { try await chunks.sync() } catch {
-      await chunks.remove([after])
-      throw FileOperationError(error)
-    }
     guard try await commit(FileStripe(after), replacing: old, of: id.inode) else {
       await chunks.remove([after])
       return false

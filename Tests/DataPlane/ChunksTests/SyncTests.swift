@@ -85,6 +85,40 @@ struct SyncTests {
     #expect(((try? await fixture.store.sync()) == nil) == fails)
   }
 
+  @Test(arguments: [false, true])
+  func `a repair or a new encoding whose sync fails has lost no content`(recodes: Bool) async throws {
+    let files = SimulatedFileSystem()
+    let fixture = try await StoreFixture(files: files)
+    let stripe = try await fixture.write(content(1000), .fourPlusTwo)
+    try await fixture.store.sync()
+    try files.remove(fixture.path(0, of: stripe))
+    files.faults.add(FaultRule(.fail(.inputOutput), on: [.syncFileSystem], at: .call(1)))
+    await #expect(throws: ChunkError.self) {
+      if recodes {
+        _ = try await fixture.store.recode(stripe, version: 2, stripeBytes: 4096)
+      } else {
+        _ = try await fixture.store.repair(stripe)
+      }
+    }
+    try await fixture.store.sync()
+    #expect(fixture.store.syncFailures == 0)
+    #expect(try await fixture.store.read(stripe).content == content(1000))
+  }
+
+  @Test func `a repair between the mounts of two disks does not put synced content in doubt`() async throws {
+    let fixture = try await StoreFixture(disks: 3)
+    let coding = try StripeCoding(dataChunks: 2, parityChunks: 1, stripeBytes: 4096)
+    let stripe = try await fixture.write(content(1000), coding)
+    try await fixture.store.sync()
+    try fixture.files.rename("/disks/3", to: "/away")
+    #expect(try await fixture.store.repair(stripe, replacesOffline: false) == stripe)
+    // The store finds out only now that the other disk is not the one that it has opened.
+    try fixture.files.removeTree("/disks/2")
+    try await fixture.store.initialize(DiskNumber(2))
+    try await fixture.store.sync()
+    #expect(fixture.store.syncFailures == 0 && fixture.store.doubtfulStripes.isEmpty)
+  }
+
   @Test(.enabled(if: SmallDisk.isPossible, "needs root and the right to mount"))
   func `one disk may fail to sync if there is parity`() async throws {
     try await SmallDisk.withMounted(bytes: 8 << 20) { path in

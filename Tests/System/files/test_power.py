@@ -475,6 +475,7 @@ def test_fsync_of_a_remote_mount_fails_after_a_rollback(folder, by_command):
                 os.fsync(file.fileno())
 
 
+@pytest.mark.needs("loop")
 def test_fsync_of_a_remote_mount_fails_once_if_the_log_has_lost_its_changes(folder):
     machine = Machine(folder)
     with machine.node as node, remote_mount(node.start()) as (remote, client):
@@ -485,6 +486,9 @@ def test_fsync_of_a_remote_mount_fails_once_if_the_log_has_lost_its_changes(fold
             write(remote / "spared", b"kept")
             end()
             node.start()
+            if end == node.kill:
+                # Otherwise the next run goes on with it, and may sync the changes that the cut is to lose.
+                node.wait_for_lines("leaked chunks removed")
             assert not fsync_fails(remote / "spared") and not fsync_fails(remote)
         assert "may have lost" not in client.output()
 
