@@ -15,7 +15,7 @@ public struct FilePath: Hashable, Comparable, Sendable {
       self.string = string
       return
     }
-    let parts = string.split(separator: "/", omittingEmptySubsequences: true).joined(separator: "/")
+    let parts = FilePath(unchecked: string).components.joined(separator: "/")
     self.string = utf8.first == UInt8(ascii: "/") ? "/" + parts : parts
   }
 
@@ -28,16 +28,17 @@ public struct FilePath: Hashable, Comparable, Sendable {
     return false
   }
 
-  public var components: [Substring] { string.split(separator: "/") }
+  /// The path is split by bytes, because a slash and a combining mark after it are one `Character`.
+  public var components: [Substring] { string.utf8.split(separator: UInt8(ascii: "/")).map(Substring.init) }
 
   /// The last component; empty for the root.
   public var name: String { components.last.map(String.init) ?? "" }
 
   /// The parent directory: `.` for a single component, the root for the root.
   public var parent: FilePath {
-    guard let slash = string.lastIndex(of: "/") else { return FilePath(unchecked: ".") }
+    guard let slash = string.utf8.lastIndex(of: UInt8(ascii: "/")) else { return FilePath(unchecked: ".") }
     if slash == string.startIndex { return FilePath(unchecked: "/") }
-    return FilePath(unchecked: String(string[..<slash]))
+    return FilePath(unchecked: String(decoding: string.utf8[..<slash], as: UTF8.self))
   }
 
   public func appending(_ name: String) -> FilePath {

@@ -104,7 +104,10 @@ public struct BucketAddress: Hashable, Sendable {
 
   /// Refuses keys that proxies and services resolve to other paths.
   static func isKey(_ key: String) -> Bool {
-    !key.isEmpty && !key.split(separator: "/").contains { $0 == "." || $0 == ".." }
+    !key.isEmpty
+      && !key.utf8.split(separator: UInt8(ascii: "/")).map(Substring.init).contains {
+        $0 == "." || $0 == ".."
+      }
   }
 
   /// The escaped path of an object; nil means the bucket itself.
@@ -112,7 +115,8 @@ public struct BucketAddress: Hashable, Sendable {
     let base = service.target.hasSuffix("/") ? String(service.target.dropLast()) : service.target
     let bucket = isInPath ? "\(base)/\(name)" : base
     guard let key else { return bucket.isEmpty ? "/" : bucket }
-    let parts = key.split(separator: "/", omittingEmptySubsequences: false)
+    let parts = key.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false).map(
+      Substring.init)
     return "\(bucket)/\(parts.map { PercentEncoding.encode(String($0)) }.joined(separator: "/"))"
   }
 
