@@ -95,6 +95,12 @@ public final class HTTPServer: Sendable {
 
   public var statistics: SocketServer.Statistics { server.statistics }
 
+  /// Connects from within the process: see `SocketServer.connect`.
+  public func connect(for client: SocketAddress, on loop: EventLoop) async throws(NetworkError) -> Connection
+  {
+    try await server.connect(for: client, on: loop)
+  }
+
   /// Stops accepting connections, waits for requests in flight, then aborts the remaining connections.
   ///
   /// - Returns: the number of aborted connections.

@@ -30,7 +30,7 @@ final class PeerConnection: @unchecked Sendable {
     loop = socket.loop
     peer = channel.noise.peer
     remoteAddress = socket.peerAddress
-    session = YamuxSession(isDialer: isDialer)
+    session = YamuxSession(isDialer: isDialer, streamsMaximum: options.streamsMaximum)
     self.options = options
     self.channel = channel
     self.socket = socket.breaker

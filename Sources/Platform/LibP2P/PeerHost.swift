@@ -19,6 +19,8 @@ public final class PeerHost: Sendable {
     /// A connection is closed when nothing has arrived on it for this long.
     public var silenceMaximum = Duration.seconds(5)
     public var redialBackoff = Backoff(.milliseconds(100), upTo: .seconds(5))
+    /// The limit on the streams that each side has opened on a connection.
+    public var streamsMaximum = YamuxSession.streamsMaximum
 
     public init() {}
   }

@@ -18,7 +18,7 @@ struct YamuxSession {
   static let initialWindowBytes = 256 << 10
   /// The window that this side grants, which is also the limit on the unread bytes of a stream.
   static let windowBytes = 1 << 20
-  /// The limit on the streams that each side has opened.
+  /// The default limit on the streams that each side has opened.
   static let streamsMaximum = 256
   /// With its header, a frame of this size fills one Noise message.
   static let frameBytesMaximum = NoiseCipher.plaintextBytesMaximum - YamuxHeader.byteCount
@@ -44,13 +44,18 @@ struct YamuxSession {
   /// The dialer has the odd IDs and the listener the even ones. None is used twice.
   private var nextID: UInt64
 
-  init(isDialer: Bool) { nextID = isDialer ? 1 : 2 }
+  private let streamsMaximum: Int
+
+  init(isDialer: Bool, streamsMaximum: Int = YamuxSession.streamsMaximum) {
+    nextID = isDialer ? 1 : 2
+    self.streamsMaximum = streamsMaximum
+  }
 
   // MARK: The application's side
 
   mutating func open() throws(PeerError) -> StreamID {
     guard let id = StreamID(exactly: nextID) else { throw .streamIDsExhausted }
-    guard ownStreamCount < Self.streamsMaximum else { throw .tooManyStreams(maximum: Self.streamsMaximum) }
+    guard ownStreamCount < streamsMaximum else { throw .tooManyStreams(maximum: streamsMaximum) }
     nextID += 2
     ownStreamCount += 1
     add(id, announcing: .syn)
@@ -146,7 +151,7 @@ struct YamuxSession {
       guard id != 0, !isOwn(id), streams[id] == nil else {
         throw .protocolViolation("it has opened a stream with an invalid ID")
       }
-      if streams.count - ownStreamCount < Self.streamsMaximum { add(id, announcing: .ack) }
+      if streams.count - ownStreamCount < streamsMaximum { add(id, announcing: .ack) }
     }
     // Removing the stream keeps its buffer uniquely referenced, so that appending does not copy it.
     guard var stream = streams.removeValue(forKey: id) else {

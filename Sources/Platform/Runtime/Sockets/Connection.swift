@@ -12,9 +12,9 @@ public struct Connection: ~Copyable {
   /// Adopts a connected, non-blocking descriptor. On the loop only.
   init(
     adopting descriptor: Int32, on loop: EventLoop,
-    ready: DescriptorSlot.Readiness = [.read, .write]
+    ready: DescriptorSlot.Readiness = [.read, .write], origin: SocketAddress? = nil
   ) throws(NetworkError) {
-    let stream = try SocketStream(adopting: descriptor, on: loop, ready: ready)
+    let stream = try SocketStream(adopting: descriptor, on: loop, ready: ready, origin: origin)
     reader = ConnectionReader(stream)
     writer = ConnectionWriter(stream)
   }
@@ -102,7 +102,9 @@ public struct Connection: ~Copyable {
   public var localAddress: SocketAddress? { SocketAddress.of(reader.stream.descriptor, getsockname) }
 
   /// The remote address; nil once the connection is broken.
-  public var peerAddress: SocketAddress? { SocketAddress.of(reader.stream.descriptor, getpeername) }
+  public var peerAddress: SocketAddress? {
+    reader.stream.origin ?? SocketAddress.of(reader.stream.descriptor, getpeername)
+  }
 
   /// TCP_NODELAY, set for every TCP connection: writers flush related bytes in one call.
   public func setNoDelay(_ isOn: Bool) throws(NetworkError) {

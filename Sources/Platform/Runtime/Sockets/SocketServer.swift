@@ -159,8 +159,25 @@ public final class SocketServer: Sendable {
     }
   }
 
+  /// Connects to the server from within the process, for a client whose bytes the caller relays. The handler sees the client's
+  /// address, and the limits apply as for any connection. On `loop` only.
+  public func connect(for client: SocketAddress, on loop: EventLoop) async throws(NetworkError) -> Connection
+  {
+    do throws(CancellationError) { try await permits.acquire(on: loop) } catch { throw .cancelled }
+    var admitted = false
+    defer { if !admitted { permits.release() } }
+    if state.withLock({ $0.isDraining }) { throw .draining }
+    var ends: [Int32] = [-1, -1]
+    let type = Int32(SOCK_STREAM.rawValue) | Int32(SOCK_NONBLOCK.rawValue) | Int32(SOCK_CLOEXEC.rawValue)
+    guard socketpair(AF_UNIX, type, 0, &ends) == 0 else { throw .system(.last("socketpair")) }
+    admitted = serve(ends[0], client, isRelayed: true, on: loop)
+    return try Connection(adopting: ends[1], on: loop)
+  }
+
   /// Starts the connection's task; false when the connection was refused.
-  private func serve(_ descriptor: Int32, _ peer: SocketAddress, on loop: EventLoop) -> Bool {
+  private func serve(_ descriptor: Int32, _ peer: SocketAddress, isRelayed: Bool = false, on loop: EventLoop)
+    -> Bool
+  {
     let hasStarted = state.withLock { state in
       if let ip = peer.ip, state.perAddress[ip, default: 0] >= limits.connectionsPerAddressMaximum {
         state.statistics.refused += 1
@@ -169,7 +186,9 @@ public final class SocketServer: Sendable {
       state.nextNumber += 1
       let number = state.nextNumber
       // The task records its descriptor and its end under the lock held here, hence after this.
-      let task = loop.spawnUnlessEnded { await self.handle(descriptor, peer, number, on: loop) }
+      let task = loop.spawnUnlessEnded {
+        await self.handle(descriptor, peer, isRelayed: isRelayed, number, on: loop)
+      }
       guard let task else { return false }
       state.connections[number] = Entry(task: task, loop: loop)
       state.statistics.accepted += 1
@@ -180,10 +199,11 @@ public final class SocketServer: Sendable {
     return hasStarted
   }
 
-  private func handle(_ descriptor: Int32, _ peer: SocketAddress, _ number: UInt64, on loop: EventLoop) async
-  {
+  private func handle(
+    _ descriptor: Int32, _ peer: SocketAddress, isRelayed: Bool, _ number: UInt64, on loop: EventLoop
+  ) async {
     do throws(NetworkError) {
-      let connection = try Connection(adopting: descriptor, on: loop)
+      let connection = try Connection(adopting: descriptor, on: loop, origin: isRelayed ? peer : nil)
       let stream = connection.reader.stream
       loop.core.pointee.descriptors[descriptor].pointee.connectionLimit = permits
       let isDraining = state.withLock { state in

@@ -11,10 +11,16 @@ final class SocketStream: @unchecked Sendable {
   let loop: EventLoop
   let descriptor: Int32
   let generation: UInt32
+  /// The client for which another process relays the connection.
+  let origin: SocketAddress?
 
   /// Adopts a connected, non-blocking descriptor; closes it on failure.
-  init(adopting descriptor: Int32, on loop: EventLoop, ready: DescriptorSlot.Readiness) throws(NetworkError) {
+  init(
+    adopting descriptor: Int32, on loop: EventLoop, ready: DescriptorSlot.Readiness,
+    origin: SocketAddress? = nil
+  ) throws(NetworkError) {
     self.loop = loop
+    self.origin = origin
     self.descriptor = descriptor
     do throws(NetworkError) {
       generation = try loop.registerDescriptor(descriptor, ready: ready)
