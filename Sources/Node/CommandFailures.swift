@@ -93,7 +93,7 @@ extension CommandFailure {
       .conflict, .producerFenced, .sequenceGap, .sequenceTooOld, .offsetOutOfRange, .damaged,
       .record, .malformedFile, .keyRequired:
       .data
-    case .remote: .unavailable
+    case .remote, .notLeader: .unavailable
     case .file(.locked), .overloaded, .cancelled, .notRun, .thread: .temporary
     case .file(let error) where error.number == .accessDenied || error.number == .notPermitted: .permission
     case .notAllowed: .permission

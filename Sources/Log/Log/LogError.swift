@@ -41,6 +41,8 @@ public enum LogError: FileErrorWrapper, Equatable, Sendable {
   case damaged(Corruption)
   /// The log was opened read-only.
   case readOnly(PartitionID)
+  /// The node is part of a cluster, and not its active leader. Nothing was appended.
+  case notLeader
   /// The log is closed or closing.
   case closed
 
@@ -110,6 +112,7 @@ extension LogError: CustomStringConvertible {
     case .damaged(let damage): damage.description
     case .readOnly(let partition): "\(partition) is opened read-only"
     case .closed: "the log is closed"
+    case .notLeader: "this node is not the leader of its cluster; `varve cluster status` shows which node is"
     case .remote(let reason), .notAllowed(let reason): reason
     case .offsetOutOfRange(let partition, let requested, let first, let end):
       "offset \(requested) is out of range for \(partition): first offset \(first), end offset \(end)"

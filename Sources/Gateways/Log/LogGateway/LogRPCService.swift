@@ -252,7 +252,7 @@ extension GRPCStatus {
     case .cancelled: .cancelled
     case .conflict, .producerFenced: .aborted
     case .sequenceGap, .sequenceTooOld, .readOnly: .failedPrecondition
-    case .stopped, .closed, .remote: .unavailable
+    case .stopped, .closed, .notLeader, .remote: .unavailable
     case .offsetOutOfRange: .outOfRange
     case .damaged, .record, .malformedFile: .dataLoss
     case .file, .thread: .internal

@@ -59,7 +59,8 @@ struct AppendQueue: ~Copyable {
   private var isClosing = false
   private(set) var nextOffset: Int64
   private(set) var producers: ProducerTable
-  let leaderEpoch: Int32
+  /// Nil while another node leads, or none.
+  var leaderEpoch: Int32?
 
   private(set) var arena: BatchArena
   private var durableWaiters: ContiguousArray<DurableWaiter> = []
@@ -81,6 +82,11 @@ struct AppendQueue: ~Copyable {
     /// Resumed once the writer no longer uses the partition's files.
     var retire: Waiter<Void>?
     var settings: TopicSettings?
+    /// The offset up to which the other nodes have the records.
+    var commit: Int64 = 0
+    /// Fails the callers that wait for the other nodes.
+    var resign = false
+    var replica: (operation: ReplicaOperation, waiter: Waiter<LogError?>)?
   }
   private var writerRequests = WriterRequests()
 
@@ -96,7 +102,7 @@ struct AppendQueue: ~Copyable {
 
   init(
     _ partition: PartitionID, settings: TopicSettings, nextOffset: Int64, producers: ProducerTable,
-    leaderEpoch: Int32
+    leaderEpoch: Int32?
   ) {
     self.partition = partition
     self.settings = settings
@@ -129,6 +135,7 @@ struct AppendQueue: ~Copyable {
     waitsForSync: Bool = true, onWritten: (@Sendable () -> Void)? = nil, wall: Int64, now: MonotonicInstant
   ) -> AppendResult {
     if case .refusing(let error) = status { return .refused(error) }
+    guard let leaderEpoch else { return .refused(.notLeader) }
     if records.isEmpty { return .refused(.noRecords) }
     if settings.cleanup.compacts && records.contains(where: { $0.key == nil }) {
       return .refused(.keyRequired(partition))
@@ -173,6 +180,7 @@ struct AppendQueue: ~Copyable {
     _ admitted: AdmittedBatch, completion: AppendCompletion, now: MonotonicInstant
   ) -> AppendResult {
     if case .refusing(let error) = status { return .refused(error) }
+    guard let leaderEpoch else { return .refused(.notLeader) }
     if !admitted.keyless.isEmpty { return .refused(.keyRequired(partition)) }
     let header = admitted.batch.header
     let count = Int(header.lastOffsetDelta) + 1
@@ -237,6 +245,7 @@ struct AppendQueue: ~Copyable {
   /// Waits until everything queued so far is durable.
   mutating func barrier(_ waiter: AppendCompletion, now: MonotonicInstant) -> AppendResult {
     if case .refusing(let error) = status { return .refused(error) }
+    if leaderEpoch == nil { return .refused(.notLeader) }
     return accept(AppendReceipt(first: LogOffset(nextOffset), count: 0), waiter, now)
   }
 
@@ -342,6 +351,12 @@ struct AppendQueue: ~Copyable {
     status = .refusing(error)
     var empty = BatchArena(capacity: BatchArena.idleCapacity)
     return take(&empty)
+  }
+
+  /// Records batches that a follower has written, so that it can continue as leader.
+  mutating func noteCopied(_ headers: ContiguousArray<RecordBatchHeader>, nextOffset: Int64) {
+    for header in headers { producers.note(header) }
+    self.nextOffset = nextOffset
   }
 
   /// Continues after the partition was reopened.

@@ -8,27 +8,34 @@ import Runtime
 ///
 /// Group commit: one write and one sync serve all appends that arrived during the previous ones. Confined to
 /// one thread at a time, the one that opens the partition and then its writer thread.
+///
+/// A record is written, then synced, then committed. Outside a cluster the last two are one step.
 final class PartitionWriter {
   let partition: PartitionID
-  private let directory: SegmentDirectory
-  private let queue: LockedValue<AppendQueue>
-  private let table: SegmentTable
+  let directory: SegmentDirectory
+  let queue: LockedValue<AppendQueue>
+  let table: SegmentTable
   private let shared: EventLogDependencies
   private let metrics: PartitionMetrics
   private let preallocator: SegmentPreallocator
 
-  private var segment: SegmentWriter?
-  private var durableEndFile: HighWatermark?
+  var segment: SegmentWriter?
+  var durableEndFile: HighWatermark?
   private var producers: ProducerTable
-  private var spare = BatchArena(capacity: BatchArena.idleCapacity)
+  var spare = BatchArena(capacity: BatchArena.idleCapacity)
   private var compressor = BatchCompressor()
-  private var settings: TopicSettings
+  var settings: TopicSettings
   /// True if the marker of a clean shutdown exists.
   private var hasMarker: Bool
-  private var writtenEnd: Int64
-  private var highWatermark: Int64
-  /// Aborted transactions whose end markers are written, but not durable yet.
-  private var newlyAborted: ContiguousArray<AbortedTransaction> = []
+  private(set) var writtenEnd: Int64
+  private var syncedEnd: Int64
+  private(set) var highWatermark: Int64
+  let isReplicated: Bool
+  /// The offset up to which the other nodes allow commits; unlimited outside a cluster.
+  var commitLimit: Int64
+  /// Callers whose records are written, and wait for the other nodes.
+  var uncommittedWaiters: ContiguousArray<DurableWaiter> = []
+  private var uncommittedEnds: [TransactionEnd]
   /// Callers whose records could not be written.
   private var failedWaiters: ContiguousArray<DurableWaiter> = []
   private var unsyncedBytes = 0
@@ -39,6 +46,8 @@ final class PartitionWriter {
   private var segmentSince: Int64?
   /// True if nothing was written since the last maintenance.
   private var isIdle = true
+  /// True while the queue is held back, until the active segment is committed and can be sealed.
+  private var isRollDue = false
 
   init(
     _ recovered: RecoveredPartition, directory: SegmentDirectory, settings: TopicSettings,
@@ -57,8 +66,10 @@ final class PartitionWriter {
     segment = recovered.writer
     producers = recovered.producers
     hasMarker = recovered.hasMarker
-    writtenEnd = recovered.end
-    highWatermark = recovered.end
+    (writtenEnd, syncedEnd, highWatermark) = (recovered.end, recovered.end, recovered.highWatermark)
+    uncommittedEnds = recovered.uncommittedEnds
+    isReplicated = shared.replica != nil
+    commitLimit = isReplicated ? highWatermark : .max
   }
 
   /// Runs one write cycle. Returns the next deadline, or nil to sleep until notified.
@@ -71,14 +82,21 @@ final class PartitionWriter {
       segment = nil
       durableEndFile = nil
       hasClosed = true
+      failUncommitted(with: .unknownTopic(partition.topic))
       waiter.resume()
     }
+    if requests.resign { failUncommitted(with: .closed) }
     if requests.reopen { reopen() }
     requests.afterReopening?.resume()
     if let settings = requests.settings { self.settings = settings }
+    if let (operation, waiter) = requests.replica { waiter.resume(returning: perform(operation)) }
     guard segment != nil else { return nil }
     do throws(FileError) {
-      if requests.seal, let segment, segment.bytes > 0 { try roll(to: writtenEnd) }
+      if requests.commit > commitLimit {
+        commitLimit = requests.commit
+        try commit()
+      }
+      if requests.seal || isRollDue { try rollOnceCommitted() }
       if requests.roll {
         try rollIfOld()
         if isIdle { try syncAndCloseFiles() }
@@ -104,10 +122,20 @@ final class PartitionWriter {
 
   private func writeAndAcknowledge(_ now: MonotonicInstant) throws(FileError) {
     assert(spare.isEmpty, "the records of the last cycle were written or dropped")
-    var pending = queue.withLock { $0.take(&spare) }
+    if isRollDue { return }
+    guard var pending = isReplicated ? try takeUnlessRollWaits() : queue.withLock({ $0.take(&spare) }) else {
+      return
+    }
     // The queue has capacity from here on.
     for waiter in pending.capacityWaiters { waiter.waiter.resume(returning: .capacityAvailable) }
     pending.capacityWaiters.removeAll()
+    if isReplicated {
+      // A record that is only in the file may be taken back by a failover, so no caller hears of it earlier.
+      uncommittedWaiters += pending.durableWaiters
+      try write(preallocating: !pending.durableWaiters.isEmpty)
+      if !pending.durableWaiters.isEmpty || isFlushDue(now) { try sync() }
+      return acknowledgeCommitted()
+    }
     do throws(FileError) {
       let needsSync = pending.durableWaiters.contains(where: \.waitsForSync)
       try write(preallocating: needsSync)
@@ -136,7 +164,7 @@ final class PartitionWriter {
     }
   }
 
-  private func acknowledge(_ waiters: ContiguousArray<DurableWaiter>) {
+  func acknowledge(_ waiters: ContiguousArray<DurableWaiter>) {
     if waiters.isEmpty { return }
     assert(
       waiters.allSatisfy { $0.receipt.next.value <= highWatermark }, "only durable records are acknowledged")
@@ -151,26 +179,37 @@ final class PartitionWriter {
   /// Preallocation makes the next syncs cheaper, which matters only if a caller waits for them.
   private func write(preallocating: Bool) throws(FileError) {
     if spare.isEmpty { return }
-    isIdle = false
-    try removeMarker()
-    // If descriptors are lacking, the append must fail before its records are durable.
-    try openDurableEndFile()
+    try prepareToWrite()
     let sealed = compressor.seal(&spare, compression: settings.compression)
     // Recovery would take a gap or an overlap for damage, and refuse the records from there on.
     precondition(sealed.batches[0].baseOffset == writtenEnd, "the queue continues where the segment ends")
     assert(
       zip(sealed.batches, sealed.batches.dropFirst()).allSatisfy { $0.nextOffset == $1.baseOffset },
       "queued batches have consecutive offsets")
+    if isReplicated { try noteEpoch(of: sealed.batches[0]) }
     var from = 0
     while from < sealed.batches.count {
-      let range = try nextRun(sealed.batches, from: from)
-      try write(sealed, range, preallocating: preallocating)
+      let range = isReplicated ? sealed.batches.indices : try nextRun(sealed.batches, from: from)
+      try write(sealed.batches[range], sealed.bytes(of: range), preallocating: preallocating)
       from = range.upperBound
     }
-    writtenEnd = sealed.batches[sealed.batches.count - 1].nextOffset
-    if let segment { table.recordWritten(end: writtenEnd, bytes: segment.bytes) }
-    if unsyncedSince == nil { unsyncedSince = shared.time.monotonic }
+    recordWritten(end: sealed.batches[sealed.batches.count - 1].nextOffset)
     spare.clear()
+  }
+
+  func prepareToWrite() throws(FileError) {
+    isIdle = false
+    try removeMarker()
+    // If descriptors are lacking, the append must fail before its records are durable.
+    try openDurableEndFile()
+  }
+
+  func recordWritten(end: Int64) {
+    writtenEnd = end
+    if let segment { table.recordWritten(end: end, bytes: segment.bytes) }
+    if unsyncedSince == nil { unsyncedSince = shared.time.monotonic }
+    // The leader sends the records while it syncs them.
+    shared.replica?.noteProgress(of: partition)
   }
 
   /// The marker must not outlive the state that it describes.
@@ -202,12 +241,10 @@ final class PartitionWriter {
     return from..<(from + 1)
   }
 
-  private func write(
-    _ sealed: BatchCompressor.Sealed, _ run: Range<Int>, preallocating: Bool
+  func write(
+    _ headers: ArraySlice<RecordBatchHeader>, _ bytes: UnsafeRawBufferPointer, preallocating: Bool
   ) throws(FileError) {
     guard let segment else { return }
-    let headers = sealed.batches[run]
-    let bytes = sealed.bytes(of: run)
     if segmentSince == nil { segmentSince = shared.time.wall.milliseconds }
     let preallocationBytes = preallocating ? preallocationBytes(segment, adding: bytes.count) : 0
     do throws(FileError) {
@@ -222,7 +259,7 @@ final class PartitionWriter {
     for header in headers {
       if header.attributes.isControl {
         let batch = UnsafeRawBufferPointer(rebasing: bytes[position..<position + header.totalBytes])
-        if let aborted = producers.abortedTransaction(endedBy: header, batch) { newlyAborted.append(aborted) }
+        if let end = producers.transactionEnd(at: header, batch) { uncommittedEnds.append(end) }
       }
       position += header.totalBytes
       producers.note(header)
@@ -252,7 +289,7 @@ final class PartitionWriter {
 
   // MARK: Syncing
 
-  private func sync() throws(FileError) {
+  func sync() throws(FileError) {
     guard let segment else { return }
     if segment.isDirty {
       let before = shared.time.monotonic
@@ -260,23 +297,33 @@ final class PartitionWriter {
       lastSync = shared.time.monotonic.since(before)
       metrics.syncSeconds.observe(lastSync)
     }
-    try recordDurable()
+    try recordSynced()
   }
 
-  private func recordDurable() throws(FileError) {
-    unsyncedBytes = 0
-    unsyncedSince = nil
-    if highWatermark == writtenEnd { return }
-    // Readers act on everything before the high watermark, and recovery may truncate everything after it.
-    precondition(highWatermark < writtenEnd, "the high watermark never moves back")
+  private func recordSynced() throws(FileError) {
     precondition(segment?.isDirty != true, "records are synced before the high watermark passes them")
-    highWatermark = writtenEnd
+    (unsyncedBytes, unsyncedSince, syncedEnd) = (0, nil, writtenEnd)
+    try commit()
+  }
+
+  /// Raises the high watermark as far as the records are synced here and on the other nodes.
+  private func commit() throws(FileError) {
+    let end = min(syncedEnd, commitLimit)
+    if highWatermark == end { return }
+    // Readers act on everything before the high watermark, and recovery may truncate everything after it.
+    precondition(highWatermark < end, "the high watermark never moves back")
+    highWatermark = end
     try openDurableEndFile()
-    try durableEndFile?.write(highWatermark)
+    try durableEndFile?.write(end)
+    let ended = uncommittedEnds.prefix { $0.marker < end }
+    uncommittedEnds.removeFirst(ended.count)
     let woken = table.recordDurable(
-      end: highWatermark, firstOpenTransaction: producers.openTransactions.values.min(), newlyAborted)
-    newlyAborted.removeAll()
+      end: end, firstOpenTransaction: producers.firstOpenTransaction(despite: uncommittedEnds),
+      ended.compactMap(\.aborted))
+    // A caller that is acknowledged may read on a follower next, whose barrier must find this commit.
+    shared.replica?.noteProgress(of: partition)
     EventLoop.coalescingWakeups { for notification in woken { notification.send() } }
+    acknowledgeCommitted()
   }
 
   private func isFlushDue(_ now: MonotonicInstant) -> Bool {
@@ -318,21 +365,22 @@ final class PartitionWriter {
   // MARK: Rolling
 
   /// Seals the active segment and begins the next one at `base`.
-  private func roll(to base: Int64) throws(FileError) {
+  func roll(to base: Int64) throws(FileError) {
     guard let old = segment else { return }
     // A segment is named after its base, so the new file would replace the old one.
     precondition(base > old.base, "a segment begins after the one before it")
     assert(base >= writtenEnd, "a sealed segment keeps all records that were written to it")
+    precondition(base <= commitLimit, "only committed records are sealed")
     try removeMarker()
     try old.close()
     segment = nil
     writtenEnd = base
-    try recordDurable()
+    try recordSynced()
     try table.storeAbortedTransactions(since: old.base)
     try ProducerSnapshots(directory: directory).write(producers, at: base)
     let new = try SegmentWriter.begin(directory, base: base, preallocated: preallocator.take())
     segment = new
-    segmentSince = nil
+    (segmentSince, isRollDue) = (nil, false)
     table.recordRoll(to: new.index, sealedBytes: old.bytes)
     shared.logger.debug(
       "segment rolled", ["partition": .string(partition.description), "base": .int(Int(base))])
@@ -343,14 +391,20 @@ final class PartitionWriter {
     let since = segmentSince ?? segment.index.latestTimestamp ?? 0
     // Producers choose the timestamps, so they are only compared: a difference could overflow.
     if since <= shared.time.wall.milliseconds - settings.segmentAge.boundedMilliseconds {
-      try roll(to: writtenEnd)
+      try rollOnceCommitted()
     }
+  }
+
+  private func rollOnceCommitted() throws(FileError) {
+    guard let segment, segment.bytes > 0 else { return }
+    // A follower cannot hold back its leader. It rolls when the leader does.
+    if try !rollIfCommitted() { isRollDue = queue.withLock { $0.leaderEpoch != nil } }
   }
 
   // MARK: Failure, reopening and closing
 
   /// Stops the partition: nothing is acknowledged after a failed write or sync.
-  private func fail(_ error: FileError) {
+  func fail(_ error: FileError) {
     // Released files are closed. Errors of that are irrelevant, because recovery checks the files.
     segment = nil
     durableEndFile = nil
@@ -360,6 +414,8 @@ final class PartitionWriter {
     for waiter in failedWaiters { waiter.completion.resume(returning: .failed(failure)) }
     failedWaiters = []
     pending.fail(with: failure)
+    failUncommitted(with: failure)
+    shared.replica?.noteProgress(of: partition)
     shared.logger.error(
       "partition stopped after a write error",
       ["partition": .string(partition.description), "cause": .error(error)])
@@ -368,29 +424,11 @@ final class PartitionWriter {
   /// Truncates records that are not durable and accepts appends again.
   private func reopen() {
     guard segment == nil, !hasClosed else { return }
-    table.recordTruncation()
-    // The high watermark of a partition that was never open is unknown.
-    let recovery = PartitionRecovery(
-      directory: directory, settings: settings, logger: shared.logger,
-      cutAt: table.failure == nil ? highWatermark : nil)
+    // Followers may have the records that would be truncated, and must not get others for their offsets in this epoch.
+    if isReplicated && queue.withLock({ $0.leaderEpoch != nil }) { return }
     do throws(LogError) {
-      let recovered = try recovery.run()
-      if let damage = recovered.damage {
-        queue.withLock { $0.status = .refusing(.damaged(damage)) }
-        return
-      }
-      assert(spare.isEmpty, "the records of a failed write were dropped")
-      segment = recovered.writer
-      producers = recovered.producers
-      hasMarker = recovered.hasMarker
-      writtenEnd = recovered.end
-      highWatermark = recovered.end
-      newlyAborted.removeAll()
-      unsyncedBytes = 0
-      unsyncedSince = nil
-      segmentSince = nil
-      table.recordReopened(recovered)
-      queue.withLock { $0.reopen(nextOffset: recovered.end, producers: recovered.producers) }
+      // The end of a partition that was never open is unknown.
+      try recover(cutAt: table.failure == nil ? syncedEnd : nil, committed: highWatermark)
       shared.logger.info("partition reopened", ["partition": .string(partition.description)])
     } catch {
       shared.logger.warning(
@@ -399,13 +437,42 @@ final class PartitionWriter {
     }
   }
 
+  /// Opens the files again, and continues with what recovery finds.
+  func recover(cutAt: Int64?, committed: Int64) throws(LogError) {
+    table.recordTruncation()
+    let recovered = try PartitionRecovery(
+      directory: directory, settings: settings, logger: shared.logger, cutAt: cutAt,
+      committed: isReplicated ? committed : nil
+    ).run()
+    if let damage = recovered.damage {
+      queue.withLock { $0.status = .refusing(.damaged(damage)) }
+      throw .damaged(damage)
+    }
+    assert(spare.isEmpty, "the records of a failed write were dropped")
+    segment = recovered.writer
+    producers = recovered.producers
+    hasMarker = recovered.hasMarker
+    (writtenEnd, syncedEnd, highWatermark) = (recovered.end, recovered.end, recovered.highWatermark)
+    if isReplicated { commitLimit = highWatermark }
+    uncommittedEnds = recovered.uncommittedEnds
+    unsyncedBytes = 0
+    unsyncedSince = nil
+    segmentSince = nil
+    table.recordReopened(recovered)
+    queue.withLock { $0.reopen(nextOffset: recovered.end, producers: recovered.producers) }
+  }
+
   private var hasClosed = false
 
   /// Writes queued records, writes the marker and closes the files. The queue already refuses appends.
   func close(writesMarker: Bool) throws(LogError) {
     hasClosed = true
     do throws(FileError) {
-      defer { durableEndFile = nil }
+      defer {
+        durableEndFile = nil
+        failUncommitted(with: .closed)
+        queue.withLock { $0.takeWriterRequests() }.replica?.waiter.resume(returning: .closed)
+      }
       guard segment != nil else { return }
       try writeAndAcknowledge(shared.time.monotonic)
       try sync()
@@ -413,9 +480,8 @@ final class PartitionWriter {
       segment = nil
       // Nothing has changed since the marker was written.
       if hasMarker { return }
-      guard writesMarker else { return try last.closeFile() }
-      // The next start believes the marker without reading the segment.
-      precondition(highWatermark == writtenEnd, "a clean shutdown leaves no record that is not durable")
+      // The next start believes the marker without reading the segment, and takes all records for committed.
+      guard writesMarker && highWatermark == writtenEnd else { return try last.closeFile() }
       try last.close()
       try table.storeAbortedTransactions(since: last.base)
       try ProducerSnapshots(directory: directory).write(producers, at: highWatermark)
@@ -428,89 +494,5 @@ final class PartitionWriter {
       fail(error)
       throw .stopped(partition, cause: error)
     }
-  }
-}
-
-/// Acknowledges callers whose records have become durable.
-///
-/// Resuming a caller costs about as much as writing for it. The writer thread therefore hands each event loop
-/// the callers that run on it, and starts the next write while the loops resume them.
-struct DurabilityAcknowledgements {
-  private let waiters: ContiguousArray<DurableWaiter>
-  private let now: MonotonicInstant
-  private let seconds: Histogram
-
-  /// - Parameters:
-  ///   - now: the time at which the records became durable.
-  ///   - seconds: the histogram of append durations.
-  init(_ waiters: ContiguousArray<DurableWaiter>, at now: MonotonicInstant, seconds: Histogram) {
-    self.waiters = waiters
-    self.now = now
-    self.seconds = seconds
-  }
-
-  /// Callers on no event loop are resumed here.
-  func send() {
-    var groups: ContiguousArray<(loop: EventLoop, waiters: ContiguousArray<DurableWaiter>)> = []
-    EventLoop.coalescingWakeups {
-      for waiter in waiters {
-        guard let loop = waiter.loop else {
-          Self.resume(waiter, now, seconds)
-          continue
-        }
-        if let index = groups.firstIndex(where: { $0.loop === loop }) {
-          groups[index].waiters.append(waiter)
-        } else {
-          groups.append((loop, [waiter]))
-        }
-      }
-      for (loop, waiters) in groups {
-        let (now, seconds) = (now, seconds)
-        let isTaken = loop.post { _ in for waiter in waiters { Self.resume(waiter, now, seconds) } }
-        precondition(isTaken, "an event loop outlives its tasks")
-      }
-    }
-  }
-
-  private static func resume(_ waiter: DurableWaiter, _ now: MonotonicInstant, _ seconds: Histogram) {
-    seconds.observe(now.since(waiter.since))
-    waiter.completion.resume(returning: .appended(waiter.receipt))
-  }
-}
-
-/// An adaptive group-commit delay like PostgreSQL's `commit_delay`, without a clock of its own.
-///
-/// Callers that are acknowledged together usually append again at once. Without a delay, callers that queued
-/// during their sync are committed without them, and from then on two halves alternate: twice as many syncs,
-/// and each caller waits for two.
-struct GroupCommitDelay {
-  /// Upper limit, however long a sync takes.
-  static let maximum = Duration.microseconds(200)
-  /// The delay is halved at most this often, so that it remains long enough to detect returning callers.
-  static let halvingsMaximum = 3
-
-  /// Expected callers of the next batch, and the time until which it is delayed for them.
-  private var pending: (callers: Int, deadline: MonotonicInstant)?
-  private var halvings = 0
-
-  /// Starts a delay after a commit.
-  ///
-  /// - Parameters:
-  ///   - acknowledged: acknowledged callers, which may all append again.
-  ///   - queued: number of others that wait for the next batch.
-  ///   - syncTime: duration of the last sync, which is what a caller that misses the next batch loses.
-  mutating func noteCommit(acknowledged: Int, queued: Int, syncTime: Duration, at now: MonotonicInstant) {
-    pending = (acknowledged + queued, now.advanced(by: min(syncTime, Self.maximum) / (1 << halvings)))
-  }
-
-  /// True while the next batch is to be delayed. After that the next delay is half as long if callers did not
-  /// return, and up to twice as long if all did.
-  mutating func isPending(queued: Int, now: MonotonicInstant) -> Bool {
-    guard let (callers, deadline) = pending else { return false }
-    let haveReturned = queued >= callers
-    if !haveReturned && now < deadline { return true }
-    halvings = haveReturned ? max(halvings - 1, 0) : min(halvings + 1, Self.halvingsMaximum)
-    pending = nil
-    return false
   }
 }

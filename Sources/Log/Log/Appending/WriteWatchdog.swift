@@ -2,6 +2,11 @@ import Disk
 import Observability
 import Runtime
 
+extension EventLog {
+  /// For each writer thread a number that stays the same while it is in one write or sync; nil if it is idle.
+  public var writerSteps: [UInt64?] { shared.writers.map(\.currentStep) }
+}
+
 /// Notices a write or a sync that does not return, as on a frozen file system or a disk that has gone away.
 ///
 /// No error comes in that case, and the writer thread cannot report it. The threads only count their steps, and the watchdog looks
@@ -37,8 +42,8 @@ public final class WriteWatchdog: Sendable {
   public func check() -> Duration? {
     let (shared, now) = (log.shared, log.shared.time.monotonic)
     let (stall, wasStalled) = state.withLock { state in
-      state.observations = zip(shared.writers, state.observations).map { writer, last in
-        guard let step = writer.currentStep else { return nil }
+      state.observations = zip(log.writerSteps, state.observations).map { step, last in
+        guard let step else { return nil }
         guard var last, last.step == step else { return Observation(step: step, since: now) }
         last.checks += 1
         return last

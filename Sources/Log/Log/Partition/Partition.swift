@@ -17,6 +17,8 @@ public final class Partition: Sendable {
   let hasLateAppend = Atomic<Bool>(false)
   /// The damage that the scrubber has found, by the base offset of the segment.
   let scrubFindings = LockedValue<[Int64: LogError]>([:])
+  /// The positions of the followers that are connected, by their cursors.
+  let followerPositions = LockedValue<[ObjectIdentifier: Int64]>([:])
   private let thread: WriterThread
   private let preallocator: SegmentPreallocator
   /// Used by the thread that opens the partition, then by its writer thread, and after that has ended by the
@@ -42,11 +44,14 @@ public final class Partition: Sendable {
     id = directory.partition
     self.shared = shared
     self.thread = thread
-    let recovery = PartitionRecovery(directory: directory, settings: settings, logger: shared.logger)
+    // Only committed records of the topic list are applied.
+    let committed = shared.replica?.record.withLock { directory.partition.topic.isInternal ? $0.applied : 0 }
+    let recovery = PartitionRecovery(
+      directory: directory, settings: settings, logger: shared.logger, committed: committed)
     let recovered = isRequired ? try recovery.run() : recovery.runOrStop()
     var queue = AppendQueue(
       directory.partition, settings: settings, nextOffset: recovered.end, producers: recovered.producers,
-      leaderEpoch: 0)
+      leaderEpoch: shared.replica == nil ? 0 : nil)
     if let damage = recovered.damage { queue.status = .refusing(.damaged(damage)) }
     if let failure = recovered.failure { queue.status = .refusing(failure) }
     self.queue = LockedValue(queue)
@@ -54,9 +59,13 @@ public final class Partition: Sendable {
     table = SegmentTable(
       directory, settings: settings, segments: recovered.segments, active: recovered.writer?.index,
       first: recovered.first, end: recovered.end,
-      firstOpenTransaction: recovered.producers.openTransactions.values.min(), aborted: recovered.aborted,
+      firstOpenTransaction: recovered.firstOpenTransaction, aborted: recovered.aborted,
       damage: recovered.damage, failure: recovered.failure, readerFiles: shared.readerFiles,
-      onDamage: { damaged.note($0) })
+      highWatermark: recovered.highWatermark, history: recovered.history,
+      onDamage: { [replica = shared.replica] in
+        damaged.note($0)
+        replica?.noteProgress(of: $0.partition)
+      })
     metrics = shared.metrics.partitionMetrics(for: directory.partition.topic)
     preallocator = SegmentPreallocator(scheduler: shared.scheduler, time: shared.time, logger: shared.logger)
     writer = ThreadConfined(

@@ -50,9 +50,9 @@ public struct PartitionMetadata: Equatable, Sendable {
 
 /// The epochs of a partition's leaders, oldest first: `leader-epoch-checkpoint` in Kafka's text format,
 /// version 0.
-public struct LeaderEpochCheckpoint: Equatable, Sendable {
+public struct LeaderEpochCheckpoint: Hashable, Sendable {
   /// The epoch of one leader.
-  public struct Entry: Equatable, Sendable {
+  public struct Entry: Hashable, Sendable {
     public var epoch: Int32
     /// The offset of the first record appended in the epoch.
     public var startOffset: Int64

@@ -123,6 +123,19 @@ struct ProducerTable {
       lastStableOffset: others ?? header.nextOffset)
   }
 
+  /// The end of the transaction that a control batch ends; nil if none is open.
+  func transactionEnd(at header: RecordBatchHeader, _ batch: UnsafeRawBufferPointer) -> TransactionEnd? {
+    openTransactions[header.producerID].map {
+      TransactionEnd(
+        first: $0, marker: header.lastOffset, aborted: abortedTransaction(endedBy: header, batch))
+    }
+  }
+
+  /// The first offset of the oldest transaction that is open for readers, who do not know of uncommitted ends.
+  func firstOpenTransaction(despite uncommitted: [TransactionEnd]) -> Int64? {
+    uncommitted.reduce(openTransactions.values.min()) { min($0 ?? .max, $1.first) }
+  }
+
   /// Adds to a sequence number, which has 31 bits.
   static func sequence(_ sequence: Int32, plus count: Int) -> Int32 {
     Int32(truncatingIfNeeded: (Int64(sequence) + Int64(count)) & Int64(Int32.max))

@@ -24,8 +24,8 @@ public struct BatchReader: Sendable {
   /// may be before the requested offset.
   public private(set) var nextOffset: LogOffset
 
-  /// The source's truncation count when it was last checked. Relevant only to readers of records that are not
-  /// durable.
+  /// The source's truncation count when it was last checked. Readers of durable records check it only after an error, because
+  /// only the reset of a follower's partition concerns them.
   private var truncations: Int
   private var segment: OpenSegment?
   private var block = ByteBuffer()
@@ -65,7 +65,7 @@ public struct BatchReader: Sendable {
   /// appended meanwhile.
   public mutating func next() throws(LogError) -> RecordBatch? {
     while true {
-      if wasTruncated { try restart() }
+      if options.isolation == .written && wasTruncated { try restart() }
       if nextOffset >= knownEnd {
         knownEnd = try source.extent(options.isolation).end
         if nextOffset >= knownEnd { return nil }
@@ -77,8 +77,9 @@ public struct BatchReader: Sendable {
       do throws(LogError) {
         found = try readBatch()
       } catch {
-        if wasTruncated { continue }
-        throw error
+        guard wasTruncated else { throw error }
+        try restart()
+        continue
       }
       guard let batch = found else {
         // The file was closed, and is opened again at the next offset.
@@ -139,9 +140,7 @@ public struct BatchReader: Sendable {
   // MARK: Truncation
 
   /// True if data that this reader may have buffered was truncated.
-  private var wasTruncated: Bool {
-    options.isolation == .written && truncations != source.truncations
-  }
+  private var wasTruncated: Bool { truncations != source.truncations }
 
   /// Discards the buffer. Records that were returned already cannot be revoked.
   private mutating func restart() throws(LogError) {
@@ -379,7 +378,9 @@ public struct BatchReader: Sendable {
   /// Fills the block up to `count` bytes; false if the file has fewer, or was closed, which resets `segment`.
   private mutating func makeReadable(_ count: Int, in segment: OpenSegment) throws(LogError) -> Bool {
     if block.count >= count { return true }
-    let blockBytes = max(count, options.blockBytes)
+    // Near the end of the active segment, most of a whole block would be preallocated zeros.
+    let written = segment.info.bytes == nil ? source.activeBytes(of: segment.info.base) : nil
+    let blockBytes = max(count, min(options.blockBytes, (written ?? .max) - position))
     let readable = min(blockBytes, (segment.info.bytes ?? .max) - position)
     if readable < count { return false }
     guard let file = segment.file.use() else {

@@ -30,6 +30,8 @@ protocol BatchSource: Sendable {
   func damage(inSegment base: Int64) -> Corruption?
   /// The limit on the files that readers keep open; nil for none.
   var readerFiles: ReaderFiles? { get }
+  /// The bytes of batches in the active segment, if that begins at `base` and this process writes it.
+  func activeBytes(of base: Int64) -> Int?
   /// True once the topic is deleted. The directory may then belong to a new topic of the same name.
   var isRetired: Bool { get }
 }
@@ -38,6 +40,8 @@ extension BatchSource {
   var truncations: Int { 0 }
   var readerFiles: ReaderFiles? { nil }
   var isRetired: Bool { false }
+
+  func activeBytes(of base: Int64) -> Int? { nil }
 
   var failure: LogError? { nil }
 

@@ -51,7 +51,7 @@ public struct LogSubscription: Sendable {
   }
 
   /// Reads at once if the data is cached, otherwise on the blocking pool.
-  private mutating func read<Output: Sendable>(
+  mutating func read<Output: Sendable>(
     _ body: @escaping @Sendable (inout BatchReader) throws(LogError) -> Output
   ) async throws(LogError) -> Output {
     if reader.canReadInline(partition.table) { return try body(&reader) }

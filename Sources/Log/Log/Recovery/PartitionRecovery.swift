@@ -19,6 +19,21 @@ struct RecoveredPartition {
   var hasMarker: Bool
   /// The error that ended the recovery. Nothing is known about the records then.
   var failure: LogError?
+  /// Set if the records from this offset on are not known to be committed.
+  var committedEnd: Int64?
+  /// The ends of transactions from the high watermark on.
+  var uncommittedEnds: [TransactionEnd] = []
+  var history = ReplicaHistory()
+
+  var highWatermark: Int64 { committedEnd ?? end }
+  var firstOpenTransaction: Int64? { producers.firstOpenTransaction(despite: uncommittedEnds) }
+}
+
+/// The facts about a partition's past that a follower cannot learn from its batches.
+struct ReplicaHistory {
+  var epochs = LeaderEpochCheckpoint()
+  var deletedBefore: Int64 = 0
+  var purgedEnd: Int64 = 0
 }
 
 /// Opens a partition's directory for writing.
@@ -33,6 +48,8 @@ struct PartitionRecovery {
   /// Records at or after this offset are truncated even if they are valid: the sync that should have made
   /// them durable failed, and they were never acknowledged. Nil when a new process opens the partition.
   var cutAt: Int64?
+  /// An offset before which the records are known to be committed. Nil outside a cluster, where all synced records are.
+  var committed: Int64?
 
   private var files: any FileSystem { directory.files }
 
@@ -47,11 +64,13 @@ struct PartitionRecovery {
   private func recover() throws(FileError) -> RecoveredPartition {
     let removed = try files.removeTemporaryFiles(in: directory.path)
     if removed > 0 { logger.info("temporary files removed", ["partition": name, "files": .int(removed)]) }
+    try PartitionReset.finish(in: directory)
     try InterruptedCompactions(directory: directory).finish()
     let segments = try listSegments()
     // Read after the listing, because retention may still be running when a partition is reopened.
     let manifest = try PartitionManifest.read(directory)
     var recovered = try open(segments, manifest)
+    try holdBackUncommitted(in: &recovered)
     try confirmAbortedTransactions(of: &recovered, manifest)
     if recovered.failure != nil { return recovered }
     try hideDeletedRecords(in: &recovered)
@@ -63,7 +82,7 @@ struct PartitionRecovery {
     assert(recovered.damage == nil, "a damaged partition has no writer")
     assert(recovered.first <= recovered.end && writer.base <= recovered.end, "the end is in the last segment")
     // From the first append on, other processes read up to the published high watermark.
-    try HighWatermark.publish(recovered.end, directory)
+    try HighWatermark.publish(recovered.highWatermark, directory)
     try writer.closeFile()
     do throws(FileError) { try storeDerivedFiles(of: recovered, manifest) } catch {
       // The next start finds them as wrong as this one did.
@@ -71,6 +90,28 @@ struct PartitionRecovery {
       logger.warning("storing the manifest failed", ["partition": name, "cause": .error(error)])
     }
     return recovered
+  }
+
+  /// Finds the high watermark of a replicated partition. Its file is not synced, so this is a lower bound.
+  private func holdBackUncommitted(in recovered: inout RecoveredPartition) throws(FileError) {
+    let ends = exchange(&recovered.uncommittedEnds, with: [])
+    guard let committed, let active = recovered.segments.last else { return }
+    // Segments are sealed, producers stored and records deleted only up to the high watermark.
+    var bounds = [committed, active.base, try HighWatermark.examine(directory).offset ?? 0]
+    bounds += try ProducerSnapshots(directory: directory).offsets().filter { $0 <= recovered.end }
+    if case .offset(let start) = try LogStart.load(directory) { bounds.append(start) }
+    let end = min(recovered.end, bounds.reduce(0, max))
+    recovered.committedEnd = end
+    recovered.uncommittedEnds = ends.filter { $0.marker >= end }
+    recovered.aborted = AbortedTransactions(recovered.aborted.entries.filter { $0.lastOffset < end })
+    recovered.history.purgedEnd = try PurgedEnd.read(directory, sealedEnd: active.base)
+    if let epochs = try LeaderEpochCheckpoint.read(directory) {
+      recovered.history.epochs = epochs
+    } else {
+      logger.warning("rebuilding leader epochs", ["partition": name])
+      recovered.history.epochs = try LeaderEpochCheckpoint(scanning: recovered.segments, in: directory)
+      try recovered.history.epochs.store(in: directory)
+    }
   }
 
   private func storeDerivedFiles(of recovered: RecoveredPartition, _ old: PartitionManifest?)
@@ -146,6 +187,7 @@ struct PartitionRecovery {
         try LogStart.replace(with: recovered.end, in: directory)
       }
       recovered.first = max(recovered.first, min(start, recovered.end))
+      recovered.history.deletedBefore = min(start, recovered.end)
     }
   }
 
@@ -293,10 +335,11 @@ struct PartitionRecovery {
       )
     }
     segments[segments.count - 1].bytes = end.position
-    let (producers, aborted) = try producers(segments, end: end.nextOffset)
+    let (producers, ends) = try producers(segments, end: end.nextOffset)
     return RecoveredPartition(
       segments: segments, writer: writer, first: segments[0].base, end: end.nextOffset, producers: producers,
-      aborted: aborted, damage: nil, hasMarker: false)
+      aborted: AbortedTransactions(ends.compactMap(\.aborted)), damage: nil, hasMarker: false,
+      uncommittedEnds: ends)
   }
 
   /// Finds a batch whose damaged length has ended it early. A client can make its checksum right even so, and the scan has then
@@ -371,12 +414,12 @@ struct PartitionRecovery {
         "partition": name, "damage": .string(damage.description),
       ])
     // Consumers of committed records still have to skip aborted ones.
-    let (producers, aborted) = try producers(segments, end: validEnd)
+    let (producers, ends) = try producers(segments, end: validEnd)
     // The end stays where it was, so that readers meet the damage and do not take the partition for a shorter one.
     return RecoveredPartition(
       segments: segments, writer: nil, first: segments[0].base, end: max(validEnd, durableEnd),
       producers: producers,
-      aborted: aborted, damage: damage, hasMarker: false)
+      aborted: AbortedTransactions(ends.compactMap(\.aborted)), damage: damage, hasMarker: false)
   }
 
   /// Replaces an empty segment by a new file. The directory sync after its creation may have failed, and the
@@ -439,7 +482,7 @@ struct PartitionRecovery {
     }
     logger.warning("rebuilding transaction indexes", ["partition": name])
     var replay = try TransactionReplay(directory, gaps: try KnownGaps.load(directory).gaps)
-    try replay.run(recovered.segments.map { ($0.base, directory.log($0.base)) }, end: recovered.end)
+    try replay.run(recovered.segments.map { ($0.base, directory.log($0.base)) }, end: recovered.highWatermark)
     (recovered.aborted, recovered.hasReplayed) = (replay.aborted, true)
     // The outcome of a transaction may be lost with both its entry and its marker. Only a repair may decide it.
     if let damage = recovered.damage ?? replay.damage { recovered.failure = .damaged(damage) }
@@ -455,10 +498,10 @@ struct PartitionRecovery {
     return hasNoProducers || recovered.damage != nil || manifest.firstSegment <= recovered.segments[0].base
   }
 
-  /// The producers, from the last snapshot and the batches after it, and the transactions that these batches abort.
+  /// The producers, from the last snapshot and the batches after it, and the transactions that these batches end.
   private func producers(
     _ segments: ContiguousArray<SegmentInfo>, end: Int64
-  ) throws(FileError) -> (ProducerTable, AbortedTransactions) {
+  ) throws(FileError) -> (ProducerTable, [TransactionEnd]) {
     var table = ProducerTable(entriesMaximum: settings.producersMaximum)
     var from = segments[0].base
     for offset in try ProducerSnapshots(directory: directory).offsets().reversed() where offset <= end {
@@ -468,7 +511,7 @@ struct PartitionRecovery {
         break
       }
     }
-    var aborted: [AbortedTransaction] = []
+    var ends: [TransactionEnd] = []
     let scanner = SegmentScanner(checksums: false, isContiguous: false)
     for (index, segment) in segments.enumerated() {
       let nextBase = index + 1 < segments.count ? segments[index + 1].base : end
@@ -484,82 +527,13 @@ struct PartitionRecovery {
           {
             failure = error
           }
-          if let ended = batch.withReadableBytes({ table.abortedTransaction(endedBy: header, $0) }) {
-            aborted.append(ended)
-          }
+          if let end = batch.withReadableBytes({ table.transactionEnd(at: header, $0) }) { ends.append(end) }
         }
         table.note(header)
       }
       if let failure { throw failure }
       try file.close()
     }
-    return (table, AbortedTransactions(aborted))
-  }
-}
-
-/// Checks a sealed segment without reading it whole: its index must lead to a batch, and the batches from
-/// there must end where the next segment begins. That holds after compaction too, which keeps the last batch.
-/// `varve log verify` reads every byte.
-struct SealedSegmentCheck {
-  let directory: SegmentDirectory
-  let segment: SegmentInfo
-  /// Gaps that are no corruption.
-  let acceptedGaps: KnownGaps
-
-  /// Returns the first corruption. An invalid index is rebuilt.
-  func run(nextBase: Int64) throws(FileError) -> Corruption? {
-    let file = try directory.files.open(directory.log(segment.base), .read)
-    if let start = try lastIndexed(in: file),
-      let end = try scan(file, from: start.position, offset: start.offset),
-      end.remainder == .nothing
-    {
-      return corruption(at: end, nextBase)
-    }
-    // The index is missing or invalid, so the whole segment is scanned.
-    var builder = IndexBuilder(base: segment.base)
-    // The topic may have been compacted under earlier settings, so only the end of the segment counts.
-    let end = try SegmentScanner(isContiguous: false).run(file, offset: segment.base) {
-      builder.note($0, at: $1)
-    }
-    if end.remainder != .nothing { return damage(end) }
-    if let damage = corruption(at: end, nextBase) { return damage }
-    builder.seal()
-    try IndexFiles.replace(directory, with: builder)
-    return nil
-  }
-
-  private func scan(_ file: File, from position: Int, offset: Int64) throws(FileError) -> SegmentScanner.End?
-  {
-    let end = try SegmentScanner(isContiguous: false, blockBytes: 16 << 10).run(
-      file, from: position, offset: offset
-    ) { _, _ in }
-    return end
-  }
-
-  /// Position of the last indexed batch, or the segment's start without one; nil if the index is missing or
-  /// invalid.
-  private func lastIndexed(in file: File) throws(FileError) -> (position: Int, offset: Int64)? {
-    guard
-      let index = try IndexFiles.load(directory, base: segment.base, segmentBytes: segment.bytes)
-    else { return nil }
-    let reader = SegmentIndexReader(directory: directory, base: segment.base)
-    if let latest = index.times.last, try !reader.confirms(latest) { return nil }
-    guard let last = index.lookup(.max) else { return (0, segment.base) }
-    return try last.confirmed(in: file).map { (Int($0.position), segment.base) }
-  }
-
-  private func corruption(at end: SegmentScanner.End, _ nextBase: Int64) -> Corruption? {
-    let isComplete = end.nextOffset == nextBase
-    if isComplete || acceptedGaps.allow(LogOffset(nextBase), after: LogOffset(end.nextOffset)) { return nil }
-    return Corruption(
-      partition: directory.partition, segment: directory.log(segment.base), position: end.position,
-      expected: "records up to offset \(nextBase), where the next segment begins",
-      found: "the end of the file after offset \(end.nextOffset - 1)")
-  }
-
-  private func damage(_ end: SegmentScanner.End) -> Corruption {
-    Corruption(
-      partition: directory.partition, segment: directory.log(segment.base), position: end.position,
-      expected: "a batch with offset \(end.nextOffset)", found: end.remainder.description)
+    return (table, ends)
   }
 }

@@ -23,6 +23,10 @@ struct BatchFilter {
   /// The earliest time at which another pass could remove a tombstone that this one has kept.
   private(set) var nextHorizon: Int64?
 
+  /// The offset after the last removed record whose absence a reader of earlier records would not notice: an expired
+  /// tombstone, or a commit marker.
+  private(set) var purgedEnd: Int64 = 0
+
   private let context = CompressionContext()
 
   init(
@@ -57,7 +61,9 @@ struct BatchFilter {
     if header.attributes.isControl {
       // Readers need the ends of aborted transactions, which the partition lists.
       let isAbort = batch.bytes.withReadableBytes { ControlRecord.isAbort($0) }
-      return mustStay || isAbort ? .unchanged : .gone
+      if mustStay || isAbort { return .unchanged }
+      purgedEnd = header.nextOffset
+      return .gone
     }
     if header.recordCount == 0 { return mustStay ? .unchanged : .gone }
     if aborted.contains(header) { return mustStay ? .changed(try empty(header)) : .gone }
@@ -144,7 +150,7 @@ struct BatchFilter {
           stays = false
         } else if record.value == nil && isPastHorizon && record.offset < end {
           stays = record.offset >= lowestPosition
-          if stays { heldBack += 1 }
+          if stays { heldBack += 1 } else { purgedEnd = record.offset + 1 }
         }
       }
       if stays {

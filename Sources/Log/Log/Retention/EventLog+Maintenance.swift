@@ -97,7 +97,8 @@ extension EventLog {
         table: partition.table, settings: partition.settings, now: shared.time.wall.milliseconds,
         lowest: lowestPosition(in: partition), producers: partition.queue.withLock { $0.producers },
         keysMaximum: configuration.compactionKeysMaximum, isRequested: isRequested,
-        shouldStop: { self.mustStop(partition) }, runShortJobs: { self.shared.scheduler.runShortJobs() },
+        replicaLimit: compactionLimit(of: partition), shouldStop: { self.mustStop(partition) },
+        runShortJobs: { self.shared.scheduler.runShortJobs() },
         onReplace: { partition.metrics.compactedBytes.increment(by: UInt64($0)) }
       ).run(&history)
     }
@@ -183,11 +184,29 @@ extension EventLog {
 
   /// True if the log is closing, or the partition was deleted or has stopped.
   private func mustStop(_ partition: Partition) -> Bool {
-    shared.scheduler.isStopping || partition.status != .open
+    shared.scheduler.isStopping || partition.status != .open || partition.maintenance.isSuspended
   }
 
   private func lowestPosition(in partition: Partition) -> ConsumerPosition? {
-    state.withLock { $0.catalogue.lowestPosition(in: partition.id) }
+    var positions = replica?.snapshots.filter { $0.partition == partition.id } ?? []
+    if let stored = state.withLock({ $0.catalogue.lowestPosition(in: partition.id) }) {
+      positions.append(stored)
+    }
+    if let follower = partition.followerPositions.withLock({ $0.values.min() }) {
+      positions.append(
+        ConsumerPosition(
+          name: .follower, kind: .consumer, partition: partition.id, position: LogOffset(follower),
+          committedAt: 0))
+    }
+    return positions.min { $0.position < $1.position }
+  }
+
+  /// Compaction spares what a connected follower has yet to get. It also spares the part of the topic list that is not applied,
+  /// which would replace records that the next start needs to explain the directories.
+  private func compactionLimit(of partition: Partition) -> Int64? {
+    guard let replica = shared.replica else { return nil }
+    let applied = partition === metadata ? replica.catalogue.withLock { $0.appliedEnd } : .max
+    return min(applied, partition.followerPositions.withLock { $0.values.min() } ?? .max)
   }
 
   // MARK: Metrics

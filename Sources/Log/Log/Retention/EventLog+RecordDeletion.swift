@@ -14,6 +14,7 @@ extension EventLog {
     // The lock keeps the topic from being deleted meanwhile.
     let (partition, start) = try await withLock { () throws(LogError) in
       let partition = try self.partition(id)
+      guard self.acceptsAppends else { throw .notLeader }
       let start = try await self.shared.pool.perform { () throws(LogError) in
         try partition.table.deleteRecords(before: offset)
       }
@@ -24,6 +25,9 @@ extension EventLog {
     } orElse: {
       // The log is closing. Retention runs again when it is open.
     }
+    // The followers store the new start before they echo the barrier.
+    shared.replica?.noteProgress(of: id)
+    try await passBarrier()
     return start
   }
 }

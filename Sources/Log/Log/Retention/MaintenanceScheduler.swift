@@ -130,6 +130,7 @@ final class PartitionMaintenance: Sendable {
     var history = History()
     var isBusy = false
     var isRetired = false
+    var isSuspended = false
   }
 
   private let state = LockedValue(State())
@@ -141,7 +142,7 @@ final class PartitionMaintenance: Sendable {
   ) throws(Failure) -> Result? {
     let begun = state.withLock { state -> History? in
       precondition(!state.isBusy, "maintenance runs on one thread")
-      if state.isRetired { return nil }
+      if state.isRetired || state.isSuspended { return nil }
       state.isBusy = true
       return state.history
     }
@@ -150,7 +151,7 @@ final class PartitionMaintenance: Sendable {
       let mustSignal = state.withLock { state in
         state.isBusy = false
         state.history = history
-        return state.isRetired
+        return state.isRetired || state.isSuspended
       }
       if mustSignal { idle.signal() }
     }
@@ -166,4 +167,17 @@ final class PartitionMaintenance: Sendable {
     }
     if mustWait { idle.wait() }
   }
+
+  /// Like `retire`, until `resume`.
+  func suspend() {
+    let mustWait = state.withLock { state in
+      state.isSuspended = true
+      return state.isBusy
+    }
+    if mustWait { idle.wait() }
+  }
+
+  func resume() { state.withLock { $0.isSuspended = false } }
+
+  var isSuspended: Bool { state.withLock { $0.isSuspended } }
 }

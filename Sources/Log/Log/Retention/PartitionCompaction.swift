@@ -16,6 +16,8 @@ struct PartitionCompaction {
   let keysMaximum: Int
   /// Runs the pass even if it is not due.
   var isRequested = false
+  /// Nil outside a cluster. Otherwise segments with records from this offset on are left alone.
+  var replicaLimit: Int64?
   /// Checked regularly; true ends the pass early.
   var shouldStop: () -> Bool = { false }
   /// Called between segments, to run other jobs.
@@ -29,7 +31,7 @@ struct PartitionCompaction {
     guard settings.cleanup.compacts else { return nil }
     let plan = CompactionPlan(
       try agedSegments(), settings, now: now, compactedEnd: history.compactedEnd,
-      lastStableOffset: table.lastStableOffset.value)
+      lastStableOffset: min(table.lastStableOffset.value, replicaLimit ?? .max))
     guard
       isRequested || plan.isDue || history.deadline.isDue(plan, compactedEnd: history.compactedEnd, now: now)
     else { return nil }
@@ -154,12 +156,13 @@ struct PartitionCompaction {
     do throws(LogError) {
       var after = CompactionReport.Totals(segments: 1)
       guard
-        let replacement = try write(group, &filter, recordsBefore: &before.records, after: &after.records)
+        var replacement = try write(group, &filter, recordsBefore: &before.records, after: &after.records)
       else {
         filter = heldBack
         discardCleaned(&history)
         return false
       }
+      if replicaLimit != nil { replacement.purgedEnd = filter.purgedEnd }
       history.cleaned = nil
       history.replacement = replacement
       after.bytes = replacement.bytes

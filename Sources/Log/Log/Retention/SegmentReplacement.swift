@@ -14,6 +14,8 @@ struct SegmentReplacement {
   /// Size of the new segment.
   let bytes: Int
   let index: IndexBuilder
+  /// The offset after the last tombstone or commit marker that the new segment lacks; 0 if that does not matter.
+  var purgedEnd: Int64 = 0
   private var stage = Stage.cleaned
 
   private enum Stage {
@@ -40,13 +42,14 @@ struct SegmentReplacement {
   mutating func run(_ table: SegmentTable) throws(FileError) {
     let directory = table.directory
     if stage == .cleaned {
+      if purgedEnd > table.progress.purgedEnd { try PurgedEnd.replace(with: purgedEnd, in: directory) }
       try commit(directory)
       stage = .swap
     }
     if stage == .swap {
       // The old index is invalid for the new segment.
       try removeIndexes(of: range.lowerBound, directory)
-      table.recordCompacted(range, bytes: bytes)
+      table.recordCompacted(range, bytes: bytes, purgedEnd: purgedEnd)
       stage = .published
     }
     if stage == .published {

@@ -22,6 +22,10 @@ public struct SegmentDirectory: Sendable {
   public static let acceptedGapsName = "accepted-gaps"
   /// The file that says what the directory must contain.
   public static let manifestName = "manifest"
+  /// The file with the offset up to which compaction has removed tombstones, in a replicated partition.
+  public static let purgedEndName = "purged-end"
+  /// The file that exists while a follower's partition is emptied.
+  public static let resetName = "reset"
   /// The directory for data that repair removes from segments.
   public static let asideName = "aside"
 
@@ -40,6 +44,8 @@ public struct SegmentDirectory: Sendable {
   public var acceptedGaps: FilePath { path / Self.acceptedGapsName }
   public var manifest: FilePath { path / Self.manifestName }
   public var aside: FilePath { path / Self.asideName }
+  var purgedEnd: FilePath { path / Self.purgedEndName }
+  var reset: FilePath { path / Self.resetName }
   func swap(_ base: Int64) -> FilePath { file(base, ".log" + InterruptedCompactions.swapSuffix) }
   func cleaned(_ base: Int64) -> FilePath { file(base, ".log" + InterruptedCompactions.cleanedSuffix) }
   func deleted(_ base: Int64) -> FilePath { file(base, ".log" + InterruptedCompactions.deletedSuffix) }

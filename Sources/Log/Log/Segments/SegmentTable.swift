@@ -27,6 +27,7 @@ final class SegmentTable: BatchSource {
     var aborted: AbortedTransactions
     /// Set until the partition has been opened.
     var failure: LogError?
+    var history = ReplicaHistory()
     /// By their tickets.
     var tails: [UInt64: TailWaiter] = [:]
     var nextTicket: UInt64 = 0
@@ -67,7 +68,8 @@ final class SegmentTable: BatchSource {
     _ directory: SegmentDirectory, settings: TopicSettings, segments: ContiguousArray<SegmentInfo>,
     active: ActiveIndex?, first: Int64, end: Int64, firstOpenTransaction: Int64? = nil,
     aborted: AbortedTransactions = AbortedTransactions(), damage: Corruption? = nil,
-    failure: LogError? = nil, readerFiles: ReaderFiles? = nil,
+    failure: LogError? = nil, readerFiles: ReaderFiles? = nil, highWatermark: Int64? = nil,
+    history: ReplicaHistory = ReplicaHistory(),
     onDamage: @escaping @Sendable (Corruption) -> Void
   ) {
     self.directory = directory
@@ -77,7 +79,8 @@ final class SegmentTable: BatchSource {
     state = LockedValue(
       State(
         settings: settings, segments: segments, active: active, first: first, writtenEnd: end,
-        highWatermark: end, firstOpenTransaction: firstOpenTransaction, aborted: aborted, failure: failure))
+        highWatermark: highWatermark ?? end, firstOpenTransaction: firstOpenTransaction, aborted: aborted,
+        failure: failure, history: history))
     state.withLock { $0.assertOrder() }
   }
 
@@ -100,6 +103,15 @@ final class SegmentTable: BatchSource {
   }
 
   var failure: LogError? { state.withLock { $0.failure } }
+
+  var progress: ReplicaProgress {
+    state.withLock {
+      ReplicaProgress(
+        first: $0.first, end: $0.writtenEnd, highWatermark: $0.highWatermark,
+        deletedBefore: $0.history.deletedBefore,
+        purgedEnd: $0.history.purgedEnd, epochs: $0.history.epochs)
+    }
+  }
 
   var abortedTransactions: AbortedTransactions { state.withLock { $0.aborted } }
 
@@ -186,11 +198,10 @@ final class SegmentTable: BatchSource {
 
   /// Records up to `end` are durable. The caller sends the returned notifications.
   func recordDurable(
-    end: Int64, firstOpenTransaction: Int64?, _ aborted: ContiguousArray<AbortedTransaction>
+    end: Int64, firstOpenTransaction: Int64?, _ aborted: [AbortedTransaction]
   ) -> ContiguousArray<RecordNotification> {
     state.withLock { state in
       assert(end > state.highWatermark, "the high watermark only advances")
-      assert(firstOpenTransaction ?? 0 <= end, "an open transaction begins with a durable record")
       state.highWatermark = end
       // A roll in the middle of a write makes records durable before the write is reported.
       state.writtenEnd = max(state.writtenEnd, end)
@@ -228,11 +239,12 @@ final class SegmentTable: BatchSource {
       state.segments = ContiguousArray(
         recovered.segments.map { SegmentInfo(base: $0.base, bytes: $0.bytes, version: state.lastVersion) })
       state.active = recovered.writer?.index
-      // Records may have been deleted since recovery read the log start.
-      state.first = max(state.first, recovered.first)
+      // Records may have been deleted since recovery read the log start. A reset may move it back.
+      state.first = min(max(state.first, recovered.first), recovered.end)
       state.writtenEnd = recovered.end
-      state.highWatermark = recovered.end
-      state.firstOpenTransaction = recovered.producers.openTransactions.values.min()
+      state.highWatermark = recovered.highWatermark
+      state.firstOpenTransaction = recovered.firstOpenTransaction
+      state.history = recovered.history
       state.aborted = recovered.aborted
       state.failure = nil
       state.truncations += 1
@@ -259,12 +271,17 @@ final class SegmentTable: BatchSource {
   }
 
   /// Hides the records before `offset`.
-  func recordLogStart(_ offset: Int64) { state.withLock { $0.first = max($0.first, offset) } }
+  func recordLogStart(_ offset: Int64) {
+    state.withLock { ($0.first, $0.history.deletedBefore) = (max($0.first, offset), offset) }
+  }
+
+  func record(_ epochs: LeaderEpochCheckpoint) { state.withLock { $0.history.epochs = epochs } }
 
   /// Replaces the sealed segments in `range` by one segment, whose file has its `.swap` name until
   /// `recordInstalled`.
-  func recordCompacted(_ range: Range<Int64>, bytes: Int) {
+  func recordCompacted(_ range: Range<Int64>, bytes: Int, purgedEnd: Int64) {
     state.withLock { state in
+      state.history.purgedEnd = max(state.history.purgedEnd, purgedEnd)
       guard let index = state.segments.firstIndex(where: { range.contains($0.base) }) else { return }
       state.lastVersion += 1
       state.segments.removeAll { range.contains($0.base) }

@@ -25,6 +25,8 @@ public final class EventLog: Sendable {
     public var openFilesMaximum = 256
     /// The settings that new topics of users start from.
     public var topicDefaults = TopicSettings()
+    /// True for a log with the file `replica`, which a node of a cluster opens.
+    public var isReplicated = false
     /// False opens only the internal topic, in order to repair it.
     var opensTopics = true
 
@@ -69,6 +71,8 @@ public final class EventLog: Sendable {
     let log = try await pool.perform { () throws(LogError) in
       try EventLog(configuration, files: files, pool: pool, time: time, logger: logger, registry: registry)
     }
+    // The topic list of a replicated log changes only by what the cluster commits.
+    if configuration.isReplicated { return log }
     for name in log.state.withLock({ $0.deleting.keys.sorted() }) {
       logger.warning("completing an interrupted deletion of a topic", ["topic": .string(name.text)])
       do throws(LogError) {
@@ -103,8 +107,17 @@ public final class EventLog: Sendable {
     } catch {
       throw .file(error)
     }
+    let replica = try ReplicaRecord.read(in: configuration.path, files: files)
+    guard configuration.isReplicated == (replica != nil) else {
+      throw .malformedFile(
+        path: configuration.path / ReplicaRecord.fileName,
+        reason: replica == nil
+          ? "is missing"
+          : "shows that the log belongs to a cluster, so only a running node can change it; start the node")
+    }
     shared = try Self.startThreads(
-      configuration, files: files, pool: pool, time: time, logger: logger, registry: registry)
+      configuration, replica.map(ReplicaState.init), files: files, pool: pool, time: time, logger: logger,
+      registry: registry)
     do throws(LogError) {
       let opener = EventLogOpener(path: configuration.path, shared: shared)
       metadata = try opener.openMetadata()
@@ -132,8 +145,8 @@ public final class EventLog: Sendable {
   }
 
   private static func startThreads(
-    _ configuration: Configuration, files: any FileSystem, pool: BlockingPool, time: any TimeSource,
-    logger: Logger, registry: MetricRegistry
+    _ configuration: Configuration, _ replica: ReplicaState?, files: any FileSystem, pool: BlockingPool,
+    time: any TimeSource, logger: Logger, registry: MetricRegistry
   ) throws(LogError) -> EventLogDependencies {
     let metrics = EventLogMetrics(registry)
     let (threads, half) = (max(1, configuration.writerThreads), configuration.openFilesMaximum / 2)
@@ -149,7 +162,8 @@ public final class EventLog: Sendable {
         name: "log-maintenance", interval: configuration.maintenanceInterval, time: time)
       return EventLogDependencies(
         files: files, time: time, pool: pool, logger: logger, writers: writers, scheduler: scheduler,
-        metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles))
+        metrics: metrics, readerFiles: ReaderFiles(maximum: half, openFiles: metrics.openFiles),
+        replica: replica)
     } catch {
       for writer in writers { writer.stop() }
       throw .thread(error)
@@ -221,6 +235,7 @@ public final class EventLog: Sendable {
   /// - Parameter deadline: the time by which the log should be closed. The markers take several syncs each, so
   ///   the smallest partitions get none if time runs short.
   public func close(by deadline: MonotonicInstant = .never) async throws(LogError) {
+    if shared.replica != nil { resign() }
     // Changes of topics need the writer threads.
     try await withLock { () throws(LogError) in
       let isFirst = self.state.withLock { state in
@@ -295,7 +310,7 @@ extension EventLog {
   ) async throws(LogError) -> Topic {
     try settings.validate(topic: name.text)
     try checkCompleteness(of: name, settings)
-    return try await withLock { () throws(LogError) in
+    return try await changeTopics { () throws(LogError) in
       if try self.entry(name) != nil { throw .topicExists(name) }
       try await self.finishDeletion(of: name)
       var random = SystemRandomNumberGenerator()
@@ -309,7 +324,7 @@ extension EventLog {
   public func alterTopic(
     _ name: TopicName, _ change: @Sendable (inout TopicSettings) -> Void
   ) async throws(LogError) -> Topic {
-    try await withLock { () throws(LogError) in
+    try await changeTopics { () throws(LogError) in
       guard let old = try self.entry(name) else { throw .unknownTopic(name) }
       var settings = old.settings
       change(&settings)
@@ -340,25 +355,39 @@ extension EventLog {
   ///
   /// After an error the topic is either untouched or gone. In the second case, the next start removes what is left.
   public func deleteTopic(_ name: TopicName) async throws(LogError) {
-    try await withLock { () throws(LogError) in
+    try await changeTopics { () throws(LogError) in
       if let entry = try self.entry(name) {
         if case .readOnly(let error) = self.metadata.status { throw error }
-        try await self.changeDirectories { directories throws(FileError) in
-          try directories.beginDeletion(of: entry)
+        if self.shared.replica != nil {
+          try await self.removeConsumers(of: name)
+          return try await self.commitAndApply(.topicDeleted(name, id: entry.id))
         }
-        let partitions = self.state.withLock { state in
-          state.deleting[name] = entry
-          state.held.remove(name)
-          return state.topics.removeValue(forKey: name)?.partitions ?? []
-        }
-        for partition in partitions { await partition.retire() }
-        try await self.shared.pool.perform { () throws(LogError) in
-          for partition in partitions { partition.maintenance.retire() }
-        }
+        try await self.beginDeletion(of: entry)
       } else if self.state.withLock({ $0.deleting[name] == nil }) {
         throw .unknownTopic(name)
       }
       try await self.finishDeletion(of: name)
+    }
+  }
+
+  /// Marks a topic as deleted, and ends all work in its directories.
+  func beginDeletion(of entry: TopicEntry) async throws(LogError) {
+    try await changeDirectories { directories throws(FileError) in try directories.beginDeletion(of: entry) }
+    let partitions = state.withLock { state in
+      state.deleting[entry.name] = entry
+      state.held.remove(entry.name)
+      return state.topics.removeValue(forKey: entry.name)?.partitions ?? []
+    }
+    for partition in partitions { await partition.retire() }
+    try await shared.pool.perform { () throws(LogError) in
+      for partition in partitions { partition.maintenance.retire() }
+    }
+  }
+
+  private func removeConsumers(of topic: TopicName) async throws(LogError) {
+    for position in state.withLock({ $0.catalogue.consumers }) where position.partition.topic == topic {
+      try await commit(
+        .consumerDeleted(EventLogCatalogue.ConsumerKey(name: position.name, partition: position.partition)))
     }
   }
 
@@ -371,18 +400,15 @@ extension EventLog {
     if case .stopped(.stopped(_, let cause)) = metadata.status, cause.isOutOfResources {
       await metadata.reopen()
     }
-    for position in consumers where position.partition.topic == name {
-      try await commit(
-        .consumerDeleted(EventLogCatalogue.ConsumerKey(name: position.name, partition: position.partition)))
-    }
+    try await removeConsumers(of: name)
     try await commit(.topicDeleted(name, id: entry.id))
     state.withLock { $0.deleting[name] = nil }
     try await changeDirectories { directories throws(FileError) in try directories.endDeletion(of: entry) }
   }
 
-  private var opener: EventLogOpener { EventLogOpener(path: configuration.path, shared: shared) }
+  var opener: EventLogOpener { EventLogOpener(path: configuration.path, shared: shared) }
 
-  private func changeDirectories(
+  func changeDirectories(
     _ change: @escaping @Sendable (TopicDirectories) throws(FileError) -> Void
   ) async throws(LogError) {
     try await shared.pool.perform { [self] () throws(LogError) in
@@ -409,6 +435,10 @@ extension EventLog {
     let added = try await shared.pool.perform { [self] () throws(LogError) in
       try opener.prepare(entry, state.withLock { $0.catalogue })
     }
+    if shared.replica != nil {
+      try await commitAndApply(.topicSet(entry), prepared: added)
+      return try topic(entry.name)
+    }
     do throws(LogError) {
       try await commit(.topicSet(entry))
     } catch {
@@ -432,6 +462,17 @@ extension EventLog {
     state.withLock { $0.catalogue.apply(change, at: receipt.first.value) }
   }
 
+  private func changeTopics<Result: Sendable>(
+    _ body: () async throws(LogError) -> Result
+  ) async throws(LogError) -> Result {
+    try await withLock { () throws(LogError) in
+      guard self.acceptsAppends else { throw .notLeader }
+      // The caller of the last change may have been cancelled after its commit.
+      try await self.applyCommitted()
+      return try await body()
+    }
+  }
+
   func withLock<Result: Sendable>(
     _ body: () async throws(LogError) -> Result
   ) async throws(LogError) -> Result {
@@ -442,11 +483,15 @@ extension EventLog {
 }
 
 extension EventLog {
-  public var consumers: [ConsumerPosition] { state.withLock { $0.catalogue.consumers } }
+  public var consumers: [ConsumerPosition] {
+    let local = replica?.snapshots ?? []
+    return local + state.withLock { $0.catalogue.consumers }.filter { !local.contains(where: $0.hasSameKey) }
+  }
 
   /// Nil if the consumer has not committed one.
   public func position(of consumer: ConsumerName, in partition: PartitionID) -> ConsumerPosition? {
-    state.withLock { $0.catalogue.consumer(consumer, partition) }
+    replica?.snapshots.first { $0.name == consumer && $0.partition == partition }
+      ?? state.withLock { $0.catalogue.consumer(consumer, partition) }
   }
 
   /// Commits a consumer's position. It may also move back, to read again.
@@ -458,16 +503,18 @@ extension EventLog {
     _ consumer: ConsumerName, _ partition: PartitionID, position: LogOffset,
     kind: ConsumerKind = .consumer, durability: Durability = .durable
   ) async throws(LogError) {
-    let extent = try self.partition(partition).extent(.written)
+    // A failover could take back uncommitted records and keep the position, which would then skip their successors.
+    let extent = try self.partition(partition).extent(shared.replica == nil ? .written : .durable)
     guard position <= extent.end else {
       throw .offsetOutOfRange(partition, requested: position, first: extent.first, end: extent.end)
     }
-    try await commit(
-      .consumerSet(
-        ConsumerPosition(
-          name: consumer, kind: kind, partition: partition, position: position,
-          committedAt: shared.time.wall.milliseconds)),
-      durability: durability)
+    let new = ConsumerPosition(
+      name: consumer, kind: kind, partition: partition, position: position,
+      committedAt: shared.time.wall.milliseconds)
+    guard kind == .snapshot && shared.replica != nil else {
+      return try await commit(.consumerSet(new), durability: durability)
+    }
+    try await updateReplica { $0.snapshots = $0.snapshots.filter { !new.hasSameKey(as: $0) } + [new] }
   }
 
   /// Moves consumers that are beyond the end of their partition back to that end. A restore or a repair has then removed records, and
@@ -506,6 +553,11 @@ extension EventLog {
     }
     if positions.isEmpty { throw .unknownConsumer(consumer.text) }
     for position in positions {
+      if position.kind == .snapshot && shared.replica != nil {
+        try await updateReplica { $0.snapshots.removeAll(where: position.hasSameKey) }
+        // The topic list has the positions from before the log was replicated, until the leader removes them.
+        if !acceptsAppends || self.position(of: consumer, in: position.partition) == nil { continue }
+      }
       try await commit(
         .consumerDeleted(EventLogCatalogue.ConsumerKey(name: consumer, partition: position.partition)))
     }

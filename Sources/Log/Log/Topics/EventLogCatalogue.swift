@@ -28,6 +28,8 @@ public struct ConsumerPosition: Hashable, Sendable {
     self.position = position
     self.committedAt = committedAt
   }
+
+  func hasSameKey(as other: ConsumerPosition) -> Bool { name == other.name && partition == other.partition }
 }
 
 /// A topic in the catalogue.
@@ -128,23 +130,31 @@ struct EventLogCatalogue: Sendable {
 
 extension EventLogCatalogue {
   /// Replays the internal topic.
-  init(replaying reader: BatchReader) throws(LogError) {
+  init(replaying reader: BatchReader, before end: Int64 = .max) throws(LogError) {
     self.init()
     var reader = reader
-    while let batch = try reader.next() { try apply(batch) }
+    while let batch = try reader.next(), batch.header.baseOffset < end {
+      for (offset, change) in try Self.changes(in: batch) where offset < end { apply(change, at: offset) }
+    }
   }
 
   /// Applies a batch of the internal topic.
   mutating func apply(_ batch: RecordBatch) throws(LogError) {
+    for (offset, change) in try Self.changes(in: batch) { apply(change, at: offset) }
+  }
+
+  static func changes(in batch: RecordBatch) throws(LogError) -> [(offset: Int64, change: Change)] {
     let records: [StoredRecord]
     do throws(RecordError) {
       records = try batch.records()
     } catch {
       throw .record(PartitionID(.metadata, 0), LogOffset(batch.header.baseOffset), error)
     }
+    var changes: [(offset: Int64, change: Change)] = []
     for record in records {
-      if let change = try Change(record) { apply(change, at: record.offset) }
+      if let change = try Change(record) { changes.append((record.offset, change)) }
     }
+    return changes
   }
 }
 

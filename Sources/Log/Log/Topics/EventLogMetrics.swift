@@ -79,5 +79,7 @@ struct EventLogDependencies: Sendable {
   let scheduler: MaintenanceScheduler
   let metrics: EventLogMetrics
   let readerFiles: ReaderFiles
+  /// Nil outside a cluster.
+  let replica: ReplicaState?
   let readers = ReaderCache()
 }

@@ -1,6 +1,7 @@
 import Core
 import Disk
 import Observability
+import Runtime
 
 /// Opens the partitions of a log: first the internal topic, then the topics that it lists.
 struct EventLogOpener {
@@ -24,6 +25,7 @@ struct EventLogOpener {
   /// Creates the internal topic if it is missing.
   func openMetadata() throws(LogError) -> Partition {
     let id = PartitionID(.metadata, 0)
+    if let replica = shared.replica { try finishResetOfLog(replica) }
     try directories.createOrLabel(id, topicID: Self.metadataID)
     return try open(id, settings: Self.metadataSettings, isRequired: true)
   }
@@ -31,12 +33,22 @@ struct EventLogOpener {
   /// Replays the internal topic, which must be intact: a part of the list would deny that topics exist.
   func replay(_ metadata: Partition) throws(LogError) -> EventLogCatalogue {
     if case .readOnly(let error) = metadata.status { throw error }
-    return try EventLogCatalogue(replaying: try metadata.reader(from: .beginning))
+    let applied = shared.replica?.record.withLock { $0.applied }
+    if let applied, applied > metadata.progress.end {
+      throw .malformedFile(
+        path: metadata.directory.path,
+        reason:
+          "has lost records. If the cluster has a leader, move \(path) aside and start the node, which copies the log again"
+      )
+    }
+    return try EventLogCatalogue(replaying: try metadata.reader(from: .beginning), before: applied ?? .max)
   }
 
   /// Compares the list with the directories, and throws if only an operator can reconcile them.
   func survey(_ catalogue: EventLogCatalogue) throws(LogError) -> TopicDirectories.Survey {
-    let survey = try LogError.wrapFileErrors { () throws(FileError) in try directories.survey(catalogue) }
+    let survey = try LogError.wrapFileErrors { () throws(FileError) in
+      try directories.survey(catalogue, completesChanges: shared.replica == nil)
+    }
     try directories.requireAgreement(survey, catalogue)
     return survey
   }

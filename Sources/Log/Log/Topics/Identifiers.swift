@@ -131,6 +131,11 @@ public struct ConsumerName: Hashable, Sendable, CustomStringConvertible {
 
   public static let bytesMaximum = 200
 
+  /// Stands for a following node in reports of what retention has kept.
+  static let follower = ConsumerName(unchecked: "follower")
+
+  private init(unchecked text: String) { self.text = text }
+
   public init(_ text: String) throws(LogError) {
     let allowed = text.utf8.allSatisfy { byte in
       switch byte {

@@ -66,14 +66,16 @@ struct TopicDirectories {
   // MARK: Comparing with the list
 
   /// Compares the directories with the list, and changes nothing.
-  func survey(_ catalogue: EventLogCatalogue) throws(FileError) -> Survey {
+  ///
+  /// - Parameter completesChanges: false if a change that only a copy has must not take effect, because other nodes lack it.
+  func survey(_ catalogue: EventLogCatalogue, completesChanges: Bool = true) throws(FileError) -> Survey {
     var survey = Survey()
     let entries = try files.list(path)
     let marks = Set(entries.filter { $0.kind == .file }.map(\.name))
     var explained: Set<String> = [PartitionID(.metadata, 0).directoryName]
     for var entry in catalogue.topics {
       let copy = copy(of: entry.name)
-      if let copy, copy.id == entry.id, copy.revision > entry.revision { entry = copy }
+      if completesChanges, let copy, copy.id == entry.id, copy.revision > entry.revision { entry = copy }
       explained.formUnion(entry.partitions.map(\.directoryName))
       if marks.contains(deletionMark(of: entry).name), try isBeingDeleted(entry) {
         survey.deleting.append(entry)
@@ -301,7 +303,13 @@ struct TopicDirectories {
 
   func isBeingDeleted(_ entry: TopicEntry) throws(FileError) -> Bool {
     guard try files.exists(deletionMark(of: entry)) else { return false }
-    return try !files.exists(idFile(ofFirstPartition: entry))
+    let idFile = idFile(ofFirstPartition: entry)
+    guard try files.exists(idFile) else { return true }
+    // A follower creates the next topic of the name before it has recorded the deletion.
+    guard let id = try find(PartitionID(entry.name, 0), at: idFile.parent).topicID, id != entry.id else {
+      return false
+    }
+    return try content(of: idFile.parent) == .unused
   }
 
   /// Removes the directories of a topic whose deletion has begun, durably.

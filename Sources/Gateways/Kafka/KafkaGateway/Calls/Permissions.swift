@@ -197,7 +197,7 @@ extension KafkaError {
       case .sequenceTooOld: .duplicateSequenceNumber
       // The client refreshes its metadata and tries again, until the partition accepts appends.
       case .stopped, .damaged, .readOnly: .storageError
-      case .closed: .notLeaderOrFollower
+      case .closed, .notLeader: .notLeaderOrFollower
       case .offsetOutOfRange: .offsetOutOfRange
       case .record: .corruptMessage
       case .notAllowed: .topicAuthorizationFailed

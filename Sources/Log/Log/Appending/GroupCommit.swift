@@ -1,0 +1,86 @@
+import Observability
+import Runtime
+
+/// Acknowledges callers whose records have become durable.
+///
+/// Resuming a caller costs about as much as writing for it. The writer thread therefore hands each event loop
+/// the callers that run on it, and starts the next write while the loops resume them.
+struct DurabilityAcknowledgements {
+  private let waiters: ContiguousArray<DurableWaiter>
+  private let now: MonotonicInstant
+  private let seconds: Histogram
+
+  /// - Parameters:
+  ///   - now: the time at which the records became durable.
+  ///   - seconds: the histogram of append durations.
+  init(_ waiters: ContiguousArray<DurableWaiter>, at now: MonotonicInstant, seconds: Histogram) {
+    self.waiters = waiters
+    self.now = now
+    self.seconds = seconds
+  }
+
+  /// Callers on no event loop are resumed here.
+  func send() {
+    var groups: ContiguousArray<(loop: EventLoop, waiters: ContiguousArray<DurableWaiter>)> = []
+    EventLoop.coalescingWakeups {
+      for waiter in waiters {
+        guard let loop = waiter.loop else {
+          Self.resume(waiter, now, seconds)
+          continue
+        }
+        if let index = groups.firstIndex(where: { $0.loop === loop }) {
+          groups[index].waiters.append(waiter)
+        } else {
+          groups.append((loop, [waiter]))
+        }
+      }
+      for (loop, waiters) in groups {
+        let (now, seconds) = (now, seconds)
+        let isTaken = loop.post { _ in for waiter in waiters { Self.resume(waiter, now, seconds) } }
+        precondition(isTaken, "an event loop outlives its tasks")
+      }
+    }
+  }
+
+  private static func resume(_ waiter: DurableWaiter, _ now: MonotonicInstant, _ seconds: Histogram) {
+    seconds.observe(now.since(waiter.since))
+    waiter.completion.resume(returning: .appended(waiter.receipt))
+  }
+}
+
+/// An adaptive group-commit delay like PostgreSQL's `commit_delay`, without a clock of its own.
+///
+/// Callers that are acknowledged together usually append again at once. Without a delay, callers that queued
+/// during their sync are committed without them, and from then on two halves alternate: twice as many syncs,
+/// and each caller waits for two.
+struct GroupCommitDelay {
+  /// Upper limit, however long a sync takes.
+  static let maximum = Duration.microseconds(200)
+  /// The delay is halved at most this often, so that it remains long enough to detect returning callers.
+  static let halvingsMaximum = 3
+
+  /// Expected callers of the next batch, and the time until which it is delayed for them.
+  private var pending: (callers: Int, deadline: MonotonicInstant)?
+  private var halvings = 0
+
+  /// Starts a delay after a commit.
+  ///
+  /// - Parameters:
+  ///   - acknowledged: acknowledged callers, which may all append again.
+  ///   - queued: number of others that wait for the next batch.
+  ///   - syncTime: duration of the last sync, which is what a caller that misses the next batch loses.
+  mutating func noteCommit(acknowledged: Int, queued: Int, syncTime: Duration, at now: MonotonicInstant) {
+    pending = (acknowledged + queued, now.advanced(by: min(syncTime, Self.maximum) / (1 << halvings)))
+  }
+
+  /// True while the next batch is to be delayed. After that the next delay is half as long if callers did not
+  /// return, and up to twice as long if all did.
+  mutating func isPending(queued: Int, now: MonotonicInstant) -> Bool {
+    guard let (callers, deadline) = pending else { return false }
+    let haveReturned = queued >= callers
+    if !haveReturned && now < deadline { return true }
+    halvings = haveReturned ? max(halvings - 1, 0) : min(halvings + 1, Self.halvingsMaximum)
+    pending = nil
+    return false
+  }
+}

@@ -1,0 +1,238 @@
+import Core
+import Disk
+import Observability
+import Runtime
+
+/// The part of a node that copies its log to and from other nodes.
+public protocol ReplicationDelegate: AnyObject, Sendable {
+  /// A partition has written or committed records, or has stopped. Called on any thread; it must not block.
+  func noteProgress(of partition: PartitionID)
+  /// A topic was created, changed or deleted. Called on any thread; it must not block.
+  func noteTopicChange()
+  /// See `EventLog.passBarrier`.
+  func passBarrier() async throws(LogError)
+}
+
+/// The state that all partitions of a replicated log share.
+final class ReplicaState: Sendable {
+  struct Catalogue {
+    /// The offset after the last record of the internal topic that was applied.
+    var appliedEnd: Int64
+    var subscription: LogSubscription?
+    /// The partitions that the leader has opened for a change, before it has committed that.
+    var prepared: (entry: TopicEntry, partitions: [Partition])?
+    var leaderEpoch: Int32?
+  }
+
+  let record: LockedValue<ReplicaRecord>
+  /// Held while the file is replaced, so that `record` can be read meanwhile.
+  let storing = LockedValue(())
+  let catalogue: LockedValue<Catalogue>
+  /// Held while committed records of the internal topic are applied.
+  let applying = AsyncMutex()
+  let delegate = LockedValue<(any ReplicationDelegate)?>(nil)
+
+  init(_ record: ReplicaRecord) {
+    self.record = LockedValue(record)
+    catalogue = LockedValue(Catalogue(appliedEnd: record.applied))
+  }
+
+  func noteProgress(of partition: PartitionID) { delegate.withLock { $0 }?.noteProgress(of: partition) }
+}
+
+/// A log that is one of several copies. It opens as a follower, which refuses appends and takes the leader's batches. Records
+/// become visible when the replication commits them, and so do the changes of topics, on the leader as on its followers.
+extension EventLog {
+  /// Nil if the log is not part of a cluster.
+  public var replica: ReplicaRecord? { shared.replica?.record.withLock { $0 } }
+
+  /// False on a node of a cluster that is not its active leader.
+  public var acceptsAppends: Bool { metadata.leaderEpoch != nil }
+
+  /// The partition of the internal topic.
+  public var topicList: Partition { metadata }
+
+  /// The log keeps the delegate until it is replaced by nil.
+  public func setDelegate(_ delegate: (any ReplicationDelegate)?) {
+    replicaState.delegate.withLock { $0 = delegate }
+  }
+
+  private var replicaState: ReplicaState {
+    guard let replica = shared.replica else { preconditionFailure("the log is replicated") }
+    return replica
+  }
+
+  /// Changes the file `replica` durably.
+  public func updateReplica(_ change: @escaping @Sendable (inout ReplicaRecord) -> Void)
+    async throws(LogError)
+  {
+    let replica = replicaState
+    try await shared.pool.perform { [self] () throws(LogError) in
+      try replica.storing.withLock { _ throws(LogError) in
+        var record = replica.record.withLock { $0 }
+        change(&record)
+        try record.store(in: path, files: shared.files)
+        replica.record.withLock { $0 = record }
+      }
+    }
+  }
+
+  /// Returns when this node's partitions have all records that were committed anywhere before the call.
+  ///
+  /// A leader that was replaced does not know that at once. So whatever is answered without an append, such as a query or a
+  /// refusal, passes the barrier first. Outside a cluster it costs nothing.
+  public func passBarrier() async throws(LogError) {
+    guard let replica = shared.replica else { return }
+    guard let delegate = replica.delegate.withLock({ $0 }) else { throw .notLeader }
+    try await delegate.passBarrier()
+  }
+
+  /// Accepts appends from now on. All records must be committed. A log never becomes a follower again before it is reopened.
+  public func lead(epoch: Int32) async throws(LogError) {
+    try await applyCommitted()
+    let replica = replicaState
+    await replica.applying.lock()
+    defer { replica.applying.unlock() }
+    replica.catalogue.withLock { $0.leaderEpoch = epoch }
+    // The internal topic is last, because `acceptsAppends` asks it.
+    for partition in partitions.reversed() { partition.queue.withLock { $0.leaderEpoch = epoch } }
+  }
+
+  /// Fails all appends that wait for the followers, and refuses new ones.
+  func resign() {
+    for partition in partitions where partition.leaderEpoch != nil {
+      partition.queue.withLock { $0.refuse(with: .closed) }.fail(with: .closed)
+      partition.updateWriterRequests { $0.resign = true }
+    }
+  }
+
+  /// Empties a partition of a follower.
+  ///
+  /// - Returns: false for a topic list with records. All topics go with it, which happens when the log is opened again.
+  public func reset(_ partition: Partition, _ reset: PartitionReset) async throws(LogError) -> Bool {
+    if partition === metadata && partition.progress.end > 0 {
+      try await changeDirectories { _ throws(FileError) in try reset.store(in: partition.directory) }
+      return false
+    }
+    try await partition.performWithoutMaintenance(.reset(reset))
+    partition.scrubFindings.withLock { $0 = [:] }
+    return true
+  }
+
+  // MARK: Applying the topic list
+
+  /// Brings topics and consumer positions up to the high watermark of the internal topic. It can be repeated after an error.
+  public func applyCommitted() async throws(LogError) {
+    guard let replica = shared.replica else { return }
+    await replica.applying.lock()
+    defer { replica.applying.unlock() }
+    let (from, open) = replica.catalogue.withLock { ($0.appliedEnd, $0.subscription.take()) }
+    var subscription: LogSubscription
+    if let open {
+      subscription = open
+    } else {
+      subscription = try metadata.subscription(from: max(LogOffset(from), metadata.extent().first))
+    }
+    while subscription.nextOffset < metadata.extent().end, let batch = try await subscription.nextIfAny() {
+      for (offset, change) in try EventLogCatalogue.changes(in: batch) where offset >= from {
+        try await apply(change, at: offset)
+        replica.catalogue.withLock { $0.appliedEnd = offset + 1 }
+      }
+      replica.catalogue.withLock { $0.appliedEnd = batch.header.nextOffset }
+    }
+    replica.catalogue.withLock { [subscription] in $0.subscription = subscription }
+  }
+
+  /// The directories change first, and `applied` is stored last. After a crash in between, the log opens with the former list:
+  /// new directories have no records yet and are removed, and a deletion has its mark.
+  private func apply(_ change: EventLogCatalogue.Change, at offset: Int64) async throws(LogError) {
+    var (deleted, topic): (TopicEntry?, Topic?)
+    switch change {
+    case .consumerSet, .consumerDeleted: return state.withLock { $0.catalogue.apply(change, at: offset) }
+    case .topicDeleted(let name, _): deleted = try await removeTopic(name, unless: nil)
+    case .topicSet(let entry):
+      // Compaction may have removed the tombstone between two topics of one name.
+      deleted = try await removeTopic(entry.name, unless: entry.id)
+      topic = try await openTopic(entry, isNew: deleted != nil)
+    }
+    try await updateReplica { [deleted] record in
+      record.applied = offset + 1
+      record.snapshots.removeAll { $0.partition.topic == deleted?.name }
+    }
+    let epoch = replicaState.catalogue.withLock { $0.leaderEpoch }
+    for partition in topic?.partitions ?? [] {
+      partition.queue.withLock { $0.leaderEpoch = epoch }
+      if let topic { partition.alter(topic.settings) }
+    }
+    state.withLock { state in
+      state.catalogue.apply(change, at: offset)
+      if let deleted { state.deleting[deleted.name] = nil }
+      if let topic { state.topics[topic.name] = topic }
+    }
+    replicaState.delegate.withLock { $0 }?.noteTopicChange()
+    guard let deleted else { return }
+    // The next start removes a mark that is left.
+    _ = try? await changeDirectories { directories throws(FileError) in
+      try directories.endDeletion(of: deleted)
+    }
+  }
+
+  /// Removes the directories of the listed topic with a name, unless it has the given id. Returns its entry if it did.
+  private func removeTopic(_ name: TopicName, unless id: UUID?) async throws(LogError) -> TopicEntry? {
+    guard let entry = state.withLock({ $0.catalogue.topic(name) }), entry.id != id else { return nil }
+    if state.withLock({ $0.deleting[name] == nil }) { try await beginDeletion(of: entry) }
+    replicaState.delegate.withLock { $0 }?.noteTopicChange()
+    try await changeDirectories { directories throws(FileError) in try directories.removePartitions(of: entry)
+    }
+    return entry
+  }
+
+  /// - Parameter isNew: true if the list still has a deleted topic of that name.
+  private func openTopic(_ entry: TopicEntry, isNew: Bool) async throws(LogError) -> Topic {
+    let (open, catalogue) = state.withLock { ($0.topics[entry.name]?.partitions ?? [], $0.catalogue) }
+    if let prepared = replicaState.catalogue.withLock({ $0.prepared }), prepared.entry.id == entry.id,
+      prepared.entry.revision == entry.revision
+    {
+      return Topic(entry, partitions: open + prepared.partitions)
+    }
+    let added = try await shared.pool.perform { [self] () throws(LogError) in
+      try opener.prepare(entry, isNew ? EventLogCatalogue() : catalogue)
+    }
+    return Topic(entry, partitions: open + added)
+  }
+
+  // MARK: Changes on the leader
+
+  /// Commits a change of a topic, and then applies it as a follower would. Directories are never removed for a deletion that a
+  /// failover could take back.
+  func commitAndApply(_ change: EventLogCatalogue.Change, prepared: [Partition] = []) async throws(LogError) {
+    if case .topicSet(let entry) = change {
+      replicaState.catalogue.withLock { $0.prepared = (entry, prepared) }
+    }
+    try await metadata.append(change.record())
+    try await applyCommitted()
+    replicaState.catalogue.withLock { $0.prepared = nil }
+  }
+}
+
+extension EventLogOpener {
+  /// Removes all topics if the topic list is about to be emptied, because nothing would explain their directories afterwards.
+  func finishResetOfLog(_ replica: ReplicaState) throws(LogError) {
+    let list = directories.directory(of: PartitionID(.metadata, 0))
+    let isPending = try LogError.wrapFileErrors { () throws(FileError) in
+      guard try shared.files.exists(list.reset) else { return false }
+      for entry in try shared.files.list(path)
+      where PartitionID(directoryName: entry.name)?.topic.isInternal == false {
+        try shared.files.removeTree(path / entry.name)
+      }
+      try shared.files.syncDirectory(path)
+      return true
+    }
+    guard isPending else { return }
+    try replica.record.withLock { record throws(LogError) in
+      record.applied = 0
+      try record.store(in: path, files: shared.files)
+    }
+    replica.catalogue.withLock { $0.appliedEnd = 0 }
+  }
+}

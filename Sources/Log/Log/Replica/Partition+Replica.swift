@@ -1,0 +1,228 @@
+public import Core
+import Disk
+import Runtime
+
+/// The state of a replicated partition, as far as leader and follower compare it.
+public struct ReplicaProgress: Hashable, Sendable {
+  /// The first retained offset.
+  public var first: Int64
+  /// The offset after the last written record.
+  public var end: Int64
+  public var highWatermark: Int64
+  /// Records before this offset were deleted by a request.
+  public var deletedBefore: Int64
+  /// Compaction has removed tombstones or commit markers before this offset.
+  public var purgedEnd: Int64
+  public var epochs: LeaderEpochCheckpoint
+
+  public init(
+    first: Int64 = 0, end: Int64, highWatermark: Int64, deletedBefore: Int64 = 0, purgedEnd: Int64 = 0,
+    epochs: LeaderEpochCheckpoint
+  ) {
+    (self.first, self.end, self.highWatermark) = (first, end, highWatermark)
+    (self.deletedBefore, self.purgedEnd, self.epochs) = (deletedBefore, purgedEnd, epochs)
+  }
+
+  /// The epoch of the last record.
+  public var lastEpoch: Int32 { epochs.epoch(before: end) }
+}
+
+/// The next part of a leader's partition, for a follower.
+public struct PartitionUpdate: Sendable {
+  /// Whole batches as they are stored, possibly none.
+  public var batches = ByteBuffer()
+  /// Set if a segment of the leader begins here. Everything before it is committed.
+  public var segmentBase: Int64?
+  /// The leader's epochs up to the end of the batches; nil if they are those of the last update.
+  public var epochs: LeaderEpochCheckpoint?
+  /// The offsets that a repair has given up; nil if they are those of the last update.
+  public var gaps: KnownGaps?
+  public var highWatermark: Int64 = 0
+  public var deletedBefore: Int64 = 0
+
+  public init() {}
+}
+
+/// A change of a follower's partition, for its writer thread.
+enum ReplicaOperation: Sendable {
+  case append(PartitionUpdate, headers: ContiguousArray<RecordBatchHeader>)
+  case truncate(to: Int64)
+  case reset(PartitionReset)
+}
+
+extension Partition {
+  public var progress: ReplicaProgress { table.progress }
+
+  /// The epoch in which this node appends to the partition; nil while it does not lead. It is 0 outside a cluster.
+  public var leaderEpoch: Int32? { queue.withLock { $0.leaderEpoch } }
+
+  /// Lets the high watermark rise up to an offset, as far as this node has synced the records.
+  public func commit(upTo offset: Int64) { updateWriterRequests { $0.commit = max($0.commit, offset) } }
+
+  // MARK: On a follower, for one caller at a time
+
+  /// Stores the leader's batches as they are, and returns the end of the partition once that is synced.
+  public func append(_ update: PartitionUpdate) async throws(LogError) -> Int64 {
+    var (rest, headers) = (update.batches, ContiguousArray<RecordBatchHeader>())
+    while !rest.isEmpty {
+      do throws(RecordError) {
+        let length = try RecordBatchHeader(parsing: rest.readable).totalBytes
+        headers.append(try RecordBatch(validating: rest.split(min(length, rest.count))).header)
+      } catch {
+        throw .record(id, nextOffset, error)
+      }
+    }
+    let end = table.extent(.written).end.value
+    var expected = max(end, update.segmentBase ?? 0)
+    for header in headers {
+      guard header.baseOffset >= expected else {
+        throw .conflict(id, expectedNext: LogOffset(header.baseOffset), next: LogOffset(expected))
+      }
+      expected = header.nextOffset
+    }
+    if let base = update.segmentBase, base < end {
+      throw .conflict(id, expectedNext: LogOffset(max(0, base)), next: LogOffset(end))
+    }
+    try await perform(.append(update, headers: headers))
+    return expected
+  }
+
+  /// Removes the records from an offset on, durably. Throws if one of them is committed.
+  public func truncate(to offset: Int64) async throws(LogError) {
+    let progress = progress
+    if offset >= progress.end { return }
+    guard offset >= progress.highWatermark else {
+      throw .offsetOutOfRange(
+        id, requested: LogOffset(max(0, offset)), first: LogOffset(progress.highWatermark),
+        end: LogOffset(progress.end))
+    }
+    try await performWithoutMaintenance(.truncate(to: offset))
+  }
+
+  /// Recovery opens the partition again, and would take a running compaction for an interrupted one.
+  func performWithoutMaintenance(_ operation: ReplicaOperation) async throws(LogError) {
+    defer { maintenance.resume() }
+    try await shared.pool.perform { [maintenance] () throws(LogError) in maintenance.suspend() }
+    try await perform(operation)
+    shared.readers.removeAll(of: table)
+  }
+
+  private func perform(_ operation: ReplicaOperation) async throws(LogError) {
+    let failure: LogError? = await suspend { (waiter: Waiter<LogError?>) in
+      let refusal = queue.withLock { queue -> LogError? in
+        precondition(queue.leaderEpoch == nil, "a leader takes no records of others, and gives up none")
+        if case .refusing(let error) = queue.status { return error }
+        queue.updateWriterRequests {
+          precondition($0.replica == nil, "a follower makes one change at a time")
+          $0.replica = (operation, waiter)
+        }
+        return nil
+      }
+      if let refusal { waiter.resume(returning: refusal) } else { wakeWriter() }
+    }
+    if let failure { throw failure }
+  }
+
+  // MARK: On a leader
+
+  /// The reset with which a follower can copy all that this partition has.
+  public func resetForFollower() async throws(LogError) -> PartitionReset {
+    let progress = progress
+    // A request to delete records may have put the first offset in the middle of a batch.
+    var reader = try subscription(from: LogOffset(progress.first), options: FollowerCursor.options)
+    let start = min(progress.first, try await reader.nextIfAny()?.header.baseOffset ?? .max)
+    return PartitionReset(
+      start: start, purgedEnd: progress.purgedEnd, epochs: progress.epochs.prefix(before: start))
+  }
+}
+
+/// The position of one follower in one partition of the leader. While it exists, retention and compaction spare the records that
+/// the follower has yet to get.
+public final class FollowerCursor {
+  static let options: BatchReader.Options = {
+    var options = BatchReader.Options()
+    (options.isolation, options.controlBatches, options.blockBytes) = (.written, true, 1 << 20)
+    return options
+  }()
+
+  public let partition: Partition
+  /// The offset after the last batch that was returned.
+  public private(set) var position: Int64
+  /// The purges that the follower's copy already lacks.
+  private let purgedEnd: Int64
+  private var subscription: LogSubscription?
+  private var sentEpochs: LeaderEpochCheckpoint?
+  private var sent: (highWatermark: Int64, deletedBefore: Int64) = (0, 0)
+
+  /// - Parameter purgedEnd: the follower's `purged-end`.
+  public init(_ partition: Partition, at position: Int64, purgedEnd: Int64) {
+    self.partition = partition
+    self.position = position
+    self.purgedEnd = purgedEnd
+    partition.followerPositions.withLock { $0[ObjectIdentifier(self)] = position }
+  }
+
+  deinit { partition.followerPositions.withLock { $0[ObjectIdentifier(self)] = nil } }
+
+  public var isAtEnd: Bool { position >= partition.table.extent(.written).end.value }
+
+  /// Frees the buffer and the file. The next read opens it again.
+  public func releaseReader() { subscription = nil }
+
+  /// The next update; nil if the follower knows everything.
+  ///
+  /// - Parameter withBatches: false to get only the offsets that have changed.
+  /// - Throws: `LogError.offsetOutOfRange` if the follower needs a reset.
+  public func next(withBatches: Bool = true) async throws(LogError) -> PartitionUpdate? {
+    var update = PartitionUpdate()
+    let from = position
+    if withBatches && !isAtEnd { try await read(into: &update) }
+    let progress = partition.progress
+    // A compaction that was under way when the cursor was created has not spared its records.
+    if from < progress.purgedEnd && purgedEnd < progress.purgedEnd {
+      throw .offsetOutOfRange(
+        partition.id, requested: LogOffset(from), first: LogOffset(progress.purgedEnd),
+        end: LogOffset(progress.end))
+    }
+    (update.highWatermark, update.deletedBefore) = (progress.highWatermark, progress.deletedBefore)
+    if position == from && sent == (update.highWatermark, update.deletedBefore) { return nil }
+    sent = (update.highWatermark, update.deletedBefore)
+    if position == from { return update }
+    partition.followerPositions.withLock { $0[ObjectIdentifier(self)] = position }
+    if sentEpochs == nil { update.gaps = try await gaps() }
+    if case let epochs = progress.epochs.prefix(before: position), epochs != sentEpochs {
+      (update.epochs, sentEpochs) = (epochs, epochs)
+    }
+    return update
+  }
+
+  private func read(into update: inout PartitionUpdate) async throws(LogError) {
+    // After a reset the position may be before the first offset, in the same batch.
+    let first = partition.table.extent(.written).first.value
+    var reader: LogSubscription
+    if let open = subscription.take() {
+      reader = open
+    } else {
+      reader = try partition.subscription(from: LogOffset(max(position, first)), options: Self.options)
+    }
+    update.batches =
+      try await reader.read { reader throws(LogError) in
+        try reader.nextBatches(bytesMaximum: Self.options.blockBytes)
+      } ?? ByteBuffer()
+    let start = BatchDetector.header(update.batches)?.baseOffset ?? reader.nextOffset.value
+    if position < first && start != position {
+      throw .offsetOutOfRange(
+        partition.id, requested: LogOffset(position), first: LogOffset(first), end: reader.nextOffset)
+    }
+    if let base = partition.table.segment(of: start)?.base, base >= position { update.segmentBase = base }
+    (subscription, position) = (reader, reader.nextOffset.value)
+  }
+
+  private func gaps() async throws(LogError) -> KnownGaps? {
+    let gaps = try await partition.shared.pool.perform {
+      [directory = partition.directory] () throws(LogError) in
+      try LogError.wrapFileErrors { () throws(FileError) in try KnownGaps.load(directory).gaps }
+    }
+    return gaps == .none ? nil : gaps
+  }
+}

@@ -1,0 +1,84 @@
+public import Core
+import Disk
+
+/// The file `purged-end`: compaction has removed tombstones or commit markers before this offset. A follower whose copy ends
+/// before it would never learn of these deletions and commits, so it has to copy the partition again.
+enum PurgedEnd {
+  private static let magic: UInt32 = 0x5650_4531
+
+  /// - Parameter sealedEnd: the most that compaction can have reached, for a damaged file.
+  static func read(_ directory: SegmentDirectory, sealedEnd: Int64) throws(FileError) -> Int64 {
+    switch try ChecksummedOffset.load(directory.purgedEnd, magic: magic, from: directory.files) {
+    case .missing: 0
+    case .malformed: sealedEnd
+    case .offset(let offset): offset
+    }
+  }
+
+  static func replace(with offset: Int64, in directory: SegmentDirectory) throws(FileError) {
+    try directory.files.replace(
+      atomically: directory.purgedEnd, with: ChecksummedOffset.encode(offset, magic: magic))
+  }
+}
+
+/// The decision to empty a follower's partition, so that it can be copied again from the leader's first record.
+///
+/// It is stored in the file `reset` before anything is removed, and recovery completes it after a crash.
+public struct PartitionReset: Hashable, Sendable {
+  /// The offset at which the empty partition begins and ends.
+  public let start: Int64
+  /// The leader's `purged-end`.
+  public let purgedEnd: Int64
+  /// The leader's epochs before `start`.
+  public let epochs: LeaderEpochCheckpoint
+
+  private static let bytesMaximum = 64 << 20
+
+  public init(start: Int64, purgedEnd: Int64, epochs: LeaderEpochCheckpoint) {
+    self.start = start
+    self.purgedEnd = purgedEnd
+    self.epochs = epochs
+  }
+
+  /// The two offsets, followed by the content of `leader-epoch-checkpoint`.
+  public var text: String { "\(start)\n\(purgedEnd)\n\(epochs.text)" }
+
+  /// Parses the format of `text`; nil for anything else.
+  public init?(parsing bytes: ByteBuffer) {
+    guard let parts = String(validating: bytes)?.split(separator: "\n", maxSplits: 2), parts.count == 3,
+      let start: Int64 = TextLines.number(parts[0]), let purgedEnd: Int64 = TextLines.number(parts[1])
+    else { return nil }
+    let rest = ByteBuffer(String(parts[2]))
+    guard let epochs = try? LeaderEpochCheckpoint.parse(rest.readable) else { return nil }
+    self.init(start: start, purgedEnd: purgedEnd, epochs: epochs)
+  }
+
+  func store(in directory: SegmentDirectory) throws(FileError) {
+    try directory.files.replace(atomically: directory.reset, with: ByteBuffer(text))
+  }
+
+  /// Carries out a stored reset, if there is one. Every step can be repeated.
+  static func finish(in directory: SegmentDirectory) throws(FileError) {
+    let files = directory.files
+    guard try files.exists(directory.reset) else { return }
+    // An empty partition is a valid copy of any other, so it also serves for a damaged file.
+    let reset =
+      PartitionReset(parsing: try files.contents(of: directory.reset, bytesMaximum: bytesMaximum))
+      ?? PartitionReset(start: 0, purgedEnd: 0, epochs: LeaderEpochCheckpoint())
+    let kept = [SegmentDirectory.metadataName, SegmentDirectory.topicName, SegmentDirectory.resetName]
+    for entry in try files.list(directory.path) where entry.kind == .file && !kept.contains(entry.name) {
+      try files.remove(directory.path / entry.name)
+    }
+    let segment = try files.open(directory.log(reset.start), [.write, .create])
+    try segment.sync()
+    try segment.close()
+    try HighWatermark.replace(with: reset.start, in: directory)
+    try reset.epochs.store(in: directory)
+    if reset.purgedEnd > 0 { try PurgedEnd.replace(with: reset.purgedEnd, in: directory) }
+    try PartitionManifest(
+      partition: directory.partition.index, firstSegment: reset.start, compactedEnd: reset.start,
+      abortedChecksum: AbortedTransactions().checksum(from: reset.start)
+    ).store(in: directory)
+    try files.removeDurably(directory.reset)
+  }
+}

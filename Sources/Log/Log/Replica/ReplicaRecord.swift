@@ -1,0 +1,101 @@
+public import Core
+public import Disk
+
+/// The file `replica`, which makes a log one of the copies that a cluster keeps. Lines of text, the last of which is the checksum
+/// of the others.
+public struct ReplicaRecord: Hashable, Sendable {
+  public var cluster: UUID
+  /// Changes when a cluster is recovered from a disaster. Logs of different generations may differ in committed records.
+  public var generation: UUID
+  /// Stands for the promise that the log has every record that it has ever acknowledged. A log that may have lost one takes a
+  /// new id.
+  public var replica: UUID
+  /// The highest leader epoch in which the node has acted.
+  public var epoch: Int32
+  /// The directories of the log are those of the topic list before this offset.
+  public internal(set) var applied: Int64
+  /// The positions of this node's snapshots. Every node has tables of its own, so they are not replicated.
+  var snapshots: [ConsumerPosition] = []
+
+  public static let fileName = "replica"
+  private static let title = "varve replica 1"
+  private static let bytesMaximum = 1 << 20
+
+  /// The record for a log that is new, or that was closed cleanly. All its records count as committed.
+  public init(adopting log: FilePath, cluster: UUID, generation: UUID, files: any FileSystem) throws(LogError)
+  {
+    var random = SystemRandomNumberGenerator()
+    (self.cluster, self.generation, replica, epoch) = (cluster, generation, UUID(version4: &random), 0)
+    let list = TopicDirectories(path: log, files: files).directory(of: PartitionID(.metadata, 0))
+    applied = try LogError.wrapFileErrors { () throws(FileError) in
+      if let clean = try CleanShutdown.read(list) { return clean.nextOffset }
+      return try HighWatermark.read(list) ?? 0
+    }
+  }
+
+  /// Nil if the log is not part of a cluster.
+  public static func read(in log: FilePath, files: any FileSystem) throws(LogError) -> ReplicaRecord? {
+    let path = log / fileName
+    let bytes = try LogError.wrapFileErrors { () throws(FileError) in
+      try FileError.nilIfNotFound { () throws(FileError) in
+        try files.contents(of: path, bytesMaximum: bytesMaximum)
+      }
+    }
+    guard let bytes else { return nil }
+    if let record = ReplicaRecord(parsing: bytes) { return record }
+    throw .malformedFile(
+      path: path,
+      reason:
+        "is damaged. If the cluster has a leader, move \(log) aside and start the node, which copies the log again"
+    )
+  }
+
+  public func store(in log: FilePath, files: any FileSystem) throws(LogError) {
+    try LogError.wrapFileErrors { () throws(FileError) in
+      try files.replace(atomically: log / Self.fileName, with: ByteBuffer(text))
+    }
+  }
+
+  public var text: String {
+    var body = """
+      \(Self.title)
+      cluster \(cluster)
+      generation \(generation)
+      replica \(replica)
+      epoch \(epoch)
+      applied \(applied)
+
+      """
+    for entry in snapshots {
+      body += "snapshot \(entry.name) \(entry.partition) \(entry.position) \(entry.committedAt)\n"
+    }
+    return body + "crc32c \(ByteBuffer(body).withReadableBytes { CRC32C.checksum(of: $0) })\n"
+  }
+
+  /// Parses the format of `text`; nil for anything else.
+  public init?(parsing bytes: ByteBuffer) {
+    guard let text = String(validating: bytes) else { return nil }
+    let lines = text.split(separator: "\n").dropFirst().dropLast().map {
+      $0.split(separator: " ").map(String.init)
+    }
+    let values = lines.prefix(5).compactMap(\.last)
+    guard values.count == 5, let cluster = UUID(values[0]), let generation = UUID(values[1]),
+      let replica = UUID(values[2]), let epoch: Int32 = TextLines.number(values[3][...]),
+      let applied: Int64 = TextLines.number(values[4][...])
+    else { return nil }
+    (self.cluster, self.generation, self.replica) = (cluster, generation, replica)
+    (self.epoch, self.applied) = (epoch, applied)
+    for words in lines.dropFirst(5) {
+      guard words.count == 5, let name = try? ConsumerName(words[1]),
+        let partition = PartitionID(directoryName: words[2]),
+        let position: Int64 = TextLines.number(words[3][...]), let time = Int64(words[4])
+      else { return nil }
+      snapshots.append(
+        ConsumerPosition(
+          name: name, kind: .snapshot, partition: partition, position: LogOffset(position), committedAt: time)
+      )
+    }
+    // The format is unique, so this also verifies the checksum.
+    if self.text != text { return nil }
+  }
+}
