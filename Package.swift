@@ -174,6 +174,9 @@ let log: [Target] = [
       "CLz4", "Core", "Crypto", "CSnappy", "CZlib", "CZstd", "Disk", "JSON", "Observability", "Protobuf",
       "Runtime",
     ]),
+  library(
+    "LogReplication", in: "Log", .size,
+    ["Core", "Crypto", "LibP2P", "Log", "Observability", "Protobuf", "Runtime"]),
   library("LogClient", in: "Log", .size, ["Core", "GRPC", "Log", "Protobuf", "Runtime"]),
   library("KafkaClient", in: "Log", .size, ["Core", "CRdkafka", "Log", "Observability", "Runtime"]),
   library("KafkaLog", in: "Log", .size, ["KafkaClient", "Log", "Runtime"]),
@@ -315,7 +318,8 @@ let node: [Target] = [
       "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "DomainLogs",
       "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC",
       "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
-      "KafkaLog", "Log", "LogClient", "LogGateway", "Mount", "MySQL", "MySQLCapture", "Namespace", "Needles",
+      "KafkaLog", "LibP2P", "Log", "LogClient", "LogGateway", "LogReplication", "Mount", "MySQL",
+      "MySQLCapture", "Namespace", "Needles",
       "Observability", "Projections", "Protobuf", "RecordStreams", "Redis", "Runtime", "S3", "Sync",
       "SyncGateway", "SyncProtocol", "TLS", "VolumeGateway", "VolumeProtocol", "Volumes",
     ])

@@ -10,6 +10,7 @@ extension Features {
     // It is first, so that operators can see what a slow start or stop is waiting for.
     AdminFeature.self,
     LogFeature.self,
+    ReplicationFeature.self,
     ProjectionsFeature.self,
     ClusterFeature.self,
     AccessFeature.self,

@@ -1,0 +1,235 @@
+import Core
+import LibP2P
+import Log
+import Observability
+import Protobuf
+import Runtime
+
+extension Replicator {
+  /// Follows whichever node leads, until this one has won or the task is cancelled.
+  func followLeaders(_ log: EventLog) async {
+    var backoff = Backoff(.milliseconds(10), upTo: timing.poll)
+    while !Task.isCancelled && !hasWon {
+      let known = election.known
+      if known.leader.node != id && peers.connectedPeers.contains(known.leader.node) {
+        let attempt = loop.spawn { await self.follow(known, log) }
+        following = attempt
+        let began = now
+        await withTaskCancellationHandler {
+          await attempt.value
+        } onCancel: {
+          attempt.cancel()
+        }
+        if now.since(began) > timing.poll { backoff.reset() }
+      }
+      if election.known.epoch == known.epoch {
+        _ = await leaderChanged.wait(until: now.advanced(by: backoff.next()))
+      }
+      if election.known.epoch != known.epoch { backoff.reset() }
+    }
+  }
+
+  private func follow(_ known: Leadership, _ log: EventLog) async {
+    let name = known.roster.name(of: known.leader.node)
+    do {
+      try await peers.withStream(to: known.leader.node, protocol: ReplicationProtocol.replicate) {
+        connection in
+        let epoch = try await self.begin(on: connection, log)
+        self.logger.info("following leader", ["node": .string(name), "epoch": .int(Int(epoch))])
+        let stream = FollowerStream(connection, log: log, of: self)
+        (self.stream, self.followingFailure) = (stream, nil)
+        defer { self.stream = nil }
+        try await stream.run()
+      }
+    } catch {
+      let reason = "following \(name) failed: \(error)"
+      if !Task.isCancelled && exchange(&followingFailure, with: reason) != reason {
+        logger.warning("following leader failed", ["node": .string(name), "cause": .error(error)])
+      }
+    }
+    publish()
+  }
+
+  /// Enters the leader's epoch, and removes the records that it lacks. Returns the epoch.
+  private func begin(on connection: PeerStream, _ log: EventLog) async throws -> Int32 {
+    try await log.applyCommitted()
+    if let defect = log.defect { throw defect }
+    guard let record = log.replica else { preconditionFailure("the log is replicated") }
+    let partitions = log.partitionsByKey
+    try await connection.send(FollowMessage(record, partitions))
+    guard
+      let start = try await connection.receive(
+        StartMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum)
+    else { throw PeerError.streamReset }
+    if start.needsNewID {
+      var random = SystemRandomNumberGenerator()
+      let replica = UUID(version4: &random)
+      // Even if storing it fails, the old id must not campaign.
+      election.own = Leadership.Member(replica: replica, node: id)
+      try await log.updateReplica { $0.replica = replica }
+    }
+    guard start.refusal.isEmpty else { throw ReplicationError(start.refusal) }
+    guard start.epoch >= record.epoch else {
+      throw ReplicationError("it leads the past epoch \(start.epoch)")
+    }
+    if start.epoch > record.epoch { try await log.updateReplica { $0.epoch = start.epoch } }
+    for (key, offset) in try [PartitionKey: Int64](start.truncations) {
+      guard let partition = partitions[key] else { throw ReplicationError.malformed("partition") }
+      guard offset >= partition.progress.highWatermark else {
+        throw ReplicationError(
+          "its \(partition.id) differs from this node's from offset \(offset) on, although these records were committed. "
+            + "Nothing was changed. If the leader's log is right, move \(log.path) aside and restart this node"
+        )
+      }
+      logger.info(
+        "removing uncommitted records", ["partition": .describing(partition.id), "offset": .int(Int(offset))])
+      try await partition.truncate(to: offset)
+    }
+    return start.epoch
+  }
+}
+
+/// A follower's end of the stream from its leader: it stores each `Append`, and acknowledges it once it is synced.
+///
+/// `@unchecked Sendable`: it is used on the replicator's loop only.
+final class FollowerStream: @unchecked Sendable {
+  /// The time of the last `Append`.
+  private(set) var lastAppend: MonotonicInstant
+  /// True once the log has had all that an active leader had committed.
+  private(set) var isCurrent = false
+
+  private let connection: PeerStream
+  private let log: EventLog
+  private let replicator: Replicator
+  /// The first acknowledges the truncations.
+  private var outbox = [AcknowledgeMessage()]
+  private let outboxChanged: AsyncCondition
+  private var isBusy = false
+  /// The callers of `passBarrier`, by the number of their read.
+  private var reads: [(number: UInt64, waiters: [Waiter<Bool>])] = []
+  private var lastRead: UInt64 = 0
+
+  init(_ connection: PeerStream, log: EventLog, of replicator: Replicator) {
+    (self.connection, self.log, self.replicator) = (connection, log, replicator)
+    (outboxChanged, lastAppend) = (AsyncCondition(connection.loop), replicator.now)
+  }
+
+  var activeLeader: PeerID? {
+    isCurrent && replicator.now.since(lastAppend) < replicator.timing.electionTimeout ? connection.peer : nil
+  }
+
+  /// Ends only by an error.
+  func run() async throws {
+    defer { finishReads(upTo: .max, hasPassed: false) }
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      group.addTask { try await self.receiveAppends() }
+      group.addTask { try await self.sendAcknowledgements() }
+      defer { group.cancelAll() }
+      try await group.next()
+    }
+  }
+
+  private func receiveAppends() async throws {
+    while let append = try await connection.receive(
+      AppendMessage.self, bytesMaximum: ReplicationProtocol.appendBytesMaximum)
+    {
+      try Task.checkCancellation()
+      noteLeader()
+      isBusy = true
+      var acknowledgement = AcknowledgeMessage()
+      acknowledgement.ends = try await store(try append.updates.map(AppendPart.init)).positions
+      acknowledgement.barrier = append.barrier
+      isBusy = false
+      outbox.append(acknowledgement)
+      outboxChanged.wake()
+      finishReads(upTo: append.read, hasPassed: true)
+      if append.isCurrent { isCurrent = true }
+      if replicator.status.activeLeader != activeLeader { replicator.publish() }
+      if append.campaign {
+        replicator.isSuccessor = true
+        replicator.electionDue.wake()
+      }
+    }
+    throw ReplicationError("it has ended the stream")
+  }
+
+  private func noteLeader() {
+    lastAppend = replicator.now
+    replicator.election.heardFromLeader(now: lastAppend)
+  }
+
+  /// Returns the synced ends.
+  private func store(_ parts: [AppendPart]) async throws -> [PartitionKey: Int64] {
+    guard Set(parts.map(\.partition)).count == parts.count else {
+      throw ReplicationError.malformed("list of partitions")
+    }
+    var ends: [PartitionKey: Int64] = [:]
+    // It may create the partitions of the other parts.
+    if let list = parts.first(where: { $0.partition == .topicList }) {
+      ends[.topicList] = try await store(list, in: log.topicList)
+      try await log.applyCommitted()
+    }
+    return try await withThrowingTaskGroup(of: (PartitionKey, Int64).self) { group in
+      for part in parts where part.partition != .topicList {
+        // The leader may not have applied a deletion yet.
+        guard let partition = log.partition(part.partition) else { continue }
+        group.addTask {
+          let end = try await self.store(part, in: partition)
+          return (part.partition, end)
+        }
+      }
+      for try await (key, end) in group { ends[key] = end }
+      return ends
+    }
+  }
+
+  private func store(_ part: AppendPart, in partition: Partition) async throws -> Int64 {
+    if let reset = part.reset {
+      if partition.progress.end > 0 {
+        replicator.logger.warning(
+          "the leader no longer has the next records, copying the partition again",
+          ["partition": .describing(partition.id)])
+      }
+      guard try await log.reset(partition, reset) else {
+        let reason = "the topic list is too old to be continued, so the whole log is copied again"
+        replicator.stepDown(reason)
+        throw ReplicationError(reason)
+      }
+    }
+    return try await partition.append(part.update)
+  }
+
+  private func sendAcknowledgements() async throws {
+    var sentRead: UInt64 = 0
+    while true {
+      if outbox.isEmpty && sentRead == lastRead {
+        let outcome = await outboxChanged.wait(
+          until: replicator.now.advanced(by: replicator.timing.acknowledgement / 2))
+        if outcome == .cancelled { throw CancellationError() }
+        if outcome == .woken || !isBusy { continue }
+        // The leader waits for this node, so its silence means nothing.
+        noteLeader()
+      }
+      var message = AcknowledgeMessage()
+      if outbox.isEmpty { message.isKeepalive = true } else { message = outbox.removeFirst() }
+      (message.read, sentRead) = (lastRead, lastRead)
+      try await connection.send(message)
+    }
+  }
+
+  // MARK: The barrier
+
+  /// Asks the leader to pass the barrier, and to send its high watermarks afterwards.
+  func requestRead(for waiters: [Waiter<Bool>]) {
+    if waiters.isEmpty { return }
+    lastRead += 1
+    reads.append((lastRead, waiters))
+    outboxChanged.wake()
+  }
+
+  private func finishReads(upTo number: UInt64, hasPassed: Bool) {
+    while let read = reads.first, read.number <= number {
+      for waiter in reads.removeFirst().waiters { waiter.resume(returning: hasPassed) }
+    }
+  }
+}

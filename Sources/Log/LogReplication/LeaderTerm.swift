@@ -1,0 +1,207 @@
+import Core
+import LibP2P
+import Log
+import Observability
+import Protobuf
+import Runtime
+
+/// A node's time as leader, which ends with its process. It gives `LeaderState` its inputs, and performs its actions.
+///
+/// `@unchecked Sendable`: it is used on the replicator's loop only.
+final class LeaderTerm: @unchecked Sendable {
+  var state: LeaderState
+  let log: EventLog
+  let replicator: Replicator
+  private(set) var partitions: [PartitionKey: Partition] = [:]
+  private(set) var passedBarrier: UInt64 = 0
+  /// By their replicas.
+  var streams: [UUID: LeaderStream] = [:]
+  /// False from the moment at which the node steps down.
+  private(set) var isLeading = true
+
+  private var keys: [PartitionID: PartitionKey] = [:]
+  /// The callers of `passBarrier`.
+  private var rounds: [(barrier: UInt64, waiters: [Waiter<Bool>])] = []
+  private var request: LeadershipSwap?
+  private let requested: AsyncCondition
+  private var hasCommits = true
+  private let committed: AsyncCondition
+
+  init(_ state: LeaderState, log: EventLog, of replicator: Replicator) {
+    (self.state, self.log, self.replicator) = (state, log, replicator)
+    (requested, committed) = (AsyncCondition(replicator.loop), AsyncCondition(replicator.loop))
+    listPartitions()
+  }
+
+  var now: MonotonicInstant { replicator.now }
+
+  var followers: [ReplicationStatus.Follower] {
+    streams.map { ReplicationStatus.Follower(node: $1.node, replica: $0, lag: state.lag(of: $0)) }.sorted {
+      $0.replica < $1.replica
+    }
+  }
+
+  /// The reason why the leader is not active yet.
+  var obstacle: String {
+    let leadership = state.leadership
+    let missing = leadership.inSync.filter { $0 != leadership.leader && streams[$0.replica] == nil }
+    if missing.isEmpty { return "elected, and waiting until the followers have all records" }
+    return
+      "elected, and waiting for \(missing.map { leadership.roster.name(of: $0.node) }.joined(separator: ", ")), "
+      + "or for another node to catch up and take its place"
+  }
+
+  /// Returns when the task is cancelled.
+  func run() async {
+    await withDiscardingTaskGroup { group in
+      group.addTask { await self.sendRequests() }
+      group.addTask { await self.applyCommits() }
+      await watchClock()
+    }
+    end()
+  }
+
+  private func stepDown(_ reason: String) {
+    end()
+    replicator.stepDown(reason)
+  }
+
+  private func end() {
+    isLeading = false
+    for stream in streams.values { stream.close() }
+    for waiter in exchange(&rounds, with: []).flatMap(\.waiters) { waiter.resume(returning: false) }
+  }
+
+  /// Asks a member to campaign. Returns false if none is connected.
+  func handOver(to preferred: PeerID?) -> Bool {
+    let members = state.leadership.inSync.compactMap { streams[$0.replica] }
+    guard isLeading, let successor = members.first(where: { $0.node == preferred }) ?? members.first else {
+      return false
+    }
+    successor.requestCampaign()
+    return true
+  }
+
+  // MARK: Inputs and actions
+
+  func take(_ inbox: Replicator.Inbox) {
+    if inbox.hasTopicChange || inbox.partitions.contains(where: { keys[$0] == nil }) { listPartitions() }
+    for key in inbox.partitions.compactMap({ keys[$0] }) { noteProgress(of: key) }
+    if !isLeading {
+      for waiter in inbox.barriers { waiter.resume(returning: false) }
+    } else if !inbox.barriers.isEmpty {
+      rounds.append((requestBarrier(), inbox.barriers))
+    }
+    update()
+  }
+
+  func requestBarrier() -> UInt64 {
+    for stream in streams.values { stream.wake() }
+    return state.requestBarrier()
+  }
+
+  private func listPartitions() {
+    let before = exchange(&partitions, with: log.partitionsByKey)
+    keys = Dictionary(partitions.map { ($1.id, $0) }) { _, last in last }
+    for key in before.keys where partitions[key] == nil {
+      state.deleted(key)
+      for stream in streams.values { stream.forget(key) }
+    }
+    for key in partitions.keys where before[key] == nil { noteProgress(of: key) }
+  }
+
+  private func noteProgress(of key: PartitionKey) {
+    guard let partition = partitions[key] else { return }
+    switch partition.status {
+    // The followers may have records that the failed write has not stored here.
+    case .stopped(let error): return stepDown("\(error)")
+    case .readOnly(.damaged(let damage)) where state.leadership.inSync.count > 1: return stepDown("\(damage)")
+    case .open, .readOnly: break
+    }
+    let progress = partition.progress
+    state.written(key, end: progress.end, highWatermark: progress.highWatermark)
+    for stream in streams.values { stream.noteProgress(of: key) }
+    if key == .topicList || !log.acceptsAppends { noteCommit() }
+  }
+
+  private func noteCommit() {
+    hasCommits = true
+    committed.wake()
+  }
+
+  /// Performs what follows from the inputs so far.
+  func update() {
+    guard isLeading else { return }
+    for action in state.actions(now: now) {
+      switch action {
+      case .commit(let key, let offset): partitions[key]?.commit(upTo: offset)
+      case .swap(let swap):
+        request = swap
+        requested.wake()
+      case .activate: noteCommit()
+      case .barrierPassed(let barrier):
+        passedBarrier = barrier
+        while let round = rounds.first, round.barrier <= barrier {
+          for waiter in rounds.removeFirst().waiters { waiter.resume(returning: true) }
+        }
+        for stream in streams.values { stream.wake() }
+      case .stepDown(let reason): stepDown(reason)
+      }
+    }
+  }
+
+  // MARK: Tasks
+
+  private func sendRequests() async {
+    while !Task.isCancelled {
+      guard let swap = request.take() else {
+        _ = await requested.wait(until: .never)
+        continue
+      }
+      let outcome = await replicator.swap(swap, failures: state.failures)
+      // A refused connection fails at once.
+      if outcome == .unknown { _ = await replicator.pause(replicator.timing.heartbeat / 2) }
+      state.swapped(outcome, now: now)
+      if case .differs(let value) = outcome {
+        replicator.observe(value)
+      } else {
+        replicator.observe(state.leadership)
+      }
+    }
+  }
+
+  /// Applies the topic list, and opens the log for appends once all of it is committed.
+  private func applyCommits() async {
+    while !Task.isCancelled {
+      guard exchange(&hasCommits, with: false) else {
+        _ = await committed.wait(until: .never)
+        continue
+      }
+      do {
+        try await log.applyCommitted()
+        guard isLeading, state.isActive, !log.acceptsAppends,
+          partitions.values.allSatisfy({ $0.progress.highWatermark == $0.progress.end })
+        else { continue }
+        try await log.lead(epoch: state.leadership.epoch)
+        replicator.logger.info("leading", ["epoch": .int(Int(state.leadership.epoch))])
+        replicator.publish()
+        for stream in streams.values { stream.noteActivation() }
+      } catch {
+        if !Task.isCancelled { stepDown("applying a change of a topic failed: \(error)") }
+      }
+    }
+  }
+
+  private func watchClock() async {
+    var steps = log.writerSteps.map { (step: $0, since: now) }
+    repeat {
+      update()
+      steps = zip(log.writerSteps, steps).map { $0 != nil && $0 == $1.step ? $1 : ($0, now) }
+      if state.leadership.inSync.count > 1,
+        steps.contains(where: { now.since($0.since) >= replicator.timing.diskStall })
+      {
+        stepDown("a write to \(log.path) does not return")
+      }
+    } while await replicator.pause(replicator.timing.heartbeat)
+  }
+}

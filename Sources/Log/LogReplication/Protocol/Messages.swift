@@ -1,0 +1,233 @@
+public import Core
+import LibP2P
+import Log
+import Protobuf
+import Runtime
+
+public typealias ProbeMessage = Varve_Replication_V1_Probe
+public typealias FollowMessage = Varve_Replication_V1_Follow
+public typealias StartMessage = Varve_Replication_V1_Start
+public typealias AppendMessage = Varve_Replication_V1_Append
+public typealias AcknowledgeMessage = Varve_Replication_V1_Acknowledge
+
+/// The names and limits of the protocols between nodes.
+enum ReplicationProtocol {
+  static let probe = "/varve/probe/1"
+  static let replicate = "/varve/replicate/1"
+
+  /// For messages that list partitions.
+  static let listBytesMaximum = 64 << 20
+  /// An `Append` takes no further batches once it has this many bytes.
+  static let appendBytes = 4 << 20
+  static let appendBytesMaximum = RecordLimits.batchBytesMaximum + listBytesMaximum
+  /// With two messages under way, the leader reads the next while the follower syncs.
+  static let unacknowledgedMaximum = 2
+}
+
+/// A failure of the replication, with its explanation for an operator.
+public struct ReplicationError: Error, Hashable, Sendable, CustomStringConvertible {
+  public let description: String
+
+  public init(_ description: String) { self.description = description }
+
+  static func malformed(_ what: String) -> ReplicationError {
+    ReplicationError("another node sent an invalid \(what)")
+  }
+}
+
+// The conversions below give every number from another node its range.
+
+extension UUID {
+  init(field bytes: ByteBuffer) throws {
+    guard let id = UUID(bytes: bytes.readable) else { throw ReplicationError.malformed("UUID") }
+    self = id
+  }
+
+  var field: ByteBuffer {
+    var bytes = ByteBuffer(capacity: 16)
+    append(to: &bytes)
+    return bytes
+  }
+}
+
+/// Leaves space to add the length of any batch.
+private func offset(_ value: Int64) throws -> Int64 {
+  guard (0...1 << 62).contains(value) else { throw ReplicationError.malformed("offset") }
+  return value
+}
+
+extension PartitionKey {
+  init(_ message: Varve_Replication_V1_PartitionKey) throws {
+    self.init(topic: try UUID(field: message.topicID), index: Int(message.index))
+  }
+
+  var message: Varve_Replication_V1_PartitionKey {
+    var message = Varve_Replication_V1_PartitionKey()
+    (message.topicID, message.index) = (topic.field, UInt32(index))
+    return message
+  }
+}
+
+extension [PartitionKey: Int64] {
+  public init(_ positions: [Varve_Replication_V1_Position]) throws {
+    self.init(try positions.map { (try PartitionKey($0.partition), try offset($0.offset)) }) { _, last in last
+    }
+  }
+
+  var positions: [Varve_Replication_V1_Position] {
+    map { partition, offset in
+      var position = Varve_Replication_V1_Position()
+      (position.partition, position.offset) = (partition.message, offset)
+      return position
+    }
+  }
+}
+
+extension FollowMessage {
+  init(_ record: ReplicaRecord, _ partitions: [PartitionKey: Partition]) {
+    self.init()
+    (cluster, generation, replica) = (record.cluster.field, record.generation.field, record.replica.field)
+    epoch = record.epoch
+    self.partitions = partitions.map { key, partition in
+      var (message, state) = (Varve_Replication_V1_FollowerPartition(), FollowerPartition(partition.progress))
+      (message.partition, message.end, message.lastEpoch) = (key.message, state.end, state.lastEpoch)
+      (message.highWatermark, message.purgedEnd) = (state.highWatermark, state.purgedEnd)
+      return message
+    }
+  }
+
+  public func states() throws -> [PartitionKey: FollowerPartition] {
+    var states: [PartitionKey: FollowerPartition] = [:]
+    for message in partitions {
+      states[try PartitionKey(message.partition)] = FollowerPartition(
+        end: try offset(message.end), lastEpoch: message.lastEpoch,
+        highWatermark: try offset(message.highWatermark),
+        purgedEnd: try offset(message.purgedEnd))
+    }
+    return states
+  }
+}
+
+extension LeaderEpochCheckpoint {
+  init(_ message: Varve_Replication_V1_Epochs) throws {
+    self.init(entries: zip(message.epochs, message.offsets).map { Entry(epoch: $0, startOffset: $1) })
+    guard message.epochs.count == message.offsets.count, isOrdered else {
+      throw ReplicationError.malformed("list of epochs")
+    }
+  }
+
+  var message: Varve_Replication_V1_Epochs {
+    var message = Varve_Replication_V1_Epochs()
+    (message.epochs, message.offsets) = (entries.map(\.epoch), entries.map(\.startOffset))
+    return message
+  }
+}
+
+/// The part of an `Append` for one partition.
+public struct AppendPart: Sendable {
+  let partition: PartitionKey
+  var reset: PartitionReset?
+  var update = PartitionUpdate()
+
+  init(_ partition: PartitionKey) { self.partition = partition }
+
+  public init(_ message: Varve_Replication_V1_PartitionUpdate) throws {
+    partition = try PartitionKey(message.partition)
+    if message.hasReset {
+      reset = PartitionReset(
+        start: try offset(message.reset.start), purgedEnd: try offset(message.reset.purgedEnd),
+        epochs: try LeaderEpochCheckpoint(message.reset.epochs))
+    }
+    update.batches = message.batches
+    if message.hasSegmentBase { update.segmentBase = try offset(message.segmentBase) }
+    if message.hasEpochs { update.epochs = try LeaderEpochCheckpoint(message.epochs) }
+    (update.highWatermark, update.deletedBefore) = (
+      try offset(message.highWatermark), try offset(message.deletedBefore)
+    )
+    if message.gaps.isEmpty { return }
+    let bounds = try message.gaps.map { LogOffset(try offset($0)) }
+    guard bounds.count.isMultiple(of: 2), bounds.count <= 2 * KnownGaps.rangesMaximum,
+      bounds == bounds.sorted()
+    else {
+      throw ReplicationError.malformed("list of gaps")
+    }
+    update.gaps = KnownGaps(stride(from: 0, to: bounds.count, by: 2).map { bounds[$0]..<bounds[$0 + 1] })
+  }
+
+  var message: Varve_Replication_V1_PartitionUpdate {
+    var message = Varve_Replication_V1_PartitionUpdate()
+    (message.partition, message.batches) = (partition.message, update.batches)
+    (message.highWatermark, message.deletedBefore) = (update.highWatermark, update.deletedBefore)
+    if let base = update.segmentBase { message.segmentBase = base }
+    if let epochs = update.epochs { message.epochs = epochs.message }
+    message.gaps = update.gaps?.ranges.flatMap { [$0.lowerBound.value, $0.upperBound.value] } ?? []
+    if let reset {
+      (message.reset.start, message.reset.purgedEnd) = (reset.start, reset.purgedEnd)
+      message.reset.epochs = reset.epochs.message
+    }
+    return message
+  }
+}
+
+extension Leadership {
+  /// The bytes in etcd.
+  public func encoded() throws -> ByteBuffer { try message.serializedBytes() }
+
+  /// A swap compares the whole value, so one that this release cannot write again byte for byte is refused.
+  public init(encoded bytes: ByteBuffer) throws {
+    try self.init(Varve_Replication_V1_Leadership(serializedBytes: bytes))
+    guard try encoded() == bytes else {
+      throw ReplicationError("a newer release of Varve has written the cluster's state; upgrade this node")
+    }
+  }
+
+  init(_ message: Varve_Replication_V1_Leadership) throws {
+    func member(_ message: Varve_Replication_V1_Member) throws -> Member {
+      Member(replica: try UUID(field: message.replica), node: try PeerID(parsing: message.node))
+    }
+    var roster = Roster(name: message.name, nodes: [])
+    for node in message.nodes {
+      guard let port = UInt16(exactly: node.port) else { throw ReplicationError.malformed("port") }
+      roster.nodes.append(
+        Roster.Node(
+          id: try PeerID(parsing: node.id), name: node.name, address: HostPort(host: node.host, port: port),
+          isWitness: node.witness))
+    }
+    for invitation in message.invitations {
+      guard let expires = Timestamp(seconds: invitation.expires, nanoseconds: 0) else {
+        throw ReplicationError.malformed("time")
+      }
+      roster.invitations.append(Roster.Invitation(key: try PeerID(parsing: invitation.key), expires: expires))
+    }
+    self.init(
+      founder: try member(message.leader), generation: try UUID(field: message.generation),
+      epoch: message.epoch, roster: roster)
+    (version, inSync) = (message.version, try message.inSync.map(member))
+    guard (0..<Int32.max).contains(epoch), version < 1 << 63, inSync.contains(leader) else {
+      throw ReplicationError.malformed("state of the cluster")
+    }
+  }
+
+  var message: Varve_Replication_V1_Leadership {
+    func member(_ member: Member) -> Varve_Replication_V1_Member {
+      var message = Varve_Replication_V1_Member()
+      (message.replica, message.node) = (member.replica.field, member.node.description)
+      return message
+    }
+    var message = Varve_Replication_V1_Leadership()
+    (message.version, message.generation, message.epoch) = (version, generation.field, epoch)
+    (message.leader, message.inSync, message.name) = (member(leader), inSync.map(member), roster.name)
+    message.nodes = roster.nodes.map { node in
+      var message = Varve_Replication_V1_Node()
+      (message.id, message.name, message.witness) = (node.id.description, node.name, node.isWitness)
+      (message.host, message.port) = (node.address.host, UInt32(node.address.port))
+      return message
+    }
+    message.invitations = roster.invitations.map { invitation in
+      var message = Varve_Replication_V1_Invitation()
+      (message.key, message.expires) = (invitation.key.description, invitation.expires.seconds)
+      return message
+    }
+    return message
+  }
+}

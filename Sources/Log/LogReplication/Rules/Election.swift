@@ -1,0 +1,150 @@
+public import LibP2P
+public import Runtime
+
+/// Decides when a node that does not lead campaigns, and whether it has won. It does no I/O.
+///
+/// Only a member of the in-sync set campaigns, since only members are sure to have every committed record. It raises the epoch
+/// by one, names itself, and keeps the set.
+public struct Election: Sendable {
+  public enum Action: Hashable, Sendable {
+    /// Ask all nodes, and pass their responses to `probed`.
+    case probe
+    /// Send the request, and pass its outcome to `swapped`.
+    case swap(LeadershipSwap)
+    /// End the stream from the former leader, store the epoch unless a higher one is stored by then, and lead.
+    ///
+    /// - Parameter absent: the nodes for which the new leader need not wait.
+    case lead(Leadership, absent: Set<PeerID>)
+  }
+
+  /// The response of a node to a probe.
+  public struct Opinion: Hashable, Sendable {
+    public var node: PeerID
+    /// True if it leads, or has just heard from a leader.
+    public var hasLeader: Bool
+    public var highWatermarks: [PartitionKey: Int64]
+
+    public init(node: PeerID, hasLeader: Bool, highWatermarks: [PartitionKey: Int64] = [:]) {
+      (self.node, self.hasLeader, self.highWatermarks) = (node, hasLeader, highWatermarks)
+    }
+  }
+
+  static let olderState =
+    "etcd has another history of the cluster than this node; if it was restored from a backup, run `varve cluster recover`"
+
+  private enum Phase {
+    case waiting
+    case probing
+    case swapping(LeadershipSwap, absent: Set<PeerID>)
+  }
+
+  /// The newest value that the node has seen.
+  public private(set) var known: Leadership
+  /// The reason why the last attempt was not made.
+  public private(set) var obstacle: String?
+  /// The number of consecutive requests with an unknown outcome.
+  public private(set) var failures = 0
+  /// The node's replica. Its id changes when it may have lost records.
+  public var own: Leadership.Member
+  private let timing: ReplicationTiming
+  private var phase = Phase.waiting
+  /// The start of the node, the last message of a leader, or the result of an election.
+  private var silentSince: MonotonicInstant
+  private var notBefore: MonotonicInstant
+
+  public init(own: Leadership.Member, known: Leadership, timing: ReplicationTiming, now: MonotonicInstant) {
+    (self.own, self.known, self.timing) = (own, known, timing)
+    (silentSince, notBefore) = (now, now)
+  }
+
+  /// Takes a value that etcd has or once had.
+  public mutating func observe(_ value: Leadership, now: MonotonicInstant) {
+    guard value.generation == known.generation, value.version > known.version else { return }
+    // The winner gets the whole timeout. A node that finds its own name has lost the response, and must campaign again.
+    if value.epoch > known.epoch && value.leader != own { silentSince = now }
+    known = value
+  }
+
+  public mutating func heardFromLeader(now: MonotonicInstant) { (silentSince, obstacle) = (now, nil) }
+
+  public mutating func tick(now: MonotonicInstant) -> Action? {
+    guard case .waiting = phase, now >= notBefore, isDue(now) else { return nil }
+    phase = .probing
+    return .probe
+  }
+
+  private func isDue(_ now: MonotonicInstant) -> Bool {
+    guard known.inSync.contains(own) else { return false }
+    if known.inSync.count == 1 { return true }
+    // The former leader comes last, because whatever made it step down may still be there.
+    let others = known.inSync.filter { $0 != known.leader }
+    return now.since(silentSince) >= timing.electionTimeout + timing.stagger
+      * (others.firstIndex(of: own) ?? others.count)
+  }
+
+  /// - Parameters:
+  ///   - ends: the ends of this node's partitions.
+  ///   - defect: the reason why this node could not lead, such as a stopped partition.
+  public mutating func probed(
+    _ opinions: [Opinion], ends: [PartitionKey: Int64], defect: String?, now: MonotonicInstant
+  ) -> Action? {
+    guard case .probing = phase else { return nil }
+    (phase, notBefore) = (.waiting, now.advanced(by: timing.stagger))
+    guard isDue(now) else { return nil }
+    obstacle = defect ?? objection(of: opinions, ends: ends)
+    guard obstacle == nil else { return nil }
+    return campaign(absent: Set(known.inSync.map(\.node)).subtracting(opinions.map(\.node)))
+  }
+
+  private func objection(of opinions: [Opinion], ends: [PartitionKey: Int64]) -> String? {
+    let roster = known.roster
+    // A sole member has no leader to disturb.
+    if known.inSync.count > 1, let other = opinions.first(where: \.hasLeader) {
+      return "\(roster.name(of: other.node)) still has a leader"
+    }
+    for other in opinions where other.highWatermarks.contains(where: { $1 > ends[$0] ?? .max }) {
+      return
+        "\(roster.name(of: other.node)) has committed records that this node lacks; was its data directory restored?"
+    }
+    let needed = min(roster.inSyncMinimum, known.inSync.count)
+    let present = 1 + opinions.count { roster[$0.node]?.isWitness == false }
+    return present >= needed ? nil : "only \(present) of the \(needed) nodes that a commit needs responded"
+  }
+
+  /// Campaigns at once, because the leader has asked for it.
+  public mutating func takeOver() -> Action? {
+    guard case .waiting = phase, known.inSync.contains(own) else { return nil }
+    return campaign(absent: [known.leader.node])
+  }
+
+  private mutating func campaign(absent: Set<PeerID>) -> Action {
+    let swap = LeadershipSwap(known) { ($0.epoch, $0.leader) = ($0.epoch + 1, own) }
+    phase = .swapping(swap, absent: absent)
+    return .swap(swap)
+  }
+
+  /// Only etcd's own response makes a leader. A node that has restarted does not know which records it sent in its epoch, and
+  /// must not give their offsets to others in the same epoch.
+  public mutating func swapped(_ outcome: LeadershipSwap.Outcome, now: MonotonicInstant) -> Action? {
+    guard case .swapping(let swap, let absent) = phase else { return nil }
+    (phase, notBefore) = (.waiting, now)
+    switch outcome {
+    case .unknown:
+      (failures, obstacle) = (failures + 1, "etcd does not respond, or has no quorum")
+      return nil
+    case .differs(let value):
+      failures = 0
+      if value.generation != known.generation || value.version <= swap.old.version {
+        (obstacle, notBefore) = (Self.olderState, now.advanced(by: timing.poll))
+      }
+      observe(value, now: now)
+      return nil
+    case .swapped:
+      failures = 0
+      observe(swap.new, now: now)
+      silentSince = now
+      guard known.epoch == swap.new.epoch, swap.new.leader == own else { return nil }
+      return .lead(swap.new, absent: absent)
+    }
+  }
+}

@@ -1,0 +1,155 @@
+public import Core
+public import LibP2P
+public import Runtime
+
+/// The one value that a cluster keeps in etcd. Every change of it is a compare-and-swap of the whole.
+public struct Leadership: Hashable, Sendable {
+  /// A copy of the log, and the node that has it.
+  public struct Member: Hashable, Sendable {
+    public let replica: UUID
+    public let node: PeerID
+
+    public init(replica: UUID, node: PeerID) {
+      self.replica = replica
+      self.node = node
+    }
+  }
+
+  /// Rises with each change, so that no value occurs twice.
+  public var version: UInt64 = 1
+  /// Changes when the cluster is recovered from a disaster.
+  public var generation: UUID
+  public var epoch: Int32
+  /// The winner of the epoch. It leads only if it got etcd's response, and only until its process ends.
+  public var leader: Member
+  /// The replicas that have synced every committed record. Only they can become leader.
+  public var inSync: [Member]
+  public var roster: Roster
+
+  /// Further nodes follow too, but commits do not wait for them.
+  public static let inSyncMaximum = 5
+
+  /// The value of a new or recovered cluster, whose first node then campaigns.
+  public init(founder: Member, generation: UUID, epoch: Int32 = 0, roster: Roster) {
+    (self.generation, self.epoch, self.roster) = (generation, epoch, roster)
+    (leader, inSync) = (founder, [founder])
+  }
+}
+
+/// The nodes of a cluster.
+public struct Roster: Hashable, Sendable {
+  public struct Node: Hashable, Sendable {
+    public let id: PeerID
+    public var name: String
+    /// The address for replication. The node's other ports follow this one.
+    public var address: HostPort
+    /// True if it keeps no log, and only takes part in etcd.
+    public var isWitness: Bool
+
+    public init(id: PeerID, name: String, address: HostPort, isWitness: Bool = false) {
+      (self.id, self.name, self.address, self.isWitness) = (id, name, address, isWitness)
+    }
+  }
+
+  /// The permission to join, for the holder of a key.
+  public struct Invitation: Hashable, Sendable {
+    public let key: PeerID
+    public let expires: Timestamp
+
+    /// The time is kept in whole seconds.
+    public init(key: PeerID, expires: Timestamp) {
+      self.key = key
+      self.expires = Timestamp(seconds: expires.seconds, nanoseconds: 0) ?? expires
+    }
+  }
+
+  /// The cluster's name for people.
+  public var name: String
+  /// In the order in which they have joined.
+  public var nodes: [Node]
+  public var invitations: [Invitation] = []
+
+  public init(name: String, nodes: [Node]) {
+    self.name = name
+    self.nodes = nodes
+  }
+
+  public subscript(id: PeerID) -> Node? { nodes.first { $0.id == id } }
+
+  /// The size below which the in-sync set never shrinks. One of two nodes must be able to go on alone.
+  public var inSyncMinimum: Int { nodes.count { !$0.isWitness } >= 3 ? 2 : 1 }
+
+  /// The name of a node; its id if it is not listed.
+  public func name(of id: PeerID) -> String { self[id]?.name ?? id.description }
+}
+
+/// A request to replace the value in etcd.
+public struct LeadershipSwap: Hashable, Sendable {
+  public let old: Leadership
+  public let new: Leadership
+
+  init(_ old: Leadership, _ change: (inout Leadership) -> Void) {
+    var new = old
+    new.version += 1
+    change(&new)
+    (self.old, self.new) = (old, new)
+  }
+
+  public enum Outcome: Hashable, Sendable {
+    case swapped
+    /// Nothing was changed, because etcd has this value.
+    case differs(Leadership)
+    /// The request failed or timed out. It may still be applied, at any later time.
+    case unknown
+  }
+}
+
+/// The key in etcd.
+public protocol LeadershipStore: Sendable {
+  /// Returns the value, which may be stale. It fails while etcd has no quorum.
+  func read(timeout: Duration) async throws -> Leadership
+  /// Sends the request once. Returns nil if the value was replaced, and otherwise the value that etcd has. After an error the
+  /// outcome is unknown.
+  func swap(_ swap: LeadershipSwap, timeout: Duration) async throws -> Leadership?
+}
+
+/// A partition, told from those of earlier and later topics of the same name.
+public struct PartitionKey: Hashable, Sendable {
+  public let topic: UUID
+  public let index: Int
+
+  public init(topic: UUID, index: Int) {
+    self.topic = topic
+    self.index = index
+  }
+
+  /// The partition of the internal topic.
+  public static let topicList = PartitionKey(topic: .zero, index: 0)
+}
+
+/// The times after which nodes act. They decide only when something happens, never whether it is safe.
+public struct ReplicationTiming: Hashable, Sendable {
+  /// The longest pause between two messages of a stream.
+  public var heartbeat = Duration.milliseconds(100)
+  /// The silence of the leader after which the first member of the in-sync set campaigns.
+  public var electionTimeout = Duration.seconds(2)
+  /// Each further member waits this much longer.
+  public var stagger = Duration.milliseconds(200)
+  /// A member that takes longer to acknowledge is removed from the set.
+  public var acknowledgement = Duration.seconds(1)
+  /// A leader steps down when a member that it cannot remove has been silent for this long.
+  public var blockage = Duration.seconds(4)
+  /// A leader stops sending when its own disk has hung for this long, so that another member takes over.
+  public var diskStall = Duration.seconds(5)
+  /// The time for the first requests to etcd. It holds a request for 7 s while its own leader is dead, so trying again is faster.
+  public var request = Duration.milliseconds(500)
+  /// The period of probes and of reading the key.
+  public var poll = Duration.seconds(1)
+
+  public init() {}
+
+  /// A slow etcd gets more time after some failures.
+  public func requestTimeout(afterFailures failures: Int) -> Duration {
+    request * min(max(1, failures - 3), 10)
+  }
+}
