@@ -165,6 +165,12 @@ let platform: [Target] = [
   library(
     "S3", in: "Platform", .size,
     ["Core", "Crypto", "HTTP", "HTTPClient", "Observability", "Runtime", "TLS", "XML"]),
+  library(
+    "Etcd", in: "Platform", .off,
+    [
+      "COpenSSL", "Core", "Crypto", "Disk", "GRPC", "HTTPClient", "Observability", "Protobuf", "Runtime",
+      "TLS",
+    ]),
 ]
 
 let log: [Target] = [
@@ -381,6 +387,9 @@ let suites: [Target] = [
   tests("DatabaseTests", in: "Projections", ["Core", "Database", "Runtime", "TestKit"]),
   tests("IdentityTests", in: "Platform", ["Core", "Crypto", "Identity", "JSON"]),
   tests("DoSTests", in: "Program", ["Core", "dos-probe", "HTTP", "IdleClients", "TestKit"]),
+  tests(
+    "EtcdTests", in: "Platform",
+    ["Core", "Crypto", "Disk", "Etcd", "etcd-probe", "Observability", "Runtime", "TestKit", "TLS"]),
   tests("ErasureCodingTests", in: "DataPlane", ["CIsal", "Core", "ErasureCoding", "Runtime", "TestKit"]),
   tests(
     "FileServiceTests", in: "Services",
@@ -543,6 +552,7 @@ let suites: [Target] = [
       "Core", "EchoService", "GRPC", "HTTP", "HTTPServer", "IdleClients", "Observability", "Runtime",
       "TestKit", "TLS", "WebSocket",
     ]),
+  probe("etcd-probe", "EtcdProbe", .off, ["Disk", "Etcd", "Observability", "Runtime", "TLS"]),
   probe("lifecycle-probe", "LifecycleProbe", .off, ["Observability", "Runtime"]),
   probe(
     "log-crash-probe", "LogCrashProbe", .off, ["Core", "Disk", "Log", "Runtime", "SimulatedDisk", "TestKit"]),

@@ -101,12 +101,13 @@ enum ImportRules {
     ["TLS", "LibP2P"],
     ["HTTPServer", "HTTPClient", "MySQL", "Redis"],
     ["WebSocket", "GRPC", "S3", "Identity"],
+    ["Etcd"],
   ]
 
   /// Targets that serve clients. Below the gateways only LogClient imports them.
   static let serverTargets: Set<String> = ["HTTPServer", "WebSocket", "GRPC"]
   /// Clients of other servers. Services may import them too.
-  static let clientTargets: Set<String> = ["TLS", "HTTPClient", "MySQL", "Redis", "S3", "Identity"]
+  static let clientTargets: Set<String> = ["TLS", "HTTPClient", "MySQL", "Redis", "S3", "Identity", "Etcd"]
 
   /// The reason why an import is forbidden; nil when it is allowed.
   static func objection(to source: PackageTarget, importing destination: PackageTarget) -> String? {

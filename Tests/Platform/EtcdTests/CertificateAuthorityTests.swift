@@ -1,0 +1,52 @@
+import Core
+import Crypto
+import Etcd
+import Foundation
+import Runtime
+import TestKit
+import Testing
+
+@Suite("Certificate authority") struct CertificateAuthorityTests {
+  private let now = Timestamp(nanoseconds: 1_800_000_000_000_000_000)
+
+  @Test(
+    arguments: [
+      (["-purpose", "sslserver", "-verify_hostname", "db1.example"], 0, true),
+      (["-purpose", "sslclient", "-verify_ip", "192.0.2.7"], 0, true),
+      (["-verify_ip", "2001:db8::7"], 0, true),
+      (["-verify_hostname", "db2.example"], 0, false),
+      ([], -23, true), ([], -25, false), ([], 99 * 365 * 24, true),
+    ] as [([String], Int64, Bool)])
+  func opensslVerifiesCertificates(options: [String], hoursLater: Int64, isValid: Bool) async throws {
+    let root = try CertificateAuthority(name: "prod", now: now).root
+    let issued = try CertificateAuthority(root).issue(
+      name: String(repeating: "é", count: 100), hosts: ["db1.example", "192.0.2.7", "2001:db8::7"], now: now)
+    let arguments = ["verify", "-x509_strict", "-attime", "\(now.seconds + hoursLater * 3600)"] + options
+    let ending = try await blocking {
+      let folder = try TemporaryFolder()
+      defer { withExtendedLifetime(folder) {} }
+      try Data(root.certificate.utf8).write(to: folder.url("authority.pem"))
+      return try InteropProgram.outcome(
+        "openssl", arguments + ["-CAfile", folder.path("authority.pem")], input: Data(issued.certificate.utf8)
+      ).ending
+    }
+    #expect((ending == .exited(0)) == isValid)
+  }
+
+  @Test(arguments: ["", "a,DNS:b", "*.example", "a b", "[::1]"]) func refusesInvalidHosts(host: String) throws
+  {
+    let authority = try CertificateAuthority(name: "prod", now: now)
+    #expect(throws: CryptoError.self) { try authority.issue(name: "a", hosts: [host], now: now) }
+  }
+
+  @Test func loadsOnlyAnAuthorityWithItsOwnKey() throws {
+    let authority = try CertificateAuthority(name: "prod", now: now)
+    let issued = try authority.issue(name: "a", hosts: [], now: now)
+    let invalid = [
+      issued, CertifiedKey(certificate: authority.root.certificate, key: issued.key),
+      CertifiedKey(certificate: "", key: authority.root.key),
+      CertifiedKey(certificate: authority.root.certificate, key: Secret("key")),
+    ]
+    for root in invalid { #expect(throws: CryptoError.self) { try CertificateAuthority(root) } }
+  }
+}
