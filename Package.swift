@@ -442,6 +442,9 @@ let suites: [Target] = [
       "TestKit",
     ]),
   tests(
+    "LogReplicationTests", in: "Log",
+    ["Core", "Crypto", "Disk", "LibP2P", "Log", "LogReplication", "Observability", "Runtime", "TestKit"]),
+  tests(
     "LogTests", in: "Log",
     [
       "Core", "Disk", "Log", "log-crash-probe", "Observability", "Protobuf", "Runtime", "SimulatedDisk",

@@ -11,6 +11,7 @@ extension Features {
     AdminFeature.self,
     LogFeature.self,
     ReplicationFeature.self,
+    RelayFeature.self,
     ProjectionsFeature.self,
     ClusterFeature.self,
     AccessFeature.self,

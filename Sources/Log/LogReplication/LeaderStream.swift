@@ -54,6 +54,8 @@ extension Replicator {
       if term.partitions[key] != nil { ends[key] = offset }
       if offset < state.end { truncations[key] = offset }
     }
+    // A follower may know of a deletion that a new leader has yet to apply. Otherwise a missing partition is an empty one.
+    if term.log.acceptsAppends { ends.merge(term.partitions.mapValues { _ in 0 }) { listed, _ in listed } }
     switch term.state.admit(member, start: ends, now: now) {
     case .accepted:
       (response.epoch, response.truncations) = (leadership.epoch, truncations.positions)

@@ -45,6 +45,8 @@ public final class Replicator: @unchecked Sendable {
   }
 
   public let id: PeerID
+  /// The address at which the node was configured to listen.
+  public var address: SocketAddress { configuration.address }
   /// The connections to the other nodes.
   public var peers: PeerHost {
     guard let host else { preconditionFailure("the host is created with the replicator") }

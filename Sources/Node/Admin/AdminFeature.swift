@@ -31,7 +31,7 @@ struct AdminFeature: NodeFeature {
   func start(_ scope: FeatureScope) async throws -> AdminAPI? {
     let features = scope.features
     guard let configuration = features.configuration else {
-      try scope.serveStatusPages(http, as: Self.listener, share: 0.9)
+      try await scope.serveStatusPages(http, as: Self.listener, share: 0.9)
       return nil
     }
     let node = OperatedNode(configuration, on: scope.loops.loops[0], serving: features)
@@ -44,7 +44,7 @@ struct AdminFeature: NodeFeature {
     let closeSocket = CommandSocket(in: scope.data).serve(responder(.owner), scope)
     scope.onStop { [time = scope.time] in await closeSocket(min(.seconds(1), $0.since(time.monotonic) / 2)) }
     let remote = responder(.tokens { try await features.running(AccessFeature.self).rules(for: $0) })
-    try scope.serveStatusPages(
+    try await scope.serveStatusPages(
       http, as: Self.listener, share: 0.9, api: remote,
       servicesOff: Features.all.filter { !$0.isEnabled(in: configuration) }.map { $0.name })
     // After a start that has failed, commands are still waiting for it.
@@ -71,9 +71,7 @@ extension FeatureScope {
   func serveStatusPages(
     _ http: HTTPServer.Configuration, as listener: ListenerStatus? = nil, share: Double,
     api: @autoclosure @escaping @Sendable () -> APIResponder? = nil, servicesOff: [String] = []
-  )
-    throws
-  {
+  ) async throws {
     var http = http
     http.connections.isAdmin = true
     let responder = AdminResponder(
@@ -81,6 +79,6 @@ extension FeatureScope {
       version: BuildVersion(release: VarveVersion.text, swift: VarveVersion.swift), time: time,
       api: api(), servicesOff: servicesOff,
       certificates: { [context] in context.provided(ListenerTLS.self).flatMap(\.report) })
-    try listen(http, as: listener, share: share, handler: responder)
+    try await listen(http, as: listener, share: share, handler: responder)
   }
 }

@@ -63,7 +63,9 @@ struct CatalogueFeature: NodeFeature {
     (hasTables, isCaptured) = (!node.servesBangumiFromMySQL, node.capturesBangumi)
     policy = try configuration.policy()
     redis = try configuration.redisServer()
-    http = try context.server(configuration.http, key: "bangumi.http", name: "catalogue", reportsHealth: true)
+    http = try context.server(
+      configuration.http, key: "bangumi.http", name: "catalogue", reportsHealth: true,
+      relayedAs: Self.listener)
     codes = try configuration.codeTables() ?? CodeTables()
     if configuration.codes == nil {
       context.logger(Self.name).warning(
@@ -152,7 +154,7 @@ struct CatalogueFeature: NodeFeature {
       limiter: RateLimiter(limits, on: scope.loops, time: time, client: redis.map { redis in redis.client }),
       version: VarveVersion.text, metrics: scope.metrics)
     do {
-      try scope.listen(http, as: Self.listener, share: 0.9, handler: api)
+      try await scope.listen(http, as: Self.listener, share: 0.9, handler: api)
       return true
     } catch NetworkError.addressInUse(let address) where !configuration.isRequired {
       // Without the API, its cache and its search index are of no use.

@@ -131,7 +131,7 @@ struct TimelineRPCFeature: Feature {
     let handler = GRPCRouter(
       [timeline] + (try GRPCReflection(of: [timeline]).services), GRPCRouter.Configuration(name: "grpc"),
       metrics: scope.metrics, logger: scope.logger)
-    try scope.listen(http, share: 0.9, handler: handler)
+    try await scope.listen(http, share: 0.9, handler: handler)
   }
 }
 

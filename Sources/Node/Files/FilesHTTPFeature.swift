@@ -47,7 +47,7 @@ struct FilesHTTPFeature: NodeFeature {
       await handler.removeExpiredUploads()
     }
     // The file system needs the rest of the time to store what was written.
-    try scope.listen(http, as: Self.listener, share: 0.45, handler: handler)
+    try await scope.listen(http, as: Self.listener, share: 0.45, handler: handler)
   }
 }
 

@@ -56,15 +56,19 @@ extension NodeContext {
   /// - Parameters:
   ///   - name: the server's name in metrics, if that is not the key.
   ///   - reportsHealth: true for a public port, whose load balancer asks it for the node's health.
+  ///   - relayed: set for a port that the followers of a cluster relay to their leader.
   func server(
-    _ listener: ListenerConfiguration, key: String, name: String? = nil, reportsHealth: Bool = false
+    _ listener: ListenerConfiguration, key: String, name: String? = nil, reportsHealth: Bool = false,
+    relayedAs relayed: ListenerStatus? = nil
   )
     throws -> HTTPServer.Configuration
   {
     let protocols = listener.http2.isEnabled ? ["h2", "http/1.1"] : ["http/1.1"]
-    return try listener.server(
+    let server = try listener.server(
       name: name ?? key, tls: try tls(listener.tls, key: key, applicationProtocols: protocols),
       health: reportsHealth ? health : nil)
+    if let relayed { provide(RelayedPort(listener: relayed, server: server)) }
+    return server
   }
 }
 
@@ -76,9 +80,15 @@ extension FeatureScope {
   package func listen(
     _ configuration: HTTPServer.Configuration, as listener: ListenerStatus? = nil, share: Double = 0.6,
     handler: some HTTPHandler
-  ) throws {
-    let server = try HTTPServer(
-      configuration, on: loops, time: time, metrics: metrics, logger: logger, handler: handler)
+  ) async throws {
+    func open(at addresses: [SocketAddress]?) throws -> HTTPServer {
+      var configuration = configuration
+      configuration.addresses = addresses ?? configuration.addresses
+      return try HTTPServer(
+        configuration, on: loops, time: time, metrics: metrics, logger: logger, handler: handler)
+    }
+    let relay = features.started(RelayFeature.self) ?? nil
+    let server = try await relay?.handOver(configuration.name, to: open) ?? open(at: nil)
     opened(listener, at: server.addresses, isEncrypted: configuration.tls != nil, share: share) {
       await server.drain(within: $0)
     }

@@ -20,7 +20,7 @@ struct GRPCFeature: NodeFeature {
   private let isCapturing: Bool
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
-    http = try context.server(configuration.grpc, key: "grpc")
+    http = try context.server(configuration.grpc, key: "grpc", relayedAs: Self.listener)
     isCapturing = configuration.capturesBangumi
     try configuration.requireClients(
       of: "grpc", anonymous: configuration.access.anonymous, key: "access.anonymous")
@@ -42,7 +42,7 @@ struct GRPCFeature: NodeFeature {
     router.limits.receivedMessageBytesMaximum = 64 << 20
     // A record or a header takes two bytes in a request, and about 200 while it is appended.
     router.limits.requestElementsMaximum = 250_000
-    try scope.listen(
+    try await scope.listen(
       http, as: Self.listener,
       handler: GRPCRouter(services, router, metrics: scope.metrics, logger: scope.logger))
     // Clients that watch the health service switch to another node before the port closes.

@@ -34,7 +34,8 @@ struct SyncFeature: NodeFeature {
 
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.sync
-    http = try context.server(configuration.http, key: "sync.http", name: "sync", reportsHealth: true)
+    http = try context.server(
+      configuration.http, key: "sync.http", name: "sync", reportsHealth: true, relayedAs: Self.listener)
     isShared = node.mayHaveFollowers
   }
 
@@ -69,7 +70,7 @@ struct SyncFeature: NodeFeature {
     let files = try await openFiles(scope)
     let garbageCollector = files.map { BlobGarbageCollector(of: spaces, in: $0, logger: logger) }
     scope.run { await runMaintenance(spaces, garbageCollector, scope) }
-    try scope.listen(
+    try await scope.listen(
       http, as: Self.listener, handler: SyncHTTPHandler(service, files: files, accounts: accounts))
     return spaces
   }

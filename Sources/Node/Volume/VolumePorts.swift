@@ -38,7 +38,7 @@ struct VolumeGRPCFeature: Feature {
     let handler = GRPCRouter(
       services + (try GRPCReflection(of: services).services), router, metrics: scope.metrics,
       logger: scope.logger)
-    try scope.listen(configuration, share: 0.5, handler: handler)
+    try await scope.listen(configuration, share: 0.5, handler: handler)
   }
 }
 
@@ -61,9 +61,9 @@ struct VolumeHTTPFeature: Feature {
       try await scope.need(VolumesFeature.self), client: peers, scheme: scheme, metrics: scope.metrics)
     var configuration = Self.httpConfiguration("volume-http", options, port: options.identity.port)
     configuration.tls = tls
-    try scope.listen(configuration, share: 0.5, handler: shared.admin)
+    try await scope.listen(configuration, share: 0.5, handler: shared.admin)
     guard let port = options.publicPort else { return }
-    try scope.listen(
+    try await scope.listen(
       Self.httpConfiguration("volume-public", options, port: port), share: 0.5, handler: shared.reading)
   }
 
@@ -106,7 +106,7 @@ struct VolumeMetricsFeature: Feature {
   let api: VolumeMapAPI?
 
   func start(_ scope: FeatureScope) async throws {
-    try scope.serveStatusPages(
+    try await scope.serveStatusPages(
       HTTPServer.Configuration(name: Self.name, address: address), share: 0.5, api: api?.responder)
   }
 }

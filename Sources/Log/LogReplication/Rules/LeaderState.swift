@@ -115,8 +115,7 @@ public struct LeaderState: Sendable {
 
   /// Takes a follower that connects. Its first acknowledgement says that it has truncated its partitions.
   ///
-  /// - Parameter start: the ends that its partitions have after that; 0 for those that it has to reset. A partition that it
-  ///   lacks is no sign of a loss, since it may know of a deletion before the leader does.
+  /// - Parameter start: the ends that its partitions have after that; 0 for those that it has to reset.
   public mutating func admit(_ member: Leadership.Member, start: [PartitionKey: Int64], now: MonotonicInstant)
     -> Admission
   {

@@ -464,3 +464,22 @@ public struct Varve_Replication_V1_Acknowledge: Protobuf.Message {
     .plain(4, .uint64, MemoryLayout<Self>.offset(of: \.read)),
   ])
 }
+
+/// The first message of a connection that a follower relays. The leader responds with an empty one if it has the server. After
+/// that the stream carries the bytes of client and server.
+public struct Varve_Replication_V1_Relay: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// The name of the server, such as `sync`.
+  public var server: String = ""
+
+  /// The client's IP address and port; empty for a Unix socket.
+  public var client: String = ""
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.replication.v1.Relay", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.server)),
+    .plain(2, .string, MemoryLayout<Self>.offset(of: \.client)),
+  ])
+}

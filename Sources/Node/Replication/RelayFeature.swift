@@ -1,0 +1,210 @@
+import Core
+import HTTPServer
+import LibP2P
+import LogReplication
+import Observability
+import Protobuf
+import Runtime
+
+/// Lets every node of a cluster serve every HTTP and gRPC port, so that a load balancer need not know the leader. A follower
+/// passes the bytes of each connection to the leader, whose server sees the client's own address.
+struct RelayFeature: NodeFeature {
+  static let name = "relay"
+
+  init(_ configuration: NodeConfiguration, _ context: NodeContext) {}
+
+  /// Returns nil outside a cluster, and on a witness.
+  func start(_ scope: FeatureScope) async throws -> Relay? {
+    guard let replication = try await scope.need(ReplicationFeature.self), scope.isServing,
+      replication.replicator.status.role != .witness
+    else { return nil }
+    let relay = try Relay(replication, scope)
+    scope.onStop { _ in await relay.stop() }
+    try relay.start(ports: scope.context.provided(RelayedPort.self), scope)
+    scope.spawn { await relay.followRoster() }
+    return relay
+  }
+}
+
+/// A port whose server runs on the leader only.
+struct RelayedPort: Sendable {
+  let listener: ListenerStatus
+  let server: HTTPServer.Configuration
+}
+
+/// Both sides of the relay. It has connections of its own to the other nodes, so that clients never delay commits.
+final class Relay: Sendable {
+  private static let protocolName = "/varve/relay/1"
+  /// A connection waits this long for a leader. That covers a failover.
+  private static let waitMaximum = Duration.seconds(5)
+  private static let retryInterval = Duration.milliseconds(20)
+  /// The limit on the connections that one node relays.
+  private static let connectionsMaximum = 16_384
+
+  private struct State {
+    var host: PeerHost?
+    /// The ports that this node relays, by the names of their servers.
+    var ports: [String: SocketServer] = [:]
+    /// The servers that run on this node.
+    var servers: [String: HTTPServer] = [:]
+  }
+
+  private let replicator: Replicator
+  private let loops: EventLoopGroup
+  private let logger: Logger
+  private let state = LockedValue(State())
+  private let relayed: Gauge
+  private let failures: Counter
+
+  fileprivate init(_ replication: Replication, _ scope: FeatureScope) throws {
+    (replicator, loops, logger) = (replication.replicator, scope.loops, scope.logger)
+    relayed = scope.metrics.gauge(
+      "varve_relay_connections", help: "Connections that the node relays to the leader.")
+    failures = scope.metrics.counter(
+      "varve_relay_failures_total", help: "Connections that were closed because no leader took them.")
+    var options = PeerHost.Options()
+    options.streamsMaximum = Self.connectionsMaximum
+    options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
+    let host = try PeerHost(
+      key: replication.key, on: loops, options: options,
+      handlers: [Self.protocolName: { [weak self] in try await self?.accept($0) }]
+    ) { _ in }
+    state.withLock { $0.host = host }
+  }
+
+  fileprivate func start(ports: [RelayedPort], _ scope: FeatureScope) throws {
+    guard case .ip(let ip, let port) = replicator.address else {
+      preconditionFailure("nodes have IP addresses")
+    }
+    _ = try state.withLock { $0.host }?.start(listeningAt: .ip(ip, port: port + 1))
+    for port in ports {
+      var options = ListeningSocket.Options()
+      options.mode = port.server.socketMode
+      let server = try SocketServer(
+        listeningAt: port.server.addresses, on: loops, options: options, limits: port.server.connections
+      ) { await self.relay($0, to: port.server.name) }
+      state.withLock { $0.ports[port.server.name] = server }
+      for address in server.addresses {
+        logger.info("relaying", ["port": .string(port.listener.name), "address": .describing(address)])
+      }
+      scope.provide(port.listener.at(server.addresses, isEncrypted: port.server.tls != nil))
+    }
+  }
+
+  fileprivate func followRoster() async {
+    var known: [KnownPeer] = []
+    for await status in replicator.statuses {
+      let peers = status.leadership.roster.nodes.filter { $0.id != replicator.id && !$0.isWitness }.map {
+        KnownPeer($0.id, addresses: [HostPort(host: $0.address.host, port: $0.address.port &+ 1)])
+      }
+      if exchange(&known, with: peers) != peers { state.withLock { $0.host }?.setPeers(peers) }
+    }
+  }
+
+  /// The relay cannot tell an idle connection from a busy one, so all get a short time to finish.
+  fileprivate func stop() async {
+    let (host, ports) = state.withLock { ($0.host.take(), exchange(&$0.ports, with: [:])) }
+    await withDiscardingTaskGroup { group in
+      for port in ports.values { group.addTask { await port.drain(within: .seconds(1)) } }
+    }
+    await host?.stop()
+  }
+
+  // MARK: Becoming leader
+
+  /// Gives a port to its server. Connections that wait for a leader are passed to it too.
+  ///
+  /// - Parameter open: opens the server at the addresses that the relay has had.
+  func handOver(_ name: String, to open: ([SocketAddress]?) throws -> HTTPServer) async throws -> HTTPServer {
+    let port = state.withLock { $0.ports.removeValue(forKey: name) }
+    // Draining closes the listening sockets first, and then waits for the connections.
+    if let port { loops.next().spawn { await port.drain(within: .seconds(365 * 86_400)) } }
+    let deadline = SystemTime().monotonic.advanced(by: Self.waitMaximum)
+    while true {
+      do {
+        let server = try open(port?.addresses)
+        state.withLock { $0.servers[name] = server }
+        return server
+      } catch NetworkError.addressInUse where port != nil && SystemTime().monotonic < deadline {
+        try await SystemTime().sleep(for: .milliseconds(1))
+      }
+    }
+  }
+
+  // MARK: On a follower
+
+  private func relay(_ client: consuming Connection, to name: String) async {
+    relayed.increment()
+    defer { relayed.decrement() }
+    var request = Varve_Replication_V1_Relay()
+    (request.server, request.client) = (
+      name, client.peerAddress.flatMap { $0.ip == nil ? nil : "\($0)" } ?? ""
+    )
+    let ((near, far), loop) = (RelayPipe.pair(), client.loop)
+    async let _: Void = forward(request, far, on: loop)
+    await near.run(client, isClient: true)
+  }
+
+  private func forward(_ request: Varve_Replication_V1_Relay, _ pipe: RelayPipe, on loop: EventLoop) async {
+    let deadline = loop.deadline(in: Self.waitMaximum)
+    // Until a leader has taken the connection, none of its bytes are sent, so another may get it instead.
+    let isTaken = LockedValue(false)
+    var cause = "the cluster has no leader"
+    while loop.now < deadline && !Task.isCancelled {
+      do {
+        if let server = state.withLock({ $0.servers[request.server] }) {
+          isTaken.withLock { $0 = true }
+          return try await connect(pipe, to: server, for: request)
+        }
+        if let leader = replicator.status.activeLeader, leader != replicator.id,
+          let host = state.withLock({ $0.host })
+        {
+          return try await host.withStream(to: leader, protocol: Self.protocolName) { stream in
+            try await stream.send(request)
+            guard try await stream.receive(Varve_Replication_V1_Relay.self, until: deadline) != nil else {
+              throw ReplicationError(
+                "the leader does not serve \(request.server); do the nodes have the same configuration?")
+            }
+            isTaken.withLock { $0 = true }
+            try await pipe.run(stream)
+          }
+        }
+      } catch {
+        if isTaken.withLock({ $0 }) { return pipe.abort() }
+        cause = "\(error)"
+      }
+      do { try await loop.sleep(for: Self.retryInterval) } catch { break }
+    }
+    pipe.abort()
+    if Task.isCancelled { return }
+    failures.increment()
+    logger.debug("connection not relayed", ["port": .string(request.server), "cause": .string(cause)])
+  }
+
+  // MARK: On the leader
+
+  private func accept(_ stream: PeerStream) async throws {
+    let deadline = stream.loop.deadline(in: Self.waitMaximum)
+    // The follower repeats its request while the server has not started.
+    guard
+      let request = try await stream.receive(
+        Varve_Replication_V1_Relay.self, bytesMaximum: 1024, until: deadline),
+      let server = state.withLock({ $0.servers[request.server] })
+    else { return }
+    try await stream.send(Varve_Replication_V1_Relay(), until: deadline)
+    let (near, far) = RelayPipe.pair()
+    async let _: Void = {
+      do { try await connect(far, to: server, for: request) } catch { far.abort() }
+    }()
+    try await near.run(stream)
+  }
+
+  private func connect(_ pipe: RelayPipe, to server: HTTPServer, for request: Varve_Replication_V1_Relay)
+    async throws
+  {
+    let (client, loop) = (
+      try SocketAddress(request.client.isEmpty ? "unix:relay" : request.client), loops.next()
+    )
+    try await loop.run { await pipe.run(try await server.connect(for: client, on: loop), isClient: false) }
+  }
+}

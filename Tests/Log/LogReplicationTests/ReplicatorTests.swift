@@ -1,0 +1,163 @@
+import Core
+import Disk
+import Log
+import LogReplication
+import Runtime
+import TestKit
+import Testing
+
+@Suite struct ReplicatorTests {
+  let name: TopicName
+  let first: PartitionID
+
+  init() throws {
+    name = try TopicName("events")
+    first = PartitionID(name, 0)
+  }
+
+  @Test func followersHaveEveryAcknowledgedRecordAndRefuseAppends() async throws {
+    try await TestCluster.with(3) { cluster in
+      let log = cluster[0].log
+      var settings = TopicSettings()
+      (settings.partitions, settings.segmentBytes) = (3, TopicSettings.segmentBytesMinimum)
+      let topic = try await log.createTopic(name, settings)
+      try await withThrowingDiscardingTaskGroup { group in
+        for writer in 0..<12 {
+          group.addTask {
+            for number in 0..<10 {
+              let value =
+                "\(writer).\(number)" + String(repeating: " ", count: TopicSettings.segmentBytesMinimum / 15)
+              try await topic.partitions[writer % 3].append(record(value))
+            }
+          }
+        }
+      }
+      for index in 1...2 { #expect(try cluster[index].log.partition(first).progress.end == 40) }
+      try await cluster.waitUntilEqual()
+      await #expect(throws: LogError.notLeader) {
+        try await cluster[1].log.partition(first).append(record("x"))
+      }
+      await #expect(throws: LogError.notLeader) { try await cluster[1].log.deleteTopic(name) }
+    }
+  }
+
+  @Test func aFollowerReadsEveryAcknowledgedWriteAfterTheBarrier() async throws {
+    try await TestCluster.with(3) { cluster in
+      let partition = try await cluster[0].log.createTopic(name).partitions[0]
+      for number in 0..<30 {
+        let end = try await partition.append(record("\(number)")).next
+        let follower = cluster[1 + number % 2].log
+        try await follower.passBarrier()
+        #expect(try follower.partition(first).extent().end == end)
+      }
+    }
+  }
+
+  @Test(arguments: [true, false])
+  func anotherMemberTakesOverAndTheFormerLeaderRejoins(isGraceful: Bool) async throws {
+    try await TestCluster.with(3) { cluster in
+      try await cluster[0].log.createTopic(name).partitions[0].append(record("old"))
+      if isGraceful { try await cluster.stop(0, successor: 2) } else { try await cluster.kill(0) }
+      let leader = try await cluster.leader()
+      #expect(!isGraceful || leader == 2)
+      try await cluster[leader].log.partition(first).append(record("new"))
+      try await cluster.start(0)
+      try await cluster.waitUntilInSync(3)
+      try await cluster.waitUntilEqual()
+      #expect(try values(cluster[0].log.partition(first)) == ["0:old", "1:new"])
+    }
+  }
+
+  @Test func aRecordThatOnlyTheFormerLeaderHasIsTakenBack() async throws {
+    try await TestCluster.with(3) { cluster in
+      let partition = try await cluster[0].log.createTopic(name).partitions[0]
+      try await partition.append(record("kept"))
+      cluster.store.hasQuorum.withLock { $0 = false }
+      for index in 1...2 { try await cluster.kill(index) }
+      async let lost = Result { () async throws(LogError) in try await partition.append(record("lost")) }
+      try await waitUntil { partition.progress.end == 2 }
+      #expect(try values(partition) == ["0:kept"])
+      try await cluster.kill(0)
+      #expect(await lost == .failure(.closed))
+
+      cluster.store.hasQuorum.withLock { $0 = true }
+      for index in 1...2 { try await cluster.start(index) }
+      try await cluster[cluster.leader()].log.partition(first).append(record("new"))
+      try await cluster.start(0)
+      try await cluster.waitUntilEqual()
+      #expect(try values(cluster[0].log.partition(first)) == ["0:kept", "1:new"])
+    }
+  }
+
+  @Test func aNodeThatWasAwayOrEmptiedCatchesUpWithChangedTopics() async throws {
+    try await TestCluster.with(3) { cluster in
+      let (log, other) = (cluster[0].log, try TopicName("other"))
+      try await log.createTopic(other).partitions[0].append(record("of the deleted topic"))
+      let partition = try await log.createTopic(name).partitions[0]
+      try await partition.append(record("deleted"))
+      try await cluster.kill(2)
+      try await log.deleteTopic(other)
+      try await log.createTopic(other).partitions[0].append(record("of the new topic"))
+      try await partition.append((1..<5).map { record("\($0)") })
+      try await partition.append(record("5"))
+      try await log.deleteRecords(in: first, before: 3)
+      #expect(try cluster[1].log.partition(first).extent().first == 3)
+      try await log.alterTopic(name) { $0.partitions = 2 }.partitions[1].append(record("added"))
+      try await cluster.start(2)
+      try await cluster.waitUntilInSync(3)
+      try await cluster.waitUntilEqual()
+
+      try await cluster.kill(1)
+      try LocalFileSystem().removeTree(cluster.path(1))
+      try await cluster.start(1)
+      try await cluster.waitUntilInSync(3)
+      try await cluster.waitUntilEqual()
+      #expect(try values(cluster[1].log.partition(first)) == ["3:3", "4:4", "5:5"])
+    }
+  }
+
+  @Test func aMemberThatWasRolledBackTakesANewID() async throws {
+    try await TestCluster.with(3) { cluster in
+      let (files, backup) = (LocalFileSystem(), cluster.path(9))
+      let partition = try await cluster[0].log.createTopic(name).partitions[0]
+      try await cluster.kill(1)
+      try await cluster.waitUntilInSync(2)
+      try await cluster.kill(2)
+      try copyTree(cluster.path(2), to: backup)
+      try await cluster.start(2)
+      try await partition.append(record("not in the backup"))
+      let id = cluster[2].log.replica?.replica
+      try await cluster.kill(2)
+      try files.removeTree(cluster.path(2))
+      try files.rename(backup, to: cluster.path(2))
+      try await cluster.start(2)
+      try await partition.append(record("later"))
+      #expect(cluster[2].log.replica?.replica != id)
+      try await cluster.waitUntilEqual()
+    }
+  }
+
+  @Test func aLeaderThatSeesALaterEpochAsksForARestartAndPassesNoBarrier() async throws {
+    try await TestCluster.with(2) { cluster in
+      cluster.store.value.withLock {
+        ($0.version, $0.epoch, $0.leader) = ($0.version + 1, $0.epoch + 1, $0.inSync[1])
+      }
+      try await waitUntil { cluster[0].restart.withLock { $0 != nil } }
+      await #expect(throws: LogError.notLeader) { try await cluster[0].log.passBarrier() }
+    }
+  }
+
+  private func copyTree(_ source: FilePath, to target: FilePath) throws {
+    let files = LocalFileSystem()
+    try files.createDirectories(target)
+    for entry in try files.list(source) {
+      if entry.kind == .directory {
+        try copyTree(source / entry.name, to: target / entry.name)
+      } else {
+        try files.replace(
+          atomically: target / entry.name,
+          with: files.contents(of: source / entry.name, bytesMaximum: 1 << 26))
+      }
+    }
+  }
+}
