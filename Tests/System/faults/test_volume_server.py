@@ -378,6 +378,8 @@ def test_shards_neither_hide_nor_replace_a_newer_volume(folder, change, vacuums)
         server.put(fid, content)
     for method in ("VolumeMarkReadonly", "VolumeEcShardsGenerate", "VolumeMarkWritable"):
         server.call(method, volume)
+    shards = message((1, 1), (3, bytes(range(14))))
+    server.call("VolumeEcShardsMount", shards)
     changes = {"write": {THIRD: b"new"}, "replace": {MINE: b"new"}, "delete": {MINE: None}, "delete all": dict.fromkeys(files)}
     for fid, content in changes[change].items():
         assert server.ask("PUT" if content else "DELETE", fid, content)[0] in (201, 202)
@@ -389,17 +391,18 @@ def test_shards_neither_hide_nor_replace_a_newer_volume(folder, change, vacuums)
         for fid, content in (files | changes[change]).items():
             assert server.ask("GET", fid) == ((200, content) if content else (404, b""))
 
-    server.process.stop()
-    server.start()
-    check()
-    with pytest.raises(grpc.RpcError, match="ec volume 1 not found"):
-        server.call("VolumeEcShardsToVolume", volume)
-    server.call("VolumeEcShardsMount", message((1, 1), (3, bytes(range(14)))))
     for method in ("VolumeMount", "VolumeUnmount"):
         server.call(method, volume)
         with pytest.raises(grpc.RpcError, match="changed after it was encoded"):
             server.call("VolumeEcShardsToVolume", volume)
     server.call("VolumeMount", volume)
+    check()
+    server.process.stop()
+    server.start()
+    with pytest.raises(grpc.RpcError, match="changed after it was encoded"):
+        server.call("VolumeEcShardsMount", shards)
+    with pytest.raises(grpc.RpcError, match="ec volume 1 not found"):
+        server.call("VolumeEcShardsToVolume", volume)
     check()
 
 

@@ -21,6 +21,8 @@ public enum ErasureError: FileErrorWrapper, Equatable, Sendable {
   case undecodable(VolumeID, String)
   /// The volume has writes or deletions that its shards lack.
   case outdatedShards(VolumeID)
+  /// The server has a later encoding of the volume than the shards in the directory.
+  case supersededShards(VolumeID, directory: FilePath)
   /// The file with the checksums is invalid.
   case unusableChecksums(VolumeID, String)
   /// More shards differ from their checksums than there are parity shards, so the checksums are stale.
@@ -53,6 +55,9 @@ extension ErasureError: CustomStringConvertible {
     case .outdatedShards(let id):
       "volume \(id) was changed after it was encoded, and its shards lack the changes: keep the volume, mount "
         + "it if necessary, and run ec.encode to replace the shards"
+    case .supersededShards(let id, let directory):
+      "ec volume \(id): the shards in \(directory) are of an earlier encoding than another directory's .vif: "
+        + "delete them once the later encoding is complete"
     case .unusableChecksums(let id, let reason):
       "ec volume \(id): the checksums of its shards cannot be used: \(reason); remove the .ecsum file to go without"
     case .staleChecksums(let id, let shards):

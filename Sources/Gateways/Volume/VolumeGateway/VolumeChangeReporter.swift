@@ -15,12 +15,21 @@ public final class VolumeChangeReporter: Sendable {
     var origins: [VolumeID: VolumeOrigin] = [:]
     /// The origins of shards that were not reported yet, at most one for each volume.
     var shardOrigins: [VolumeID: ShardOrigin] = [:]
+    /// The number of operations that are creating shards, for each volume that has any.
+    var making: [VolumeID: Int] = [:]
+    /// Volumes whose shards were being created at any time since the latest report began.
+    var unsettled: Set<VolumeID> = []
     /// Volumes that were decoded from shards since the last report.
     var decoded: Set<VolumeID> = []
     /// The number of changes since the start.
     var count = 0
     /// The time of the first change that was not reported.
     var waitingSince: MonotonicInstant?
+
+    /// An encoding is reported even if shards were copied or rebuilt after it.
+    static func origin(_ earlier: ShardOrigin?, _ later: ShardOrigin) -> ShardOrigin {
+      earlier == .encoded ? .encoded : later
+    }
 
     mutating func add(at time: MonotonicInstant) {
       count += 1
@@ -34,6 +43,8 @@ public final class VolumeChangeReporter: Sendable {
   private let server: String
   private let time: any TimeSource
   private let pending = LockedValue(PendingChanges())
+  /// The shards of the last report; nil before the first.
+  private let lastShards = LockedValue<[ShardInventory]?>(nil)
 
   /// - Parameter server: the name of the server in its cluster.
   public init(of server: String, metrics: MetricRegistry, time: any TimeSource = SystemTime()) {
@@ -65,7 +76,12 @@ public final class VolumeChangeReporter: Sendable {
   public func note(_ change: ShardChange) {
     pending.withLock { pending in
       switch change {
-      case .made(let id, let origin): pending.shardOrigins[id] = origin
+      case .making(let id):
+        pending.making[id, default: 0] += 1
+        pending.unsettled.insert(id)
+      case .made(let id, let origin):
+        pending.making[id] = pending.making[id].flatMap { $0 > 1 ? $0 - 1 : nil }
+        if let origin { pending.shardOrigins[id] = PendingChanges.origin(pending.shardOrigins[id], origin) }
       case .decoded(let id): pending.decoded.insert(id)
       case .mounted, .unmounted, .removed: break
       }
@@ -77,16 +93,32 @@ public final class VolumeChangeReporter: Sendable {
   /// Requests a report, even without a change.
   public func call() { continuation.yield() }
 
-  /// Reports the current state. The volumes domain has it, durably, when this returns.
+  /// Reports the current state. The volumes domain has it, durably, when this returns. Reports must not overlap.
   ///
   /// - Returns: the number of events.
   @discardableResult
   public func report(
     _ store: VolumeStore, _ shards: ErasureStore? = nil, to map: DomainService<VolumesDomain>
   ) async throws -> Int {
-    let (start, count) = (time.monotonic, pending.withLock { $0.count })
-    let reported = pending.withLock { $0 }
-    let (inventory, shardInventory) = (try await store.inventory(), try await shards?.inventory() ?? [])
+    let start = time.monotonic
+    let count = pending.withLock { pending in
+      pending.unsettled = Set(pending.making.keys)
+      return pending.count
+    }
+    let inventory = try await store.inventory()
+    var shardInventory = try await shards?.inventory() ?? []
+    // The notes are read after the inventories, so that they have the origin of everything in these.
+    let reported = pending.withLock { pending in
+      var taken = pending
+      taken.shardOrigins = taken.shardOrigins.filter { [pending] in !pending.unsettled.contains($0.key) }
+      for id in taken.shardOrigins.keys { pending.shardOrigins[id] = nil }
+      return taken
+    }
+    // Shards appear on disk before their origin is known. Once the domain had them, their origin would cause no event.
+    if let last = lastShards.withLock({ $0 }) {
+      shardInventory.removeAll { reported.unsettled.contains($0.id) }
+      shardInventory += last.filter { reported.unsettled.contains($0.id) }
+    }
     let directories = store.locations.map(\.settings.path.string)
     var report = VolumeReport(
       server: server, inventory, directories: directories, origins: reported.origins,
@@ -95,19 +127,22 @@ public final class VolumeChangeReporter: Sendable {
       ReportedShards(found, directory: directories[found.locationIndex], reported.shardOrigins[found.id])
     }
     var events = 0
-    while true {
-      let reply = try await map.submit(.report(report)).reply
-      events += Int(reply.events)
-      if !reply.isPartial { break }
+    do {
+      while true {
+        let reply = try await map.submit(.report(report)).reply
+        events += Int(reply.events)
+        if !reply.isPartial { break }
+      }
+    } catch {
+      pending.withLock { $0.shardOrigins.merge(reported.shardOrigins) { PendingChanges.origin($1, $0) } }
+      throw error
     }
+    lastShards.withLock { [shardInventory] in $0 = shardInventory }
+    // Changes during the report are left for the next one.
     pending.withLock { pending in
       for volume in inventory.open {
-        pending.origins[volume.id] = nil
-        pending.decoded.remove(volume.id)
-      }
-      // Changes during the report are left for the next one.
-      for (id, origin) in reported.shardOrigins where pending.shardOrigins[id] == origin {
-        pending.shardOrigins[id] = nil
+        if pending.origins[volume.id] == reported.origins[volume.id] { pending.origins[volume.id] = nil }
+        if reported.decoded.contains(volume.id) { pending.decoded.remove(volume.id) }
       }
       pending.waitingSince = pending.count == count ? nil : start
     }

@@ -161,7 +161,7 @@ extension MasterClient {
         shard.shardSizes = [0]
         announce(.shardUnmounted(shard))
       }
-    case .made, .removed, .decoded: break
+    case .making, .made, .removed, .decoded: break
     }
   }
 }

@@ -102,7 +102,8 @@ import Testing
           reported.append("+\(summary.shards.map(\.number))@\(summary.locationIndex)")
         case .unmounted(let summary):
           reported.append("-\(summary.shards.map(\.number))@\(summary.locationIndex)")
-        case .made(_, let origin): reported.append("\(origin)")
+        case .making, .made(_, nil): break
+        case .made(_, let origin?): reported.append("\(origin)")
         case .removed: reported.append("removed")
         case .decoded: reported.append("decoded")
         }
@@ -154,6 +155,42 @@ import Testing
     #expect(try server.has(.info, on: 0) && !server.has(.shardIndex, on: 0))
     try await volumes.delete(7)
     #expect(try server.files.list("/a").map(\.name) == ["vol_dir.uuid"])
+  }
+
+  @Test func shardsOfAnEarlierEncodingAreNeitherMountedNorAdopted() async throws {
+    let server = try Server()
+    let (volumes, store, _) = try await server.open()
+    try await volumes.allocate(7, collection: "c")
+    let volume = try volumes.existingVolume(7)
+    _ = try await volume.write(needle(1, 10))
+    try await store.encode(volume)
+    let (files, old) = (server.files, server.paths(1))
+    var description = volume.info
+    description.shards?.encodedAt -= 1
+    try description.store(files, at: old.path(.info))
+    try server.move(3..<4, to: 1)
+    await #expect(throws: ErasureError.supersededShards(7, directory: "/b")) {
+      try await store.mount(7, collection: "c", 3)
+    }
+    let time = try server.paths(0).encodingTime(files)
+    for (disk, location) in volumes.locations.enumerated() {
+      let wasEarlier = try await store.discardShards(
+        of: 7, collection: "c", in: location, encodedBefore: time)
+      #expect(wasEarlier == (disk == 1))
+    }
+    #expect(try !files.exists(old.shardPath(3)) && files.exists(server.paths(0).shardPath(4)))
+  }
+
+  @Test func shardsAreMountedBesideALongerReplicaWithTheSameNeedles() async throws {
+    let server = try Server()
+    let (volumes, store, _) = try await server.open()
+    try await volumes.allocate(7, collection: "c")
+    let volume = try volumes.existingVolume(7)
+    _ = try await volume.write(needle(1, 10))
+    try await store.encode(volume)
+    let data = try server.files.open(server.paths(0).path(.data), [.read, .write])
+    try data.truncate(to: try data.status().bytes + 64)
+    try await store.mount(7, collection: "c", 3)
   }
 
   @Test func decodedVolumeHasLiveNeedlesOnly() async throws {

@@ -135,6 +135,27 @@ import Volumes
     #expect(verification.holds)
   }
 
+  @Test func recordsEncodingWhoseShardsAppearBeforeItsEnd() async throws {
+    let (store, journal) = try await Disks().open()
+    let ends = LockedValue<[ShardChange]>([])
+    let (shards, _) = try await ErasureStore.open(beside: store) { change in
+      if case .made = change { ends.withLock { $0.append(change) } } else { journal.note(change) }
+    }
+    try await store.allocate(7)
+    try await DomainFixture(try VolumesDomain()).withDomain { volumes, log in
+      try await journal.report(store, shards, to: volumes)
+      try await shards.encode(store.existingVolume(7))
+      try await journal.report(store, shards, to: volumes)
+      for change in ends.withLock({ $0 }) { journal.note(change) }
+      // A later origin does not replace that of the encoding.
+      journal.note(.making(7))
+      journal.note(.made(7, .rebuilt))
+      try await journal.report(store, shards, to: volumes)
+      let recorded = try events(log)
+      #expect(recorded == ["VolumeCreated", "VolumeEncoded"])
+    }
+  }
+
   @Test func recordsSourceOfCopiedVolume() async throws {
     let (store, journal) = try await Disks().open()
     try await store.allocate(7)

@@ -11,8 +11,11 @@ extension ErasureStore {
       // Existing shards may be the only intact copy of a damaged volume.
       if volume.statistics.readOnly.contains(.damaged) { throw .needle(.damaged(volume.id)) }
       try await deleteAllLocked(volume.id, volume.collection)
+      var origin: ShardOrigin?
+      onChange(.making(volume.id))
+      defer { onChange(.made(volume.id, origin)) }
       try await VolumeEncoder(lowPriorityParts, layout: layout).run(volume)
-      onChange(.made(volume.id, .encoded))
+      origin = .encoded
     }
   }
 
@@ -25,6 +28,9 @@ extension ErasureStore {
   ) async throws(ErasureError) -> [Int] {
     try await locks.withLock(id) { () async throws(ErasureError) in
       guard let directories = try await directories(of: id, collection) else { return [] }
+      var origin: ShardOrigin?
+      onChange(.making(id))
+      defer { onChange(.made(id, origin)) }
       let rebuilt = try await ShardRebuilder(lowPriorityParts, ignoresChecksums: ignoresChecksums).run(
         directories.paths, otherDirectories: directories.others)
       let open = shards(of: id)
@@ -35,7 +41,7 @@ extension ErasureStore {
           }
         }
       }
-      if !rebuilt.isEmpty { onChange(.made(id, .rebuilt)) }
+      if !rebuilt.isEmpty { origin = .rebuilt }
       return rebuilt
     }
   }
@@ -106,14 +112,11 @@ extension ErasureStore {
         return best
       }
       guard let best else { return nil }
-      func encodingTime(_ paths: VolumePaths) throws(ErasureError) -> Int64 {
-        try withNeedles { () throws(NeedleError) in try paths.shardInfo(files) }?.shards?.encodedAt ?? 0
-      }
-      let own = try encodingTime(best)
+      let own = try best.encodingTime(files)
       var others: [FilePath] = []
       for paths in allPaths where paths.directory != best.directory {
         // Shards without an encoding time may have been moved there by hand.
-        if try [0, own].contains(encodingTime(paths)) { others.append(paths.directory) }
+        if try [0, own].contains(paths.encodingTime(files)) { others.append(paths.directory) }
       }
       return (best, others)
     }

@@ -3,7 +3,7 @@ import Runtime
 
 extension ErasureStore {
   /// Mounts a shard whose file is in one of the directories. A mounted shard is opened again, and the
-  /// notification is repeated.
+  /// notification is repeated. Shards that are older than the volume, or than another encoding on this server, are refused.
   ///
   /// - Parameter diskType: overrides the disk type that is reported for the volume's shards in the directory,
   ///   unless it is empty.
@@ -29,6 +29,11 @@ extension ErasureStore {
       }
       guard exists else { continue }
       do {
+        try requireLatestEncoding(paths)
+        // Comparing needles takes too long to repeat it for each shard.
+        if !shards(of: id).contains(where: { $0.location === location }) {
+          try requireCurrent(paths, mayBeReplica: true)
+        }
         var entry = try entry(in: location, paths)
         try entry.volume.mount(shard)
         if !diskType.isEmpty {
@@ -43,6 +48,18 @@ extension ErasureStore {
       }
     }
     throw failure
+  }
+
+  /// Throws if another directory has the description of a later encoding. Blocks.
+  private func requireLatestEncoding(_ shards: VolumePaths) throws(ErasureError) {
+    // Opening the shards reports a description that cannot be read, and that of another directory proves nothing.
+    guard let own = try? shards.encodingTime(parts.files), own > 0 else { return }
+    for location in locations {
+      let other = paths(shards.id, shards.collection, in: location)
+      if let time = try? other.encodingTime(parts.files), time > own {
+        throw .supersededShards(shards.id, directory: shards.directory)
+      }
+    }
   }
 
   /// The volume as it is open in a directory. Opens it if necessary.
@@ -106,6 +123,28 @@ extension ErasureStore {
     }
   }
 
+  /// Prepares a directory for shards that were encoded at `time`. Shards of earlier encodings are unmounted, and those in that directory
+  /// are deleted: beside the new description, nothing would tell them from the new ones.
+  ///
+  /// - Returns: true if the directory has the description of an earlier encoding.
+  public func discardShards(
+    of id: VolumeID, collection: String, in location: DiskLocation, encodedBefore time: Int64
+  ) async throws(ErasureError) -> Bool {
+    try await locks.withLock(id) { () async throws(ErasureError) in
+      let all = Array(0..<ShardCounts.shardsMaximum)
+      unmountLocked(id, all, encodedBefore: time)
+      let (paths, files) = (paths(id, collection, in: location), parts.files)
+      let isEarlier = try await parts.pool.onShards { () throws(ErasureError) in
+        // A copy may be meant to replace a description that cannot be read.
+        guard let own = try? paths.encodingTime(files), own > 0, own < time else { return false }
+        _ = try ErasureError.wrapFileErrors { () throws(FileError) in try paths.removeShards(all, files) }
+        return true
+      }
+      if isEarlier { onChange(.removed(id)) }
+      return isEarlier
+    }
+  }
+
   /// Deletes all files of an erasure-coded volume.
   ///
   /// - Parameter time: if not 0, only in directories whose shards are known to have been encoded earlier.
@@ -127,8 +166,8 @@ extension ErasureStore {
       var isChanged = false
       for paths in allPaths {
         if time != 0 {
-          let info = try withNeedles { () throws(NeedleError) in try paths.shardInfo(files) }
-          guard let encodedAt = info?.shards?.encodedAt, encodedAt > 0, encodedAt < time else { continue }
+          let encodedAt = try paths.encodingTime(files)
+          guard encodedAt > 0, encodedAt < time else { continue }
         }
         try ErasureError.wrapFileErrors { () throws(FileError) in
           guard try paths.removeShards(files) else { return }
@@ -177,6 +216,11 @@ extension ErasureVolume {
 }
 
 extension VolumePaths {
+  /// The encoding time in the description, in nanoseconds since 1970; 0 if unknown.
+  func encodingTime(_ files: any FileSystem) throws(ErasureError) -> Int64 {
+    try withNeedles { () throws(NeedleError) in try shardInfo(files) }?.shards?.encodedAt ?? 0
+  }
+
   /// Removes the description, unless the volume itself is here and needs it.
   fileprivate func removeShardInfo(_ files: any FileSystem) throws(FileError) {
     for path in [path(.index), directory / path(.index).name, path(.data)] where try files.exists(path) {

@@ -28,8 +28,13 @@ extension ErasureStore {
     return free.max { (rank($0), $0.freeShardSlots) < (rank($1), $1.freeShardSlots) }
   }
 
-  /// Reports that shards were copied to this server, which the store does not notice by itself.
-  public func recordCopy(of id: VolumeID, from server: String) { onChange(.made(id, .copied(from: server))) }
+  /// Reports that shards are being copied to this server, which the store does not notice by itself. `endCopy` must follow.
+  public func beginCopy(of id: VolumeID) { onChange(.making(id)) }
+
+  /// - Parameter server: the source; nil if the copy has failed or had no shards.
+  public func endCopy(of id: VolumeID, from server: String?) {
+    onChange(.made(id, server.map { .copied(from: $0) }))
+  }
 
   /// Applies deletions that another server has recorded, even if the volume is not open.
   ///

@@ -226,8 +226,10 @@ public enum ShardChange: Hashable, Sendable {
   case mounted(ShardSummary)
   /// The shards are not readable any more.
   case unmounted(ShardSummary)
-  /// New files of shards were created.
-  case made(VolumeID, ShardOrigin)
+  /// New files of shards may appear from now on, until `made` follows.
+  case making(VolumeID)
+  /// The work that `making` announced has ended. The origin is nil if it has failed or created no shards.
+  case made(VolumeID, ShardOrigin?)
   /// Files of shards were removed.
   case removed(VolumeID)
   /// The shards were decoded to a volume.

@@ -7,6 +7,8 @@ struct ShardComparison {
   /// The paths of the shards, with the directory of their index.
   let shards: VolumePaths
   let parts: VolumeDependencies
+  /// True if the shards may have been made of another replica, which can be shorter although it has the same needles.
+  var mayBeReplica = false
 
   /// True if the volume has writes or deletions that the shards lack. False if there is no such volume, or if it differs only by
   /// a vacuum or by deletions in the shards.
@@ -17,14 +19,17 @@ struct ShardComparison {
     }
     // Opening the shards reports a description that cannot be read.
     let info = (try? shards.shardInfo(files)) ?? VolumeInfo()
-    if info.dataFileBytes > 0 && dataBytes > info.dataFileBytes { return true }
+    let encodedAt = info.shards?.encodedAt ?? 0
+    let isLonger = info.dataFileBytes > 0 && dataBytes > info.dataFileBytes
+    if isLonger && !mayBeReplica { return true }
 
     // A vacuum may have made the volume shorter again, so the needles are compared.
     let data = try files.open(volume.path(.data), .read)
     var head = ByteBuffer()
     try data.read(exactly: Superblock.bytes, into: &head, at: 0)
     guard let superblock = try? Superblock(parsing: head.readable), let index = try index(of: volume)
-    else { return false }
+    else { return isLonger }
+    let hasTimes = superblock.version == .three && encodedAt > 0
     var needles = NeedleMap(width: parts.offsetWidth)
     var rows = IndexIterator(index, bytes: try index.status().bytes, width: parts.offsetWidth)
     while let row = try rows.next() { needles.apply(row) }
@@ -37,7 +42,6 @@ struct ShardComparison {
       if needles.find(row.id).map({ !$0.isLive }) ?? (superblock.compactionRevision > 0) { return true }
     }
     var hasWrites = false
-    let encodedAt = info.shards?.encodedAt ?? 0
     try needles.rows.forEach { row throws(FileError) in
       guard row.isLive, !hasWrites else { return }
       guard let old = encoded.find(row.id), !old.isLive || old.size == row.size else {
@@ -45,7 +49,7 @@ struct ShardComparison {
         return
       }
       // The needle may have been replaced by one of the same size.
-      guard superblock.version == .three, encodedAt > 0, superblock.compactionRevision > 0 else { return }
+      guard hasTimes, isLonger || superblock.compactionRevision > 0 else { return }
       hasWrites = try Self.appendTime(of: row, in: data) > encodedAt
     }
     return hasWrites
@@ -71,10 +75,10 @@ struct ShardComparison {
 
 extension ErasureStore {
   /// Throws if a volume in any directory, open or not, is newer than the shards. Blocks.
-  func requireCurrent(_ shards: VolumePaths) throws(ErasureError) {
+  func requireCurrent(_ shards: VolumePaths, mayBeReplica: Bool = false) throws(ErasureError) {
     let isOutdated = try ErasureError.wrapFileErrors { () throws(FileError) in
       guard let indexed = try shards.withShardIndex(parts.files) else { return false }
-      let comparison = ShardComparison(shards: indexed, parts: parts)
+      let comparison = ShardComparison(shards: indexed, parts: parts, mayBeReplica: mayBeReplica)
       for location in locations
       where try comparison.isNewer(paths(shards.id, shards.collection, in: location)) {
         return true

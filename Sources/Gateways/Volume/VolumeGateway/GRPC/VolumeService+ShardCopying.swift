@@ -16,6 +16,9 @@ extension VolumeService {
     let errorPrefix = "invalid source data node \(request.sourceDataNode)"
     try await check(volumeServer: request.sourceDataNode, errorPrefix)
     let id = VolumeID(rawValue: request.volumeID)
+    var source: String?
+    server.shards.beginCopy(of: id)
+    defer { server.shards.endCopy(of: id, from: source) }
     do {
       let location = try await location(forShardsOf: id, request.collection, diskID: request.diskID)
       let bytesPerSecond =
@@ -27,7 +30,14 @@ extension VolumeService {
           self, from: peer, id, collection: request.collection, to: location,
           throttle: Throttle(perSecond: bytesPerSecond, time: call.loop.time))
         let info = request.copyVifFile ? try await incoming.readInfo() : ByteBuffer()
-        await unmountShards(of: id, olderThan: info)
+        if let time = encodingTime(in: info, of: id) {
+          let wasEarlier = try await onShards { () async throws(ErasureError) in
+            try await server.shards.discardShards(
+              of: id, collection: request.collection, in: location, encodedBefore: time)
+          }
+          // Beside the old description, a concurrent copy would discard the shards of this one.
+          if wasEarlier { try await incoming.store(info: info) }
+        }
         for shard in request.shardIds { try await incoming.fetch(Self.ending(ofShard: shard)) }
         if request.copyEcxFile { try await incoming.fetchIndex() }
         if request.copyEcjFile { try await incoming.fetchDeletions() }
@@ -35,8 +45,7 @@ extension VolumeService {
         if request.copyEcsumFile { try await incoming.fetch(".ecsum", isOptional: true) }
       }
       if !request.shardIds.isEmpty {
-        let source = ServerAddress(request.sourceDataNode)?.http ?? request.sourceDataNode
-        server.shards.recordCopy(of: id, from: source)
+        source = ServerAddress(request.sourceDataNode)?.http ?? request.sourceDataNode
       }
     } catch {
       throw GRPCStatus(error.code, "VolumeEcShardsCopy volume \(id): \(error.message)")
@@ -44,18 +53,15 @@ extension VolumeService {
     return VolumeServerPb_VolumeEcShardsCopyResponse()
   }
 
-  /// Unmounts shards of an earlier encoding run, with which the new ones would be mixed.
-  private func unmountShards(of id: VolumeID, olderThan info: ByteBuffer) async {
+  /// The encoding time in a description; nil if it is unknown.
+  private func encodingTime(in info: ByteBuffer, of id: VolumeID) -> Int64? {
+    if info.isEmpty { return nil }
     do {
-      guard !info.isEmpty, let encodedAt = try VolumeInfo(json: info.readable).shards?.encodedAt,
-        encodedAt > 0
-      else {
-        return
-      }
-      await server.shards.unmount(id, Array(0..<ShardCounts.shardsMaximum), encodedBefore: encodedAt)
+      return try VolumeInfo(json: info.readable).shards.flatMap { $0.encodedAt > 0 ? $0.encodedAt : nil }
     } catch {
       server.logger.warning(
         "parsing shard description failed", ["volume": .describing(id), "cause": .error(error)])
+      return nil
     }
   }
 

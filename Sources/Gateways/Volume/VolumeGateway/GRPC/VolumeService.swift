@@ -148,7 +148,7 @@ extension GRPCStatus {
       return
     case .noIndex, .shardNotFound: code = .notFound
     case .tooFewShards, .unknownLayout, .noLiveNeedles, .unusableChecksums, .staleChecksums, .stopped,
-      .outdatedShards:
+      .outdatedShards, .supersededShards:
       code = .failedPrecondition
     case .inconsistentShards, .incompleteIndex, .undecodable: code = .dataLoss
     }
