@@ -50,6 +50,8 @@ final class CaptureSession {
   /// The numbers of the tables that the binlog describes, until a statement changes tables.
   private var tables: [Name: (table: BinlogTable, number: UInt32)] = [:]
   private var transaction = Transaction()
+  /// The checksum of the event that is being handled.
+  private var eventChecksum: UInt32 = 0
   /// Tables with changes of prepared XA transactions, which may still be rolled back.
   private var preparedTables: Set<Name> = []
 
@@ -102,7 +104,9 @@ final class CaptureSession {
     }
     return SourceServer.Position(
       server: last.server, binlog: BinlogPosition(file: last.file, offset: last.offset),
-      fileID: last.fileID == 0 ? nil : last.fileID, gtids: gtids)
+      fileID: last.fileID == 0 ? nil : last.fileID,
+      event: last.eventOffset == 0 ? nil : .init(offset: last.eventOffset, checksum: last.eventChecksum),
+      gtids: gtids)
   }
 
   // MARK: Running
@@ -130,6 +134,8 @@ final class CaptureSession {
     var event = Varve_Canal_V1_PositionReached()
     event.server = position.server
     event.fileID = position.fileID ?? 0
+    event.eventOffset = position.event?.offset ?? 0
+    event.eventChecksum = position.event?.checksum ?? 0
     event.file = position.binlog.file
     event.offset = position.binlog.offset
     event.gtids = position.gtids.description
@@ -176,6 +182,7 @@ final class CaptureSession {
     while !isDone(target) {
       if writer.isFull { try await flush() }
       let event = try await receive(&connection)
+      eventChecksum = SourceServer.EventMark.checksum(of: event)
       do { try decoder.add(event) } catch { throw .mysql(error) }
       while true {
         let decoded: BinlogEvent?
@@ -282,7 +289,8 @@ final class CaptureSession {
     // A server without global ids for all transactions is read by position.
     if let gtid = transaction.gtid { gtids.insert(gtid) } else { gtids = GTIDSet() }
     position = SourceServer.Position(
-      server: server.identity, binlog: decoder.position, fileID: decoder.fileID, gtids: gtids)
+      server: server.identity, binlog: decoder.position, fileID: decoder.fileID,
+      event: .init(offset: decoder.eventPosition.offset, checksum: eventChecksum), gtids: gtids)
     if transaction.isAnnounced {
       progress.update { [transaction] state in
         state.lastChange = transaction.time

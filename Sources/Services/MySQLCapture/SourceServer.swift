@@ -1,4 +1,5 @@
 import Capture
+import Core
 import MySQL
 import Runtime
 
@@ -149,10 +150,24 @@ struct SourceServer {
     let binlog: BinlogPosition
     /// See `BinlogDecoder.fileID`; nil if it is not known.
     var fileID: UInt64?
+    /// An event of the file before the position; nil if none is known.
+    var event: EventMark?
     let gtids: GTIDSet
   }
 
-  /// Returns a position with the id of its file, and throws if the binlog is no longer the one that led to it. After a reset, the server
+  /// The place and checksum of an event. A file's id has only the second of its creation, but the end of a transaction has a number
+  /// that the server does not use again while it runs.
+  struct EventMark: Equatable {
+    let offset: UInt64
+    let checksum: UInt32
+
+    /// CRC-32 would be the same for all events, since they end with their own.
+    static func checksum(of event: ByteBuffer) -> UInt32 {
+      event.withReadableBytes { CRC32C.checksum(of: $0) }
+    }
+  }
+
+  /// Returns a position with the id and an event of its file, and throws if the binlog is no longer the one that led to it. After a reset, the server
   /// uses the names of files and the ids of transactions again, and would continue there without an error.
   func checked(_ position: Position, replicaID: UInt32) async throws(CaptureError) -> Position {
     guard position.server == identity else { return position }
@@ -173,26 +188,63 @@ struct SourceServer {
       return position
     }
     if end < position.binlog { throw lost("the file ends at \(end.offset)") }
-    let id = try await fileID(of: file, replicaID: replicaID)
+    // The first event follows four magic bytes.
+    let (id, first) = try await read(
+      file, from: 4, to: position.event == nil ? position.binlog.offset : 4, replicaID)
     if let known = position.fileID, known != id { throw lost("another file has this name") }
-    return Position(server: identity, binlog: position.binlog, fileID: id, gtids: position.gtids)
+    // A server cannot start beyond 4 GiB.
+    if let known = position.event, known.offset <= UInt32.max {
+      var found: EventMark?
+      do { found = try await read(file, from: known.offset, to: known.offset + 1, replicaID).event } catch {
+        // In another file, the offset may be in the middle of an event.
+        guard case .mysql(let cause) = error, cause.serverCode == 1236 else { throw error }
+      }
+      if found != known { throw lost("the file has another event at \(known.offset)") }
+    }
+    return Position(
+      server: identity, binlog: position.binlog, fileID: id, event: position.event ?? first,
+      gtids: position.gtids)
   }
 
-  private func fileID(of file: String, replicaID: UInt32) async throws(CaptureError) -> UInt64 {
+  /// The bytes of a file in which its first commit is looked for.
+  private static let searchedBytesMaximum: UInt64 = 1 << 20
+
+  /// Returns the id of a file, and the first commit among the events that begin in a range. Without one, it is the last statement.
+  private func read(
+    _ file: String, from start: UInt64, to end: UInt64, _ replicaID: UInt32
+  ) async throws(CaptureError) -> (fileID: UInt64, event: EventMark?) {
     var connection = try await connect()
-    // The first event follows four magic bytes.
-    let start = BinlogPosition(file: file, offset: 4)
-    let decoder = BinlogDecoder(from: start, characterSets: characterSets) { _, _ in false }
+    let position = BinlogPosition(file: file, offset: start)
+    let decoder = BinlogDecoder(from: position, characterSets: characterSets) { _, _ in false }
+    func receive() async throws(MySQLError) -> ByteBuffer {
+      try MySQLConnection.event(in: try await connection.receivePacket(), acknowledges: false).event
+    }
     do throws(MySQLError) {
-      try await connection.startBinlog(from: .position(start), serverID: replicaID)
+      try await connection.startBinlog(from: .position(position), serverID: replicaID)
       // The server sends the name of the file, and then its format description.
       for _ in 0..<2 {
-        try decoder.add(
-          try MySQLConnection.event(in: try await connection.receivePacket(), acknowledges: false).event)
+        try decoder.add(try await receive())
         while try decoder.next() != nil {}
       }
       guard let id = decoder.fileID else { throw .malformed("\(file) has no format description") }
-      return id
+      // Further events are not decoded, because those before a snapshot need not be ones that capture supports.
+      var (next, mark) = (max(start, decoder.position.offset), EventMark?.none)
+      while next < min(end, start + Self.searchedBytesMaximum) {
+        let event = try await receive()
+        let header = try BinlogEventHeader(of: event)
+        if header.type == .heartbeat || header.type == .heartbeatV2 { break }
+        if header.isArtificial { continue }
+        next = max(next + 1, UInt64(header.nextPosition))
+        // Servers may send other events differently to each replica.
+        let endings: [BinlogEventType?] = [
+          .xid, .xaPrepare, .transactionPayload, .query, .queryCompressed, .executeLoadQuery,
+        ]
+        guard endings.contains(header.type) else { continue }
+        mark = EventMark(
+          offset: next - min(next, UInt64(header.size)), checksum: EventMark.checksum(of: event))
+        if header.type == .xid || header.type == .transactionPayload { break }
+      }
+      return (id, mark)
     } catch {
       throw .mysql(error)
     }

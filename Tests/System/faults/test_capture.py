@@ -289,7 +289,8 @@ def test_the_servers_options_for_names_and_databases_are_respected(folder):
     assert shop.failures() == {"ignored.t": "source"}
 
 
-def test_a_binlog_that_was_reset_is_not_taken_for_the_old_one(shop):
+@pytest.mark.parametrize("seconds, cause", [(1, "another file has this name"), (0, "the file has another event")])
+def test_a_binlog_that_was_reset_is_not_taken_for_the_old_one(shop, seconds, cause):
     def reset(time):
         shop.sql(f"SET timestamp = {time}", "RESET MASTER")
 
@@ -297,13 +298,22 @@ def test_a_binlog_that_was_reset_is_not_taken_for_the_old_one(shop):
     shop.node.start_streaming()
     shop.catch_up()
     shop.node.stop()
-    reset(1_700_000_001)
+    reset(1_700_000_000 + seconds)
     # Transactions of the same size lead through the old position.
     shop.sql(*(f"INSERT INTO good VALUES ({-number})" for number in range(1, 5)))
     shop.node.start()
-    shop.node.wait_for_lines("capturing changes failed", cause="another file has this name")
+    shop.node.wait_for_lines("capturing changes failed", cause=cause)
     shop.remote("canal", "snapshot", "--yes")
     shop.expect("SELECT count(*) FROM good", "6")
+
+
+def test_a_reset_is_noticed_if_nothing_was_read_after_the_snapshot(shop):
+    shop.sql("SET timestamp = 1700000000", "RESET MASTER", "INSERT INTO good VALUES (-1)")
+    shop.node.start_streaming()
+    shop.node.stop()
+    shop.sql("SET timestamp = 1700000000", "RESET MASTER", "INSERT INTO good VALUES (-2)", "INSERT INTO good VALUES (-3)")
+    shop.node.start()
+    shop.node.wait_for_lines("capturing changes failed", cause="the file has another event")
 
 
 @pytest.mark.long

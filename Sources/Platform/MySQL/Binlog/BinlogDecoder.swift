@@ -80,10 +80,7 @@ public final class BinlogDecoder {
   // MARK: Events
 
   private func decode(_ event: ByteBuffer, isNested: Bool) throws(MySQLError) -> BinlogEvent? {
-    let header = try event.withReadableBytes { bytes throws(MySQLError) in
-      var reader = WireReader(bytes)
-      return try BinlogEventHeader(&reader)
-    }
+    let header = try BinlogEventHeader(of: event)
     let isTruncated = header.size > event.count && header.size > MySQLLimits.packetBytesMaximum - 4
     guard header.size == event.count || isTruncated else {
       throw .malformed("an event of \(event.count) bytes whose header says \(header.size)")

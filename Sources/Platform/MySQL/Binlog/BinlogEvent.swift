@@ -1,4 +1,4 @@
-import Core
+public import Core
 
 /// The types of binlog events that this client reads. Others carry no changes.
 public enum BinlogEventType: UInt8, Sendable {
@@ -70,6 +70,13 @@ public struct BinlogEventHeader: Sendable {
     size = Int(try reader.read(UInt32.self))
     nextPosition = try reader.read()
     flags = try reader.read()
+  }
+
+  public init(of event: ByteBuffer) throws(MySQLError) {
+    self = try event.withReadableBytes { bytes throws(MySQLError) in
+      var reader = WireReader(bytes)
+      return try BinlogEventHeader(&reader)
+    }
   }
 
   /// True for events that the server made up for this connection.

@@ -335,6 +335,12 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
   /// The second in which `file` was created, then 32 bits of the server's id, because a reset uses names again; 0: unknown.
   public var fileID: UInt64 = 0
 
+  /// An event in `file` before `offset`, which tells apart files that were created in the same second; 0: none.
+  public var eventOffset: UInt64 = 0
+
+  /// The CRC-32C of that event.
+  public var eventChecksum: UInt32 = 0
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.PositionReached", [
@@ -349,6 +355,8 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
     .repeated(9, Varve_Canal_V1_FailedTable.self, MemoryLayout<Self>.offset(of: \.failures)),
     .plain(10, .bool, MemoryLayout<Self>.offset(of: \.hasOwnChanges)),
     .plain(11, .fixed64, MemoryLayout<Self>.offset(of: \.fileID)),
+    .plain(12, .uint64, MemoryLayout<Self>.offset(of: \.eventOffset)),
+    .plain(13, .fixed32, MemoryLayout<Self>.offset(of: \.eventChecksum)),
   ])
 }
 
