@@ -240,14 +240,13 @@ struct RemoteLogReader {
       to: partition, from: start, lossesMaximum: options.isFollowing ? nil : Self.lossesMaximum)
     while batches.nextOffset < end {
       let batch = try await batches.next()
-      let records: [StoredRecord]
       do {
-        records = try batch.records()
-      } catch {
+        var records = try RecordCursor(batch)
+        while let record = try records.next(), record.offset < end.value {
+          if record.offset >= start.value, try !output.take(record, partition) { return false }
+        }
+      } catch let error as RecordError {
         throw LogError.record(partition, LogOffset(batch.header.baseOffset), error)
-      }
-      for record in records where record.offset >= start.value && record.offset < end.value {
-        if try !output.take(record, partition) { return false }
       }
       try output.flush()
     }

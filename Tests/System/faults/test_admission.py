@@ -1,5 +1,6 @@
 """Requests to the Kafka port and the log's gRPC service that must neither damage a topic nor take the node's memory."""
 
+import http.client
 import os
 import socket
 import struct
@@ -9,6 +10,7 @@ from pathlib import Path
 import grpc
 import pytest
 
+from ..admin.api import PREFIX, principals, token
 from ..harness import PATIENCE, Node, free_port
 from .sweep_grpc import Log
 from .sweep_kafka import CALLS, GZIP, TOPIC_RESOURCE, Coder, Kafka
@@ -50,6 +52,7 @@ class Client(Kafka):
 def node(folder):
     ports = {name: free_port() for name in ("kafka", "grpc")}
     settings = {f"{name}.listen": f"127.0.0.1:{port}" for name, port in ports.items()}
+    settings["access.tokens"] = principals(ops={"right": "manage"})
     with Node(folder, settings | {"access.anonymous": "manage", "event_log.maintenance_interval": "1s"}) as node:
         node.ports = ports
         yield node.start()
@@ -111,6 +114,23 @@ def test_a_repeated_name_gets_one_response(client):
         request[field] *= 100
         response, errors = client.exchange(name, version, request, PATIENCE)
         assert (len(response[field]), errors) == (1, []), name
+
+
+@pytest.mark.parametrize("target", ["records?limit=1", "dump?records=true"])
+def test_reads_do_not_decode_all_records_of_a_batch_at_once(node, client, target):
+    def peak_bytes():
+        return int(Path(f"/proc/{node.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10
+
+    batch = client.batch("compressed") | {"count": 5000}
+    record = batch["compressed"][0] | {"headers": [{"name": b"", "value": b""}] * 100}
+    batch["compressed"] = [record | {"offset_delta": delta} for delta in range(batch["count"])]
+    assert not client.exchange("Produce", 3, client.filled("Produce", 3, records=batch), PATIENCE)[1]
+    before = peak_bytes()
+    with closing(http.client.HTTPConnection("127.0.0.1", node.admin_port, timeout=PATIENCE)) as connection:
+        connection.request("GET", f"{PREFIX}/topics/t/{target}", headers={"Authorization": f"Bearer {token('ops')}"})
+        response = connection.getresponse()
+        assert response.status == 200 and any(b'"headers"' in line for line in response)
+    assert peak_bytes() - before < 12 << 20
 
 
 def test_an_idle_consumer_keeps_nothing_of_a_deleted_topic(node, client):

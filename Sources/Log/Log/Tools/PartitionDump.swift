@@ -114,13 +114,12 @@ public struct PartitionDump {
     let isRight = whole.withReadableBytes { RecordBatch.checksumIsRight(header, $0) }
     try show(.batch(position: position, header, headerBytes: head, isChecksumRight: isRight))
     guard options.records, isRight else { return }
-    let records: [StoredRecord]
-    do throws(RecordError) {
-      records = try RecordBatch(trusted: header, bytes: whole).records()
-    } catch {
-      return try show(.unreadable(position: position, count: header.totalBytes, reason: error.description))
+    do {
+      var records = try RecordCursor(RecordBatch(trusted: header, bytes: whole))
+      while let record = try records.next() { try show(.record(record)) }
+    } catch let error as RecordError {
+      try show(.unreadable(position: position, count: header.totalBytes, reason: error.description))
     }
-    for record in records { try show(.record(record)) }
   }
 
   /// Prints what follows the last valid batch: preallocated space or invalid data.

@@ -23,8 +23,8 @@ public struct RecordReader: Sendable {
   private var held: RecordBatch?
   private let start: LogOffset
   private let ends: [ReadEnd]
-  /// The remaining records of the current batch, the last one first.
-  private var pending: [StoredRecord] = []
+  /// The remaining records of the current batch, with the offset of that batch.
+  private var pending: (records: RecordCursor, base: LogOffset)?
   private var isCommitted = true
 
   /// - Parameters:
@@ -53,7 +53,7 @@ public struct RecordReader: Sendable {
   /// The next record; nil at the end, or if there is none at the moment.
   public mutating func next() throws(LogError) -> StoredRecord? {
     while !isFinished {
-      guard let record = pending.popLast() else {
+      guard let record = try nextPending() else {
         if isAtEndOffset(nextOffset.value) {
           isFinished = true
           return nil
@@ -64,7 +64,8 @@ public struct RecordReader: Sendable {
           return nil
         }
         (held, isCommitted) = (nil, outcome)
-        pending = try records(of: batch).reversed()
+        let base = LogOffset(batch.header.baseOffset)
+        do { pending = (try RecordCursor(batch), base) } catch { throw .record(partition, base, error) }
         continue
       }
       if record.offset < start.value { continue }
@@ -83,12 +84,13 @@ public struct RecordReader: Sendable {
     return try batches.next()
   }
 
-  private func records(of batch: RecordBatch) throws(LogError) -> [StoredRecord] {
-    do throws(RecordError) {
-      return try batch.records()
-    } catch {
-      throw .record(partition, LogOffset(batch.header.baseOffset), error)
-    }
+  /// The next record of the current batch, which is released at its end or at an error.
+  private mutating func nextPending() throws(LogError) -> StoredRecord? {
+    guard var batch = pending.take() else { return nil }
+    let record: StoredRecord?
+    do { record = try batch.records.next() } catch { throw .record(partition, batch.base, error) }
+    if record != nil { pending = batch }
+    return record
   }
 
   private func isAtEndOffset(_ offset: Int64) -> Bool {
