@@ -6,8 +6,12 @@ import Log
 package import Projections
 package import Runtime
 
-/// True while this process has tables of the past, which may take as much space as the current ones.
-private let hasPastTables = LockedValue(false)
+/// Tables of the past may take as much space as the current ones, and have a single directory.
+private let pastTablesLimit = ConcurrencyLimit.exclusive(
+  "past tables",
+  refusal: CommandFailure(
+    .temporary, "the node is busy with another request for the past", hint: "try again later",
+    reason: "too_many_requests"))
 
 extension NodeCall {
   /// Replays a projection into a temporary SQLite file, and runs `body` with the file and the number of offsets in it.
@@ -16,25 +20,21 @@ extension NodeCall {
     _ body: (FilePath, _ offsets: Int64, EventLoop) async throws -> Void
   ) async throws {
     let end = try ReadBound(bound, member: "as_of").replayEnd(now: SystemTime().wall)
-    if hasPastTables.withLock({ exchange(&$0, with: true) }) {
-      throw CommandFailure(
-        .temporary, "the node is busy with another request for the past", hint: "try again later",
-        reason: "too_many_requests")
-    }
-    defer { hasPastTables.withLock { $0 = false } }
-    let directory = try await node.blocking { [node] in try node.createPastDirectory() }
-    try await withCleanup {
-      try await TemporaryEventLoop.with { loop in
-        let file = directory / "tables.sqlite"
-        let positions = try await DomainEvents.read(node.configuration, on: loop, writer: node.startedLog) {
-          log in
-          try await Replay(projection, from: log).build(file, to: end, on: loop)
+    try await withPlace(in: pastTablesLimit) {
+      let directory = try await node.blocking { [node] in try node.createPastDirectory() }
+      try await withCleanup {
+        try await TemporaryEventLoop.with { loop in
+          let file = directory / "tables.sqlite"
+          let positions = try await DomainEvents.read(node.configuration, on: loop, writer: node.startedLog) {
+            log in
+            try await Replay(projection, from: log).build(file, to: end, on: loop)
+          }
+          try await body(file, positions.values.reduce(0) { $0 + $1.value }, loop)
         }
-        try await body(file, positions.values.reduce(0) { $0 + $1.value }, loop)
-      }
-    } cleanup: {
-      try await node.loop.runUncancelled { [node] in
-        try await node.blocking { try LocalFileSystem().removeTree(directory) }
+      } cleanup: {
+        try await node.loop.runUncancelled { [node] in
+          try await node.blocking { try LocalFileSystem().removeTree(directory) }
+        }
       }
     }
   }

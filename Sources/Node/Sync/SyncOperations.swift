@@ -247,21 +247,21 @@ package enum SyncOperations {
     package let skippedSpaces: Int
   }
 
-  private static let isTransferring = LockedValue(false)
+  private static let transferLimit = ConcurrencyLimit.exclusive(
+    "sync transfers",
+    refusal: CommandFailure(
+      .temporary, "another import or export of the spaces is running", hint: "`varve jobs list` lists it",
+      reason: "running"))
 
-  /// Runs one transfer at a time, on a loop of its own: a server can keep libpq computing for many minutes while it signs in.
+  /// Runs one transfer at a time, on a loop of its own: a server can keep libpq computing for seconds while it signs in.
   private static func transfer(
-    with settings: PostgresSettings, for access: PostgresSession.Access,
+    with settings: PostgresSettings, for access: PostgresSession.Access, _ call: NodeCall,
     _ body: @escaping @Sendable (PostgresSession) async throws -> Transfer
   ) async throws -> Transfer {
-    if isTransferring.withLock({ exchange(&$0, with: true) }) {
-      throw CommandFailure(
-        .temporary, "another import or export of the spaces is running", hint: "`varve jobs list` lists it",
-        reason: "running")
-    }
-    defer { isTransferring.withLock { $0 = false } }
-    return try await TemporaryEventLoop.with { loop in
-      try await PostgresSession.with(settings, on: loop, for: access, body)
+    try await call.withPlace(in: transferLimit) {
+      try await TemporaryEventLoop.with { loop in
+        try await PostgresSession.with(settings, on: loop, for: access, body)
+      }
     }
   }
 
@@ -272,7 +272,7 @@ package enum SyncOperations {
     let settings = try request.settings(for: call)
     let spaces = try await call.spaces.service(call, mayCreate: true)
     let kek = try await call.keyEncryptionKey()
-    return try await transfer(with: settings, for: .reading) { session in
+    return try await transfer(with: settings, for: .reading, call) { session in
       let tables = BetterbaseDatabase(session)
       let size: Int
       do { size = try await tables.size() } catch DatabaseError.statement(_, let reason) {
@@ -301,7 +301,7 @@ package enum SyncOperations {
     }
     if !isOwner && !keys.isEmpty { throw privateKeysRefusal }
     let kek = isOwner ? try await call.node.blocking { try file.load() } : nil
-    return try await transfer(with: settings, for: .writing) { session in
+    return try await transfer(with: settings, for: .writing, call) { session in
       let progress = call.progress(ProgressState("export", unit: .items("rows"), total: nil))
       var exporter = BetterbaseExporter(of: spaces, into: BetterbaseDatabase(session), under: kek) {
         progress.advance(to: $0.total)

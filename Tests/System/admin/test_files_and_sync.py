@@ -10,6 +10,8 @@ import sqlite3
 import struct
 import uuid
 
+import pytest
+
 from ..files import wormfs_directory as wormfs
 from ..files.files_node import BAD_DATA, DATA_LOST, TRY_LATER, USAGE, FilesNode, read, write
 from ..harness import PATIENCE, Node, free_port, get
@@ -205,21 +207,61 @@ def test_a_database_named_from_afar_gets_nothing_of_the_nodes_machine(folder):
         assert "secret" not in node.run("audit", "--json").stdout + node.run("jobs", "list", "--json").stdout
 
 
-def test_a_database_that_keeps_libpq_busy_holds_up_only_its_own_job(folder):
-    def authenticate(kind, data):
-        connection.sendall(b"R" + struct.pack("!ii", 8 + len(data), kind) + data)
+def postgres_message(kind, data):
+    return kind + struct.pack("!i", 4 + len(data)) + data
 
-    settings = TOKENS | {"sync.http.listen": f"127.0.0.1:{free_port()}", "sync.trial_accounts": True, "runtime.loops": 1}
-    with socket.create_server(("127.0.0.1", 0)) as server, Node(folder, settings).start() as node:
+
+@contextlib.contextmanager
+def import_from_own_server(node):
+    """Starts an import, and yields its job, its URL and the connection, whose startup message has been read."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(PATIENCE)
         url = f"postgres://sync:secret@127.0.0.1:{server.getsockname()[1]}/sync?sslmode=disable"
-        assert send(node.admin_port, "POST", f"{PREFIX}/sync/import", "peer", {"url": url}).status == 202
+        response = send(node.admin_port, "POST", f"{PREFIX}/sync/import", "peer", {"url": url})
+        assert response.status == 202
         with server.accept()[0] as connection:
+            connection.settimeout(PATIENCE)
             connection.recv(1000)
-            authenticate(10, b"SCRAM-SHA-256\0\0")
+            yield response.json["id"], url, connection
+
+
+def sign_in(connection):
+    connection.sendall(postgres_message(b"R", struct.pack("!i", 3)))
+    connection.recv(1000)
+    parameters = [postgres_message(b"S", pair) for pair in (b"server_encoding\0UTF8\0", b"server_version\00015.0\0")]
+    connection.sendall(postgres_message(b"R", bytes(4)) + b"".join(parameters) + postgres_message(b"Z", b"I"))
+    connection.recv(10000)
+
+
+def test_a_hostile_database_neither_fills_the_memory_nor_keeps_its_job_running(folder):
+    def expect_end(job, text):
+        node.wait_until(text, lambda: text in json.dumps(send(node.admin_port, "GET", f"{PREFIX}/jobs/{job}", "peer").json))
+
+    settings = TOKENS | {"sync.http.listen": f"127.0.0.1:{free_port()}", "sync.trial_accounts": True, "runtime.loops": 1}
+    with Node(folder, settings).start() as node:
+        notifications = postgres_message(b"A", bytes(4) + b"channel\0" + b"x" * 8000 + b"\0") * 128
+        for start, block in [(b"D" + struct.pack("!i", 1 << 30), bytes(1 << 20)), (b"", notifications)]:
+            with import_from_own_server(node) as (job, _, connection):
+                sign_in(connection)
+                connection.sendall(start)
+                with pytest.raises(ConnectionError):
+                    for _ in range(128):
+                        connection.sendall(block)
+                expect_end(job, "other data of more than")
+
+        with import_from_own_server(node) as (job, _, connection):
+            connection.sendall(postgres_message(b"R", struct.pack("!i", 10) + b"SCRAM-SHA-256\0\0"))
             nonce = connection.recv(1000).split(b",r=")[1]
-            authenticate(11, b"r=" + nonce + b"a,s=c2FsdA==,i=2147483647")
+            connection.sendall(postgres_message(b"R", struct.pack("!i", 11) + b"r=" + nonce + b"a,s=c2FsdA==,i=2147483647"))
+            expect_end(job, "iterations of SCRAM")
+
+        with import_from_own_server(node) as (job, url, connection):
+            sign_in(connection)
             assert "another import or export" in peer(node, "sync", "export", "--to-database", url, code=TRY_LATER).stderr
+            peer(node, "jobs", "stop", job)
+            while connection.recv(1000):
+                pass
+            expect_end(job, "stopped")
 
 
 def test_the_first_signing_key_needs_no_restart(folder):

@@ -67,7 +67,9 @@ extension PostgresConnection {
         lose(.disconnected(target: target, reason: Self.reason(error, settings)))
         continue
       }
-      if PQconsumeInput(handle.connection) == 0 {
+      if let reason = handle.relay?.refusal {
+        lose(.disconnected(target: target, reason: reason))
+      } else if PQconsumeInput(handle.connection) == 0 {
         let reason = handle.errorMessage
         // The error message that the server sent before it closed the connection is more specific.
         takeReady(rows)
@@ -98,9 +100,26 @@ extension PostgresConnection {
         pendingReplies.removeFirst()
         continue
       }
+      handle.relay?.release(bytes: Self.replyBytes(result))
       take(result, for: entry, rows)
       PQclear(result)
     }
+  }
+
+  /// The most bytes that a well-behaved server has sent for a result.
+  private static func replyBytes(_ result: OpaquePointer) -> Int {
+    // The last result of a statement also stands for its acknowledgements and the description of its columns.
+    PQresultStatus(result) == PGRES_SINGLE_TUPLE ? rowBytes(result) : rowBytes(result) + 1024
+  }
+
+  /// The size of a result's rows in the protocol.
+  private static func rowBytes(_ result: OpaquePointer) -> Int {
+    var bytes = 0
+    for row in 0..<PQntuples(result) {
+      bytes += 7
+      for column in 0..<PQnfields(result) { bytes += 4 + Int(PQgetlength(result, row, column)) }
+    }
+    return bytes
   }
 
   private func take(
@@ -128,9 +147,7 @@ extension PostgresConnection {
 
   private func deliver(_ result: OpaquePointer, to rows: (OpaquePointer) -> Bool) {
     if rows(result) { return }
-    for row in 0..<PQntuples(result) {
-      for column in 0..<PQnfields(result) { droppedBytes += 16 + Int(PQgetlength(result, row, column)) }
-    }
+    droppedBytes += Self.rowBytes(result)
     if droppedBytes > Self.droppedBytesMaximum {
       lose(.disconnected(target: target, reason: "too many unread rows of a cancelled query"))
     }

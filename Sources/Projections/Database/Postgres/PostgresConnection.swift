@@ -328,7 +328,8 @@ final class PostgresConnection {
     var bytes = 0
     let limit = settings.answer
     try await sendRequest(text, values, columns: columns) { (row, size) throws(DatabaseError) in
-      bytes += size
+      // Nulls and empty values take memory too.
+      bytes += max(size, row.count * MemoryLayout<SQLValue>.stride)
       if rows.count >= limit.rowsMaximum {
         throw .statement(
           sql: PostgresErrorMapper.excerpt(text.text), reason: "more than \(limit.rowsMaximum) rows")

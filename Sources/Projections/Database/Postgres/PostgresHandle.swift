@@ -14,6 +14,9 @@ final class PostgresHandle: @unchecked Sendable {
   private(set) var connection: OpaquePointer?
   let loop: EventLoop
   private var watch: WatchedDescriptor?
+  /// Nil for a trusted server.
+  private(set) var relay: PostgresRelay?
+  private var authentication = AuthenticationCheck()
 
   /// Takes ownership of a connection that is being established.
   init(_ connection: OpaquePointer, on loop: EventLoop) {
@@ -26,6 +29,7 @@ final class PostgresHandle: @unchecked Sendable {
   func close() {
     guard let connection else { return }
     watch = nil
+    relay?.stop()
     PQfinish(connection)
     self.connection = nil
   }
@@ -38,6 +42,8 @@ final class PostgresHandle: @unchecked Sendable {
     for interests: WatchedDescriptor.Interest, until deadline: MonotonicInstant
   ) async throws(NetworkError) {
     guard let connection else { throw .closed }
+    // A server that never stops sending never makes the task sleep.
+    if Task.isCancelled { throw .cancelled }
     // Data that OpenSSL has buffered and libpq has not read yet triggers no socket event.
     if interests.contains(.readable) && hasUndeliveredBytes { return }
     let watch: WatchedDescriptor
@@ -201,13 +207,45 @@ extension PostgresHandle {
           throw .cannotOpen(target: settings.target, reason: errorMessage)
         }
         return try checkServer(settings)
-      case PGRES_POLLING_READING: try await waitForServer(.readable, settings, until: deadline)
+      case PGRES_POLLING_READING:
+        try startRelay(settings)
+        try await waitForServer(.readable, settings, until: deadline)
+        if let reason = relay?.refusal ?? checkAuthentication() {
+          throw .cannotOpen(target: settings.target, reason: reason)
+        }
       case PGRES_POLLING_WRITING: try await waitForServer(.writable, settings, until: deadline)
       default: throw connectError(settings)
       }
       unwatch()
       step = PQconnectPoll(connection)
     }
+  }
+
+  /// Puts a relay behind libpq's socket before libpq reads from it, unless the server is trusted.
+  private func startRelay(_ settings: PostgresSettings) throws(DatabaseError) {
+    let descriptor = PQsocket(connection)
+    guard let limit = settings.heldBytesMaximum, relay?.isBehind(descriptor) != true else { return }
+    relay?.stop()
+    authentication = AuthenticationCheck()
+    do { relay = try PostgresRelay(replacing: descriptor, bytesMaximum: limit, on: loop) } catch {
+      throw .cannotOpen(target: settings.target, reason: "\(error)")
+    }
+  }
+
+  /// Peeks at the bytes that libpq is about to read, and returns the reason for refusing them. No others can arrive in between,
+  /// because the relay runs on the same loop.
+  private func checkAuthentication() -> String? {
+    guard relay != nil, PQstatus(connection) == CONNECTION_AWAITING_RESPONSE else { return nil }
+    let room = AuthenticationCheck.bytesMaximum + 1
+    var bytes = [UInt8](repeating: 0, count: room)
+    let count: Int
+    if let session = PQsslStruct(connection, "OpenSSL") {
+      count = Int(SSL_peek(OpaquePointer(session), &bytes, Int32(room)))
+    } else {
+      count = recv(PQsocket(connection), &bytes, room, Int32(MSG_PEEK))
+    }
+    // An error is left for libpq's own read.
+    return count > 0 ? authentication.add(bytes[..<count]) : nil
   }
 
   private func waitForServer(

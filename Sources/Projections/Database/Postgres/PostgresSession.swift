@@ -1,7 +1,7 @@
 public import Runtime
 
 /// A transaction in another application's PostgreSQL database, for imports and exports. Statements are in
-/// PostgreSQL's SQL, not in the common dialect.
+/// PostgreSQL's SQL, not in the common dialect. The server is not trusted: see `PostgresRelay`.
 public struct PostgresSession {
   /// The access mode of the transaction.
   public enum Access: Sendable {
@@ -9,6 +9,8 @@ public struct PostgresSession {
     case reading
     case writing
   }
+
+  private static let heldBytesMaximum = 32 << 20
 
   private let connection: PostgresConnection
 
@@ -18,6 +20,8 @@ public struct PostgresSession {
     _ body: @escaping @Sendable (PostgresSession) async throws -> Output
   ) async throws -> Output {
     try await loop.run {
+      var settings = settings
+      settings.heldBytesMaximum = heldBytesMaximum
       let connection = try await PostgresConnection.connect(settings, on: loop)
       defer { connection.close() }
       try connection.begin(access == .reading ? .read : .write(.repeatableRead))

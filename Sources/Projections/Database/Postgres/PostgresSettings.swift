@@ -59,6 +59,8 @@ public struct PostgresSettings: Sendable {
   public var readersMaximum = 8
   public var pipeline = Pipeline()
   public var answer = ResultLimits()
+  /// The most bytes that libpq may hold of a server that is not trusted, and so the size of its largest row; nil for a trusted one.
+  var heldBytesMaximum: Int?
 
   /// libpq's parameters by keyword, including the password.
   private(set) var parameters: [String: String]
@@ -149,8 +151,9 @@ public struct PostgresSettings: Sendable {
   /// Removes quoted parts from libpq's error messages, which may contain the password.
   static func removingQuotes(_ text: String) -> String {
     var shown = ""
-    for (index, part) in text.split(separator: "\"", omittingEmptySubsequences: false).enumerated() {
-      shown += index % 2 == 0 ? part : "…"
+    let parts = text.utf8.split(separator: UInt8(ascii: "\""), omittingEmptySubsequences: false)
+    for (index, part) in parts.enumerated() {
+      shown += index % 2 == 0 ? Substring(part) : "…"
     }
     while shown.last?.isNewline == true { shown.removeLast() }
     return shown

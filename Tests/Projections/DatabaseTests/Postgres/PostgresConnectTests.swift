@@ -107,6 +107,36 @@ import Testing
     }
   }
 
+  @Test func limitsEachRowOfAnUntrustedServerButNotTheirSum() async throws {
+    let guarded = "postgres://varve:\(Self.password)@localhost:\(try Self.guarded.get().port)/postgres"
+    let plain = try PostgresServer.shared.get()
+    try await withLoops { group in
+      let loop = group.next()
+      for address in [guarded, plain.address(), plain.localAddress] {
+        try await loop.run { () async throws in
+          let connection = try await connect(address, on: loop) { $0.heldBytesMaximum = 1 << 20 }
+          let rows = try await connection.query("SELECT repeat('x', 1000) FROM generate_series(1, 5000)", [])
+          #expect(rows.count == 5000)
+          let text = SQLValue.text(String(repeating: "x", count: 500_000))
+          for _ in 0..<5 { try await connection.execute("SELECT $1", [text]) }
+          try await connection.drain()
+          let error = await failure { _ = try await connection.query("SELECT repeat('x', 2000000)", []) }
+          #expect("\(String(describing: error))".contains("more than 1048576 bytes"))
+        }
+      }
+    }
+  }
+
+  @Test(arguments: [
+    ("4096", true), ("1000000", true), ("1000001", false), ("-2147483649", false), (" 2147483647", false),
+    ("99999999999999999999999", false),
+  ])
+  func refusesTooManyIterationsHoweverTheyArrive(count: String, isAccepted: Bool) {
+    var check = AuthenticationCheck()
+    let refusals = "r=a,s=c2FsdA==,i=\(count)".utf8.compactMap { check.add([$0]) }
+    #expect(refusals.isEmpty == isAccepted)
+  }
+
   @Test func supportsPasswordsAndTLS() async throws {
     let server = try Self.guarded.get()
     let trusted = "?sslmode=verify-full&sslrootcert=\(server.certificate)"

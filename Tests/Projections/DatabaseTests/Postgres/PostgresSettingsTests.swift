@@ -40,7 +40,7 @@ import Testing
     arguments: [
       "postgres://u:se%zzcret@h/d", "postgres://u:secret@h/d?nonsense=secret", "host=h password='secret",
       "password secret", "postgres://u:secret@[::1/d", "postgres://u:secret@h/d?sslmode",
-      "host=h\0password=secret",
+      "host=h\0password=secret", "postgres://u:\u{301}se%zzcret@h/d",
     ])
   func rejectsInvalidStringsWithoutRepeatingThem(_ text: String) {
     #expect(throws: DatabaseError.self) { try PostgresSettings(text) }

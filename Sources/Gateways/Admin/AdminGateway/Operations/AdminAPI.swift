@@ -47,7 +47,7 @@ public final class AdminAPI: Sendable {
 
   private let jobs: JobTable
   private let memory = MemoryBudget(bytesMaximum: AdminAPI.requestBytesMaximum)
-  private let reads = ReadPlaces()
+  private let places = PlaceTable()
   private let loop: EventLoop
   private let time: any TimeSource
   private let logger: Logger
@@ -124,7 +124,7 @@ public final class AdminAPI: Sendable {
     -> RunningCall
   {
     let call = RunningCall(
-      operation.route, request, origin, jobs: jobs, memory: memory, reads: reads, time: time)
+      operation.route, request, origin, jobs: jobs, memory: memory, places: places, time: time)
     do {
       try await authorize(call)
       let work = try operation.prepare(request)

@@ -1,4 +1,4 @@
-import CommandLine
+public import CommandLine
 import Core
 import Runtime
 
@@ -21,25 +21,50 @@ public struct RequestMemory: Sendable {
   public func release() { reservation?.resize(to: 0) }
 }
 
-/// The places for reads of records. A read holds a whole decoded batch for as long as its client is slow, and the size of that is not
-/// known beforehand, so reads are limited by their number. Those of the owner are not counted.
-final class ReadPlaces: Sendable {
-  private let holders = LockedValue<[Caller]>([])
+/// A limit on the requests that do one kind of work at the same time.
+public struct ConcurrencyLimit: Sendable {
+  let name: String
+  /// The number of places, which callers share and the owner does not need; nil for a single place that the owner needs too.
+  let sharedPlaces: Int?
+  let refusal: @Sendable (Caller) -> CommandFailure
 
-  /// Returns false if the caller has used up its share.
-  func take(for caller: Caller) -> Bool {
-    if caller.rights == nil { return true }
+  /// Admits one request at a time.
+  public static func exclusive(_ name: String, refusal: CommandFailure) -> ConcurrencyLimit {
+    ConcurrencyLimit(name: name, sharedPlaces: nil) { _ in refusal }
+  }
+
+  /// A read holds a whole decompressed batch for as long as its client is slow, and the size of that is not known beforehand, so
+  /// reads are limited by their number.
+  static let reads = ConcurrencyLimit(name: "reads", sharedPlaces: AdminAPI.readsMaximum) { caller in
+    CommandFailure(
+      .temporary, "\(caller.name) may start no more reads of records until one has ended",
+      hint: "read fewer topics at a time", reason: "too_many_requests")
+  }
+
+  fileprivate func counts(_ caller: Caller) -> Bool { sharedPlaces == nil || caller.rights != nil }
+}
+
+/// The callers that hold the places of each `ConcurrencyLimit`.
+final class PlaceTable: Sendable {
+  private let holders = LockedValue<[String: [Caller]]>([:])
+
+  /// Returns false if there is no place for the caller.
+  func take(_ limit: ConcurrencyLimit, for caller: Caller) -> Bool {
+    guard limit.counts(caller) else { return true }
     return holders.withLock { holders in
-      guard caller.hasShare(of: AdminAPI.readsMaximum, heldBy: holders) else { return false }
-      holders.append(caller)
+      guard caller.hasShare(of: limit.sharedPlaces ?? 1, heldBy: holders[limit.name] ?? []) else {
+        return false
+      }
+      holders[limit.name, default: []].append(caller)
       return true
     }
   }
 
-  func release(for caller: Caller) {
-    if caller.rights == nil { return }
+  func release(_ limit: ConcurrencyLimit, for caller: Caller) {
+    guard limit.counts(caller) else { return }
     holders.withLock { holders in
-      if let index = holders.firstIndex(where: { $0.name == caller.name }) { holders.remove(at: index) }
+      guard let index = holders[limit.name]?.firstIndex(where: { $0.name == caller.name }) else { return }
+      holders[limit.name]?.remove(at: index)
     }
   }
 }

@@ -49,23 +49,28 @@ public struct OperationCall<Host: Sendable>: Sendable {
   /// Returns an empty reservation, for work that collects the request's lines.
   public func reserveMemory() -> RequestMemory { running.reserveMemory() }
 
-  /// Runs `body`, which reads and writes records, in one of the few places for that.
+  /// Runs `body` in one of the places of a limit.
   ///
   /// - Parameter waits: waits for a place however long it takes. Otherwise the request is refused after a second.
-  public func withReadPlace(waits: Bool = false, _ body: () async throws -> Void) async throws {
+  public func withPlace<Output>(
+    in limit: ConcurrencyLimit, waits: Bool = false, _ body: () async throws -> Output
+  ) async throws -> Output {
     let deadline = running.time.monotonic.advanced(by: .seconds(1))
-    while !running.reads.take(for: caller) {
-      guard waits || running.time.monotonic < deadline else {
-        throw CommandFailure(
-          .temporary, "\(caller.name) may start no more reads of records until one has ended",
-          hint: "read fewer topics at a time", reason: "too_many_requests")
-      }
+    while !running.places.take(limit, for: caller) {
+      guard waits || running.time.monotonic < deadline else { throw limit.refusal(caller) }
       try await running.time.sleep(for: .milliseconds(50))
     }
-    defer { running.reads.release(for: caller) }
-    try await body()
-    // The last lines may be long, too.
-    _ = try await running.exchange(.awaitsSending)
+    defer { running.places.release(limit, for: caller) }
+    return try await body()
+  }
+
+  /// Runs `body`, which reads and writes records, in one of the few places for that.
+  public func withReadPlace(waits: Bool = false, _ body: () async throws -> Void) async throws {
+    try await withPlace(in: .reads, waits: waits) {
+      try await body()
+      // The last lines may be long, too.
+      _ = try await running.exchange(.awaitsSending)
+    }
   }
 
   /// Waits for more of the request's lines: one or more whole ones with their line breaks, of which the very last may be missing.
@@ -145,7 +150,7 @@ final class RunningCall: Sendable {
   let fingerprint: String
   let jobs: JobTable
   private let memory: MemoryBudget
-  let reads: ReadPlaces
+  let places: PlaceTable
   let time: any TimeSource
   let state = LockedValue(State())
   let events: AsyncStream<Event>
@@ -156,7 +161,7 @@ final class RunningCall: Sendable {
 
   init(
     _ route: OperationRoute, _ request: JSONValue, _ origin: RequestOrigin, jobs: JobTable,
-    memory: MemoryBudget, reads: ReadPlaces, time: any TimeSource
+    memory: MemoryBudget, places: PlaceTable, time: any TimeSource
   ) {
     self.route = route
     self.origin = origin
@@ -167,7 +172,7 @@ final class RunningCall: Sendable {
     fingerprint = origin.idempotencyKey == nil ? "" : Self.digest(of: [route.name, request.text()])
     self.jobs = jobs
     self.memory = memory
-    self.reads = reads
+    self.places = places
     self.time = time
     // The work waits for the reply to each event, so only ticks can pile up.
     (events, sink) = AsyncStream.makeStream(of: Event.self)
