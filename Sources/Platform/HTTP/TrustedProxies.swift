@@ -99,8 +99,11 @@ public struct TrustedProxies: Sendable {
 
   private static func members(_ fields: HTTPFields, _ name: StaticString) -> [String] {
     guard let list = fields.list(of: name) else { return [] }
-    return list.split(separator: ",", omittingEmptySubsequences: false).map { member in
-      String(member.drop { $0 == " " || $0 == "\t" }.reversed().drop { $0 == " " || $0 == "\t" }.reversed())
+    func isBlank(_ byte: UInt8) -> Bool { byte == UInt8(ascii: " ") || byte == UInt8(ascii: "\t") }
+    // A client could end its value with a letter that forms one `Character` with the comma that a proxy appends.
+    return list.utf8.split(separator: UInt8(ascii: ","), omittingEmptySubsequences: false).map { member in
+      let trimmed: [UInt8] = member.drop(while: isBlank).reversed().drop(while: isBlank).reversed()
+      return String(decoding: trimmed, as: UTF8.self)
     }
   }
 

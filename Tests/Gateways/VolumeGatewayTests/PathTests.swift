@@ -72,6 +72,7 @@ import Testing
       ("/a.b/..c", "/a.b/..c"),
       ("//3,0a", "/3,0a"), ("/a/./b/", "/a/b/"), ("/a/b/..", "/a"), ("/a/b/.", "/a/b"), ("/..", "/"),
       ("/a/%2e/b", "/a/%2e/b"), ("/a//", "/a/"), ("/../../a", "/a"),
+      ("//\u{301}a", "/\u{301}a"), ("/a/../\u{301}b", "/\u{301}b"), ("//\u{600}/", "/\u{600}/"),
     ])
   func normalizesPaths(path: String, expected: String) {
     #expect(PathNormalizer.cleaned(path) == expected)

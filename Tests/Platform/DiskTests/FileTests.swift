@@ -162,6 +162,8 @@ private func ignoringErrors(_ body: () throws -> Void) { _ = Result(catching: bo
     #expect(FilePath("/") / "a" / "b" == "/a/b")
     #expect(FilePath("a").appending("b/") == "a/b")
     #expect(FilePath("") / "a" == "a")
+    let marked = FilePath("/a//\u{301}b")
+    #expect(marked.components == ["a", "\u{301}b"] && marked.parent == "/a")
     #expect(["/b", "/a/c", "/a"].sorted() == ["/a", "/a/c", "/b"] as [FilePath])
   }
 

@@ -58,6 +58,7 @@ import Testing
       ("2001:db8:10::1", "1.1.1.1", "http", "1.1.1.1 http"),
       ("10.0.0.1", "[1.1.1.1]", "http", "10.0.0.1 http"),
       ("10.0.0.1", "1.1.1.1,", "http", "10.0.0.1 http"),
+      ("10.0.0.1", "\u{600}, 1.1.1.1", "http", "1.1.1.1 http"),
     ])
   func xForwarded(peer: String, addresses: String, schemes: String, expected: String) {
     let fields: [(StaticString, String)] = [("X-Forwarded-For", addresses), ("X-Forwarded-Proto", schemes)]

@@ -140,7 +140,7 @@ import Testing
     let bucket = Bucket(configuration, client: client, on: group)
     await expectFailure("HEAD b/a at 127.0.0.1:", "cannot connect") { _ = try await bucket.summary(of: "a") }
     // Such a request is not sent.
-    for key in ["", ".", "..", "../other/a", "a/../b", "a/.", "./a", "/.."] {
+    for key in ["", ".", "..", "../other/a", "a/../b", "a/.", "./a", "/..", "../\u{301}a"] {
       await expectFailure("\"\(key)\" is not an object key") { _ = try await bucket.summary(of: key) }
     }
     for key in ["...", "a/.b", "a..b/c", "/a", "a//b"] {

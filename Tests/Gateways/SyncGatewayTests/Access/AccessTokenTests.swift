@@ -171,7 +171,7 @@ import TokenTestKit
 
   @Test func parsesScopes() {
     #expect(AccessScopes(parsing: "openid  sync\tfiles") == [.sync, .files])
-    #expect(AccessScopes(parsing: "synchronize Files sync,files") == [])
+    #expect(AccessScopes(parsing: "synchronize Files sync,files \u{301}sync") == [])
   }
 
   @Test func refreshRequiresSameUserClientAndIssuer() throws {

@@ -65,8 +65,8 @@ public struct AccessScopes: OptionSet, Sendable {
   /// Parses a `scope` claim. Scopes are case-sensitive.
   public init(parsing claim: String) {
     self = []
-    for word in claim.split(whereSeparator: \.isWhitespace) {
-      switch word {
+    for word in claim.unicodeScalars.split(whereSeparator: \.properties.isWhitespace) {
+      switch Substring(word) {
       case "sync": insert(.sync)
       case "files": insert(.files)
       default: continue  // other servers' scopes

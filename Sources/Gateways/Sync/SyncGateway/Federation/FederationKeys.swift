@@ -134,7 +134,8 @@ public struct PeerKeyID: Hashable, Sendable {
     let lower = url.prefix(8).lowercased()
     guard lower == "https://" || lower.hasPrefix("http://") else { return nil }
     let authority = url.dropFirst(lower == "https://" ? 8 : 7).prefix { $0 != "/" && $0 != "?" && $0 != "\\" }
-    guard !authority.contains("@") else { return nil }
+    // A combining mark would hide the separator before it.
+    guard authority.allSatisfy(\.isASCII), !authority.contains("@") else { return nil }
     let host: Substring
     if authority.first == "[" {
       guard let end = authority.firstIndex(of: "]") else { return nil }

@@ -152,7 +152,8 @@ enum PathNormalizer {
   /// The normalized path. It begins with one slash, and ends with one if `path` does.
   static func cleaned(_ path: String) -> String {
     var kept: [Substring] = []
-    for segment in path.split(separator: "/") {
+    // A slash and a combining mark after it are a single `Character`.
+    for segment in path.utf8.split(separator: UInt8(ascii: "/")).map(Substring.init) {
       switch segment {
       case ".": break
       case "..": if !kept.isEmpty { kept.removeLast() }
@@ -160,6 +161,6 @@ enum PathNormalizer {
       }
     }
     let joined = "/" + kept.joined(separator: "/")
-    return path.hasSuffix("/") && !kept.isEmpty ? joined + "/" : joined
+    return path.utf8.last == UInt8(ascii: "/") && !kept.isEmpty ? joined + "/" : joined
   }
 }
