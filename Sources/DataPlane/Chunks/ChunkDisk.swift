@@ -37,6 +37,8 @@ protocol ChunkDisk: Sendable {
   ) async throws(ChunkError) -> Result<ChunkHeader, ChunkDamage.Kind>
   /// Reads a chunk's file as it is.
   func contents(of name: ChunkFileName, bytesMaximum: Int) async throws(ChunkError) -> ByteBuffer
+  /// Has the next read of a chunk come from the device, as far as the chunk was synced or has failed to be.
+  func dropCache(of name: ChunkFileName) async throws(ChunkError)
   /// Returns the length of a chunk's file.
   func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int
   /// Removes chunks, and the folders that this empties. A stalled disk throws, and removes them when it responds again.

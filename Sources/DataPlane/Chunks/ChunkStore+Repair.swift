@@ -1,6 +1,7 @@
 import Core
 import Disk
 import ErasureCoding
+import Observability
 import Runtime
 
 /// The depth of a check.
@@ -21,6 +22,19 @@ extension ChunkStore {
     case .shallow: try await examineAll(of: stripe, readsData: true).damage
     case .deep: try await inspect(stripe).damage
     }
+  }
+
+  /// Has the next check of a stripe read what its disks have stored. After a failed write, the kernel keeps the pages as if they
+  /// had been written. Call it after a sync, since pages that are still to be written stay in the cache.
+  public func dropCache(of stripe: StoredStripe) async {
+    let results = await concurrently(Array(stripe.disks.indices)) { [self] chunk throws(ChunkError) in
+      guard let number = stripe.disks[chunk] else { return }
+      try await onDisk(number) { disk throws(ChunkError) in
+        try await disk.dropCache(of: stripe.fileName(ofChunk: chunk))
+      }
+    }
+    // The check reports the chunks that cannot be opened.
+    for case .failure(let error) in results { log.debug("chunk cache not dropped", ["cause": .error(error)]) }
   }
 
   /// Examines all chunks of a stripe. Those on stalled disks count as offline, unless the content depends on them.

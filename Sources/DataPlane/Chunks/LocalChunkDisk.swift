@@ -273,6 +273,14 @@ final class LocalChunkDisk: ChunkDisk {
     }
   }
 
+  func dropCache(of name: ChunkFileName) async throws(ChunkError) {
+    try await run(.read) { [self] _ throws(FileError) in
+      let file = try files.open(root / name.path, .read)
+      try file.advise(.dontNeed)
+      try file.close()
+    }
+  }
+
   func length(of name: ChunkFileName, _ patience: Patience) async throws(ChunkError) -> Int {
     try await run(.read, patience) { [self] _ throws(FileError) in
       try files.status(of: root / name.path).bytes

@@ -44,6 +44,7 @@ struct CrashRecovery {
     if isLogCurrent { checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end } }
     try await skipLostNumbers(hasCrashed: events.leaksFrom != nil, isRecovery: isRecovery)
 
+    if !events.files.isEmpty || !moved.isEmpty { try await writeCachedChunks() }
     var conditions = try await examine(events, firstWrites: firstWrites)
     // The sync of a repair may have gone around a disk too.
     for id in moved {
@@ -102,6 +103,15 @@ struct CrashRecovery {
   }
 
   // MARK: Examining
+
+  /// Has the kernel write what the last run has left in its cache, so that the examination can read from the disks themselves.
+  private func writeCachedChunks() async throws(FileOperationError) {
+    let chunks = service.chunks
+    for disk in chunks.disks where disk.state == .online { chunks.includeInNextSync(disk: disk.number) }
+    do { try await chunks.sync() } catch { throw FileOperationError(error) }
+    // A disk that has only reported an old error can take the chunks that are repaired.
+    if chunks.disks.contains(where: { $0.state == .suspect && !$0.isStalled }) { await chunks.checkDisks() }
+  }
 
   /// Examines the stripes that the events have left in their files.
   ///
@@ -172,8 +182,9 @@ struct CrashRecovery {
     // A stripe that the recovery of metadata has found lost stays as it is.
     if stripe.isPlaceholder { return .readable }
     let (inode, location) = (file.attributes.inode, service.location(of: stripe, in: file))
-    // After a crash of the process the chunks may be in the page cache only.
+    // The record of the next sync covers this stripe, so that sync has to notice a disk that keeps failing.
     service.chunks.includeInNextSync(location)
+    await service.chunks.dropCache(of: location)
     let damage: [ChunkDamage]
     do { damage = try await service.chunks.check(location, .shallow) } catch {
       service.logger.error(

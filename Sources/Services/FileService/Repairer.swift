@@ -50,8 +50,7 @@ struct Repairer: Sendable {
     if chunks.hasUnsyncedChunks { await service.checkpointer.run() }
     if chunks.hasUnsyncedChunks { return }
     for id in service.checkpointer.uncheckedStripes {
-      guard canCheck() else { return }
-      _ = await repair(id, replacesOffline: false)
+      guard canCheck(), await repairFromDisks(id) else { return }
     }
     if canCheck() { service.checkpointer.uncheckedStripes = [] }
     var checked = 0
@@ -71,12 +70,24 @@ struct Repairer: Sendable {
       {
         return false
       }
-      _ = await repair(id, replacesOffline: false)
-      return true
+      return await repairFromDisks(id)
     } catch {
       // The query has logged its failure.
       return false
     }
+  }
+
+  /// Repairs a stripe whose chunks may exist only in the kernel's cache. Returns false if it cannot be checked yet.
+  private func repairFromDisks(_ id: StripeID) async -> Bool {
+    do {
+      guard let listed = try await service.stripe(id) else { return true }
+      await chunks.dropCache(of: service.location(of: listed.stripe, in: listed.file))
+    } catch {
+      // The query has logged its failure.
+      return false
+    }
+    _ = await repair(id, replacesOffline: false)
+    return true
   }
 
   /// Returns nil if the stripe's file is gone.

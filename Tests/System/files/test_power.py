@@ -295,6 +295,22 @@ def test_chunks_that_a_sync_went_around_are_repaired_after_a_restart(folder, cou
     assert node.start().retrieve("/file") == content
 
 
+@pytest.mark.needs("loop")
+def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder):
+    machine = Machine(folder)
+    node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * STRIPE)
+    with_fsync(path, old)
+    durable = set(node.chunks("d*/chunks"))
+    in_place(path, randbytes(2 * STRIPE))
+    node.kill()
+    watchdog.abort_mounts(machine.mount)
+    for disk in machine.disks[:2]:
+        for chunk in set(node.chunks(f"{disk.path.name}/chunks")) - durable:
+            disk.lose_write(chunk)
+    assert node.start().retrieve("/file") == old
+    node.verify_and_stop()
+
+
 # Without real disks, so that the test decides which chunks are lost
 
 

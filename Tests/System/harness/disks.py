@@ -10,7 +10,7 @@ from pathlib import Path
 from .process import run
 from .waiting import PATIENCE
 
-FIFREEZE, FITHAW, EXT4_IOC_SHUTDOWN = 0xC0045877, 0xC0045878, 0x8004587D
+FIBMAP, FIFREEZE, FITHAW, EXT4_IOC_SHUTDOWN = 1, 0xC0045877, 0xC0045878, 0x8004587D
 EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 # This runs when its input ends, and so also after a test run that was killed. Not even SIGKILL ends a write to a frozen disk.
 CLEANUP = 'read -r _; if mountpoint -q "$0"; then fsfreeze --unfreeze "$0" 2>/dev/null; umount --lazy "$0"; fi'
@@ -61,6 +61,14 @@ class LoopDisk:
     def sync(self):
         """Makes all that was written to this disk survive `cut_power`."""
         run(["sync", "--file-system", self.path])
+
+    def lose_write(self, path):
+        """Leaves the first block of a file in the kernel's cache only, as a write does that the device has failed."""
+        with open(path, "rb") as file, open(self.image, "r+b") as image:
+            os.fsync(file.fileno())
+            (block,) = struct.unpack("i", fcntl.ioctl(file, FIBMAP, struct.pack("i", 0)))
+            assert block > 0
+            os.pwrite(image.fileno(), bytes(4096), block * 4096)
 
     def freeze(self):
         """Makes writes hang until `thaw`. Reads go on. A process that hangs cannot be killed, so prefer `frozen`."""
