@@ -491,6 +491,35 @@ def test_fsync_of_a_remote_mount_fails_after_a_rollback(folder, by_command):
                 os.fsync(file.fileno())
 
 
+def test_save_that_continues_on_a_remote_mount_fails_after_a_rollback(folder):
+    with start(folder) as node, remote_mount(node) as (remote, _):
+        old, part = randbytes(2 * STRIPE), randbytes(STRIPE)
+        for name in ("renamed", "appended", "closed", "saved again"):
+            with_fsync(remote / name, old)
+        durable = set(node.chunks())
+        for name in ("renamed.tmp", "appended", "saved again"):
+            write(remote / name, part)
+        descriptor = os.open(remote / "closed", os.O_WRONLY)
+        os.write(descriptor, part)
+        # This has the mount store the write, as it does by itself within seconds.
+        os.truncate(remote / "closed", len(old))
+        node.kill()
+        for chunk in set(node.chunks()) - durable:
+            os.truncate(chunk, 0)
+        node.start()
+        with pytest.raises(OSError, match="Input/output"):
+            os.rename(remote / "renamed.tmp", remote / "renamed")
+        with pytest.raises(OSError, match="Input/output"):
+            os.close(descriptor)
+        with open(remote / "appended", "ab", buffering=0) as file:
+            with pytest.raises(OSError, match="Input/output"):
+                file.write(part)
+            assert [read(remote / name) for name in ("renamed", "appended", "closed")] == [old] * 3
+            file.write(part)
+        assert read(remote / "appended") == old + part
+        assert read(write(remote / "saved again", part)) == part
+
+
 @pytest.mark.needs("loop")
 def test_fsync_of_a_remote_mount_fails_once_if_the_log_has_lost_its_changes(folder):
     machine = Machine(folder)

@@ -78,7 +78,9 @@ extension RemoteFileSystem {
     if let handle { file = try files.file(handle) }
     if let size = change.size { try await storeWrites(of: inode, beforeResizingTo: size) }
     let before = LockedValue<ContentVersion?>(nil)
-    let attributes = try await performChange(of: { (_: FileAttributes) in [inode] }) {
+    let resizes = change.size != nil
+    let attributes = try await performChange(of: { (_: FileAttributes) in [inode] }, changesContent: resizes)
+    {
       [file] attempt throws(CallError) in
       if !attempt.doubtful.isEmpty && !change.onlyTruncates {
         let found = try await attempt.session.attributes(of: inode)
@@ -107,6 +109,7 @@ extension RemoteFileSystem {
     files.noteVersion(attributes)
     if let size = change.size {
       files.resize(inode, to: size)
+      if size == 0 { unsynced.noteEmptied(inode) }
     } else if change != AttributeChange() {
       for writer in files.writers(of: inode) { writer.advance(to: attributes.generation) }
     }
@@ -181,6 +184,7 @@ extension RemoteFileSystem {
         return found
       }
       try await attempt.doubtful.checkNotExecuted(witness: inode, in: attempt.session)
+      try self.unsynced.reportIncomplete(inode)
       var request = Wormfs_LinkRequest()
       request.parent = directory.rawValue
       request.name = name
@@ -235,6 +239,11 @@ extension RemoteFileSystem {
           throw Self.doubtfulChange
         }
         try attempt.doubtful.checkNotExecuted(witness: source)
+      }
+      let moved = [(name, directory)] + (mode == .exchange ? [(newName, newDirectory)] : [])
+      for (name, directory) in moved where self.unsynced.hasIncompleteFiles {
+        guard let file = try await self.find(name, in: directory, as: caller, attempt) else { continue }
+        try self.unsynced.reportIncomplete(file.inode)
       }
       var request = Wormfs_RenameRequest()
       request.oldParent = directory.rawValue

@@ -63,7 +63,8 @@ extension RemoteFileSystem {
     }
     if mode.isDisjoint(with: [.write, .truncate]) { return try await perform(body) }
     // A writer keeps its truncation until it flushes.
-    return try await performChange(of: { _ in mode.contains(.write) ? [] : [inode] }, body)
+    return try await performChange(
+      of: { _ in mode.contains(.write) ? [] : [inode] }, changesContent: true, body)
   }
 
   private func open(
@@ -90,6 +91,7 @@ extension RemoteFileSystem {
   ) -> OpenedFile {
     let file = RemoteFile(attributes, mode, caller, handle: handle, in: session, files.kept)
     if mode.contains(.truncate) {
+      unsynced.noteEmptied(attributes.inode)
       files.noteTruncation(through: file, formerSize: formerSize, generation: attributes.generation)
       files.noteVersion(attributes)
     }
@@ -147,6 +149,7 @@ extension RemoteFileSystem {
         request.brief = continues
         request.request = attempt.request
         try file.checkWritable()
+        try self.unsynced.reportIncomplete(file.inode)
         var attributes: Wormfs_Attr?
         if try await self.needsWrite(bytes, to: file, at: offset, before: (version, end), attempt) {
           let response = try await attempt.session.call(Methods.write, request)
@@ -174,6 +177,7 @@ extension RemoteFileSystem {
       request.data = bytes
       request.request = attempt.request
       try file.checkWritable()
+      try self.unsynced.reportIncomplete(file.inode)
       let earlier =
         attempt.doubtful.isEmpty ? nil : try await self.appended(bytes, to: file, after: end, attempt)
       // No file has the generation 0.
@@ -237,7 +241,7 @@ extension RemoteFileSystem {
       request.size = range.upperBound - range.lowerBound
       request.mode = UInt32(bitPattern: mode)
       let response = try await attempt.session.call(Methods.fallocate, request)
-      self.unsynced.note([file.inode], in: attempt.session)
+      self.unsynced.note([file.inode], changesContent: true, in: attempt.session)
       self.files.noteVersion(try attempt.session.received(response.attr))
     }
   }
@@ -248,6 +252,7 @@ extension RemoteFileSystem {
     let file = try files.file(handle)
     try await store(file)
     try file.reportLoss()
+    if file.mode.contains(.write) { try unsynced.checkComplete(file.inode) }
   }
 
   public func sync(_ handle: FileHandle) async throws(FileOperationError) {
@@ -270,7 +275,7 @@ extension RemoteFileSystem {
       if syncs {
         try await self.unsynced.noteSync(through: changes, in: attempt.session)
       } else if !writes.isEmpty {
-        self.unsynced.note([file.inode], in: attempt.session)
+        self.unsynced.note([file.inode], changesContent: true, in: attempt.session)
       }
     }
     file.drop { writes.contains($0) }

@@ -15,7 +15,7 @@ public import TLS
 /// While no node can be reached, operations wait. Open files and locks survive that, and the restart of a node: writes that the
 /// node may have had only in memory are kept until the next flush and repeated if `Repetition` finds that safe. The error of
 /// lost writes is thrown by the next `flush`, `sync` or `close`. If the node may have lost changes that were
-/// flushed but not synced, the next `sync` fails: see `UnsyncedChanges`.
+/// flushed but not synced, the next `sync` fails, and so does a save that goes on: see `UnsyncedChanges`.
 public final class RemoteFileSystem: FileOperations {
   public struct Configuration: Sendable {
     /// Nodes, of which the first that can be reached is used.
@@ -134,14 +134,14 @@ public final class RemoteFileSystem: FileOperations {
   ///
   /// - Parameter inodes: those that the node has changed in its log, given the result.
   func performChange<Output: Sendable>(
-    of inodes: @escaping @Sendable (Output) -> [InodeNumber],
+    of inodes: @escaping @Sendable (Output) -> [InodeNumber], changesContent: Bool = false,
     _ body: @escaping @Sendable (Attempt) async throws(CallError) -> Output
   ) async throws(FileOperationError) -> Output {
     let losses = files.lockLosses
     return try await perform { attempt throws(CallError) in
       if self.files.lockLosses != losses { throw .failed(OpenFiles.lostLock) }
       let output = try await body(attempt)
-      self.unsynced.note(inodes(output), in: attempt.session)
+      self.unsynced.note(inodes(output), changesContent: changesContent, in: attempt.session)
       return output
     }
   }

@@ -9,14 +9,15 @@ import Runtime
 
 /// The inodes with changes that a node has committed but may not have synced, and those whose changes may be lost.
 ///
-/// The client cannot repeat such changes. Like Linux after a failed writeback, it fails the next sync instead.
+/// The client cannot repeat such changes. Like Linux after a failed writeback, it fails the next sync instead. Unlike there,
+/// the program has outlived the loss and may be in the middle of a save, so the steps that would complete that save fail too.
 final class UnsyncedChanges: Sendable {
   /// The changes that one run of a node has acknowledged.
   private struct Run {
     let bootID: String
     var mark: LogMark?
-    /// The number of the last change of each inode, and the end of the log after it.
-    var inodes: [InodeNumber: (number: UInt64, end: Int64)] = [:]
+    /// The number of the last change of each inode, the end of the log after it, and whether any has changed its content.
+    var inodes: [InodeNumber: (number: UInt64, end: Int64, isWritten: Bool)] = [:]
     var lastNumber: UInt64 = 0
   }
 
@@ -25,11 +26,15 @@ final class UnsyncedChanges: Sendable {
     var runs: [String: Run] = [:]
     var lastNumber: UInt64 = 0
     var lost: Set<InodeNumber> = []
+    /// The files that may have lost content, until a program has been told or has emptied them.
+    var incomplete: Set<InodeNumber> = []
     /// The sync of any directory covers all files, so the next one reports a loss too.
     var failsAnyDirectory = false
   }
 
   private static let inodesMaximum = 1 << 18
+  private static let loss = FileOperationError(
+    .inputOutput, "the node has restarted, and may have lost changes")
 
   private let logger: Logger
   private let state = LockedValue(State())
@@ -43,7 +48,7 @@ final class UnsyncedChanges: Sendable {
   var isFull: Bool { state.withLock { $0.runs.values.contains { $0.inodes.count > Self.inodesMaximum } } }
 
   /// Notes a change whose response has arrived.
-  func note(_ inodes: [InodeNumber], in session: NodeSession) {
+  func note(_ inodes: [InodeNumber], changesContent: Bool, in session: NodeSession) {
     if inodes.isEmpty { return }
     let mark = session.mark
     state.withLock { state in
@@ -54,7 +59,10 @@ final class UnsyncedChanges: Sendable {
       }
       state.lastNumber += 1
       run.lastNumber = state.lastNumber
-      for inode in inodes { run.inodes[inode] = (run.lastNumber, run.mark?.end ?? 0) }
+      for inode in inodes {
+        let isWritten = changesContent || run.inodes[inode]?.isWritten == true
+        run.inodes[inode] = (run.lastNumber, run.mark?.end ?? 0, isWritten)
+      }
       state.runs[session.run] = run
     }
   }
@@ -80,6 +88,7 @@ final class UnsyncedChanges: Sendable {
         state.runs[name] = nil
         if !isDurable {
           state.lost.formUnion(run.inodes.keys)
+          state.incomplete.formUnion(run.inodes.filter(\.value.isWritten).keys)
           state.failsAnyDirectory = true
         }
         return true
@@ -89,7 +98,8 @@ final class UnsyncedChanges: Sendable {
           "the node may have lost unsynced changes",
           [
             "inodes": .int(run.inodes.count),
-            "effect": "the next fsync of each of them, and of a directory, fails",
+            "effect":
+              "the next fsync of each of them, and of a directory, fails; so do saves that were under way",
             "hint": "check what was changed through this mount just before the node failed",
           ])
       }
@@ -113,8 +123,26 @@ final class UnsyncedChanges: Sendable {
   func reportLoss(of inode: InodeNumber, isDirectory: Bool) throws(FileOperationError) {
     let isLost = state.withLock { state in
       let coversLoss = isDirectory && exchange(&state.failsAnyDirectory, with: false)
+      state.incomplete.remove(inode)
       return state.lost.remove(inode) != nil || coversLoss
     }
-    if isLost { throw FileOperationError(.inputOutput, "the node has restarted, and may have lost changes") }
+    if isLost { throw Self.loss }
   }
+
+  // MARK: Saves without a sync
+
+  var hasIncompleteFiles: Bool { state.withLock { !$0.incomplete.isEmpty } }
+
+  /// Throws once if a file may have lost content, before a call would add to it or give it another name.
+  func reportIncomplete(_ inode: InodeNumber) throws(CallError) {
+    if state.withLock({ $0.incomplete.remove(inode) }) != nil { throw .failed(Self.loss) }
+  }
+
+  /// Throws if a file may have lost content. Many programs ignore the errors of `close`, so this does not count as a report.
+  func checkComplete(_ inode: InodeNumber) throws(FileOperationError) {
+    if state.withLock({ $0.incomplete.contains(inode) }) { throw Self.loss }
+  }
+
+  /// Notes that a new save of a file begins, which does not depend on what was lost.
+  func noteEmptied(_ inode: InodeNumber) { _ = state.withLock { $0.incomplete.remove(inode) } }
 }
