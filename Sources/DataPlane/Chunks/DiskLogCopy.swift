@@ -86,6 +86,16 @@ public struct DiskLogCopy: Sendable {
     if try await dataDirectory() == data { return }
     try await disk.run(.sync) { _ throws(FileError) in try directory.setDataDirectory(data) }
   }
+
+  /// Returns whether the disk has the mark that the node's log has failed a write.
+  public func hasFailureMark() async throws(ChunkError) -> Bool {
+    try await disk.run(.read) { _ throws(FileError) in try directory.hasFailureMark() }
+  }
+
+  public func setFailureMark(_ isSet: Bool) async throws(ChunkError) {
+    if try await hasFailureMark() == isSet { return }
+    try await disk.run(.sync) { _ throws(FileError) in try directory.setFailureMark(isSet) }
+  }
 }
 
 extension LocalChunkDisk {
@@ -106,6 +116,7 @@ public struct LogCopyDirectory: Sendable {
   /// Allocated space that becomes the next segment.
   private static let reserveName = "reserve"
   private static let dataDirectoryName = "data-directory"
+  private static let failureMarkName = "log-failed"
   private static let (digits, suffix) = (20, ".log")
   /// A segment exceeds its usual size only if it is a single batch, and no batch is larger than this.
   private static let segmentBytesMaximum = 256 << 20
@@ -208,5 +219,12 @@ public struct LogCopyDirectory: Sendable {
 
   public func setDataDirectory(_ data: FilePath) throws(FileError) {
     try files.replace(atomically: path / Self.dataDirectoryName, with: ByteBuffer(data.string))
+  }
+
+  func hasFailureMark() throws(FileError) -> Bool { try files.exists(path / Self.failureMarkName) }
+
+  func setFailureMark(_ isSet: Bool) throws(FileError) {
+    guard isSet else { return try files.remove(path / Self.failureMarkName) }
+    try files.replace(atomically: path / Self.failureMarkName, with: ByteBuffer())
   }
 }

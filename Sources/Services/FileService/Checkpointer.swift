@@ -152,6 +152,7 @@ final class Checkpointer: Sendable {
 
   func syncLog() async throws(FileOperationError) {
     do { try await namespace.sync() } catch {
+      await logCopies?.markFailure()
       throw FileOperationError(EngineError.log(error).isOutOfSpace ? .noSpace : .inputOutput, "\(error)")
     }
   }

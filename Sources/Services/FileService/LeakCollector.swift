@@ -11,17 +11,29 @@ import Runtime
 /// Removes the chunks that a crash has leaked, since the lists of uncommitted and of replaced chunks are in memory only.
 ///
 /// It reads the headers of all chunks, and examines those that the last events before the crash point to. Other chunks that the
-/// log does not know stay: they may be all that is left of writes that were lost with an earlier log.
+/// log does not know stay: they may be all that is left of writes that were lost with an earlier log. So do the last
+/// chunks before the crash if the log had failed a write, since their files may have been closed without an error.
 struct LeakCollector {
   /// The traces of the last events before a crash.
   private struct Suspects {
     /// The time of the first event. Chunks from then on may never have been committed.
     var since: Timestamp?
-    /// The files that were written or removed, with the lowest index of a stripe that they have lost, or `UInt64.max`.
+    /// The files that were written, with the lowest index of a stripe that they have lost, or `UInt64.max`.
     var files: [UUID: UInt64] = [:]
+    var removed: Set<UUID> = []
+    var hasLogFailed = false
+
+    /// True if the chunk may belong to a write whose event the log has lost.
+    func mayBeLost(_ chunk: FoundChunk) -> Bool {
+      guard hasLogFailed, case .success(let header) = chunk.header, let since, let written = chunk.written
+      else { return false }
+      return written >= since && !removed.contains(header.fileID)
+    }
 
     func removal(of chunk: FoundChunk) -> FileService.OrphanRemoval {
+      if mayBeLost(chunk) { return .superseded }
       if let since, let written = chunk.written, written >= since { return .all }
+      if let file = chunk.fileID, removed.contains(file) { return .all }
       guard let file = chunk.fileID, let first = files[file] else { return .none }
       return chunk.name.stripe >= first ? .all : .superseded
     }
@@ -37,15 +49,28 @@ struct LeakCollector {
   /// There is nothing to do after a clean stop. If it is interrupted, the next start begins again.
   func run() async throws(FileOperationError) {
     // The old content of a file that may be torn looks like a leak.
-    guard let leaks = service.checkpointer.earlierLeaks, !service.checkpointer.hasUnverifiedWrites else {
+    if service.checkpointer.hasUnverifiedWrites { return }
+    guard let leaks = service.checkpointer.earlierLeaks else {
+      // Only now is it certain that no start will look at the chunks of the marked run again.
+      await service.logCopies?.removeFailureMarks()
       return
     }
-    let suspects = try await suspects(in: leaks)
-    var removed = 0
+    var suspects = try await suspects(in: leaks)
+    suspects.hasLogFailed = try await service.logCopies?.hasFailureMark() ?? false
+    var (removed, kept) = (0, Set<String>())
     for disk in service.chunks.disks where disk.state == .online {
-      removed += try await collect(suspects, on: disk.number)
+      removed += try await collect(suspects, on: disk.number, keeping: &kept)
     }
     service.checkpointer.earlierLeaks = nil
+    for path in kept.sorted() {
+      service.logger.error(
+        "the log may have lost a write, whose chunks are kept",
+        [
+          "path": .string(path),
+          "hint":
+            "stop the node and run `varve files recover`, or give the write up with `varve files repair --orphans`",
+        ])
+    }
     service.logger.info("leaked chunks removed", ["chunks": .int(removed)])
   }
 
@@ -60,7 +85,7 @@ struct LeakCollector {
       case .stripesMoved(let event):
         written[InodeNumber(event.inode)] = written[InodeNumber(event.inode)] ?? .max
       case .removed(let event):
-        for bytes in event.fileIds { if let id = UUID(bytes: bytes.readable) { suspects.files[id] = 0 } }
+        for bytes in event.fileIds { if let id = UUID(bytes: bytes.readable) { suspects.removed.insert(id) } }
       default: break
       }
     }
@@ -72,7 +97,11 @@ struct LeakCollector {
   }
 
   /// Returns the number of chunks that it has removed.
-  private func collect(_ suspects: Suspects, on disk: DiskNumber) async throws(FileOperationError) -> Int {
+  ///
+  /// - Parameter kept: gets the paths of the files with writes that the log may have lost.
+  private func collect(_ suspects: Suspects, on disk: DiskNumber, keeping kept: inout Set<String>)
+    async throws(FileOperationError) -> Int
+  {
     let rate = Double(service.configuration.scrub.stripesPerSecond * Self.headersPerStripe)
     let started = service.state.withLock { $0.started }
     var (scan, removed) = (service.chunks.scan(disk).makeAsyncIterator(), 0)
@@ -82,7 +111,14 @@ struct LeakCollector {
       guard let batch else { return removed }
       for chunk in batch where chunk.modified < started {
         let removal = suspects.removal(of: chunk)
-        if removal != .none, try await service.examine(chunk, removing: removal) == true { removed += 1 }
+        guard removal != .none, let isRemoved = try await service.examine(chunk, removing: removal) else {
+          continue
+        }
+        if isRemoved {
+          removed += 1
+        } else if suspects.mayBeLost(chunk), case .success(let header) = chunk.header {
+          kept.insert(header.description.path ?? "\(header.fileID)")
+        }
       }
       guard await service.pause(.seconds(Double(batch.count) / rate)) else {
         throw FileOperationError(.interrupted)

@@ -88,6 +88,9 @@ public struct RedundancyMonitor: Sendable {
   /// Returns the reasons why files are less safe than their policies demand, or cannot be stored.
   public func problems() async -> [String] {
     var problems = service.refusal?.reason.map { [$0] } ?? []
+    if let cause = service.logCopies?.logStop.map(EngineError.log) ?? service.namespace.refusal {
+      problems.append("files cannot be changed, see `varve status`: \(cause)")
+    }
     do { try await refresh(isExact: false) } catch {
       problems.append("the redundancy of the files is not known: \(error)")
     }

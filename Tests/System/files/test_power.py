@@ -17,7 +17,7 @@ from ..harness import PATIENCE, VARVE, Process, free_port, run
 from ..harness.disks import LoopDisk, cut_power
 from ..mount.unsynced import UnsyncedTree
 from . import watchdog
-from .files_node import FilesNode, read, write
+from .files_node import ISSUES_FOUND, FilesNode, read, write
 from .test_http_clients import KEYS, Client
 
 pytestmark = pytest.mark.needs("root", "fuse")
@@ -309,6 +309,36 @@ def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder):
             disk.lose_write(chunk)
     assert node.start().retrieve("/file") == old
     node.verify_and_stop()
+
+
+@pytest.mark.needs("loop")
+def test_closed_files_that_a_failed_log_has_lost_can_be_recovered(folder):
+    log = LoopDisk(folder / "log")
+    (log.path / "log").mkdir()
+    (folder / "data").mkdir()
+    (folder / "data/log").symlink_to(log.path / "log")
+    with start(folder) as node:
+        mount, old, new = folder / "mnt", randbytes(2 * STRIPE), randbytes(2 * STRIPE)
+        with_fsync(mount / "changed", old)
+        in_place(mount / "changed", new)
+        write(mount / "created", new)
+        cut_power([log])
+        assert fsync_fails(mount)
+        assert "files cannot be changed" in node.files("health-check", code=ISSUES_FOUND)
+        for is_first in (True, False):
+            node.kill()
+            watchdog.abort_mounts(mount)
+            log.remount()
+            node.start().wait_for_lines("leaked chunks removed")
+            if is_first:
+                assert [line["path"] for line in node.lines("the log may have lost a write")] == ["/changed", "/created"]
+            assert contents(node) == {"changed": old}
+            log.sync()
+        node.stop()
+        node.files("recover")
+        assert read(node.start().folder / "mnt/created") == new
+        assert [read(copy) for copy in (mount / "lost+found").iterdir()] == [new]
+        node.wait_until("the marks to be removed", lambda: not list(folder.glob("d?/log-copy/log-failed")))
 
 
 # Without real disks, so that the test decides which chunks are lost

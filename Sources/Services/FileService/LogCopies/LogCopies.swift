@@ -43,6 +43,8 @@ public final class LogCopies: Sendable {
     var agreeing: Set<DiskNumber> = []
     /// The copies of `files` that were set aside, in this run or an earlier one.
     var setAside: [DiskNumber: [FilePath]] = [:]
+    /// True once the topic `files` has failed a write in this run.
+    var hasLogStopped = false
   }
 
   private static let updateInterval = Duration.seconds(1)
@@ -241,6 +243,7 @@ public final class LogCopies: Sendable {
   func update() async -> Bool {
     await updating.lock()
     defer { updating.unlock() }
+    await markFailure()
     await changeCurrent(where: { _ in false }) { _, _ in }
     let online = onlineDisks
     await compareNewDisks(online)
@@ -413,6 +416,50 @@ public final class LogCopies: Sendable {
     await appending.lock()
     defer { appending.unlock() }
     for disk in disks { state.withLock { ($0.current[disk], $0.behind[disk]) = (nil, nil) } }
+  }
+
+  // MARK: Failures of the log
+
+  /// The error after which the topic `files` takes no events.
+  var logStop: LogError? {
+    switch partitions.first(where: { $0.topic == .files })?.partition.status {
+    case .stopped(let error), .readOnly(let error): error
+    case .open, nil: nil
+    }
+  }
+
+  /// Marks the disks with a current copy if the log has failed a write. It may have lost the events of files that were closed,
+  /// and the next start could not tell their chunks from those that a crash has leaked.
+  func markFailure() async {
+    guard case .stopped? = logStop else { return }
+    state.withLock { $0.hasLogStopped = true }
+    await setFailureMarks(true, on: Array(state.withLock { $0.current.keys }))
+  }
+
+  func hasFailureMark() async throws(FileOperationError) -> Bool {
+    do throws(ChunkError) {
+      for disk in chunks.disks where try await chunks.logCopy(on: disk.number).hasFailureMark() {
+        return true
+      }
+      return false
+    } catch {
+      throw FileOperationError(error)
+    }
+  }
+
+  /// Removes the marks of earlier runs.
+  func removeFailureMarks() async {
+    if state.withLock({ $0.hasLogStopped }) { return }
+    await setFailureMarks(false, on: onlineDisks.map(\.number))
+  }
+
+  private func setFailureMarks(_ isSet: Bool, on disks: [DiskNumber]) async {
+    for disk in disks {
+      do { try await chunks.logCopy(on: disk).setFailureMark(isSet) } catch {
+        // The next update or the next start tries again.
+        logger.debug("failure mark not changed", ["disk": .string(name(of: disk)), "cause": .error(error)])
+      }
+    }
   }
 
   // MARK: Checks
