@@ -212,7 +212,8 @@ public struct LogCopyDirectory: Sendable {
     let bytes = try FileError.nilIfNotFound { () throws(FileError) in
       try files.contents(of: path / Self.dataDirectoryName, bytesMaximum: FilePath.bytesMaximum)
     }
-    guard let text = bytes.flatMap({ String(validating: $0) }), text.hasPrefix("/"), !text.utf8.contains(0)
+    guard let text = bytes.flatMap({ String(validating: $0) }), text.utf8.starts(with: "/".utf8),
+      !text.utf8.contains(0)
     else { return nil }
     return FilePath(text)
   }

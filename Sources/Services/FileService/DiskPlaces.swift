@@ -44,7 +44,9 @@ struct DiskPlaces: Sendable {
     let points = String(decoding: [UInt8](table), as: UTF8.self).split(separator: "\n").compactMap {
       line -> FilePath? in
       let fields = line.split(whereSeparator: \.isWhitespace)
-      guard fields.count > 1, !fields[0].hasPrefix("#"), fields[1].hasPrefix("/") else { return nil }
+      guard fields.count > 1, !fields[0].hasPrefix("#"), fields[1].utf8.starts(with: "/".utf8) else {
+        return nil
+      }
       return FilePath(String(fields[1]))
     }
     return points.first { point in

@@ -16,10 +16,11 @@ public struct StoragePolicies: Hashable, Sendable {
   /// Returns the policy of a file.
   public func coding(of path: String) -> StripeCoding {
     if scopes.isEmpty { return standard }
-    var path = path[...]
+    // A slash and a combining mark after it are a single `Character`.
+    var path = path.utf8[...]
     while !path.isEmpty {
-      if let coding = scopes[String(path)] { return coding }
-      path = path[..<(path.lastIndex(of: "/") ?? path.startIndex)]
+      if let coding = scopes[String(decoding: path, as: UTF8.self)] { return coding }
+      path = path[..<(path.lastIndex(of: UInt8(ascii: "/")) ?? path.startIndex)]
     }
     return standard
   }

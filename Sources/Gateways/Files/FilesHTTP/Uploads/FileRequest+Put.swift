@@ -149,7 +149,7 @@ extension FileRequest {
   /// Copies the extended attributes of users, among them WebDAV's dead properties, to a new inode.
   func copyAttributes(of source: InodeNumber, to inode: InodeNumber) async throws {
     for name in try await files.extendedAttributes(of: source)
-    where name.lossyText.hasPrefix("user.") && name != StagingDirectory.policyAttribute {
+    where name.lossyText.utf8.starts(with: "user.".utf8) && name != StagingDirectory.policyAttribute {
       guard let value = try await files.findAttribute(name, of: source) else { continue }
       try await files.setExtendedAttribute(name, to: value, .createOrReplace, of: inode, as: .root)
     }
