@@ -22,10 +22,6 @@ final class SyncRounds: Sendable {
     var stripes: [StoredStripe] = []
     /// Set when the round has ended. Its callers share it.
     let outcome = LockedValue<Outcome?>(nil)
-
-    func stripes(on disks: Set<DiskNumber>) -> [StoredStripe] {
-      disks.isEmpty ? [] : stripes.filter { !disks.isDisjoint(with: $0.disks.compactMap(\.self)) }
-    }
   }
 
   struct Outcome {
@@ -44,8 +40,9 @@ final class SyncRounds: Sendable {
     var failures = 0
     /// Stalled disks that a round went around. Each round tries them again.
     var skipped: Set<DiskNumber> = []
-    var unsyncedStripes: [StoredStripe] = []
     var doubtfulStripes: [StoredStripe] = []
+    /// The number of these, from the oldest on, that `takeUnsyncedStripes` has seen.
+    var takenStripes = 0
     /// Disks that have had a loss, or have stalled in a round, until `takeSyncFailure`.
     var unsyncedDisks: Set<DiskNumber> = []
   }
@@ -104,11 +101,12 @@ extension ChunkStore {
   /// True while a stalled disk has chunks that a `sync` has left out. Their content is durable on the other disks.
   public var hasUnsyncedChunks: Bool { syncs.state.withLock { !$0.skipped.isEmpty } }
 
-  /// Returns the stripes of which a `sync` has left out a chunk, each once. They lack redundancy until they are repaired.
+  /// Returns the `doubtfulStripes` with a chunk on a disk that is still stalled, each once. They lack redundancy until they are
+  /// repaired.
   public func takeUnsyncedStripes() -> [StoredStripe] {
     syncs.state.withLock { state in
-      defer { state.unsyncedStripes = [] }
-      return state.unsyncedStripes
+      defer { state.takenStripes = state.doubtfulStripes.count }
+      return state.doubtfulStripes.dropFirst(state.takenStripes).filter { $0.hasChunk(on: state.skipped) }
     }
   }
 
@@ -118,7 +116,10 @@ extension ChunkStore {
 
   /// Forgets the oldest of the `doubtfulStripes`, after the caller has checked them.
   public func dismissDoubts(first count: Int) {
-    syncs.state.withLock { $0.doubtfulStripes.removeFirst(count) }
+    syncs.state.withLock { state in
+      state.doubtfulStripes.removeFirst(count)
+      state.takenStripes = max(0, state.takenStripes - count)
+    }
   }
 
   /// Has the next `sync` include the disks of a stripe that an earlier process wrote.
@@ -214,12 +215,12 @@ extension ChunkStore {
     let lossy = round.dependencies.flatMap { stripe in
       stripe.disks.filter { losses[$0]?.epoch ?? -1 >= stripe.epoch }
     }
-    let (unsynced, doubtful) = (round.stripes(on: stalled), round.stripes(on: stalled.union(lossy)))
+    let unsynced = stalled.union(lossy)
+    let doubtful = unsynced.isEmpty ? [] : round.stripes.filter { $0.hasChunk(on: unsynced) }
     syncs.state.withLock { state in
       (state.running, state.skipped) = (nil, stalled)
       if !outcome.isDurable { state.failures += 1 }
       state.unsyncedDisks.formUnion(stalled)
-      state.unsyncedStripes += unsynced.prefix(SyncRounds.stripesMaximum - state.unsyncedStripes.count)
       state.doubtfulStripes += doubtful.prefix(SyncRounds.stripesMaximum - state.doubtfulStripes.count)
     }
     pending.withLock { $0 = outcome }
@@ -240,6 +241,12 @@ extension ChunkStore {
       groups[group] = isBetter ? [number] + members : members + [number]
     }
     return closed + groups.values
+  }
+}
+
+extension StoredStripe {
+  fileprivate func hasChunk(on numbers: Set<DiskNumber>) -> Bool {
+    disks.contains { $0.map(numbers.contains) ?? false }
   }
 }
 
