@@ -6,7 +6,7 @@ let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in
   guard let kind = bytes.first else { return }
   let content = ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: bytes.dropFirst()))
   do throws(RecordError) {
-    switch kind % 8 {
+    switch kind % 11 {
     case 0: try checkIndexes(content)
     case 1:
       let text = ByteBuffer(try LeaderEpochCheckpoint.parse(content.readable).text)
@@ -22,6 +22,12 @@ let logSideFilesFuzz = FuzzTarget(name: "log-side-files") { bytes in
     case 7:
       guard let manifest = PartitionManifest(parsing: content) else { return }
       law(ByteBuffer(manifest.text) == content, "the manifest was written otherwise")
+    case 8: checkReplica(content)
+    case 9: checkReplica(withChecksumLine(content))
+    case 10:
+      guard let reset = PartitionReset(parsing: content) else { return }
+      law(reset.start >= 0 && reset.purgedEnd >= 0, "a reset has a negative offset")
+      law(PartitionReset(parsing: ByteBuffer(reset.text)) == reset, "the reset was read otherwise")
     default: checkName(String(decoding: bytes.dropFirst(), as: UTF8.self))
     }
   } catch {
@@ -56,6 +62,18 @@ private func withRightChecksum(_ content: ByteBuffer) -> ByteBuffer {
   var whole = content.slice(from: 0, count: 2)
   whole.append(bigEndian: CRC32C.checksum(of: body.readable))
   whole.append(body)
+  return whole
+}
+
+private func checkReplica(_ content: ByteBuffer) {
+  guard let record = ReplicaRecord(parsing: content) else { return }
+  law(record.epoch >= 0 && record.applied >= 0, "a replica has a negative epoch or offset")
+  law(ByteBuffer(record.text) == content, "the replica was written otherwise")
+}
+
+private func withChecksumLine(_ content: ByteBuffer) -> ByteBuffer {
+  var whole = content
+  whole.append(ByteBuffer("crc32c \(CRC32C.checksum(of: content.readable))\n"))
   return whole
 }
 

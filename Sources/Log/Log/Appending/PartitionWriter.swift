@@ -374,14 +374,18 @@ final class PartitionWriter {
     try removeMarker()
     try old.close()
     segment = nil
-    writtenEnd = base
+    // Outside a cluster, a write may be under way that has not reported its first batches yet.
+    if !isReplicated { writtenEnd = base }
     try recordSynced()
     try table.storeAbortedTransactions(since: old.base)
-    try ProducerSnapshots(directory: directory).write(producers, at: base)
+    try ProducerSnapshots(directory: directory).write(producers, at: writtenEnd)
     let new = try SegmentWriter.begin(directory, base: base, preallocated: preallocator.take())
     segment = new
     (segmentSince, isRollDue) = (nil, false)
     table.recordRoll(to: new.index, sealedBytes: old.bytes)
+    // A follower passes a gap of its leader only now. Without the new segment, recovery would miss the records in the gap.
+    writtenEnd = base
+    try recordSynced()
     shared.logger.debug(
       "segment rolled", ["partition": .string(partition.description), "base": .int(Int(base))])
   }

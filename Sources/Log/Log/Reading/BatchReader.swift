@@ -361,6 +361,8 @@ public struct BatchReader: Sendable {
     if self.segment == nil { return nil }
     // The active segment may have been sealed meanwhile, so that another one has the requested offset.
     if segment.info.bytes == nil, try source.segment(after: segment.info.base) != nil {
+      // Its file ends here. On a follower, an accepted gap may lie between it and the next one.
+      if block.isEmpty { return nil }
       let owner = try source.segment(of: nextOffset.value)
       if try !(owner.map { owner throws(LogError) in try isOpen(owner) } ?? false) { return nil }
     }

@@ -123,6 +123,12 @@ final class DirectorySource: BatchSource {
     if let marker = try CleanShutdown.read(directory), try fits(marker, listing) {
       return max(marker.nextOffset, durable ?? 0)
     }
+    let log = directory.path.parent
+    if try directory.files.exists(log / ReplicaRecord.fileName) {
+      // Only the cluster knows whether later batches are committed. Sealed segments and applied changes of topics are.
+      let replica = directory.partition.topic == .metadata ? try? ReplicaRecord.read(in: log, files: directory.files) : nil
+      return max(durable ?? 0, listing.last?.base ?? 0, replica?.applied ?? 0)
+    }
     guard let durable else { return try wholeEnd(SegmentListing(directory)) }
     // Only a writer adds batches, and it then publishes another high watermark, so one scan is enough.
     if let known = state.withLock({ $0.recovered }) {

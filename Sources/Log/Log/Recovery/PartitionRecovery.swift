@@ -97,13 +97,20 @@ struct PartitionRecovery {
     let ends = exchange(&recovered.uncommittedEnds, with: [])
     guard let committed, let active = recovered.segments.last else { return }
     // Segments are sealed, producers stored and records deleted only up to the high watermark.
-    var bounds = [committed, active.base, try HighWatermark.examine(directory).offset ?? 0]
+    var bounds = [active.base, try HighWatermark.examine(directory).offset ?? 0]
     bounds += try ProducerSnapshots(directory: directory).offsets().filter { $0 <= recovered.end }
-    if case .offset(let start) = try LogStart.load(directory) { bounds.append(start) }
-    let end = min(recovered.end, bounds.reduce(0, max))
+    var used = committed
+    if case .offset(let start) = try LogStart.load(directory) { used = max(used, start) }
+    if bounds.allSatisfy({ $0 < used }) {
+      // This offset may be inside a batch, and batches are committed whole.
+      let scanner = SegmentScanner(checksums: false, isContiguous: false)
+      _ = try scanner.run(try files.open(directory.log(active.base), .read), offset: active.base) { header, _ in
+        if header.baseOffset < used { used = max(used, header.nextOffset) }
+      }
+    }
+    let end = min(recovered.end, bounds.reduce(used, max))
     recovered.committedEnd = end
     recovered.uncommittedEnds = ends.filter { $0.marker >= end }
-    recovered.aborted = AbortedTransactions(recovered.aborted.entries.filter { $0.lastOffset < end })
     recovered.history.purgedEnd = try PurgedEnd.read(directory, sealedEnd: active.base)
     if let epochs = try LeaderEpochCheckpoint.read(directory) {
       recovered.history.epochs = epochs
@@ -477,7 +484,10 @@ struct PartitionRecovery {
     let stored = try AbortedTransactionFiles(directory: directory)
       .load(first: min(first, manifest?.firstSegment ?? first))
     if let stored, isReliable(stored, recovered, manifest) {
-      recovered.aborted = AbortedTransactions(stored.entries + recovered.aborted.entries)
+      // After a power cut the files may be ahead of the high watermark. The writer adds the later ones when it commits them again.
+      let end = recovered.committedEnd ?? .max
+      recovered.aborted = AbortedTransactions(
+        (stored.entries + recovered.aborted.entries).filter { $0.lastOffset < end })
       return
     }
     logger.warning("rebuilding transaction indexes", ["partition": name])

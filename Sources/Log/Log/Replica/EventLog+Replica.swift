@@ -96,6 +96,8 @@ extension EventLog {
     replica.catalogue.withLock { $0.leaderEpoch = epoch }
     // The internal topic is last, because `acceptsAppends` asks it.
     for partition in partitions.reversed() { partition.queue.withLock { $0.leaderEpoch = epoch } }
+    // After a disaster, the topic list may be ahead of the other partitions.
+    await rewindConsumers()
   }
 
   /// Fails all appends that wait for the followers, and refuses new ones.
@@ -126,6 +128,7 @@ extension EventLog {
     guard let replica = shared.replica else { return }
     await replica.applying.lock()
     defer { replica.applying.unlock() }
+    if state.withLock({ $0.isClosed }) { throw .closed }
     let (from, open) = replica.catalogue.withLock { ($0.appliedEnd, $0.subscription.take()) }
     var subscription: LogSubscription
     if let open {

@@ -4,14 +4,16 @@ import Disk
 /// The file `purged-end`: compaction has removed tombstones or commit markers before this offset. A follower whose copy ends
 /// before it would never learn of these deletions and commits, so it has to copy the partition again.
 enum PurgedEnd {
-  private static let magic: UInt32 = 0x5650_4531
+  static let magic: UInt32 = 0x5650_4531
 
-  /// - Parameter sealedEnd: the most that compaction can have reached, for a damaged file.
+  /// - Parameter sealedEnd: the most that compaction can have reached, which replaces the content of a damaged file.
   static func read(_ directory: SegmentDirectory, sealedEnd: Int64) throws(FileError) -> Int64 {
     switch try ChecksummedOffset.load(directory.purgedEnd, magic: magic, from: directory.files) {
-    case .missing: 0
-    case .malformed: sealedEnd
-    case .offset(let offset): offset
+    case .missing: return 0
+    case .offset(let offset): return offset
+    case .malformed:
+      try replace(with: sealedEnd, in: directory)
+      return sealedEnd
     }
   }
 

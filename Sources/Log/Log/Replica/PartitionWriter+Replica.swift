@@ -116,7 +116,8 @@ extension PartitionWriter {
     throws(FileError)
   {
     commitLimit = max(commitLimit, update.highWatermark, update.segmentBase ?? 0)
-    try update.gaps?.store(in: directory)
+    // The partition may have gaps of its own, from a repair or from an earlier leader.
+    try update.gaps?.union(try KnownGaps.load(directory).gaps.ranges).store(in: directory)
     if let epochs = update.epochs { try store(epochs) }
     if let base = update.segmentBase, let segment, base > segment.base {
       try roll(to: base)

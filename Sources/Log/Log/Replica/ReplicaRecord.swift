@@ -22,14 +22,27 @@ public struct ReplicaRecord: Hashable, Sendable {
   private static let bytesMaximum = 1 << 20
 
   /// The record for a log that is new, or that was closed cleanly. All its records count as committed.
+  ///
+  /// Throws for any other log, because its high watermarks may be behind the records that it has acknowledged.
   public init(adopting log: FilePath, cluster: UUID, generation: UUID, files: any FileSystem) throws(LogError)
   {
     var random = SystemRandomNumberGenerator()
     (self.cluster, self.generation, replica, epoch) = (cluster, generation, UUID(version4: &random), 0)
-    let list = TopicDirectories(path: log, files: files).directory(of: PartitionID(.metadata, 0))
-    applied = try LogError.wrapFileErrors { () throws(FileError) in
-      if let clean = try CleanShutdown.read(list) { return clean.nextOffset }
-      return try HighWatermark.read(list) ?? 0
+    applied = 0
+    let entries = try LogError.wrapFileErrors { () throws(FileError) in
+      try files.exists(log) ? files.list(log) : []
+    }
+    for id in entries.compactMap({ PartitionID(directoryName: $0.name) }) {
+      let directory = TopicDirectories(path: log, files: files).directory(of: id)
+      let clean = try LogError.wrapFileErrors { () throws(FileError) in try CleanShutdown.read(directory) }
+      guard let clean else {
+        throw .malformedFile(
+          path: directory.path,
+          reason:
+            "was not closed cleanly, so the log cannot become part of a cluster. Start the node and stop it again, and "
+            + "repair the partition if `varve log verify` finds damage")
+      }
+      if id.topic == .metadata { applied = clean.nextOffset }
     }
   }
 
@@ -54,6 +67,13 @@ public struct ReplicaRecord: Hashable, Sendable {
     try LogError.wrapFileErrors { () throws(FileError) in
       try files.replace(atomically: log / Self.fileName, with: ByteBuffer(text))
     }
+  }
+
+  /// Stores the record with a new id, before a change by which the log may lose records.
+  func renew(in log: FilePath, files: any FileSystem) throws(LogError) {
+    var (renewed, random) = (self, SystemRandomNumberGenerator())
+    renewed.replica = UUID(version4: &random)
+    try renewed.store(in: log, files: files)
   }
 
   public var text: String {

@@ -217,7 +217,7 @@ final class SegmentTable: BatchSource {
       state.segments[state.segments.count - 1].bytes = sealedBytes
       state.segments.append(SegmentInfo(base: active.base, bytes: 0))
       state.active = active
-      assert(active.base == state.highWatermark, "a segment is durable before the next one begins")
+      assert(state.writtenEnd == state.highWatermark, "a segment is durable before the next one begins")
       state.assertOrder()
     }
   }

@@ -86,10 +86,24 @@ public struct LogDirectory: Sendable {
   }
 
   /// Replays the durable part of the internal topic, unless this process has it in memory.
-  private func catalogue() throws(LogError) -> EventLogCatalogue {
+  func catalogue() throws(LogError) -> EventLogCatalogue {
     if let log { return log.state.withLock { $0.catalogue } }
     let metadata = try PartitionInspector(PartitionID(.metadata, 0), in: self, topic: nil)
-    return try EventLogCatalogue(replaying: metadata.reader(from: .beginning))
+    // A damaged `replica` must not keep an operator from reading the records. `checkDirectories` reports it.
+    guard let replica = try? ReplicaRecord.read(in: path, files: files) else {
+      return try EventLogCatalogue(replaying: metadata.reader(from: .beginning))
+    }
+    var (catalogue, reader) = (EventLogCatalogue(), try metadata.reader(from: .beginning))
+    while let batch = try reader.next() {
+      for (offset, change) in try EventLogCatalogue.changes(in: batch) {
+        switch change {
+        // The directories do not reflect these yet.
+        case .topicSet where offset >= replica.applied, .topicDeleted where offset >= replica.applied: break
+        default: catalogue.apply(change, at: offset)
+        }
+      }
+    }
+    return catalogue
   }
 
   // MARK: Partitions
@@ -126,6 +140,7 @@ public struct LogDirectory: Sendable {
 
   /// Throws the error with which opening the log refuses a missing or an unknown directory.
   public func checkDirectories() throws(LogError) {
+    _ = try ReplicaRecord.read(in: path, files: files)
     let catalogue = try catalogue()
     try directories.requireAgreement(try survey(catalogue), catalogue)
   }
@@ -154,13 +169,16 @@ public struct LogDirectory: Sendable {
     let missing = Set(try survey(catalogue).missing)
     for partition in partitions where missing.contains(partition) {
       guard let entry = catalogue.topic(partition.topic) else { continue }
+      try ReplicaRecord.read(in: path, files: files)?.renew(in: path, files: files)
       try directories.create(partition, topicID: entry.id, catalogue)
     }
     do throws(FileError) { try lock.release() } catch { throw .file(error) }
   }
 
-  private func survey(_ catalogue: EventLogCatalogue) throws(LogError) -> TopicDirectories.Survey {
-    do throws(FileError) { return try directories.survey(catalogue) } catch { throw .file(error) }
+  func survey(_ catalogue: EventLogCatalogue) throws(LogError) -> TopicDirectories.Survey {
+    try LogError.wrapFileErrors { () throws(FileError) in
+      try directories.survey(catalogue, completesChanges: !files.exists(path / ReplicaRecord.fileName))
+    }
   }
 
   // MARK: Owner

@@ -38,6 +38,7 @@ public struct PartitionDump {
     let own = [
       SegmentDirectory.durableEndName, SegmentDirectory.logStartName, SegmentDirectory.cleanShutdownName,
       SegmentDirectory.leaderEpochName, SegmentDirectory.metadataName, SegmentDirectory.manifestName,
+      SegmentDirectory.purgedEndName, SegmentDirectory.resetName,
     ].filter(names.contains)
     return (segments + (base == nil ? own : [])).map { directory / $0 }
   }
@@ -51,6 +52,8 @@ public struct PartitionDump {
       if let offset = try offset(try contents(path), show) { try show(.highWatermark(offset)) }
     } else if path.name == SegmentDirectory.logStartName {
       if let offset = try offset(try contents(path), show) { try show(.logStart(offset)) }
+    } else if path.name == SegmentDirectory.purgedEndName {
+      if let offset = try offset(try contents(path), show) { try show(.text("purged end \(offset)")) }
     } else if let (base, kind) = SegmentFileName.parse(path.name) {
       switch kind {
       case .log: try segment(file, bytes, show)

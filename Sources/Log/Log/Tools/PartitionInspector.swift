@@ -70,6 +70,7 @@ public struct PartitionInspector: Sendable {
   public func reader(
     from start: ReadStart, options: BatchReader.Options = BatchReader.Options()
   ) throws(LogError) -> BatchReader {
+    try requireNoReset()
     // The segments are listed first, because retention changes the manifest before it deletes them.
     let listing = try refresh()
     let manifest = try LogError.wrapFileErrors { () throws(FileError) in try PartitionManifest.read(directory)
@@ -91,6 +92,15 @@ public struct PartitionInspector: Sendable {
         partition: id, segment: directory.log(manifest.firstSegment), position: 0,
         expected: "records from offset \(lost.lowerBound) on, which retention has not deleted",
         found: "no segment before offset \(base)"))
+  }
+
+  /// Throws while a follower's partition is emptied, because any of its files may be gone.
+  func requireNoReset() throws(LogError) {
+    if try LogError.wrapFileErrors({ () throws(FileError) in try directory.files.exists(directory.reset) }) {
+      throw .malformedFile(
+        path: directory.path,
+        reason: "is being emptied and copied from the leader again, which the running node completes")
+    }
   }
 
   /// Blocks until there is a record at or after `offset`.

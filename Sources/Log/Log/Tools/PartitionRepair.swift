@@ -54,6 +54,9 @@ public struct PartitionRepair: Sendable {
     var plan = try plan(ownsLock: true, progress)
     plan.isExecuted = options.allowsLoss || (plan.lost.isEmpty && !plan.isUncertain)
     let path = partition.directory.path
+    if plan.isExecuted && !plan.isEmpty, let replica = try ReplicaRecord.read(in: path.parent, files: files) {
+      try replica.renew(in: path.parent, files: files)
+    }
     if plan.isExecuted && !plan.lost.isEmpty && path.name == PartitionID(.metadata, 0).directoryName {
       // Any topic may have lost its newest settings. The holds come first, because the repair may be interrupted.
       try LogError.wrapFileErrors { () throws(FileError) in
@@ -82,6 +85,8 @@ public struct PartitionRepair: Sendable {
   private func plan(
     ownsLock: Bool, _ progress: @escaping (WorkProgress) -> Void
   ) throws(LogError) -> RepairPlan {
+    let (directory, log) = (partition.directory, partition.directory.path.parent)
+    try partition.requireNoReset()
     let analysis = try PartitionAnalysis(
       partition,
       PartitionAnalysis.Options(contiguous: options.contiguous, ownsLock: ownsLock),
@@ -90,6 +95,12 @@ public struct PartitionRepair: Sendable {
     var plan = try RepairPlanBuilder(analysis, sideFileIssues, salvages: options.salvage).plan()
     if !plan.lost.isEmpty, let consequence = Self.consequences[plan.partition.topic.text] {
       plan.doubts.append(consequence)
+    }
+    if !plan.isEmpty, try ReplicaRecord.read(in: log, files: directory.files) != nil {
+      plan.doubts.append(
+        "the log belongs to a cluster: after a repair the node cannot lead until it has caught up with a leader, or until "
+          + "`varve cluster recover`, and records in a gap are not copied again. If the cluster has a leader, it is simpler "
+          + "and loses nothing to move \(log) aside and start the node")
     }
     return plan
   }

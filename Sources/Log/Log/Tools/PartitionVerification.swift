@@ -27,6 +27,15 @@ public struct PartitionVerification: Sendable {
   public func run(progress: @escaping (WorkProgress) -> Void = { _ in }) throws(LogError)
     -> VerificationReport
   {
+    let directory = partition.directory
+    if try LogError.wrapFileErrors({ () throws(FileError) in try directory.files.exists(directory.reset) }) {
+      let issue = VerificationIssue(
+        .leftover, directory.reset, expected: "nothing",
+        found: "a reset, which the node completes by emptying the partition")
+      return VerificationReport(
+        partition: partition.id, issues: [issue], issuesOmitted: 0, segments: 0, batches: 0, records: 0, bytes: 0,
+        extent: OffsetRange(first: .zero, end: .zero), wasLive: try partition.holder() != nil)
+    }
     let analysis = try PartitionAnalysis(
       partition,
       PartitionAnalysis.Options(contiguous: options.contiguous, records: options.records),

@@ -45,8 +45,14 @@ struct RepairExecution {
   private func run(_ insertions: [Int64: [Insertion]]) throws(FileError) -> FilePath? {
     try removeMarker()
     let end = plan.extent.end.value
+    var limit = Int64.max
+    if try files.exists(directory.path.parent / ReplicaRecord.fileName) {
+      // Uncommitted records stay so, unless a gap leads to them, which recovery would take for damage.
+      let committed = try HighWatermark.examine(directory).offset ?? 0
+      if !plan.isCutting || plan.gaps.ranges.allSatisfy({ $0.upperBound.value < committed }) { limit = committed }
+    }
     // Even if the file has this value already, because its writer never syncs it.
-    if plan.isCutting { try HighWatermark.replace(with: plan.endBefore, in: directory) }
+    if plan.isCutting { try HighWatermark.replace(with: min(plan.endBefore, limit), in: directory) }
     let aside = try quarantineFiles()
     if plan.isCutting || isUpdated(directory.acceptedGaps) { try plan.gaps.store(in: directory) }
     try updateEpochs(end)
@@ -55,7 +61,7 @@ struct RepairExecution {
     try rebuildIndexes()
     if let aborted = plan.aborted { try store(aborted) }
     if plan.isCutting || isUpdated(directory.highWatermark) {
-      try HighWatermark.replace(with: end, in: directory)
+      try HighWatermark.replace(with: min(end, limit), in: directory)
     }
     try removeLeftovers()
     return aside
@@ -241,6 +247,8 @@ struct RepairExecution {
       entries = plan.isCutting ? before.filter { $0.startOffset <= end } : before
       if entries == before { return }
     } catch {
+      // Without the file, the recovery of a replicated partition reads the epochs from the batches.
+      if try files.exists(directory.path.parent / ReplicaRecord.fileName) { return try files.removeDurably(path) }
       entries = []
     }
     if entries.isEmpty { entries = [LeaderEpochCheckpoint.Entry(epoch: 0, startOffset: 0)] }

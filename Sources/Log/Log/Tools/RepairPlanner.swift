@@ -298,7 +298,7 @@ struct RepairPlanBuilder {
         return RepairStep(.remove, file, "it is malformed, and the next start writes it again")
       case LeaderEpochCheckpoint.fileName: return RepairStep(.update, file, "it is malformed")
       // Opening the log writes it again, or explains why it does not.
-      case SegmentDirectory.metadataName: return nil
+      case SegmentDirectory.metadataName, SegmentDirectory.purgedEndName: return nil
       default: break
       }
       if file.name.hasSuffix(InterruptedCompactions.swapSuffix) {

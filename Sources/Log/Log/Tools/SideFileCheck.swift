@@ -91,6 +91,12 @@ struct SideFileCheck {
       return try check(path, "the epochs of leaders") { bytes throws(RecordError) in
         _ = try LeaderEpochCheckpoint.parse(bytes.readable)
       }
+    case SegmentDirectory.purgedEndName:
+      return try check(path, "the end of the removed tombstones") { bytes throws(RecordError) in
+        if ChecksummedOffset.parse(bytes, magic: PurgedEnd.magic) == nil {
+          throw .malformedSideFile(file: name, reason: "it is not an offset with its checksum")
+        }
+      }
     case SegmentDirectory.metadataName: return try checkMetadata(path)
     case SegmentDirectory.topicName:
       return try check(path, "a copy of the topic's settings") { bytes throws(RecordError) in

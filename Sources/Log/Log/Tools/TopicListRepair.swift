@@ -35,6 +35,7 @@ public struct TopicListRepair: Sendable {
 
   /// Plans the repair without changing anything. The internal topic may still be damaged.
   public func plan() throws(LogError) -> [Restoration] {
+    if try ReplicaRecord.read(in: log.path, files: log.files) != nil { return [] }
     var catalogue = EventLogCatalogue()
     for segment in try log.partition(PartitionID(.metadata, 0)).segmentFiles() {
       var iterator = try LogError.wrapFileErrors { () throws(FileError) in
@@ -52,6 +53,15 @@ public struct TopicListRepair: Sendable {
 
   /// Appends the missing records. The partition of the internal topic must have been repaired before.
   public func run(pool: BlockingPool) async throws(LogError) -> [Restoration] {
+    if try ReplicaRecord.read(in: log.path, files: log.files) != nil {
+      if !hasLostRecords, try log.survey(log.catalogue()).unknown.isEmpty { return [] }
+      throw .malformedFile(
+        path: log.path / PartitionID(.metadata, 0).directoryName,
+        reason:
+          "belongs to a cluster, so one node cannot rebuild it. If another node has the log, move \(log.path) aside and start "
+          + "this node, which copies it again. Otherwise remove \(log.path / ReplicaRecord.fileName), which takes the log out "
+          + "of its cluster, and repeat the repair")
+    }
     var configuration = EventLog.Configuration(path: log.path)
     configuration.opensTopics = false
     let list = try await EventLog.open(configuration, files: log.files, pool: pool)

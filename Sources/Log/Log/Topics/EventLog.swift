@@ -238,6 +238,9 @@ public final class EventLog: Sendable {
     if shared.replica != nil { resign() }
     // Changes of topics need the writer threads.
     try await withLock { () throws(LogError) in
+      // So does a follower that applies them.
+      await self.shared.replica?.applying.lock()
+      defer { self.shared.replica?.applying.unlock() }
       let isFirst = self.state.withLock { state in
         defer { state.isClosed = true }
         return !state.isClosed
@@ -313,6 +316,8 @@ extension EventLog {
     return try await changeTopics { () throws(LogError) in
       if try self.entry(name) != nil { throw .topicExists(name) }
       try await self.finishDeletion(of: name)
+      // A failover may have come between the deletion of an earlier topic and that of its positions.
+      if self.shared.replica != nil { try await self.removeConsumers(of: name) }
       var random = SystemRandomNumberGenerator()
       let entry = TopicEntry(name: name, id: id ?? UUID(version4: &random), settings: settings)
       return try await self.set(entry, keeping: [])
@@ -359,8 +364,9 @@ extension EventLog {
       if let entry = try self.entry(name) {
         if case .readOnly(let error) = self.metadata.status { throw error }
         if self.shared.replica != nil {
-          try await self.removeConsumers(of: name)
-          return try await self.commitAndApply(.topicDeleted(name, id: entry.id))
+          // Until the deletion is committed, the topic may stay and its consumers may move on.
+          try await self.commitAndApply(.topicDeleted(name, id: entry.id))
+          return try await self.removeConsumers(of: name)
         }
         try await self.beginDeletion(of: entry)
       } else if self.state.withLock({ $0.deleting[name] == nil }) {
@@ -519,7 +525,7 @@ extension EventLog {
 
   /// Moves consumers that are beyond the end of their partition back to that end. A restore or a repair has then removed records, and
   /// the consumers would skip the new ones that get the same offsets. This must precede the first append, which hides the loss.
-  private func rewindConsumers() async {
+  func rewindConsumers() async {
     for stored in consumers where stored.kind == .consumer {
       // The end of a damaged partition is not final: a repair may bring back the records after it.
       guard let partition = try? partition(stored.partition), case .open = partition.status else { continue }
@@ -535,7 +541,8 @@ extension EventLog {
         ConsumerPosition(
           name: stored.name, kind: .consumer, partition: partition.id, position: end,
           committedAt: shared.time.wall.milliseconds))
-      do throws(LogError) { try await commit(change) } catch {
+      // A new leader must not wait for its followers here.
+      do throws(LogError) { try await commit(change, durability: shared.replica == nil ? .durable : .written) } catch {
         // A full disk must not keep the log from opening. The consumer's next commit stores its position.
         let offset = metadata.nextOffset.value
         state.withLock { $0.catalogue.apply(change, at: offset) }
