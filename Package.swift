@@ -490,6 +490,9 @@ let suites: [Target] = [
   tests(
     "ProtocGenVarveTests", in: "Program", ["Core", "EchoService", "GRPC", "Protobuf", "protoc-gen-varve"]),
   tests("RedisTests", in: "Platform", ["Core", "Redis"]),
+  tests(
+    "ReplicationRulesTests", in: "Log",
+    ["Core", "Crypto", "LibP2P", "Log", "LogReplication", "Runtime", "TestKit"]),
   tests("RuntimeTests", in: "Platform", ["Core", "Runtime", "TestKit"]),
   tests(
     "S3Tests", in: "Platform",

@@ -37,10 +37,13 @@ extension Replicator {
       response.refusal = "this node's log belongs to another cluster"
     } else if try UUID(field: follow.generation) != leadership.generation {
       response.refusal = "the cluster was recovered without this node; run `varve cluster join` again"
-    } else if member.replica == leadership.leader.replica || term.streams[member.replica] != nil
+    } else if member.replica == leadership.leader.replica
+      || term.streams[member.replica].map({ $0.node != member.node }) == true
       || leadership.inSync.contains(where: { $0.replica == member.replica && $0 != member })
     {
       (response.refusal, response.needsNewID) = ("this node's log is a copy of another node's", true)
+    } else if term.streams[member.replica] != nil {
+      response.refusal = "its former stream to this node has not ended yet"
     }
     guard response.refusal.isEmpty, term.isLeading, follow.epoch <= leadership.epoch else { return nil }
     drainInbox()

@@ -22,6 +22,7 @@ final class LeaderTerm: @unchecked Sendable {
   private var keys: [PartitionID: PartitionKey] = [:]
   /// The callers of `passBarrier`.
   private var rounds: [(barrier: UInt64, waiters: [Waiter<Bool>])] = []
+  private var echoedBarrier: UInt64 = 0
   private var request: LeadershipSwap?
   private let requested: AsyncCondition
   private var hasCommits = true
@@ -140,14 +141,21 @@ final class LeaderTerm: @unchecked Sendable {
         requested.wake()
       case .activate: noteCommit()
       case .barrierPassed(let barrier):
-        passedBarrier = barrier
-        while let round = rounds.first, round.barrier <= barrier {
-          for waiter in rounds.removeFirst().waiters { waiter.resume(returning: true) }
-        }
-        for stream in streams.values { stream.wake() }
+        echoedBarrier = barrier
+        passBarriers()
       case .stepDown(let reason): stepDown(reason)
       }
     }
+  }
+
+  /// Until the log accepts appends, its writers may not have raised the high watermarks to those of the former leader.
+  private func passBarriers() {
+    guard log.acceptsAppends else { return }
+    passedBarrier = echoedBarrier
+    while let round = rounds.first, round.barrier <= passedBarrier {
+      for waiter in rounds.removeFirst().waiters { waiter.resume(returning: true) }
+    }
+    for stream in streams.values { stream.wake() }
   }
 
   // MARK: Tasks
@@ -186,6 +194,7 @@ final class LeaderTerm: @unchecked Sendable {
         replicator.logger.info("leading", ["epoch": .int(Int(state.leadership.epoch))])
         replicator.publish()
         for stream in streams.values { stream.noteActivation() }
+        passBarriers()
       } catch {
         if !Task.isCancelled { stepDown("applying a change of a topic failed: \(error)") }
       }

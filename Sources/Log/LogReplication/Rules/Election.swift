@@ -35,14 +35,15 @@ public struct Election: Sendable {
   private enum Phase {
     case waiting
     case probing
-    case swapping(LeadershipSwap, absent: Set<PeerID>)
+    case swapping(LeadershipSwap, absent: Set<PeerID>, isTakeOver: Bool)
   }
 
   /// The newest value that the node has seen.
   public private(set) var known: Leadership
   /// The reason why the last attempt was not made.
   public private(set) var obstacle: String?
-  /// The number of consecutive requests with an unknown outcome.
+  /// The number of requests with an unknown outcome since the node last had a leader. A failed comparison does not reset it:
+  /// with a slow etcd it is the result of a request that had timed out, and the next one needs as much time.
   public private(set) var failures = 0
   /// The node's replica. Its id changes when it may have lost records.
   public var own: Leadership.Member
@@ -65,7 +66,9 @@ public struct Election: Sendable {
     known = value
   }
 
-  public mutating func heardFromLeader(now: MonotonicInstant) { (silentSince, obstacle) = (now, nil) }
+  public mutating func heardFromLeader(now: MonotonicInstant) {
+    (silentSince, obstacle, failures) = (now, nil, 0)
+  }
 
   public mutating func tick(now: MonotonicInstant) -> Action? {
     guard case .waiting = phase, now >= notBefore, isDue(now) else { return nil }
@@ -114,31 +117,32 @@ public struct Election: Sendable {
   /// Campaigns at once, because the leader has asked for it.
   public mutating func takeOver() -> Action? {
     guard case .waiting = phase, known.inSync.contains(own) else { return nil }
-    return campaign(absent: [known.leader.node])
+    return campaign(absent: [known.leader.node], isTakeOver: true)
   }
 
-  private mutating func campaign(absent: Set<PeerID>) -> Action {
+  private mutating func campaign(absent: Set<PeerID>, isTakeOver: Bool = false) -> Action {
     let swap = LeadershipSwap(known) { ($0.epoch, $0.leader) = ($0.epoch + 1, own) }
-    phase = .swapping(swap, absent: absent)
+    phase = .swapping(swap, absent: absent, isTakeOver: isTakeOver)
     return .swap(swap)
   }
 
   /// Only etcd's own response makes a leader. A node that has restarted does not know which records it sent in its epoch, and
   /// must not give their offsets to others in the same epoch.
   public mutating func swapped(_ outcome: LeadershipSwap.Outcome, now: MonotonicInstant) -> Action? {
-    guard case .swapping(let swap, let absent) = phase else { return nil }
+    guard case .swapping(let swap, let absent, let isTakeOver) = phase else { return nil }
     (phase, notBefore) = (.waiting, now)
     switch outcome {
     case .unknown:
       (failures, obstacle) = (failures + 1, "etcd does not respond, or has no quorum")
       return nil
     case .differs(let value):
-      failures = 0
       if value.generation != known.generation || value.version <= swap.old.version {
         (obstacle, notBefore) = (Self.olderState, now.advanced(by: timing.poll))
+        return nil
       }
       observe(value, now: now)
-      return nil
+      // The leader has changed the value a moment before its request to take over, and still waits.
+      return isTakeOver && known.epoch == swap.old.epoch ? takeOver() : nil
     case .swapped:
       failures = 0
       observe(swap.new, now: now)

@@ -50,6 +50,8 @@ public struct LeaderState: Sendable {
   private static let rejoinBackoff = Backoff(.milliseconds(250), upTo: .seconds(10))
   /// A node that was not removed for this long rejoins without a delay.
   private static let forgivenAfter = Duration.seconds(60)
+  /// A follower whose acknowledgement is this late counts as silent even if it says that it is busy, since its disk may hang.
+  private static let busyMaximum = Duration.seconds(30)
 
   /// The newest value of this epoch that etcd is known to have had.
   public private(set) var leadership: Leadership
@@ -57,7 +59,7 @@ public struct LeaderState: Sendable {
   public private(set) var isActive = false
   /// The number of the last barrier, which every `Append` carries.
   public private(set) var barrier: UInt64 = 0
-  /// The number of consecutive requests with an unknown outcome.
+  /// The number of requests for the present change whose outcome is unknown.
   public private(set) var failures = 0
   /// The roster that the next request stores.
   public var roster: Roster
@@ -161,6 +163,7 @@ public struct LeaderState: Sendable {
 
   /// Records that a follower is busy, but there.
   public mutating func heard(from replica: UUID, now: MonotonicInstant) {
+    guard let deadline = followers[replica]?.deadline, now.since(deadline) < Self.busyMaximum else { return }
     followers[replica]?.lastHeard = now
   }
 
@@ -200,17 +203,17 @@ public struct LeaderState: Sendable {
     switch outcome {
     case .unknown: return failures += 1
     case .differs(let value):
-      if value.version < request.old.version { reasonToStepDown = Election.olderState }
+      if value.version <= request.old.version { reasonToStepDown = Election.olderState }
       observe(value)
     case .swapped:
       // All earlier requests compare with older values, so none of them can be applied any more.
       observe(request.new)
       let members = Set(request.new.inSync.map(\.replica))
       for replica in counted.subtracting(members) { noteRemoval(of: replica, now: now) }
-      (counted, joiner) = (members, nil)
+      (counted, joiner, failures) = (members, nil, 0)
       changed.formUnion(ends.keys)
     }
-    (failures, lastStoreContact) = (0, now)
+    lastStoreContact = now
   }
 
   private mutating func noteRemoval(of replica: UUID, now: MonotonicInstant) {
@@ -284,12 +287,15 @@ public struct LeaderState: Sendable {
     guard members == leadership.inSync && counted == expected && roster == leadership.roster else {
       return LeadershipSwap(leadership) { ($0.inSync, $0.roster) = (members, roster) }
     }
-    if joiner == nil && beginJoin(now) { return nextSwap(now) }
+    failures = 0
+    if joiner == nil && beginJoin(now, isReplacement: members.contains(where: hasFailed)) { return nextSwap(now) }
     return nil
   }
 
   /// From here on nothing is committed without the joiner, and all that was committed before lies below the leader's ends.
-  private mutating func beginJoin(_ now: MonotonicInstant) -> Bool {
+  ///
+  /// - Parameter isReplacement: true if commits wait for a failed member, in which case no backoff applies.
+  private mutating func beginJoin(_ now: MonotonicInstant, isReplacement: Bool) -> Bool {
     // Without etcd the join could be neither completed nor abandoned.
     guard counted.count < Leadership.inSyncMaximum, now.since(lastStoreContact) < timing.poll * 3 else {
       return false
@@ -298,7 +304,7 @@ public struct LeaderState: Sendable {
       let delay = removals[follower.node].map {
         $0.last.advanced(by: Self.rejoinBackoff.delay(after: $0.count))
       }
-      return follower.isNearEnd && now < follower.deadline && now >= delay ?? now
+      return follower.isNearEnd && now < follower.deadline && (isReplacement || now >= delay ?? now)
         && !counted.contains(replica)
         && roster[follower.node] != nil
     }

@@ -38,8 +38,10 @@ public enum StreamStart: Hashable, Sendable {
     // Two logs are equal as far as both have the epoch of the follower's last record, because an epoch has one leader, which
     // never takes back a record. The high watermark is no such point: the follower's lags, and it must keep what lies beyond.
     let shared = min(follower.end, leader.epochs.end(of: follower.lastEpoch, before: leader.end))
-    // A follower that was reset after these purges never had the records that the tombstones would have deleted.
-    let missesPurges = shared < leader.purgedEnd && follower.purgedEnd < leader.purgedEnd
+    // A follower that was reset after these purges never had the records that the tombstones would have deleted. That stays true
+    // only if it copies the rest from a log with the same purges: one with fewer still has such records.
+    let missesPurges =
+      shared < max(leader.purgedEnd, follower.purgedEnd) && follower.purgedEnd != leader.purgedEnd
     self = shared < leader.first || missesPurges ? .reset : .at(shared)
   }
 }

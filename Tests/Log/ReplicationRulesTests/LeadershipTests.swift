@@ -1,0 +1,53 @@
+import Core
+import LibP2P
+import LogReplication
+import Runtime
+import Testing
+
+@Suite struct LeadershipTests {
+  @Test func aValueSurvivesItsEncoding() throws {
+    var value = Leadership(nodes: 4, inSync: [2, 0], leader: 2).changed { $0.epoch = 1007 }
+    value.roster.nodes[3].isWitness = true
+    let expires = Timestamp(nanoseconds: 1_800_000_000_123_456_789)
+    value.roster.invitations = [Roster.Invitation(key: peers[5], expires: expires)]
+    #expect(try Leadership(encoded: value.encoded()) == value)
+  }
+
+  /// A swap compares bytes, so a release that encoded a value in another way could never replace it.
+  @Test func theEncodingIsFixed() throws {
+    func field(_ number: UInt8, _ bytes: [UInt8]) -> [UInt8] { [number << 3 | 2, UInt8(bytes.count)] + bytes }
+    let id = Array(peers[0].description.utf8)
+    let member = field(1, [UInt8](repeating: 0, count: 15) + [1]) + field(2, id)
+    let node = [field(1, id), field(2, [65]), field(3, [65]), [0x20, 0xa1, 0x1f]].flatMap(\.self)
+    let fields: [[UInt8]] = [
+      [0x08, 1], field(2, [UInt8](repeating: 0xff, count: 16)), [0x18, 1], field(4, member), field(5, member),
+      field(6, Array("test".utf8)), field(7, node),
+    ]
+    #expect(try Leadership(nodes: 1).encoded() == ByteBuffer(fields.flatMap(\.self)))
+  }
+
+  @Test func aValueWithAnUnknownFieldIsRefused() throws {
+    var bytes = try Leadership(nodes: 3).encoded()
+    bytes.append("\u{78}\u{01}")
+    #expect(throws: ReplicationError("a newer release of Varve has written the cluster's state; upgrade this node")) {
+      try Leadership(encoded: bytes)
+    }
+  }
+
+  @Test func aValueThatNoElectionCanContinueIsRefused() throws {
+    let changes: [(inout Leadership) -> Void] = [
+      { $0.epoch = .max }, { $0.epoch = -1 }, { $0.version = 1 << 63 }, { $0.inSync.removeFirst() },
+    ]
+    for change in changes {
+      let bytes = try Leadership(nodes: 3).changed(change).encoded()
+      #expect(throws: ReplicationError.self) { try Leadership(encoded: bytes) }
+    }
+  }
+
+  @Test func theMinimumIsTwoFromThreeNodesWithALogOn() {
+    var roster = Leadership(nodes: 3).roster
+    #expect(roster.inSyncMinimum == 2)
+    roster.nodes[2].isWitness = true
+    #expect(roster.inSyncMinimum == 1)
+  }
+}
