@@ -39,8 +39,11 @@ extension Features {
     let context = try NodeContext(configuration)
     context.logger("node").warnIfExposed(context.data)
     let enabled = Self.all.filter { $0.isEnabled(in: configuration) }
-    self.init(
-      try enabled.map { try $0.init(configuration, context) }, in: context, configuration: configuration)
+    var features: [any Feature] = try enabled.map { try $0.init(configuration, context) }
+    if configuration.isInCluster, let index = features.firstIndex(where: { $0 is ReplicationFeature }) {
+      features.insert(LeaderFeature(), at: index + 1)
+    }
+    self.init(features, in: context, configuration: configuration)
   }
 
   /// The listeners of all features, also of those that are off or have not started.

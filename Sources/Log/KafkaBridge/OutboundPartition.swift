@@ -88,6 +88,8 @@ struct OutboundPartition: Sendable {
   }
 
   private func copy(with producer: KafkaProducer) async throws(BridgeError) {
+    // A former leader of a cluster must not fence the producer of the present one.
+    try await local { () throws(LogError) in try await bridge.log.passBarrier() }
     // From here on, a former instance can write nothing.
     try await kafka { () throws(KafkaClientError) in try await producer.fence(within: Self.fencingTimeout) }
     var progress = Progress(position: try await start())
@@ -211,6 +213,7 @@ struct OutboundPartition: Sendable {
       progress.position = position
       return report(position.source, skipped: records.count)
     }
+    try await local { () throws(LogError) in try await bridge.log.passBarrier() }
     let offsets: [Int64]
     do {
       offsets = try await producer.transact(copied + bookkeeping(position, progress))

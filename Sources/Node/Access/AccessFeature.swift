@@ -32,19 +32,15 @@ package struct AccessFeature: NodeFeature {
 
   package func start(_ scope: FeatureScope) async throws -> Principals {
     let log = try await scope.need(LogFeature.self)
-    do { try await rules.owners.open(in: log) } catch {
-      // Only the requests that depend on an owner are refused meanwhile.
-      scope.logger.error("reading owners of groups and positions failed", ["cause": .error(error)])
-      scope.every(Self.ownersInterval, "owners") { [owners = rules.owners] in
-        if owners.lacks(.owners) { try await owners.open(in: log) }
-      }
-    }
+    rules.owners.setRead(.owners, false)
+    try await scope.whenLeading { await readOwners(in: log, scope) }
     if FilesAPIFeature.isEnabled(in: configuration) || FilesHTTPFeature.isEnabled(in: configuration) {
       try readKeyFiles(scope)
     }
     let principals = Principals(rules, isFollower: configuration.logPlace == .followedNode, scope)
     // With a log outside this process only the admin API uses principals, and it asks for them with the first unknown token.
-    if configuration.logPlace == .ownLog, log.hasTopic(try AccessDomain().topic) {
+    try await scope.whenLeading {
+      guard configuration.logPlace == .ownLog, log.hasTopic(try AccessDomain().topic) else { return }
       rules.owners.setRead(.principals, false)
       principals.startFollowing()
       do { try await principals.refresh() } catch {
@@ -54,13 +50,24 @@ package struct AccessFeature: NodeFeature {
     }
     guard scope.isServing else { return principals }
     scope.spawn { await principals.follow() }
-    scope.health.state = health
-    scope.reportHealth { health }
+    // A follower does not read the owners.
+    scope.health.state = scope.hasLeaderSteps ? .ready : health
+    scope.reportHealth { scope.hasLeaderSteps ? .ready : health }
     for exposure in configuration.exposures(hasTokens: !rules.principals.clients.isEmpty) {
       scope.logger.warning(
         exposure.message, ["address": .describing(exposure.address), "setting": .string(exposure.setting)])
     }
     return principals
+  }
+
+  private func readOwners(in log: EventLog, _ scope: FeatureScope) async {
+    do { try await rules.owners.open(in: log) } catch {
+      // Only the requests that depend on an owner are refused meanwhile.
+      scope.logger.error("reading owners of groups and positions failed", ["cause": .error(error)])
+      scope.every(Self.ownersInterval, "owners") { [owners = rules.owners] in
+        if owners.lacks(.owners) { try await owners.open(in: log) }
+      }
+    }
   }
 
   private var health: HealthState {

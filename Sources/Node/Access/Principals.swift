@@ -17,6 +17,8 @@ package final class Principals: Sendable {
 
   private static let keyFileName = "access.key"
   private static let retryInterval = Duration.seconds(1)
+  /// The interval at which a node of a cluster looks for the topic, which another node may create.
+  private static let topicInterval = Duration.milliseconds(100)
 
   /// The rules for all ports, with the table.
   package let rules: LogAccess
@@ -54,6 +56,7 @@ package final class Principals: Sendable {
 
   /// Revokes a principal. No port of this node serves it when this returns.
   func revoke(_ name: String, by grantor: Grantor) async throws {
+    guard features.isLeading else { throw features.notLeader }
     do {
       // A mistyped name must not create the topic.
       guard try await refresh().contains(where: { $0.principal.name == name }) else {
@@ -108,6 +111,7 @@ package final class Principals: Sendable {
 
   private func commands() async throws -> DomainService<AccessDomain> {
     precondition(!isFollower, "a node that follows another takes no commands for principals")
+    guard features.isLeading else { throw features.notLeader }
     return try await features.running(ProjectionsFeature.self).open(try AccessDomain())
   }
 
@@ -120,7 +124,8 @@ package final class Principals: Sendable {
 
   /// Returns the rules for checking a token. An unknown one may just have been added by another node, so the log is asked first.
   func rules(for token: String) async -> LogAccess {
-    guard features.configuration?.logPlace != .ownLog, rules.rights(ofToken: token) == nil,
+    guard features.configuration?.logPlace != .ownLog || !features.isLeading,
+      rules.rights(ofToken: token) == nil,
       // Strangers can send tokens too, and must not keep the connection to the log busy.
       !isLookingUp.withLock({ exchange(&$0, with: true) })
     else { return rules }
@@ -134,7 +139,13 @@ package final class Principals: Sendable {
   /// Applies the changes that other nodes make, from the time at which the topic is known to exist until the task is cancelled. While
   /// the tables fail, revocations still take effect.
   func follow() async {
-    for await _ in topicFound.stream { break }
+    if features.isInCluster {
+      while !canOpenInCluster {
+        do { try await features.context.time.sleep(for: Self.topicInterval) } catch { return }
+      }
+    } else {
+      for await _ in topicFound.stream { break }
+    }
     var lastCause: String?
     while !Task.isCancelled {
       do {
@@ -150,6 +161,11 @@ package final class Principals: Sendable {
       }
       do { try await features.context.time.sleep(for: Self.retryInterval) } catch { return }
     }
+  }
+
+  private var canOpenInCluster: Bool {
+    guard let domain = try? AccessDomain() else { return false }
+    return features.started(ProjectionsFeature.self)?.canOpenAsFollower(domain) == true
   }
 
   func startFollowing() { topicFound.continuation.yield() }
@@ -196,6 +212,7 @@ package final class Principals: Sendable {
     let (domain, projections) = (try AccessDomain(), try await features.running(ProjectionsFeature.self))
     let (events, partition) = (projections.engine.log.events, PartitionID(domain.topic, 0))
     guard try await events.contains(domain.topic) else { return nil }
+    guard !features.isInCluster || canOpenInCluster else { throw features.notLeader }
     startFollowing()
     // Tables that are still catching up may have a principal that was revoked long ago.
     let end = ConsistencyToken(partition, next: try await events.extent(of: partition).end)

@@ -73,6 +73,7 @@ package final class OperatedNode: Sendable {
 
   /// Returns the running value of a feature. Throws if it is off, or is waiting for something.
   package func running<Needed: Feature>(_ feature: Needed.Type) async throws -> Needed.Running {
+    if serving == nil, let notLeader { throw notLeader }
     let log = try await log()
     if serving == nil { try UnfinishedImport.requireNone(in: log, reserved: configuration.reservedNames) }
     return try await features().running(feature)
@@ -85,6 +86,12 @@ package final class OperatedNode: Sendable {
 
   /// The node's own log, if this process has opened it.
   package var startedLog: EventLog? { presentFeatures?.started(LogFeature.self) }
+
+  /// The refusal of changes to the log if the node is part of a cluster and does not lead it; otherwise nil.
+  var notLeader: CommandFailure? {
+    guard let serving else { return configuration.isInCluster ? .stoppedNodeOfCluster : nil }
+    return serving.isLeading ? nil : serving.notLeader
+  }
 
   /// Runs a blocking call on a thread of the pool.
   package func blocking<Output: Sendable>(_ body: @escaping @Sendable () throws -> Output) async throws
@@ -104,7 +111,19 @@ package final class OperatedNode: Sendable {
   // MARK: Audit
 
   /// Records an entry durably. In a command it waits until the work opens the log, which it does before it changes anything.
+  ///
+  /// A node that does not lead its cluster can change only what is its own, such as its tables, and logs that instead.
   package func audit(_ entry: AuditEntry) async throws {
+    if notLeader != nil {
+      serving?.context.logger("admin").info(
+        "operation on a follower",
+        [
+          "operation": .string(entry.operation), "subject": .string(entry.subject),
+          "outcome": .string(entry.outcome.rawValue), "actor": .string(entry.actor),
+          "address": .string(entry.address), "request_id": .string(entry.requestID),
+        ])
+      return
+    }
     if serving != nil { return try await AuditTopic.append(entry, to: try await log()) }
     pendingEntries.withLock { $0.append(entry) }
     if let log = openLog.withLock({ $0 }) { try await flushAudit(to: log) }
@@ -143,7 +162,8 @@ extension AdminAPI {
     self.init(on: node.loop, time: SystemTime(), logger: logger, health: health) { entry in
       try await node.audit(entry)
     } describe: { error in
-      CommandFailure(describing: error)
+      let failure = CommandFailure(describing: error)
+      return failure?.reason == CommandFailure.notLeaderReason ? node.notLeader ?? failure : failure
     }
   }
 }

@@ -75,6 +75,7 @@ struct CatalogueFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws {
+    try scope.requireLeadership()
     let (logger, time) = (scope.logger, scope.time)
     if !hasTables, let database {
       let log = scope.features.configuration == nil ? nil : try await scope.need(LogFeature.self)

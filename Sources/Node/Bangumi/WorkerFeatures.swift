@@ -37,6 +37,7 @@ struct CanalWorkerFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws {
+    try scope.requireLeadership()
     let input: CanalWorker.Source
     let deadLetters: any DeadLetterStore
     if let kafka = configuration.kafka.source(configuration.kafka.topics, "canal", group: "go-canal", scope) {
@@ -83,6 +84,9 @@ struct TimelineWorkerFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws {
+    // A follower keeps the tables too.
+    if database == nil && !scope.mayLead { _ = try await scope.open(try TimelineDomain()) }
+    try scope.requireLeadership()
     let input: TimelineWorker.Source
     let deadLetters: any DeadLetterStore
     if let kafka = kafka.source([kafka.timelineTopic], "timeline", group: "go-timeline-worker", scope) {

@@ -45,6 +45,7 @@ struct CaptureFeature: NodeFeature {
     let log = try await scope.need(LogFeature.self)
     if configuration.isSeparate == nil { try await refuseChangeOfTopic(scope) }
     let readModel = try await scope.follow(try CaptureProjection(topic))
+    try scope.requireLeadership()
     let (projection, logger) = (readModel.projection, scope.logger)
     let topic = try log.topic(projection.topic)
     guard let settings = try configuration.capture(log: topic.id, logger: logger) else { return progress }

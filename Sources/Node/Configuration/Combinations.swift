@@ -3,7 +3,7 @@ import Configuration
 package import Log
 import Projections
 
-/// A row of the table of what works on which place of the log. Everything works on the node's own log.
+/// A row of the table of what works on which place of the log. Everything works on the log of a single node.
 ///
 /// docs/operating/log-places.md has the same table: one test compares the two, and another runs every cell.
 package struct Combination: Sendable {
@@ -11,6 +11,8 @@ package struct Combination: Sendable {
   package let key: String
   /// The reasons why it does not work, by the place of the log.
   package let refusals: [LogPlace: String]
+  /// The reason why it does not work in a cluster, whose nodes each have a copy of one log.
+  package let refusalInCluster: String?
   private let feature: (any NodeFeature.Type)?
   private let isSet: @Sendable (NodeConfiguration) -> Bool
 
@@ -23,7 +25,9 @@ package struct Combination: Sendable {
       [
         .followedNode:
           "other nodes would not find the files; set it to s3, with one bucket for all, or to none"
-      ]),
+      ],
+      inCluster: "the next leader would not find the files; set it to s3, with one bucket for all, or to none"
+    ),
     Combination(
       "bangumi.http.listen", CatalogueTablesFeature.self,
       [.kafka: "the catalogue gets its tables from an import or a capture, which write to the node's own log"]
@@ -39,11 +43,16 @@ package struct Combination: Sendable {
     Combination("canal", CaptureFeature.self, outside("captured changes are written to the node's own log")),
     Combination(
       "files.disks", FilesFeature.self,
-      outside("the file system has one writer, which copies the segments of its own log to the disks")),
+      outside("the file system has one writer, which copies the segments of its own log to the disks"),
+      inCluster: "the chunks are on the disks of one node, where the next leader would not find them"),
     Combination("kafka.listen", KafkaFeature.self, onUnusedLog),
     Combination("grpc.listen", GRPCFeature.self, onUnusedLog),
     Combination("bridges", BridgesFeature.self, onUnusedLog),
     Combination("topics", if: { !$0.topics.isEmpty }, onUnusedLog),
+    Combination(
+      "projections.store: postgres", if: { $0.projections.store == .postgres }, [:],
+      inCluster: "nothing keeps a former leader from writing to the tables; each node keeps its own in SQLite"
+    ),
   ]
 
   private static let onUnusedLog = outside("it would work on this node's own log, which no other node sees")
@@ -56,13 +65,17 @@ package struct Combination: Sendable {
   private init(
     _ key: String, _ feature: (any NodeFeature.Type)? = nil,
     if condition: @escaping @Sendable (NodeConfiguration) -> Bool = { _ in true },
-    _ refusals: [LogPlace: String]
+    _ refusals: [LogPlace: String], inCluster refusalInCluster: String? = nil
   ) {
+    self.refusalInCluster = refusalInCluster
     (self.key, self.feature, self.refusals) = (key, feature, refusals)
     isSet = { feature?.isEnabled(in: $0) != false && condition($0) }
   }
 
   fileprivate func conflict(in configuration: NodeConfiguration) -> String? {
+    if let refusalInCluster, isSet(configuration), configuration.isInCluster {
+      return "\(key) cannot be set in a cluster: \(refusalInCluster)"
+    }
     guard let reason = refusals[configuration.logPlace], isSet(configuration) else { return nil }
     return "\(key) cannot be set with \(configuration.logPlace.setting): \(reason)"
   }
@@ -80,6 +93,11 @@ extension LogPlace {
 extension NodeConfiguration {
   /// Throws if features are on that do not work with the place of the log, and names each with its reason.
   package func checkCombinations() throws {
+    if logPlace != .ownLog && isInCluster {
+      throw CommandFailure(
+        .configuration,
+        "\(logPlace.setting) cannot be set in a cluster: the events are in the log that its nodes replicate")
+    }
     var conflicts = Combination.table.compactMap { $0.conflict(in: self) }
     if logPlace == .kafka && follow.node != nil {
       conflicts.insert(

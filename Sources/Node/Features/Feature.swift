@@ -16,7 +16,8 @@ package protocol Feature: Sendable {
   /// Starts the feature, and leaves in the scope what has to run or to be stopped.
   ///
   /// If something that it needs is not available, the scope throws. Then the steps so far are undone, the rest of the node runs
-  /// without the feature, and this is called again later. So ask for other features and for domains first.
+  /// without the feature, and this is called again later. So ask for other features and for domains first. A feature that appends to
+  /// the log or serves clients then calls `requireLeadership`, so a follower in a cluster keeps its tables and runs nothing else of it.
   func start(_ scope: FeatureScope) async throws -> Running
 }
 
@@ -57,6 +58,8 @@ struct Postponement: Error {
   let cause: any Error
   /// True if waiting will not help. That ends a node that is still starting, but not one that already serves clients.
   var isPermanent = false
+  /// True if the feature waits for the node to lead its cluster, or for the leader to create a topic. That is no fault.
+  var isStandby = false
 }
 
 /// The lifetime of one feature: the way to what it needs, and the record of what it has started.
@@ -67,6 +70,7 @@ package final class FeatureScope: Sendable {
   package let logger: Logger
   /// The feature's own health. It becomes ready after the start, unless the feature has set another state.
   package let health: HealthComponent
+  private let name: String
   private let state = LockedValue(State())
 
   private struct State {
@@ -74,11 +78,13 @@ package final class FeatureScope: Sendable {
     var cleanups: [@Sendable (MonotonicInstant) async -> Void] = []
     var contributions: [any Sendable] = []
     var requirements: [@Sendable () -> String?] = []
+    var leaderSteps: [@Sendable () async throws -> Void] = []
     var isStopping = false
   }
 
   init<Started: Feature>(of feature: Started.Type, in features: Features) {
     self.features = features
+    name = Started.name
     logger = features.context.logger(Started.loggingModule)
     health = features.context.health.component(Started.name)
   }
@@ -104,7 +110,8 @@ package final class FeatureScope: Sendable {
       return try await features.running(feature)
     } catch {
       guard features.isWaiting(feature) else { throw error }
-      throw Postponement(reason: "waiting for \(Needed.name)", cause: error)
+      throw Postponement(
+        reason: "waiting for \(Needed.name)", cause: error, isStandby: features.isOnStandby(feature))
     }
   }
 
@@ -115,6 +122,36 @@ package final class FeatureScope: Sendable {
   }
 
   var obstacle: String? { state.withLock { $0.requirements }.lazy.compactMap { $0() }.first }
+
+  // MARK: Leadership
+
+  /// True outside a cluster, and on its leader once the earlier features have started.
+  var mayLead: Bool { features.mayLead(name) }
+
+  /// The error that puts the feature on standby.
+  var standby: Postponement {
+    Postponement(reason: "waiting for the leader", cause: features.notLeader, isStandby: true)
+  }
+
+  /// In a cluster, the rest of the start happens only once the node leads. It then leads until its process ends.
+  package func requireLeadership() throws {
+    // The node may have become the leader since an earlier step was left for later.
+    if !mayLead || hasLeaderSteps { throw standby }
+  }
+
+  /// Runs a step of the start that only a leader can take, for a feature that also runs on followers. There the step is left
+  /// until the node leads, and later features wait for it. An error of it then ends the node.
+  package func whenLeading(_ step: @escaping @Sendable () async throws -> Void) async throws {
+    if mayLead && !hasLeaderSteps { return try await step() }
+    state.withLock { $0.leaderSteps.append(step) }
+  }
+
+  var hasLeaderSteps: Bool { state.withLock { !$0.leaderSteps.isEmpty } }
+
+  func runLeaderSteps() async throws {
+    for step in state.withLock({ $0.leaderSteps }) { try await step() }
+    state.withLock { $0.leaderSteps = [] }
+  }
 
   // MARK: Work
 

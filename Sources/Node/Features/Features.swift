@@ -12,6 +12,7 @@ package final class Features: Sendable {
   package let isServing: Bool
   /// The configuration of the node; nil in a process with settings of its own, such as a volume server.
   package let configuration: NodeConfiguration?
+  let isInCluster: Bool
   private let entries = LockedValue<[any FeatureEntry]>([])
   private let starts = KeyedMutex<String>()
   /// The lock that a command has taken.
@@ -22,6 +23,7 @@ package final class Features: Sendable {
     self.context = context
     self.configuration = configuration
     isServing = true
+    isInCluster = configuration?.isInCluster ?? false
     let services = features.map { $0.service(in: self) }
     entries.withLock { $0 = services }
   }
@@ -36,6 +38,7 @@ package final class Features: Sendable {
     context = try NodeContext(configuration)
     self.configuration = configuration
     isServing = false
+    isInCluster = configuration.isInCluster
     lock.withLock { $0 = directory.take() }
   }
 
@@ -60,6 +63,18 @@ package final class Features: Sendable {
 
   /// True for a feature that is on, but does not run.
   func isWaiting(_ feature: (some Feature).Type) -> Bool { service(of: feature)?.hasStarted == false }
+
+  func isOnStandby(_ feature: (some Feature).Type) -> Bool { service(of: feature)?.isOnStandby == true }
+
+  /// The name of the first feature that waits for the node to lead its cluster.
+  var firstOnStandby: String? { entries.withLock { $0 }.first { $0.isOnStandby }?.name }
+
+  /// True if the node leads, and no earlier feature is still on standby. So a new leader starts its features in the same order as
+  /// a single node.
+  func mayLead(_ name: String) -> Bool {
+    if !isInCluster { return true }
+    return isLeading && !entries.withLock { $0 }.prefix { $0.name != name }.contains { $0.isOnStandby }
+  }
 
   /// The reason why something that a running feature requires has stopped working; nil if all of it works.
   func obstacle(of feature: (some Feature).Type) -> String? { service(of: feature)?.scope?.obstacle }
@@ -103,6 +118,7 @@ package final class Features: Sendable {
 }
 
 private protocol FeatureEntry: Service {
+  var isOnStandby: Bool { get }
   func wake()
 }
 
@@ -111,7 +127,7 @@ extension Feature {
 }
 
 /// A feature as a service of the process. A feature that has to wait counts as started, so that the rest of the node runs without
-/// it. It is not ready meanwhile, and its start is repeated.
+/// it. Its start is repeated, and it is not ready meanwhile, unless it only waits for the node to lead its cluster.
 private final class FeatureService<Started: Feature>: FeatureEntry {
   private static var retryInterval: Duration { .seconds(1) }
   /// The time for undoing a start that has failed.
@@ -121,6 +137,7 @@ private final class FeatureService<Started: Feature>: FeatureEntry {
     case starting
     /// `failed` is the scope of the last start, if something that it required had stopped working.
     case waiting(reason: String, failed: FeatureScope?)
+    case standby
     case running(Started.Running, FeatureScope)
     case stopped
   }
@@ -132,6 +149,8 @@ private final class FeatureService<Started: Feature>: FeatureEntry {
   /// Keeps `stop` from running during a start.
   private let mutex = AsyncMutex()
   private let wakeups = AsyncStream.makeStream(of: Void.self, bufferingPolicy: .bufferingNewest(1))
+  /// Ends when the feature has started, or is stopped.
+  private let starting = AsyncStream.makeStream(of: Never.self)
   private let stopping = AsyncStream.makeStream(of: Never.self)
 
   init(_ feature: Started, in features: Features) {
@@ -147,10 +166,19 @@ private final class FeatureService<Started: Feature>: FeatureEntry {
 
   var hasStarted: Bool { scope != nil }
 
+  var isOnStandby: Bool {
+    switch phase.withLock({ $0 }) {
+    case .standby: true
+    case .running(_, let scope): scope.hasLeaderSteps
+    case .starting, .waiting, .stopped: false
+    }
+  }
+
   func running() throws -> Started.Running {
     switch phase.withLock({ $0 }) {
     case .running(let running, _): return running
-    case .starting: throw CommandFailure(.unavailable, "the feature \(name) is still starting")
+    case .standby where !features.isLeading: throw features.notLeader
+    case .starting, .standby: throw CommandFailure(.unavailable, "the feature \(name) is still starting")
     case .waiting(let reason, _):
       throw CommandFailure(.unavailable, "the feature \(name) has not started: \(reason)")
     case .stopped: throw CommandFailure(.unavailable, "the node is stopping")
@@ -164,32 +192,44 @@ private final class FeatureService<Started: Feature>: FeatureEntry {
   func start() async throws {
     await mutex.lock()
     defer { mutex.unlock() }
+    let wasOnStandby = isOnStandby
+    // The next feature on standby has waited for this one.
+    defer { if wasOnStandby && !isOnStandby { features.wakeWaiting() } }
     var lastReason: String?
     switch phase.withLock({ $0 }) {
-    case .starting: break
+    case .starting, .standby: break
     case .waiting(let reason, let failed):
       // Another start would only fail again, and not every step of a start is cheap to repeat.
       if let obstacle = failed?.obstacle { return postpone(obstacle, after: reason, failed: failed) }
       lastReason = reason
-    case .running, .stopped: return
+    case .running(_, let scope):
+      if features.mayLead(name) { try await scope.runLeaderSteps() }
+      return
+    case .stopped: return
     }
     let scope = FeatureScope(of: Started.self, in: features)
     do {
       let running = try await feature.start(scope)
       scope.publishContributions()
       phase.withLock { $0 = .running(running, scope) }
+      starting.continuation.finish()
     } catch {
       let obstacle = scope.obstacle
       await scope.stop(deadline: context.time.monotonic.advanced(by: Self.undoTimeout))
       if let postponement = error as? Postponement {
         if !features.isServing || (postponement.isPermanent && lastReason == nil) { throw postponement.cause }
+        if postponement.isStandby {
+          phase.withLock { $0 = .standby }
+          if lastReason != nil { scope.health.state = .ready }
+          return
+        }
         return postpone(postponement.reason, after: lastReason, failed: nil)
       }
       guard features.isServing, let obstacle else { throw error }
       return postpone(obstacle, after: lastReason, failed: scope)
     }
-    guard let lastReason else { return }
-    if scope.health.state == .notReady(reason: lastReason) { scope.health.state = .ready }
+    guard lastReason != nil || wasOnStandby else { return }
+    if let lastReason, scope.health.state == .notReady(reason: lastReason) { scope.health.state = .ready }
     context.logger("lifecycle").info("service ready", ["service": .string(name)])
     features.wakeWaiting()
   }
@@ -204,17 +244,24 @@ private final class FeatureService<Started: Feature>: FeatureEntry {
   }
 
   func run() async throws {
-    if !hasStarted { try await repeatStart() }
-    try await scope?.runJobs()
+    try await withThrowingDiscardingTaskGroup { group in
+      if !isComplete { group.addTask { [self] in try await repeatStart() } }
+      group.addTask { [self] in
+        for await _ in starting.stream {}
+        try await scope?.runJobs()
+      }
+    }
   }
 
-  /// Returns when the feature has started, or when it is stopped. A start may rebuild tables for hours, so the stop cancels it.
+  private var isComplete: Bool { hasStarted && !isOnStandby }
+
+  /// Returns when the start is complete, or when the feature is stopped. A start may rebuild tables for hours, so the stop cancels it.
   private func repeatStart() async throws {
     try await withThrowingTaskGroup(of: Void.self) { group in
       group.addTask { [self] in
         for await _ in wakeups.stream {
           try await start()
-          if hasStarted { return }
+          if isComplete { return }
         }
       }
       group.addTask { [self] in
@@ -235,6 +282,7 @@ private final class FeatureService<Started: Feature>: FeatureEntry {
     defer { mutex.unlock() }
     let scope = scope
     phase.withLock { $0 = .stopped }
+    starting.continuation.finish()
     await scope?.stop(deadline: deadline)
   }
 }

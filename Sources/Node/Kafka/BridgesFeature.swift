@@ -23,6 +23,7 @@ struct BridgesFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws -> [KafkaBridge] {
+    try scope.requireLeadership()
     let log = try await scope.need(LogFeature.self)
     let bridges = configurations.map { KafkaBridge($0, log: log, logger: scope.logger, time: scope.time) }
     KafkaBridge.register(in: scope.metrics) { bridges }

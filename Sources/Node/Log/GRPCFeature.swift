@@ -27,6 +27,7 @@ struct GRPCFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws {
+    try scope.requireLeadership()
     let log = try await scope.need(LogFeature.self)
     var logService = LogRPCService.Configuration()
     logService.access = try await scope.need(AccessFeature.self).rules

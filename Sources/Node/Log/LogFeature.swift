@@ -41,20 +41,13 @@ package struct LogFeature: NodeFeature {
     }
     // A command changes nothing but what it was asked to, and its configuration need not be the node's.
     guard scope.isServing else { return log }
-    try UnfinishedImport.requireNone(in: log, reserved: reserved)
+    // A follower's copy may show an import that its leader is still working on, or has finished since.
+    try await scope.whenLeading { try UnfinishedImport.requireNone(in: log, reserved: reserved) }
     for found in log.consumers.compactMap(UnfinishedImport.init) {
       logger.warning(
         "import is not finished", ["topic": .string(found.topic.text), "hint": .string(found.remedy)])
     }
-    try await log.restoreCompleteTopics()
-    for (name, change) in topics.sorted(by: { $0.key < $1.key }) {
-      do {
-        try await apply(change, to: name, in: log, logger)
-      } catch LogError.invalidSetting(_, let key, let reason) {
-        throw CommandFailure(
-          .configuration, "topics.\(name).\(key) is refused: \(reason)", hint: "nothing of it was stored")
-      }
-    }
+    try await scope.whenLeading { try await applyTopics(in: log, logger) }
     if scrub.rate > 0 {
       scope.run { await LogScrubber.run(log, bytesPerSecond: scrub.rate, interval: scrub.interval) }
     }
@@ -71,6 +64,18 @@ package struct LogFeature: NodeFeature {
   }
 
   // MARK: Topics of the configuration
+
+  private func applyTopics(in log: EventLog, _ logger: Logger) async throws {
+    try await log.restoreCompleteTopics()
+    for (name, change) in topics.sorted(by: { $0.key < $1.key }) {
+      do {
+        try await apply(change, to: name, in: log, logger)
+      } catch LogError.invalidSetting(_, let key, let reason) {
+        throw CommandFailure(
+          .configuration, "topics.\(name).\(key) is refused: \(reason)", hint: "nothing of it was stored")
+      }
+    }
+  }
 
   /// Creates the topic, or alters the existing one.
   private func apply(

@@ -68,6 +68,7 @@ package struct DomainAccess<Decider: Domain>: Sendable {
   @discardableResult
   package func service(_ call: NodeCall, mayCreate: Bool = false) async throws -> DomainService<Decider> {
     let (node, configuration) = (call.node, call.node.configuration)
+    if let refusal = node.notLeader { throw refusal }
     if let service = opened(in: node) as? DomainService<Decider> { return service }
     try configuration.requireOwnEvents()
     if let features = node.serving, let reason = try features.reasonForWaiting(of: domain.name) {

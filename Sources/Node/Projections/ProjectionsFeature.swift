@@ -2,6 +2,7 @@ import CommandLine
 import Database
 import Disk
 import Log
+import LogReplication
 import Observability
 package import Projections
 import Runtime
@@ -80,7 +81,7 @@ struct RecoveryAdvice: Sendable {
 package final class OpenProjections: Sendable {
   package let engine: ProjectionEngine
   private let leader: NodeAddress?
-  private let context: NodeContext
+  private let features: Features
   private let component: HealthComponent
   private let services = LockedValue<[ProjectionName: any Sendable]>([:])
   private let maintenance = AsyncMutex()
@@ -91,7 +92,7 @@ package final class OpenProjections: Sendable {
   fileprivate init(_ engine: ProjectionEngine, leader: NodeAddress?, _ scope: FeatureScope) {
     self.engine = engine
     self.leader = leader
-    (context, component) = (scope.context, scope.health)
+    (features, component) = (scope.features, scope.health)
   }
 
   /// Opens a domain, wherever its events are.
@@ -106,6 +107,12 @@ package final class OpenProjections: Sendable {
   /// Opens a projection without commands, wherever its events are.
   package func follow<Followed: Projection>(_ projection: Followed) async throws -> ReplicaService<Followed> {
     try await service(projection.name) { try await engine.follow(projection) }
+  }
+
+  /// True if a node of a cluster has the projection's topic, and has had all committed events once. Before that, its tables could be
+  /// ahead of its log, which would look like a loss.
+  func canOpenAsFollower(_ projection: some Projection) -> Bool {
+    features.clusterStatus?.hasCaughtUp == true && engine.log.segments?.hasTopic(projection.topic) == true
   }
 
   /// The `DomainService` or `ReplicaService` of a projection; nil if nobody has opened it.
@@ -177,7 +184,7 @@ package final class OpenProjections: Sendable {
       "waiting for the tables of \(name)\(leader.map { " from the followed node \($0.at)" } ?? "")"
     switch error as? EngineError {
     case .lost, .ahead:
-      let advice = context.provided(RecoveryAdvice.self).filter { $0.projections.contains(name) }
+      let advice = features.context.provided(RecoveryAdvice.self).filter { $0.projections.contains(name) }
       return ([waiting] + advice.map(\.text) + ["\(error)"]).joined(separator: ": ")
     default: return "\(waiting): \(explain(error))"
     }
@@ -196,20 +203,30 @@ extension FeatureScope {
   package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
     -> DomainService<Decider>
   {
-    try await require(domain.name) { try await $0.open(domain, isShared: isShared) }
+    let service = try await require(domain) { try await $0.open(domain, isShared: isShared) }
+    // The tables may still lack the last events of the former leader. They catch up at the end of a pause.
+    if features.isInCluster { try await whenLeading { try await service.withCommandsPaused {} } }
+    return service
   }
 
   /// Like `open`, for a projection without commands.
   package func follow<Followed: Projection>(_ projection: Followed) async throws -> ReplicaService<Followed> {
-    try await require(projection.name) { try await $0.follow(projection) }
+    try await require(projection) { try await $0.follow(projection) }
   }
 
-  private func require<Opened>(_ name: ProjectionName, _ open: (OpenProjections) async throws -> Opened)
+  private func require<Opened>(
+    _ projection: some Projection, _ open: (OpenProjections) async throws -> Opened
+  )
     async throws -> Opened
   {
-    let projections = try await need(ProjectionsFeature.self)
+    let (name, projections) = (projection.name, try await need(ProjectionsFeature.self))
+    if !mayLead && (features.isLeading || !projections.canOpenAsFollower(projection)) { throw standby }
     do {
       let service = try await open(projections)
+      if features.isInCluster {
+        // A follower cannot raise the limits of the topic.
+        try await whenLeading { [log = projections.engine.log] in try await log.prepareTopic(of: projection) }
+      }
       require { projections.engine.failure(of: name).map { projections.describe($0, of: name) } }
       return service
     } catch {

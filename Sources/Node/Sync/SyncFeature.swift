@@ -41,6 +41,7 @@ struct SyncFeature: NodeFeature {
 
   func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
     let spaces = try await scope.open(try SyncDomain(configuration.policy), isShared: isShared)
+    try scope.requireLeadership()
     // This reads the tables, so it comes before anything that could not be repeated after their failure.
     let signer = try await openSigner(spaces, scope)
     let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)

@@ -96,6 +96,8 @@ public struct CapturedChangeSource: ConsumerSource {
         }
         if purpose == .effects { resumeOffset = event.position.next }
       }
+      // The consumer of a cluster's next leader may have had the effects of later changes already.
+      if purpose == .effects && !changes.isEmpty { try await log.passBarrier() }
       try await send(
         ConsumerBatch(changes) { [resumeOffset] in
           if resumeOffset == stored ?? .zero { return }

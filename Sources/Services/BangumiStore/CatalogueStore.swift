@@ -59,6 +59,15 @@ public final class CatalogueStore: Sendable {
     }
   }
 
+  /// Makes sure that this node still leads its cluster, before a request is answered from memory.
+  public func passBarrier() async throws(StoreError) {
+    switch location {
+    case .mysql: return
+    case .log(let domain), .captured(let domain, _):
+      do { try await domain.passBarrier() } catch { throw .unavailable(error) }
+    }
+  }
+
   /// Executes a command. On return its changes are durable, and its user's queries see them.
   public func submit(_ command: BangumiCommand, on loop: EventLoop) async throws(StoreError) -> BangumiReply {
     switch location {

@@ -92,7 +92,8 @@ import Testing
       $0.hasPrefix("| `")
     }
     let rows = Combination.table.map { row in
-      let cells = LogPlace.allCases.map { place in row.refusals[place].map { "no: \($0)" } ?? "yes" }
+      let refusals = LogPlace.allCases.map { row.refusals[$0] } + [row.refusalInCluster]
+      let cells = refusals.map { $0.map { "no: \($0)" } ?? "yes" }
       return "| `\(row.key)` | \(cells.joined(separator: " | ")) |"
     }
     #expect(documented.map(String.init) == rows)

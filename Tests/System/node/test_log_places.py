@@ -29,7 +29,7 @@ from ..kafka.broker import Broker
 
 EXAMPLES = ROOT / "docs/examples"
 TOKEN = "a-token-for-this-test"
-PLACES = ("own", "follower", "kafka")
+PLACES = ("own", "follower", "kafka", "cluster")
 NOBODY = "127.0.0.1:1"
 
 
@@ -250,7 +250,8 @@ def check_topics(cell):
     assert "orders" in command(node, "log", "topic", "list")
 
 
-# For each row: its check, and settings that ask for it.
+# For each row: its check, and settings that ask for it. PostgreSQL needs no check, since all others run with it.
+POSTGRES = {"projections.store": "postgres", "projections.postgres.connection": f"postgres://{NOBODY}/none"}
 SYNC = {"sync.http.listen": "127.0.0.1:0", "sync.trial_accounts": True}
 ROWS = {
     "cluster": (check_cluster, {}),
@@ -266,12 +267,13 @@ ROWS = {
     "grpc.listen": (check_grpc_port, {"grpc.listen": "127.0.0.1:0"}),
     "bridges": (check_bridges, {"bridges": {"orders": {"direction": "in", "brokers": [NOBODY], "topics": ["orders"]}}}),
     "topics": (check_topics, {"topics": {"orders": {}}}),
+    "projections.store: postgres": (None, POSTGRES),
 }
 
 
 def working_cells():
     for (key, place), reason in table().items():
-        for store in () if reason else ("sqlite", "postgres"):
+        for store in () if reason or place == "cluster" or not ROWS[key][0] else ("sqlite", "postgres"):
             is_cheap = place != "kafka" and store == "sqlite" and key not in ("canal", "bangumi.mysql.address")
             is_sample = key == "sync.http.listen" and (place, store) in [("kafka", "sqlite"), ("follower", "postgres")]
             yield pytest.param(key, place, store, marks=[] if is_cheap or is_sample else [pytest.mark.long])
@@ -287,10 +289,10 @@ def test_cell_works(folder, key, place, store):
         ROWS[key][0](Cell(folder, place, store, stack))
 
 
-@pytest.mark.parametrize(("key", "place"), [cell for cell, reason in table().items() if reason])
+@pytest.mark.parametrize(("key", "place"), [cell for cell, reason in table().items() if reason and cell[1] != "cluster"])
 def test_cell_is_refused_with_its_reason(folder, key, place):
     setting = {"follower": "follow.node", "kafka": "event_log.engine: kafka"}[place]
-    for store in ({}, {"projections.store": "postgres", "projections.postgres.connection": f"postgres://{NOBODY}/none"}):
+    for store in ({}, POSTGRES):
         node = Node(folder, settings_of(place, NOBODY) | store | ROWS[key][1])
         assert f"{key} cannot be set with {setting}: {table()[key, place]}" in node.launch().process.finish(BAD_CONFIGURATION)
         assert not (node.data / "log").exists()

@@ -51,6 +51,7 @@ struct CatalogueRequest: CallContext, Sendable {
     guard let details = backend.cache?.details, !backend.store.readsFromServer(viewer.id) else {
       return try await read(body)
     }
+    try await backend.store.passBarrier()
     let key = DetailCache.Key(kind: kind, id: id, allowsNSFW: allowsNSFW)
     return try await details.response(for: key) { try await read(body) }
   }

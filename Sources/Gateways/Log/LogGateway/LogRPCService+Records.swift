@@ -16,7 +16,7 @@ extension LogRPCService {
   public func append(
     _ request: Varve_Log_V1_AppendRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_AppendResponse {
-    let (log, rights) = try authorize(call, .append, on: .topic(request.topic))
+    let (log, rights) = try await authorize(call, .append, on: .topic(request.topic))
     return try await append(request, to: log, rights)
   }
 
@@ -24,7 +24,7 @@ extension LogRPCService {
     _ requests: GRPCRequestStream<Varve_Log_V1_AppendRequest>,
     _ responses: GRPCResponseWriter<Varve_Log_V1_AppendResponse>, _ call: GRPCCall
   ) async throws(GRPCStatus) {
-    let (log, rights) = try authorize(call, .append, on: .cluster)
+    let (log, rights) = try await authorize(call, .append, on: .cluster)
     for try await request in requests {
       try rights.check(.append, on: .topic(request.topic))
       try await responses.send(try await append(request, to: log, rights))
@@ -141,7 +141,7 @@ extension LogRPCService {
   public func findOffset(
     _ request: Varve_Log_V1_FindOffsetRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_FindOffsetResponse {
-    let log = try authorize(call, .read, on: .topic(request.topic)).log
+    let log = try await authorize(call, .read, on: .topic(request.topic)).log
     var response = Varve_Log_V1_FindOffsetResponse()
     response.offset = try await mapError { () throws(LogError) in
       let id = try Self.partition(request.topic, request.partition)
@@ -153,7 +153,7 @@ extension LogRPCService {
   private func partition(
     _ request: Varve_Log_V1_ReadRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> (Partition, LogAccess.Rights) {
-    let (log, rights) = try authorize(call, .read, on: .topic(request.topic))
+    let (log, rights) = try await authorize(call, .read, on: .topic(request.topic))
     let partition = try await mapError { () throws(LogError) in
       try log.partition(try Self.partition(request.topic, request.partition))
     }

@@ -39,10 +39,14 @@ public struct LogRPCService: Sendable {
   /// that find their resources in the log or in a stream begin with the cluster, and then check each of them.
   func authorize(
     _ call: GRPCCall, _ operation: LogOperation, on resource: LogResource
-  ) throws(GRPCStatus) -> (log: EventLog, rights: LogAccess.Rights) {
+  ) async throws(GRPCStatus) -> (log: EventLog, rights: LogAccess.Rights) {
     let rights = try configuration.access.rights(of: call)
     try rights.check(operation, on: resource)
     guard let log = source() else { throw GRPCStatus(.unavailable, "the log is not open") }
+    // An append shows by its commit that this node still leads its cluster.
+    if operation != .append {
+      do { try await log.passBarrier() } catch { throw GRPCStatus(error) }
+    }
     return (log, rights)
   }
 }
@@ -53,7 +57,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func topics(
     _ request: Varve_Log_V1_TopicsRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_TopicsResponse {
-    let (log, rights) = try authorize(call, .describe, on: .cluster)
+    let (log, rights) = try await authorize(call, .describe, on: .cluster)
     var response = Varve_Log_V1_TopicsResponse()
     response.defaults = log.topicDefaults.event
     if request.topic.isEmpty {
@@ -69,7 +73,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func createTopic(
     _ request: Varve_Log_V1_CreateTopicRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_CreateTopicResponse {
-    let log = try authorize(call, .manage, on: .topic(request.name)).log
+    let log = try await authorize(call, .manage, on: .topic(request.name)).log
     var response = Varve_Log_V1_CreateTopicResponse()
     response.topic = try await mapError { () throws(LogError) in
       let name = try TopicName(request.name)
@@ -86,7 +90,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func alterTopic(
     _ request: Varve_Log_V1_AlterTopicRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_AlterTopicResponse {
-    let log = try authorize(call, .manage, on: .topic(request.name)).log
+    let log = try await authorize(call, .manage, on: .topic(request.name)).log
     let name = try await mapError { () throws(LogError) in try TopicName(request.name) }
     let newSettings = try await mapError { () throws(LogError) in try Self.settings(request.settings, name) }
     let expected = request.hasPrevious ? request.previous : nil
@@ -114,7 +118,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func deleteTopic(
     _ request: Varve_Log_V1_DeleteTopicRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_DeleteTopicResponse {
-    let log = try authorize(call, .manage, on: .topic(request.name)).log
+    let log = try await authorize(call, .manage, on: .topic(request.name)).log
     try await mapError { () throws(LogError) in try await log.deleteTopic(try TopicName(request.name)) }
     return Varve_Log_V1_DeleteTopicResponse()
   }
@@ -156,7 +160,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func positions(
     _ request: Varve_Log_V1_PositionsRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_PositionsResponse {
-    let (log, rights) = try authorize(call, .describe, on: .cluster)
+    let (log, rights) = try await authorize(call, .describe, on: .cluster)
     try checkLengths(of: request.consumer)
     var response = Varve_Log_V1_PositionsResponse()
     let positions = log.consumers.filter { request.consumer.isEmpty || $0.name.text == request.consumer }
@@ -178,7 +182,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
     _ request: Varve_Log_V1_CommitPositionRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_CommitPositionResponse {
     let resource = LogResource.position(consumer: request.consumer, topic: request.topic)
-    let (log, rights) = try authorize(call, .append, on: resource)
+    let (log, rights) = try await authorize(call, .append, on: resource)
     let kind: ConsumerKind
     switch request.kind {
     case .consumer: kind = .consumer
@@ -199,7 +203,7 @@ extension LogRPCService: Varve_Log_V1_LogServiceProvider {
   public func removePosition(
     _ request: Varve_Log_V1_RemovePositionRequest, _ call: GRPCCall
   ) async throws(GRPCStatus) -> Varve_Log_V1_RemovePositionResponse {
-    let (log, rights) = try authorize(call, .append, on: .cluster)
+    let (log, rights) = try await authorize(call, .append, on: .cluster)
     try checkLengths(of: request.consumer, request.topic)
     if request.hasPartition && request.topic.isEmpty {
       throw GRPCStatus(.invalidArgument, "a partition requires a topic")

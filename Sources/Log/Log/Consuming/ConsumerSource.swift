@@ -115,6 +115,8 @@ public struct TopicSource: ConsumerSource {
       func pass(_ batch: ConsumerBatch<ConsumedRecord>) async throws {
         var batch = batch
         batch.obstacle = obstacle
+        // The consumer of a cluster's next leader may be at work on the same records.
+        if !batch.elements.isEmpty { try await log.passBarrier() }
         try await send(batch)
       }
       var isIdle = true

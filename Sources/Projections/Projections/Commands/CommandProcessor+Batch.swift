@@ -126,8 +126,8 @@ extension CommandProcessor {
           if commands.count > 1 { return await resolveHalves(of: commands) }
           refuse(commands, error)
           return nil
-        case .log(.notAllowed):
-          // The other node has appended nothing, and its events can still be followed.
+        case .log(.notAllowed), .log(.notLeader):
+          // Nothing was appended, and the events of the other node can still be followed.
           refuse(commands, error)
           return nil
         default: break
@@ -163,6 +163,8 @@ extension CommandProcessor {
       // A log that failed to sync may still hold the events after a restart. For a remote log, only the
       // response may be lost.
       case .log(.stopped), .log(.remote): false
+      // The other nodes of a cluster may commit what this one has stopped waiting for.
+      case .log(.closed): replicated == nil
       default: true
       }
     refuse(commands, error, isCertain: isCertain)
@@ -221,7 +223,10 @@ extension CommandProcessor {
         ["projection": .string(domain.name.text), "cause": .error(error)])
       return await recoverTables(through: decided.next)
     }
-    if decided.records.isEmpty { return nil }
+    if decided.records.isEmpty {
+      if let replicated { try await confirm(decided, in: replicated) }
+      return nil
+    }
     precondition(decided.isAppended, "tables are committed only with events that are in the log")
     metrics.batchCommands.observe(UInt64(commands.count))
     if let batch {
@@ -232,6 +237,21 @@ extension CommandProcessor {
         reached: decided.next, time: decided.newestTime, keepsSubscription: partition.isShared)
     }
     return nil
+  }
+
+  /// An append proves that its batch was decided on all events of the cluster. A batch without events needs the barrier for that,
+  /// because another node may lead by now, and a new leader's tables may lack the last events of the former one.
+  private func confirm(_ batch: DecidedBatch, in log: EventLog) async throws(EngineError) {
+    let end: LogOffset
+    do throws(LogError) {
+      try await log.passBarrier()
+      end = try log.partition(partition.id).extent().end
+    } catch {
+      throw .log(error)
+    }
+    if end.value > batch.next {
+      throw .log(.conflict(partition.id, expectedNext: LogOffset(batch.next), next: end))
+    }
   }
 
   /// Applies a durable batch whose database transaction failed.

@@ -71,6 +71,8 @@ final class CommandProcessor<Decider: Domain>: Sendable {
   let follower: ThreadConfined<PartitionFollower<Decider>>
   /// The local partition if batches may overlap; nil if each batch is synced before the next is decided.
   let overlapping: LocalPartitionAppender?
+  /// The log, if it is part of a cluster.
+  let replicated: EventLog?
   /// Used on the store's event loop only.
   let pendingAppends = ThreadConfined(PendingAppends())
 
@@ -79,14 +81,15 @@ final class CommandProcessor<Decider: Domain>: Sendable {
 
   init(
     _ domain: Decider, of partition: any PartitionAppender, following follower: PartitionFollower<Decider>,
-    damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, time: any TimeSource,
-    random: any RandomSource, logger: Logger, metrics: ProjectionCounts
+    damage: LockedValue<EngineError?>, limits: Limits, overlaps: Bool, replicated: EventLog? = nil,
+    time: any TimeSource, random: any RandomSource, logger: Logger, metrics: ProjectionCounts
   ) {
     precondition(!overlaps || !partition.isShared, "another writer could take the offsets of unsynced events")
     self.damage = damage
     self.domain = domain
     self.partition = partition
     self.limits = limits
+    self.replicated = replicated
     self.time = time
     self.random = random
     self.logger = logger
@@ -106,6 +109,7 @@ final class CommandProcessor<Decider: Domain>: Sendable {
       throw .badIdentifier(bytes: id.count, maximum: Self.identifierBytesMaximum)
     }
     if let damage = damage.withLock({ $0 }) { throw .unavailable(damage, isCertain: true) }
+    if replicated?.acceptsAppends == false { throw .unavailable(.log(.notLeader), isCertain: true) }
     let key = domain.key(of: command)
     let answer: CommandResult = await suspend { waiter in
       let pending = Pending(command, id: id, key: key, since: time.monotonic, waiter: waiter)

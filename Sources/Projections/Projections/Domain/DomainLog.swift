@@ -45,12 +45,17 @@ extension DomainLog {
   public func checkConnection(to partition: PartitionID) async throws(LogError) {}
   public func disconnect() async {}
 
-  /// Creates the topic of a projection, or checks and upgrades the existing one. The engine calls it when it opens a projection.
+  /// The log itself if it is one of the copies in a cluster. Its events may then come from another node, and are all committed.
+  var replicated: EventLog? { segments?.replica == nil ? nil : segments }
+
+  /// Creates the topic of a projection, or checks and upgrades the existing one. The engine calls it when it opens a projection. In
+  /// a cluster it does nothing until the node leads.
   ///
   /// - Parameter models: the storage of the projection's tables, if there may be any.
   public func prepareTopic(of projection: some Projection, in models: (any ReadModels)? = nil)
     async throws(EngineError)
   {
+    if replicated?.acceptsAppends == false { return }
     let (topic, needed) = (projection.topic, projection.topicSettings)
     let current: TopicSettings?
     do { current = try await settings(of: topic) } catch { throw .log(error) }

@@ -15,6 +15,8 @@ final class ActiveReadModel: Sendable {
   let loop: EventLoop
   let skips: SkippedEvents
   let gaps: GapRule
+  /// The log, if it is part of a cluster.
+  let replicated: EventLog?
   /// The id of the projection's topic; nil if its log has none.
   let topicID: UUID?
   /// The ends of the log when the tables were opened.
@@ -30,8 +32,9 @@ final class ActiveReadModel: Sendable {
 
   init(
     _ storage: Storage, positions: [PartitionID: Int64], initialEnds: [PartitionID: LogOffset],
-    topicID: UUID?, skips: SkippedEvents, gaps: GapRule, time: any TimeSource
+    topicID: UUID?, skips: SkippedEvents, gaps: GapRule, replicated: EventLog? = nil, time: any TimeSource
   ) {
+    self.replicated = replicated
     self.initialEnds = initialEnds
     self.topicID = topicID
     current = LockedValue(storage)
@@ -108,6 +111,7 @@ final class ActiveReadModel: Sendable {
     acceptsOutdated: Bool = false,
     _ body: @escaping @Sendable (TableReader) async throws(DatabaseError) -> Output
   ) async throws(QueryError) -> Output {
+    if replicated != nil { try await passBarrier() }
     if let position {
       guard let notifier = notifiers[position.partition] else { throw .foreignPosition(position) }
       if !acceptsOutdated, notifier.causeOfMissing?.hidesEvents == true { try requireCurrent() }
@@ -134,6 +138,13 @@ final class ActiveReadModel: Sendable {
       if Task.isCancelled { throw .database(.cancelled) }
       throw .tooEarly(missing, reached: LogOffset(notifier(missing.partition).next))
     }
+  }
+
+  /// Makes sure that no other node has taken over from this leader. A follower serves no clients: its tables are read by
+  /// operators and by the node itself, who get them as they are, also while there is no leader.
+  func passBarrier() async throws(QueryError) {
+    guard let replicated, replicated.acceptsAppends else { return }
+    do { try await replicated.passBarrier() } catch { throw .outdated(partitions[0], cause: .log(error)) }
   }
 
   /// Tables that lack acknowledged events would hide a client's own write, or grant a right that was revoked.

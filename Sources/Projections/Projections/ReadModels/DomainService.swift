@@ -139,6 +139,9 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
       atLeast: position, timeout: timeout, isBrief: isBrief, acceptsOutdated: acceptsOutdated, body)
   }
 
+  /// Makes sure that this node still leads its cluster, for callers that answer from memory. `read` does this itself.
+  public func passBarrier() async throws(QueryError) { try await tables.passBarrier() }
+
   /// Returns the changes of the read model from `position` on.
   public func changes(from position: ConsistencyToken) throws(QueryError) -> ChangeFeed<Decider> {
     ChangeFeed(domain, try events(from: position))

@@ -57,7 +57,7 @@ public final class ProjectionEngine: Sendable {
   }
 
   /// Opens a domain, and creates its topic if that is missing. On return its tables have caught up with the log, and it accepts
-  /// commands.
+  /// commands. On a follower in a cluster the topic must exist, and commands are refused until the node leads.
   ///
   /// - Parameter isShared: true if other processes append events of the domain to this node's log.
   public func open<Decider: Domain>(
@@ -65,6 +65,8 @@ public final class ProjectionEngine: Sendable {
   ) async throws(EngineError) -> DomainService<Decider> {
     try await log.prepareTopic(of: domain, in: readModels)
     let appenders: [any PartitionAppender]
+    // To the tables of a follower, the leader is one more process that appends.
+    let isShared = isShared || log.replicated != nil
     do { appenders = try await log.appenders(of: domain.topic, isShared: isShared) } catch {
       throw .log(error)
     }
@@ -166,7 +168,8 @@ public final class ProjectionEngine: Sendable {
     let overlaps = !partition.isShared && !tables.store.isShared && tables.partitions.count == 1
     return CommandProcessor(
       domain, of: partition, following: follower, damage: tables.damage, limits: limits, overlaps: overlaps,
-      time: time, random: random, logger: logger, metrics: metrics.counts(of: domain.name))
+      replicated: tables.replicated, time: time, random: random, logger: logger,
+      metrics: metrics.counts(of: domain.name))
   }
 
   /// Opens the current generation of a projection's tables, or creates the first. Tables are rebuilt if they are
@@ -247,7 +250,7 @@ public final class ProjectionEngine: Sendable {
       return ActiveReadModel(
         ActiveReadModel.Storage(generation: generation, store: store), positions: positions,
         initialEnds: try await source.ends(of: check.partitions), topicID: check.topicID, skips: skips,
-        gaps: check.gapRule, time: time)
+        gaps: check.gapRule, replicated: log.replicated, time: time)
     } catch let failure {
       // The original error is more relevant.
       do {
@@ -332,11 +335,12 @@ public final class ProjectionEngine: Sendable {
   /// Switches projections to the current generations after a rebuild, by this process or another. Generations
   /// of another projection version are ignored. If a swap fails, the projection keeps its tables. Tables that are
   /// damaged, or contain events that the log failed to sync, are rebuilt first. Call it about every second: it also
-  /// records the applied ranges.
+  /// records the applied ranges, and in a cluster reads the decisions that an operator has made on another node.
   ///
   /// Throws if the current generations cannot be determined.
   public func adoptCurrentTables() async throws(EngineError) {
     for service in running.withLock({ $0 }) {
+      if log.replicated != nil { try await adoptDecisions(for: service) }
       let inUse = service.tables.storage.generation
       let current = try await currentGeneration(of: service)
       // Tables that are about to be replaced may contain events that an operator has given up.
@@ -363,6 +367,15 @@ public final class ProjectionEngine: Sendable {
           "switching to rebuilt read model failed",
           ["tables": .string(current.description), "cause": .error(error)])
       }
+    }
+  }
+
+  private func adoptDecisions(for service: any RunningProjection) async throws(EngineError) {
+    guard service.lastErrors.values.contains(where: { if case .stopped = $0 { true } else { false } }) else {
+      return
+    }
+    for decision in try await OperatorDecision.all(in: log.events) where decision.projection == service.name {
+      service.tables.skips.add(decision.partition, decision.offset.value)
     }
   }
 

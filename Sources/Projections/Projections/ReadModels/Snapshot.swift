@@ -176,8 +176,8 @@ extension ProjectionEngine {
 
   /// Makes what domains appended without waiting for a sync durable.
   func syncLog(_ partitions: some Sequence<PartitionID>) async throws(EngineError) {
-    // A log in another place has only durable events.
-    guard let log = log.segments else { return }
+    // A log in another place has only durable events, and so has one in a cluster.
+    guard log.replicated == nil, let log = log.segments else { return }
     do {
       for id in partitions {
         guard let topic = log.topics.first(where: { $0.name == id.topic }) else { continue }

@@ -19,7 +19,8 @@ public struct DirectoryEventSource: EventSource {
   }
 
   public func sync(_ partition: PartitionID) async throws(LogError) {
-    try await writer?.partition(partition).sync()
+    // In a cluster, tables have committed events only.
+    if writer?.replica == nil { try await writer?.partition(partition).sync() }
   }
 
   public func extent(of partition: PartitionID) async throws(LogError) -> OffsetRange {

@@ -248,6 +248,7 @@ extension CatalogueRequest {
       }
     }
     guard let lists = backend.cache?.lists else { return try await read(page.offset, page.limit, total: nil) }
+    try await backend.store.passBarrier()
     let head = try await lists.part(query(0, Self.headMaximum)) {
       try await read(0, Self.headMaximum, total: nil)
     }

@@ -1,0 +1,80 @@
+import CommandLine
+import Core
+import LogReplication
+import Observability
+import Runtime
+
+extension Features {
+  /// Nil outside a cluster, in a command, and before the replication has started.
+  var clusterStatus: ReplicationStatus? {
+    guard isInCluster, isServing, let replication = started(ReplicationFeature.self) else { return nil }
+    return replication?.replicator.status
+  }
+
+  /// True if this process may append to its log. Outside a cluster it always may.
+  var isLeading: Bool { !isInCluster || clusterStatus?.role == .leader }
+
+  /// The refusal of a change on a node that does not lead.
+  var notLeader: CommandFailure {
+    guard isServing else { return .stoppedNodeOfCluster }
+    guard let status = clusterStatus,
+      let leader = status.activeLeader.flatMap({ status.leadership.roster[$0] })
+    else {
+      return CommandFailure(
+        .unavailable, "only the leader of the cluster makes changes, and this node knows of none",
+        hint: clusterStatus?.obstacle, reason: CommandFailure.notLeaderReason)
+    }
+    return CommandFailure(
+      .unavailable, "this node is not the leader of its cluster",
+      hint: "run the command on \(leader.name), at \(leader.address.host)",
+      reason: CommandFailure.notLeaderReason)
+  }
+}
+
+extension CommandFailure {
+  static let notLeaderReason = "not_leader"
+
+  static var stoppedNodeOfCluster: CommandFailure {
+    CommandFailure(
+      .unavailable, "this node is part of a cluster, whose log only the running leader can change",
+      hint: "`varve cluster status` on a running node shows the leader", reason: notLeaderReason)
+  }
+}
+
+/// Wakes the features on standby when the node's role in its cluster changes, and reports whether clients can be served here.
+struct LeaderFeature: Feature {
+  static let name = "leader"
+  static let loggingModule = "replication"
+  /// A failover is shorter, so load balancers keep the nodes during one.
+  private static let patience = Duration.seconds(10)
+  private static let checkInterval = Duration.milliseconds(100)
+
+  func start(_ scope: FeatureScope) async throws {
+    guard let replicator = try await scope.need(ReplicationFeature.self)?.replicator else { return }
+    let (features, time) = (scope.features, scope.time)
+    scope.health.state = .notReady(reason: "waiting for a leader")
+    scope.run { for await _ in replicator.statuses { features.wakeWaiting() } }
+    scope.run {
+      var lastServed: MonotonicInstant?
+      while !scope.isStopping {
+        let now = time.monotonic
+        if let obstacle = Self.obstacle(replicator.status, features) {
+          if lastServed.map({ now.since($0) >= Self.patience }) ?? true {
+            scope.health.state = .notReady(reason: obstacle)
+          }
+        } else {
+          (lastServed, scope.health.state) = (now, .ready)
+        }
+        try await time.sleep(for: Self.checkInterval)
+      }
+    }
+  }
+
+  private static func obstacle(_ status: ReplicationStatus, _ features: Features) -> String? {
+    switch status.role {
+    case .witness: status.obstacle
+    case .leader: features.firstOnStandby.map { "starting \($0)" }
+    case .follower, .elected: status.activeLeader == nil ? status.obstacle ?? "waiting for a leader" : nil
+    }
+  }
+}
