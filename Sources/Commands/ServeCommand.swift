@@ -1,6 +1,7 @@
 import CommandLine
 import Configuration
 import Disk
+import Glibc
 import Node
 import Observability
 import Runtime
@@ -60,6 +61,7 @@ struct NodeRun {
     // `run` blocks the main thread, which receives the signals.
     let end = try node.run()
     try data.release()
+    if end == .stopped { features.context.provided(ProcessRestart.self).first?.finishTransfer() }
     node.exit(with: end)
   }
 
@@ -82,6 +84,11 @@ struct NodeRun {
   }
 
   private func openDataDirectory(_ configuration: NodeConfiguration) throws -> DataDirectory {
+    // A node of a cluster restarts by itself, and a command may take the lock in that moment.
+    for _ in 0..<(configuration.isInCluster ? 100 : 0) {
+      if let data = try? DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime()) { return data }
+      usleep(20_000)
+    }
     do {
       return try DataDirectory(LocalFileSystem(), at: FilePath(configuration.data), time: SystemTime())
     } catch .locked(let path, let holder) {

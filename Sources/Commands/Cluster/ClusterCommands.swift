@@ -6,10 +6,14 @@ import Node
 /// The commands under `varve cluster`.
 enum ClusterCommands {
   static let node = CommandNode.group(
-    "cluster", "Manage the cluster: nodes, disks and storage policies.",
-    purpose: "Every change is an event in the topic `cluster` of the event log.",
+    "cluster", "Manage the cluster: replication, nodes, disks and storage policies.",
+    purpose: """
+      `init --advertise`, `token` and `join` make a cluster whose nodes all have the event log. Nodes, disks and \
+      policies are events in the topic `cluster` of that log.
+      """,
     [
-      .command(ClusterInitCommand.self), .command(ClusterStatusCommand.self),
+      .command(ClusterInitCommand.self), .command(ClusterTokenCommand.self), .command(ClusterJoinCommand.self),
+      .command(ClusterStatusCommand.self), .command(ClusterTransferCommand.self), .command(ClusterRecoverCommand.self),
       .group(
         "node", "Add, list, update, drain and remove nodes.",
         [
@@ -35,10 +39,13 @@ struct ClusterInitCommand: DataCommand {
     "init", "Create the cluster.",
     purpose: """
       Creates the data directory and its log if they are missing. The given storage policy applies to all \
-      paths without their own; its defaults are files.data_chunks, files.parity_chunks and files.stripe.
+      paths without their own; its defaults are files.data_chunks, files.parity_chunks and files.stripe. With \
+      --advertise the node, which must be stopped, becomes the first of a cluster that replicates its log. It \
+      keeps its data, needs etcd from then on, and cannot have files.disks.
       """,
     examples: [
       CommandExample("varve cluster init lake --data ./data", "4+2 shards and stripes of 1 MiB."),
+      CommandExample("varve cluster init lake --advertise 10.0.0.1 --name alpha", "Let other nodes join."),
       CommandExample(
         "varve cluster init lake --data-chunks 8 --parity-chunks 4 --stripe '4 MiB'",
         "Survives the loss of any 4 shards."),
@@ -47,19 +54,25 @@ struct ClusterInitCommand: DataCommand {
 
   var options = ReportOptions()
   var policy = CodingOptions()
+  var advertised: String?
+  var nodeName: String?
   var name = ""
 
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
     arguments.group(\.options)
     arguments.group(\.policy)
+    arguments.option("advertise", \.advertised, .advertised, ClusterJoinCommand.advertiseMeaning)
+    arguments.option("name", \.nodeName, .clusterName, ClusterJoinCommand.nameMeaning)
+    arguments.rule("--name needs --advertise") { $0.nodeName == nil || $0.advertised != nil }
     arguments.argument(
       "NAME", \.name, .string(bytes: 1...ClusterLimits.nameBytesMaximum), "Name of the cluster.")
   }
 
   func execute(_ console: Console) async throws {
-    let request = ClusterAPI.Creation(
+    var request = ClusterAPI.Creation(
       name: name, dataShards: policy.dataShards, parityShards: policy.parityShards,
       stripeBytes: policy.stripe?.bytes)
+    (request.advertise, request.nodeName) = (advertised, nodeName)
     try await options.report(ClusterOperations.create, request, console) {
       $0.text("cluster \(name) created: \($0.cluster ?? "")")
     }
@@ -68,9 +81,10 @@ struct ClusterInitCommand: DataCommand {
 
 struct ClusterStatusCommand: DataCommand {
   static let about = CommandDescription(
-    "status", "Show a summary of the cluster: nodes, disks, capacity.",
+    "status", "Show a summary of the cluster.",
     purpose: """
-      The writable capacity is that of online disks on active nodes, without \
+      A node that replicates its log shows the leader, the nodes in sync and etcd's members, and exits with 69 \
+      if there is no leader. Any other shows nodes, disks and capacity. The writable capacity is that of online disks on active nodes, without \
       their reserved space; the second figure is what remains for file contents under the policy of /.
       """,
     examples: [
@@ -84,6 +98,16 @@ struct ClusterStatusCommand: DataCommand {
   static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
 
   func execute(_ console: Console) async throws {
-    try await options.report(ClusterOperations.status, Nothing(), console, text: \.text)
+    func print(_ value: some Encodable, _ text: String) throws {
+      if options.isJSON { try console.printJSON(value) } else { try console.print(text) }
+    }
+    try await options.node.with(console) { session in
+      guard let status = try await session.call(ReplicationOperations.status, Nothing()).replication else {
+        let summary = try await session.call(ClusterOperations.status, Nothing())
+        return try print(summary, summary.text)
+      }
+      try print(status, status.text)
+      if let obstacle = status.obstacle { throw CommandFailure(.unavailable, "there is no leader: \(obstacle)") }
+    }
   }
 }

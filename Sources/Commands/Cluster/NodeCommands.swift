@@ -7,7 +7,7 @@ struct NodeJoinCommand: DataCommand {
   static let about = CommandDescription(
     "join", "Add a node to the cluster.",
     purpose: """
-      Without --id the node gets a new id. Repeating the command with the same id and description has no \
+      It only records the node; `varve cluster join` adds one that replicates the log. Without --id the node gets a new id. Repeating the command with the same id and description has no \
       effect; the id of a removed node cannot be used again.
       """,
     examples: [
@@ -201,7 +201,8 @@ struct NodeRemoveCommand: DataCommand {
     "remove", "Remove a node from the cluster.",
     purpose: """
       Its disks are retired, and its id is never used again. A node that was not drained needs --force; the \
-      last node cannot be removed, nor the one whose disks hold the file system.
+      last node cannot be removed, nor the one whose disks hold the file system. A node that replicates the log \
+      needs no draining; it is refused if it leads, or if too few others are in sync.
       """,
     examples: [
       CommandExample("varve cluster node remove alpha", "Remove a drained node."),

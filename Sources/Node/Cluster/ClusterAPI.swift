@@ -10,6 +10,9 @@ package enum ClusterAPI {
     package var dataShards: Int?
     package var parityShards: Int?
     package var stripeBytes: Int?
+    /// With an address, the stopped node becomes the first of a cluster that replicates its log.
+    package var advertise: String?
+    package var nodeName: String?
 
     package init(name: String, dataShards: Int? = nil, parityShards: Int? = nil, stripeBytes: Int? = nil) {
       (self.name, self.dataShards, self.parityShards) = (name, dataShards, parityShards)
@@ -178,6 +181,10 @@ package enum ClusterAPI {
     package let cluster, node: String?
     package let disks: [String]
     package let policy: String?
+
+    init(cluster: String? = nil) {
+      (changed, self.cluster, node, disks, policy) = (true, cluster, nil, [], nil)
+    }
 
     init(_ reply: ClusterDomain.Reply) {
       changed = !reply.unchanged

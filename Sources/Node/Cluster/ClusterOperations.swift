@@ -2,11 +2,13 @@ package import AdminGateway
 import Chunks
 import Cluster
 import CommandLine
+import Core
 import Database
 import Disk
 import FileService
 import HTTP
 import Log
+import LogReplication
 import Projections
 
 /// The operations on the nodes, disks and storage policies of the cluster.
@@ -21,13 +23,20 @@ package enum ClusterOperations {
     "cluster init", .post, "/cluster", right: .manage, "Create the cluster.",
     example: ClusterAPI.Creation(name: "lake"),
     subject: ["name"]
-  ) { request, call in
+  ) { request, call -> ClusterAPI.Change in
     let files = call.node.configuration.files
     let policy = ErasureCoding(
       dataShards: request.dataShards ?? files.dataChunks,
       parityShards: request.parityShards ?? files.parityChunks,
       stripeBytes: request.stripeBytes ?? files.stripeBytes)
-    return try await call.submit(.create(name: request.name, policy: policy), mayCreate: true)
+    guard let advertised = request.advertise else {
+      return try await call.submit(.create(name: request.name, policy: policy), mayCreate: true)
+    }
+    try call.node.requireStopped()
+    let (id, roster) = try await ClusterFounding(call.node.configuration, on: call.node.loop).found(
+      request.name, policy: policy, advertised: advertised, nodeName: request.nodeName)
+    if roster.name != request.name { call.warn("the cluster keeps its name \(roster.name)") }
+    return ClusterAPI.Change(cluster: id.description)
   }
 
   package static let status = NodeOperation(
@@ -99,7 +108,14 @@ package enum ClusterOperations {
   package static let removeNode = NodeOperation(
     "cluster node remove", .delete, "/nodes/{node}", right: .manage, "Remove a node from the cluster.",
     example: ClusterAPI.Removal(node: "beta", reason: "sold")
-  ) { request, call in
+  ) { request, call -> ClusterAPI.Change in
+    if call.node.configuration.isInCluster {
+      let control = try await call.clusterControl()
+      if try control.replicator.status.leadership.roster.nodes.contains(where: { $0.name == request.node }) {
+        try await control.askLeader(.remove(request.node))
+        return ClusterAPI.Change()
+      }
+    }
     let id = try await call.target(request.node).id
     let disks = try await call.query { queries throws(DatabaseError) in try await queries.disks(of: id) }
     // Draining a node moves no chunks, and the file system's disks are on the machine with the log.

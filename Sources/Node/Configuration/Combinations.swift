@@ -72,8 +72,8 @@ package struct Combination: Sendable {
     isSet = { feature?.isEnabled(in: $0) != false && condition($0) }
   }
 
-  fileprivate func conflict(in configuration: NodeConfiguration) -> String? {
-    if let refusalInCluster, isSet(configuration), configuration.isInCluster {
+  fileprivate func conflict(in configuration: NodeConfiguration, inCluster: Bool) -> String? {
+    if let refusalInCluster, isSet(configuration), inCluster {
       return "\(key) cannot be set in a cluster: \(refusalInCluster)"
     }
     guard let reason = refusals[configuration.logPlace], isSet(configuration) else { return nil }
@@ -92,13 +92,16 @@ extension LogPlace {
 
 extension NodeConfiguration {
   /// Throws if features are on that do not work with the place of the log, and names each with its reason.
-  package func checkCombinations() throws {
-    if logPlace != .ownLog && isInCluster {
+  ///
+  /// - Parameter inCluster: true for a node that is about to become part of a cluster.
+  package func checkCombinations(inCluster: Bool = false) throws {
+    let inCluster = inCluster || isInCluster
+    if logPlace != .ownLog && inCluster {
       throw CommandFailure(
         .configuration,
         "\(logPlace.setting) cannot be set in a cluster: the events are in the log that its nodes replicate")
     }
-    var conflicts = Combination.table.compactMap { $0.conflict(in: self) }
+    var conflicts = Combination.table.compactMap { $0.conflict(in: self, inCluster: inCluster) }
     if logPlace == .kafka && follow.node != nil {
       conflicts.insert(
         "follow.node cannot be set with \(logPlace.setting): the events can be in one place only", at: 0)

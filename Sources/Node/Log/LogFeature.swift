@@ -14,6 +14,7 @@ package struct LogFeature: NodeFeature {
   private let topics: [TopicName: TopicChange]
   private let reserved: ReservedNames
   private let scrub: LogScrubConfiguration
+  private let cluster: ClusterDirectory?
 
   package init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = EventLog.Configuration(path: try node.logDirectories.log)
@@ -23,10 +24,21 @@ package struct LogFeature: NodeFeature {
     configuration.openFilesMaximum = context.loops.descriptors.log
     configuration.topicDefaults = try node.defaultTopicSettings()
     (topics, reserved, scrub) = (node.topics, node.reservedNames, node.eventLog.scrub)
+    cluster = node.isInCluster ? ClusterDirectory(in: node.dataPath) : nil
   }
 
   package func start(_ scope: FeatureScope) async throws -> EventLog {
     let logger = scope.logger
+    var configuration = configuration
+    if let cluster {
+      guard scope.isServing else {
+        throw CommandFailure(
+          .unavailable, "the log belongs to a cluster, so only a running node can change it",
+          hint: "start the node, or run the command on the leader")
+      }
+      try await scope.loops.pool.perform { try cluster.prepareLog(logger: logger) }
+      configuration.isReplicated = true
+    }
     let log = try await EventLog.open(
       configuration, files: LocalFileSystem(), pool: scope.loops.pool, time: scope.time, logger: logger,
       registry: scope.metrics)

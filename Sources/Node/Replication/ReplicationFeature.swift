@@ -1,30 +1,121 @@
+import CommandLine
+import Core
 package import Crypto
+import Disk
+import Etcd
+import LibP2P
 import Log
 package import LogReplication
+import Observability
+package import Runtime
 
-/// The node's part in a cluster.
+/// The node's part in a cluster: the replicator, and the member of etcd.
 package struct ReplicationFeature: NodeFeature {
   package static let name = "replication"
+  package static var operations: [AnyNodeOperation] { ReplicationOperations.all }
+  private static let membersInterval = Duration.milliseconds(500)
 
-  package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {}
+  private let configuration: ClusterConfiguration
+  private let directory: ClusterDirectory
+  /// Nil outside a cluster.
+  private let restart: ProcessRestart?
+
+  package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
+    self.configuration = configuration.cluster
+    directory = ClusterDirectory(in: configuration.dataPath)
+    restart = configuration.isInCluster ? ProcessRestart(context) : nil
+    if let restart { context.provide(restart) }
+  }
 
   /// Returns nil on a node that is not part of a cluster.
-  package func start(_ scope: FeatureScope) async throws -> Replication? { nil }
-}
+  package func start(_ scope: FeatureScope) async throws -> Replication? {
+    guard let restart, scope.isServing else { return nil }
+    let (cluster, key, own, leadership) = try await scope.loops.pool.perform { [directory] in
+      (try directory.clusterID(), try directory.key(), try directory.node(), try directory.leadership())
+    }
+    let log = own.isWitness ? nil : try await scope.need(LogFeature.self)
+    // Busy gateways must not delay the requests of an election.
+    let loop = try EventLoop.start(name: "etcd", pool: scope.loops.pool, time: scope.time)
+    scope.onStop { _ in await loop.shutdown() }
+    let address = try await configuration.listenAddress(for: own.address, on: loop)
+    let store = try EtcdLeadershipStore(
+      cluster: cluster, own: own, roster: leadership.roster, configuration.etcd, directory: directory, on: loop,
+      logger: scope.logger)
 
-/// A running node of a cluster.
-package final class Replication: Sendable {
-  package let replicator: Replicator
-  /// The node's identity towards the others.
-  package let key: Ed25519.PrivateKey
+    let settings = EtcdServerSettings(own, listenAddress: address, configuration.etcd, directory: directory)
+    let etcd = configuration.etcd.isSupervised ? EtcdKeeper(settings, store: store, on: loop, logger: scope.logger) : nil
+    if let etcd {
+      restart.keep(etcd)
+      scope.onStop { _ in if restart.successor == nil { await etcd.stop() } }
+      try await etcd.start()
+    }
 
-  init(replicator: Replicator, key: Ed25519.PrivateKey) {
-    self.replicator = replicator
-    self.key = key
+    let control = ClusterControl(
+      cluster: cluster, own: own, directory: directory, client: store.client, etcd: etcd, restart: restart,
+      pool: scope.loops.pool, logger: scope.logger)
+    var options = Replicator.Configuration(
+      key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
+    options.handlers = control.handlers
+    let replicator = try Replicator(
+      options, log: log, store: store, logger: scope.logger, registry: scope.metrics
+    ) { _ in restart.restart() }
+    control.attach(replicator)
+    scope.onStop { _ in await replicator.stop(successor: restart.successor) }
+    try await replicator.start()
+
+    scope.spawn(on: loop) { [logger = scope.logger] in
+      await remember(replicator, since: leadership, client: etcd == nil ? nil : store.client, on: loop, logger)
+    }
+    if let etcd {
+      scope.every(Self.membersInterval, "etcd-members", after: .zero, on: loop) {
+        guard let members = try await etcd.followMembers(), replicator.status.role == .leader else { return }
+        let reports = await control.reports()
+        try await etcd.adjust(members, to: replicator.status.leadership.roster, reports: reports)
+      }
+    }
+    scope.reportHealth { Self.health(replicator.status, etcdFailure: etcd?.failure) }
+    scope.logger.info(
+      "replication started",
+      ["cluster": .string(leadership.roster.name), "node": .string(own.name), "address": .describing(own.address)])
+    return Replication(replicator: replicator, key: key, node: own, listenAddress: address, control: control)
+  }
+
+  /// Stores each new value of etcd's, so that the next start knows the nodes before it reaches etcd.
+  private func remember(
+    _ replicator: Replicator, since first: Leadership, client: EtcdClient?, on loop: EventLoop, _ logger: Logger
+  ) async {
+    var stored = first
+    for await status in replicator.statuses where status.leadership != stored {
+      let value = status.leadership
+      client?.setEndpoints(value.roster.nodes.map(\.etcdEndpoint))
+      stored = value
+      do {
+        try await loop.pool.perform { [directory] in try directory.store(value) }
+      } catch {
+        if !Task.isCancelled { logger.warning("storing the cluster's state failed", ["cause": .error(error)]) }
+      }
+    }
+  }
+
+  private static func health(_ status: ReplicationStatus, etcdFailure: String?) -> HealthState {
+    let (roster, inSync) = (status.leadership.roster, status.leadership.inSync.map(\.node))
+    let dataNodes = roster.nodes.filter { !$0.isWitness }
+    var reasons = [etcdFailure, status.storeFailure.map { "etcd is unavailable: \($0)" }].compactMap(\.self)
+    if inSync.count < min(dataNodes.count, Leadership.inSyncMaximum) {
+      let behind = dataNodes.filter { !inSync.contains($0.id) }.map(\.name)
+      reasons.append("not in sync: \(behind.joined(separator: ", "))")
+    }
+    return reasons.isEmpty ? .ready : .degraded(reason: reasons.joined(separator: "; "))
   }
 }
 
-extension NodeConfiguration {
-  /// True if the data directory belongs to a cluster.
-  package var isInCluster: Bool { false }
+/// A running node of a cluster.
+package struct Replication: Sendable {
+  package let replicator: Replicator
+  /// The node's identity towards the others.
+  package let key: Ed25519.PrivateKey
+  package let node: Roster.Node
+  /// The address of the ports for other nodes.
+  package let listenAddress: IPAddress
+  let control: ClusterControl
 }

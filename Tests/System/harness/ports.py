@@ -50,5 +50,15 @@ def free_port():
         return next(port for port in PORTS if is_free(port) and is_free(port + 10_000))
 
 
+def free_ports(count):
+    """The first of `count` consecutive ports, for a server that derives its ports from one."""
+    with LOCK:
+        found = []
+        while len(found) < count:
+            port = next(port for port in PORTS if is_free(port))
+            found = [*found, port] if found and found[-1] == port - 1 else [port]
+        return found[0]
+
+
 if __name__ == "__main__":
     print(*(free_port() for _ in range(int(sys.argv[1]))))

@@ -1,0 +1,181 @@
+import AdminGateway
+import CommandLine
+import Core
+import Node
+import Runtime
+
+struct ClusterTokenCommand: DataCommand {
+  static let about = CommandDescription(
+    "token", "Print a token with which one node can join.",
+    purpose: """
+      Run it on any running node of the cluster. The token is valid once, for an hour. Its holder gets all data \
+      and the cluster's keys, so treat it like a password.
+      """,
+    examples: [CommandExample("varve cluster token --data ./data", "Print a token for `varve cluster join`.")],
+    exitCodes: [.data] + ExitCodes.runningNode)
+
+  var options = ReportOptions()
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+
+  func execute(_ console: Console) async throws {
+    try await options.report(ReplicationOperations.token, Nothing(), console, text: \.token)
+  }
+}
+
+struct ClusterJoinCommand: DataCommand {
+  static let advertiseMeaning =
+    "Address at which other nodes reach this one; default port: 4001. The next three ports are used too."
+  static let nameMeaning = "Name of this node; default: the advertised host."
+
+  static let about = CommandDescription(
+    "join", "Make an empty data directory that of a new node.",
+    purpose: """
+      `varve serve` then copies the log from the leader. An interrupted join can be repeated. A node that was \
+      removed, or left out by `varve cluster recover`, can join again; its log and tables are moved aside.
+      """,
+    examples: [
+      CommandExample("varve cluster join TOKEN --advertise 10.0.0.2 --name beta", "Add a node with a copy of the log."),
+      CommandExample("varve cluster join TOKEN --advertise 10.0.0.3 --witness", "Add a third vote to two nodes."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var advertised = ""
+  var name: String?
+  var isWitness = false
+  var token = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.requiredOption("advertise", \.advertised, .advertised, advertiseMeaning)
+    arguments.option("name", \.name, .clusterName, nameMeaning)
+    arguments.flag("witness", \.isWitness, "Keep no data, and only take part in etcd.")
+    arguments.argument("TOKEN", \.token, .string(bytes: 1...4096), "The output of `varve cluster token`.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let request = ReplicationAPI.Joining(token: token, advertise: advertised, name: name, witness: isWitness)
+    try await options.report(ReplicationOperations.join, request, console) { joined in
+      TerminalText.sanitized("node \(joined.node) joined the cluster \(joined.cluster); start it with `varve serve`")
+        + (joined.aside.map { "\nits former data is in \($0)" } ?? "")
+    }
+  }
+}
+
+struct ClusterTransferCommand: DataCommand {
+  private static let patience = Duration.seconds(60)
+
+  static let about = CommandDescription(
+    "transfer", "Make another node the leader.",
+    purpose: """
+      The leader finishes its open requests, hands over, and restarts as a follower. The command returns when \
+      the node leads. SIGTERM hands over too, to any node that is in sync.
+      """,
+    examples: [CommandExample("varve cluster transfer beta", "Let beta lead.")],
+    exitCodes: [.data] + ExitCodes.runningNode)
+
+  var options = NodeOptions()
+  var node = ""
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.argument("NODE", \.node, .clusterName, "Name of a node that is in sync.")
+  }
+
+  func execute(_ console: Console) async throws {
+    let before = try await options.call(ReplicationOperations.status, Nothing(), console).replication
+    try await options.call(ReplicationOperations.transfer, ClusterAPI.NodeName(node: node), console)
+    let time = SystemTime()
+    let deadline = time.monotonic.advanced(by: Self.patience)
+    while time.monotonic < deadline {
+      // The node that is asked may be the one that restarts.
+      let status = try? await options.call(ReplicationOperations.status, Nothing(), console).replication
+      if status?.leader == node { return try console.print("node \(node) leads") }
+      if let status, let leader = status.leader, status.epoch != before?.epoch {
+        throw CommandFailure(.temporary, "\(leader) has won the election instead of \(node)")
+      }
+      try await time.sleep(for: .milliseconds(50))
+    }
+    throw CommandFailure(.unavailable, "\(node) does not lead yet", hint: "`varve cluster status` shows why")
+  }
+}
+
+struct ClusterRecoverCommand: DataCommand {
+  static let about = CommandDescription(
+    "recover", "Make a stopped node the only one of its cluster.",
+    purpose: """
+      For a cluster that has lost the majority of etcd's members, or all nodes in sync, for good. Stop all nodes \
+      first, and compare them with --dry-run: records that the chosen node lacks are lost. The others then join again.
+      """,
+    examples: [
+      CommandExample("varve cluster recover --dry-run", "Show what this node has."),
+      CommandExample("varve cluster recover", "Continue with this node's log."),
+    ],
+    exitCodes: ExitCodes.projections)
+
+  var options = ReportOptions()
+  var isDryRun = false
+
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag("dry-run", \.isDryRun, "Change nothing.")
+  }
+
+  func execute(_ console: Console) async throws {
+    try await options.report(
+      ReplicationOperations.recover, ReplicationAPI.RecoveryRequest(dryRun: isDryRun), console, text: \.text)
+  }
+}
+
+// MARK: Formats
+
+extension ValueFormat where Value == String {
+  static var advertised: ValueFormat { .string(bytes: 1...300).placeholder("HOST[:PORT]") }
+}
+
+extension ReplicationAPI.Status {
+  var text: String {
+    let fatal = nodes.filter { $0.connected && !survivesLossOf.contains($0.name) }.map(\.name)
+    let survival =
+      survivesLossOf.isEmpty
+      ? "no loss of a node"
+      : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
+    let voters = etcdMembers.filter(\.voter)
+    let lines = [
+      "cluster   \(name) (\(id))", "node      \(node), \(role)", "leader    \(leader ?? "none"), epoch \(epoch)",
+      "in sync   \(inSync.joined(separator: ", ")); the minimum is \(inSyncMinimum)",
+      "etcd      \(etcdFailure ?? "\(voters.count(where: \.responds)) of \(voters.count) voters respond")",
+      "survives  \(survival)",
+    ]
+    var table = TextTable(.text("NODE"), .text("ADDRESS"), .text("STATE"), .number("LAG"), .text("ETCD"))
+    for node in nodes {
+      let member = etcdMembers.first { $0.name == node.name }
+      table.append(
+        node.name, node.address, state(of: node), node.lag.map { String($0) } ?? "-",
+        member.map { ($0.voter ? "voter" : "learner") + ($0.responds ? "" : ", down") } ?? "-")
+    }
+    return lines.map(TerminalText.sanitized).joined(separator: "\n") + "\n\n" + table.text().dropLast()
+  }
+
+  private func state(of node: ReplicationAPI.Status.Node) -> String {
+    if !node.connected { return "unreachable" }
+    if node.witness { return "witness" }
+    return node.name == leader ? "leader" : inSync.contains(node.name) ? "in sync" : "catching up"
+  }
+}
+
+extension ReplicationAPI.Recovery {
+  var text: String {
+    var table = TextTable(.text("PARTITION"), .number("END"))
+    for (partition, end) in ends.sorted(by: { $0.key < $1.key }) { table.append(partition, String(end)) }
+    return """
+      node      \(node)
+      epoch     \(epoch)
+      in sync   \(inSync.joined(separator: ", ")), as of version \(version); this log is \(wasInSync ? "" : "not ")among them
+
+      \(table.text())
+      \(recovered ? "recovered; start this node, and let the others join again" : "nothing was changed")
+      """
+  }
+}

@@ -1,0 +1,66 @@
+import CommandLine
+package import Configuration
+import Core
+import Runtime
+
+/// The settings of a node in a cluster. Its name and address are not among them: `init` and `join` store those.
+package struct ClusterConfiguration: ConfigurationSection {
+  var listen: String?
+  var etcd = EtcdConfiguration()
+
+  package init() {}
+
+  package static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key(
+      "listen", \.listen, .string(bytes: 1...64).placeholder("IP"),
+      "IP address of the ports for other nodes, such as 0.0.0.0 behind NAT; default: that of the advertised host."
+    )
+    section.section("etcd", \.etcd, "The etcd in which the cluster elects its leader.")
+    section.constraint("listen must be an IP address without a port", \.listen) {
+      $0.listen.map { IPAddress($0) != nil } ?? true
+    }
+  }
+
+  /// The address on which a node with the given advertised address listens.
+  func listenAddress(for advertised: HostPort, on loop: EventLoop) async throws -> IPAddress {
+    if let address = listen.flatMap({ IPAddress($0) }) { return address }
+    let problem: String
+    do {
+      let found = try await loop.run { try await loop.resolve(advertised.host, port: advertised.port) }
+      if case .ip(let address, _)? = found.first { return address }
+      problem = "it has no IP address"
+    } catch {
+      problem = "\(error)"
+    }
+    throw CommandFailure(
+      .unavailable, "the advertised host \(advertised.host) cannot be resolved: \(problem)",
+      hint: "cluster.listen names the address to listen on")
+  }
+}
+
+struct EtcdConfiguration: ConfigurationSection {
+  var program: String?
+  var endpoints: [HostPort] = []
+  var authoritiesFile: String?
+  var certificateFile: String?
+  var keyFile: String?
+
+  /// True if the nodes run the members themselves.
+  var isSupervised: Bool { endpoints.isEmpty }
+
+  static func declare(_ section: inout SectionDeclaration<Self>) {
+    section.key("program", \.program, .path, "The program that the node runs; default: etcd on PATH.")
+    section.list(
+      "endpoints", \.endpoints, of: .hostPort, count: 0...16,
+      "Client addresses of an existing etcd. The nodes then run none. Set it on all nodes, from `varve cluster init` on."
+    )
+    section.key(
+      "ca_file", \.authoritiesFile, .path,
+      "CA certificates (PEM) of the existing etcd. Without them the connections are not encrypted.")
+    section.key("certificate_file", \.certificateFile, .path, "Client certificate (PEM) for the existing etcd.")
+    section.key("key_file", \.keyFile, .path, "Key of the client certificate; default: in the same file.")
+    section.constraint("certificate_file needs ca_file", \.certificateFile, \.authoritiesFile) {
+      $0.certificateFile == nil || $0.authoritiesFile != nil
+    }
+  }
+}

@@ -1,0 +1,236 @@
+import CommandLine
+import Core
+import Crypto
+import Disk
+import Etcd
+import LibP2P
+import LogReplication
+import Observability
+import Protobuf
+import Runtime
+
+/// Admits and removes nodes, and transfers the leadership. The leader does that, and any other node passes the requests on.
+final class ClusterControl: Sendable {
+  private static let invitationSeconds: Int64 = 3600
+  private static let reportTimeout = Duration.seconds(2)
+
+  private struct Attachment {
+    weak var replicator: Replicator?
+  }
+
+  let cluster: UUID
+  let own: Roster.Node
+  let client: EtcdClient
+  /// Nil if the cluster uses an existing etcd.
+  let etcd: EtcdKeeper?
+  private let directory: ClusterDirectory
+  private let restart: ProcessRestart
+  private let pool: BlockingPool
+  private let logger: Logger
+  private let time = SystemTime()
+  private let attachment = LockedValue(Attachment())
+
+  init(
+    cluster: UUID, own: Roster.Node, directory: ClusterDirectory, client: EtcdClient, etcd: EtcdKeeper?,
+    restart: ProcessRestart, pool: BlockingPool, logger: Logger
+  ) {
+    (self.cluster, self.own, self.directory, self.client) = (cluster, own, directory, client)
+    (self.etcd, self.restart, self.pool, self.logger) = (etcd, restart, pool, logger)
+  }
+
+  var handlers: [String: PeerHost.Handler] {
+    [
+      MembershipProtocol.join: { try await self.serveJoin($0) },
+      MembershipProtocol.control: { try await self.serveControl($0) },
+    ]
+  }
+
+  /// The replicator is created with the handlers, and keeps them.
+  func attach(_ replicator: Replicator) { attachment.withLock { $0.replicator = replicator } }
+
+  var replicator: Replicator {
+    get throws {
+      guard let replicator = attachment.withLock({ $0.replicator }) else {
+        throw CommandFailure(.unavailable, "the node is stopping")
+      }
+      return replicator
+    }
+  }
+
+  // MARK: Requests of operators
+
+  func createToken() async throws -> JoinToken {
+    let key = try Ed25519.PrivateKey()
+    let response = try await askLeader(.invite(PeerID(key.publicKey).description))
+    let leadership = try replicator.status.leadership
+    let (leader, nodes) = (leadership.leader.node, leadership.roster.nodes.filter { !$0.isWitness })
+    return JoinToken(
+      cluster: cluster, key: key, expires: Timestamp(seconds: response.expires, nanoseconds: 0) ?? time.wall,
+      nodes: Array((nodes.filter { $0.id == leader } + nodes.filter { $0.id != leader }).prefix(JoinToken.nodesMaximum)))
+  }
+
+  @discardableResult
+  func askLeader(_ change: ControlRequest.OneOf_Change) async throws -> ControlResponse {
+    let status = try replicator.status
+    let leader = status.leadership.leader.node
+    let response: ControlResponse
+    do {
+      response = try await ask(leader, change, within: MembershipProtocol.timeout)
+    } catch {
+      throw CommandFailure(
+        .unavailable,
+        "the leader \(status.leadership.roster.name(of: leader)) cannot be reached: \(status.obstacle ?? "\(error)")")
+    }
+    if response.hasRefusal { throw response.refusal.failure }
+    return response
+  }
+
+  /// Returns nil if the node does not respond.
+  func report(of node: PeerID) async -> ControlResponse? {
+    try? await ask(node, nil, within: Self.reportTimeout)
+  }
+
+  /// The reports of all nodes that respond, by name.
+  func reports() async -> [String: ControlResponse] {
+    let nodes = attachment.withLock { $0.replicator }?.status.leadership.roster.nodes ?? []
+    return await withTaskGroup(of: (String, ControlResponse?).self) { group in
+      for node in nodes { group.addTask { (node.name, await self.report(of: node.id)) } }
+      var reports: [String: ControlResponse] = [:]
+      for await (name, report) in group { reports[name] = report }
+      return reports
+    }
+  }
+
+  private func ask(_ node: PeerID, _ change: ControlRequest.OneOf_Change?, within timeout: Duration) async throws
+    -> ControlResponse
+  {
+    if node == own.id { return try await respond(to: change) }
+    var request = ControlRequest()
+    request.change = change
+    return try await replicator.peers.call(node, MembershipProtocol.control, request, within: timeout)
+  }
+
+  // MARK: Responding
+
+  private func serveControl(_ stream: PeerStream) async throws {
+    guard try replicator.status.leadership.roster[stream.peer] != nil else {
+      throw ReplicationError("\(stream.peer) is not a node of this cluster")
+    }
+    try await stream.serve { (request: ControlRequest) in try await respond(to: request.change) }
+  }
+
+  private func respond(to change: ControlRequest.OneOf_Change?) async throws -> ControlResponse {
+    var response = ControlResponse()
+    let status = try replicator.status
+    response.leads = status.role == .leader
+    response.lags = status.followers.map { follower in
+      var lag = ControlResponse.Lag()
+      (lag.node, lag.records) = (follower.node.description, follower.lag)
+      return lag
+    }
+    guard let change else {
+      response.lacksEtcdData = try await etcd?.hasData() == false
+      return response
+    }
+    do {
+      try requireLeadership(status)
+      switch change {
+      case .invite(let key): response.expires = try await invite(try PeerID(parsing: key)).seconds
+      case .remove(let name): try await remove(name)
+      case .transfer(let name): try transfer(to: name, status)
+      }
+    } catch {
+      response.refusal = Refusal(error)
+    }
+    return response
+  }
+
+  private func requireLeadership(_ status: ReplicationStatus) throws {
+    if status.role == .leader && !restart.isNodeStopping { return }
+    throw CommandFailure(.unavailable, "\(own.name) does not lead" + (status.obstacle.map { ": \($0)" } ?? ""))
+  }
+
+  private func invite(_ key: PeerID) async throws -> Timestamp {
+    let now = time.wall
+    let expires = Timestamp(nanoseconds: now.nanoseconds + Self.invitationSeconds * 1_000_000_000)
+    try await replicator.changeRoster { $0.invite(Roster.Invitation(key: key, expires: expires), now: now) }
+    logger.info("join token created", ["invitation": .describing(key)])
+    return expires
+  }
+
+  private func remove(_ name: String) async throws {
+    let replicator = try replicator
+    try await replicator.changeRoster {
+      try $0.remove(name, leader: replicator.id, inSync: replicator.status.leadership.inSync.map(\.node))
+    }
+    logger.info("node removed", ["node": .string(name)])
+  }
+
+  private func transfer(to name: String, _ status: ReplicationStatus) throws {
+    let successor = try status.leadership.roster.node(named: name).id
+    if successor == own.id { return }
+    guard status.leadership.inSync.contains(where: { $0.node == successor }), status.connected.contains(successor)
+    else { throw CommandFailure(.data, "\(name) is not in sync, so it cannot lead") }
+    if let failure = status.storeFailure {
+      throw CommandFailure(.unavailable, "no leader can be elected while etcd is unavailable: \(failure)")
+    }
+    logger.info("transferring leadership", ["node": .string(name)])
+    restart.beginTransfer(to: successor)
+  }
+
+  // MARK: Joining
+
+  private func serveJoin(_ stream: PeerStream) async throws {
+    try await stream.serve { (request: JoinRequest) in
+      do {
+        return try await admit(request, from: stream.peer)
+      } catch {
+        var response = JoinResponse()
+        response.refusal = Refusal(error)
+        return response
+      }
+    }
+  }
+
+  private func admit(_ request: JoinRequest, from peer: PeerID) async throws -> JoinResponse {
+    let (replicator, now) = (try replicator, time.wall)
+    try requireLeadership(replicator.status)
+    let node = try Roster.Node(request.node)
+    let former = request.formerID.isEmpty ? nil : try PeerID(parsing: request.formerID)
+    var response = JoinResponse()
+    // The files are read first, so that an error leaves the roster as it is.
+    response.files = try await pool.perform { [directory] in try JoinFiles(directory).collect(for: node, now: now) }
+    try await replicator.changeRoster { try $0.admit(node, from: peer, former: former, now: now) }
+    response.leadership = try replicator.status.leadership.encoded()
+    logger.info("node joined", ["node": .string(node.name), "address": .describing(node.address), "invitation": .describing(peer)])
+    return response
+  }
+}
+
+extension PeerHost {
+  /// Sends one request on a stream of its own, and returns the response.
+  func call<Response: Message & Sendable>(
+    _ peer: PeerID, _ name: String, _ request: some Message & Sendable, within timeout: Duration
+  ) async throws -> Response {
+    try await withStream(to: peer, protocol: name) { stream in
+      let deadline = stream.loop.deadline(in: timeout)
+      try await stream.send(request, until: deadline)
+      let response = try await stream.receive(
+        Response.self, bytesMaximum: MembershipProtocol.responseBytesMaximum, until: deadline)
+      guard let response else { throw ReplicationError("the node has not responded") }
+      return response
+    }
+  }
+}
+
+extension PeerStream {
+  /// The other side of `PeerHost.call`.
+  fileprivate func serve<Request: Message, Response: Message>(_ respond: (Request) async throws -> Response) async throws {
+    let request = try await receive(
+      Request.self, bytesMaximum: MembershipProtocol.requestBytesMaximum,
+      until: loop.deadline(in: MembershipProtocol.timeout))
+    guard let request else { return }
+    let response = try await respond(request)
+    try await send(response, until: loop.deadline(in: MembershipProtocol.timeout))
+  }
+}

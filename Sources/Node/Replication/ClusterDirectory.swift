@@ -1,0 +1,161 @@
+import CommandLine
+import Core
+import Crypto
+import Disk
+import Etcd
+import LibP2P
+import Log
+import LogReplication
+import Observability
+import Runtime
+import TLS
+
+/// The directory `cluster`, whose presence makes a data directory that of a node in a cluster. All calls block.
+///
+/// docs/formats/cluster.md describes the files.
+struct ClusterDirectory: Sendable {
+  enum File: String {
+    case id, key, secret, node, leadership
+    case authority = "authority.crt"
+    case authorityKey = "authority.key"
+    case certificate = "etcd.crt"
+    case certificateKey = "etcd.key"
+  }
+
+  static let name = "cluster"
+  private static let fileBytesMaximum = 1 << 20
+
+  let data: FilePath
+  let path: FilePath
+  private let files = LocalFileSystem()
+
+  init(in data: FilePath) { (self.data, path) = (data, data / Self.name) }
+
+  /// The directory that `init` and `join` fill, and rename as their last step.
+  init(unfinishedIn data: FilePath) { (self.data, path) = (data, data / "\(Self.name).new") }
+
+  var exists: Bool { get throws { try files.exists(path) } }
+  var etcd: FilePath { data / "etcd" }
+  var log: FilePath { data / DataDirectory.logDirectoryName }
+
+  subscript(file: File) -> FilePath { path / file.rawValue }
+
+  func contents(of file: File) throws -> ByteBuffer {
+    try files.contents(of: self[file], bytesMaximum: Self.fileBytesMaximum)
+  }
+
+  func store(_ content: ByteBuffer, as file: File) throws {
+    try files.replace(atomically: self[file], with: content)
+  }
+
+  func finish() throws { try files.renameDurably(path, to: ClusterDirectory(in: data).path) }
+
+  private func read<Value>(_ file: File, _ parse: (String) throws -> Value?) throws -> Value {
+    let text = String(validating: try contents(of: file))
+    guard let text, let value = try? parse(text) else { throw damage(of: file) }
+    return value
+  }
+
+  private func damage(of file: File) -> CommandFailure {
+    CommandFailure(
+      .data, "\(self[file]) is damaged",
+      hint: "remove this node with `varve cluster node remove`, and let it join with an empty data directory")
+  }
+
+  // MARK: Identity
+
+  func clusterID() throws -> UUID { try read(.id) { UUID($0.filter { !$0.isNewline }) } }
+
+  func key() throws -> Ed25519.PrivateKey {
+    try read(.key) { text in
+      let seed = try Hex.decode(text.filter { !$0.isNewline })
+      return try Ed25519.PrivateKey(seed: SecretBytes(copying: seed.readable))
+    }
+  }
+
+  func store(_ secret: SecretBytes, as file: File) throws {
+    try store(ByteBuffer(secret.withBytes { Hex.encode($0) } + "\n"), as: file)
+  }
+
+  func node() throws -> Roster.Node {
+    let id = PeerID(try key().publicKey)
+    return try read(.node) { text in
+      let words = text.split(whereSeparator: \.isWhitespace).map(String.init)
+      guard words.count == 3, ["data", "witness"].contains(words[2]) else { return nil }
+      return Roster.Node(
+        id: id, name: words[0], address: try HostPort(parsing: words[1]), isWitness: words[2] == "witness")
+    }
+  }
+
+  func store(_ node: Roster.Node, of cluster: UUID) throws {
+    try store(ByteBuffer("\(cluster)\n"), as: .id)
+    try store(ByteBuffer("\(node.name) \(node.address) \(node.isWitness ? "witness" : "data")\n"), as: .node)
+  }
+
+  /// The newest value of etcd's that the node has stored.
+  func leadership() throws -> Leadership {
+    guard let value = try? Leadership(encoded: contents(of: .leadership)) else { throw damage(of: .leadership) }
+    return value
+  }
+
+  func store(_ leadership: Leadership) throws { try store(try leadership.encoded(), as: .leadership) }
+
+  // MARK: Certificates
+
+  var identity: TLSIdentity {
+    TLSIdentity(certificateFile: self[.certificate].string, keyFile: self[.certificateKey].string)
+  }
+
+  /// Creates an authority for etcd, and the certificate of this node.
+  func createAuthority(named name: String, for node: Roster.Node, now: Timestamp) throws {
+    let authority = try CertificateAuthority(name: name, now: now)
+    try store(ByteBuffer(authority.root.certificate), as: .authority)
+    try store(ByteBuffer(authority.root.key.reveal()), as: .authorityKey)
+    for (file, content) in try issueCertificate(for: node, now: now) { try store(content, as: file) }
+  }
+
+  func issueCertificate(for node: Roster.Node, now: Timestamp) throws -> [File: ByteBuffer] {
+    let root = CertifiedKey(certificate: try read(.authority) { $0 }, key: try read(.authorityKey) { Secret($0) })
+    let issued = try CertificateAuthority(root).issue(name: node.name, hosts: [node.address.host], now: now)
+    return [.certificate: ByteBuffer(issued.certificate), .certificateKey: ByteBuffer(issued.key.reveal())]
+  }
+
+  // MARK: The log
+
+  /// Gives a log without the file `replica` a fresh start: it may have lost records, so it takes a new id and is copied again.
+  func prepareLog(logger: Logger) throws {
+    if try files.exists(log / ReplicaRecord.fileName) { return }
+    if try files.exists(log), try files.list(log).contains(where: { $0.kind == .directory }) {
+      let aside = try moveAside([log.name])
+      logger.warning(
+        "log moved aside, because it lacks the file replica",
+        ["path": .string(aside.string), "hint": "delete it when the node has caught up"])
+    }
+    try files.createDirectories(log)
+    try ReplicaRecord(adopting: log, cluster: clusterID(), generation: leadership().generation, files: files)
+      .store(in: log, files: files)
+  }
+
+  /// Moves those of the named entries of the data directory that exist, in their order, to a new directory, and returns that.
+  func moveAside(_ names: [String]) throws -> FilePath {
+    var number = 1
+    while try files.exists(data / "aside-\(number)") { number += 1 }
+    let aside = data / "aside-\(number)"
+    try files.createDirectories(aside)
+    for name in names where try files.exists(data / name) {
+      try files.renameDurably(data / name, to: aside / name)
+    }
+    return aside
+  }
+}
+
+extension NodeConfiguration {
+  /// True if the data directory belongs to a cluster.
+  package var isInCluster: Bool {
+    // If the directory cannot be searched, opening it reports that.
+    (try? ClusterDirectory(in: dataPath).exists) == true
+  }
+
+  /// True if the data directory is that of a node that keeps no log, and only takes part in etcd.
+  var isWitness: Bool { get throws { try isInCluster && ClusterDirectory(in: dataPath).node().isWitness } }
+}

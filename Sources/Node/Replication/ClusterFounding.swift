@@ -1,0 +1,195 @@
+import Cluster
+import CommandLine
+import Core
+import Crypto
+import Disk
+import Etcd
+import LibP2P
+import Log
+import LogReplication
+import Observability
+import Projections
+import Runtime
+
+/// Makes a stopped node the only one of a new cluster, or of a new generation of its cluster. Nothing else creates the key in etcd.
+///
+/// It blocks between its requests, which does no harm in a command.
+struct ClusterFounding: Sendable {
+  private static let etcdPatience = Duration.seconds(30)
+  /// Nodes that were left behind may have seen later epochs than the one that recovers.
+  private static let recoveryEpochs: Int32 = 1000
+
+  private let configuration: NodeConfiguration
+  private let loop: EventLoop
+  private let current, unfinished: ClusterDirectory
+  private let files = LocalFileSystem()
+
+  init(_ configuration: NodeConfiguration, on loop: EventLoop) {
+    (self.configuration, self.loop) = (configuration, loop)
+    current = ClusterDirectory(in: configuration.dataPath)
+    unfinished = ClusterDirectory(unfinishedIn: configuration.dataPath)
+  }
+
+  // MARK: A new cluster
+
+  /// Returns the roster, which has the name of the `cluster` domain if that exists already.
+  func found(_ name: String, policy: ErasureCoding, advertised: String, nodeName: String?) async throws -> (
+    id: UUID, roster: Roster
+  ) {
+    let key = try Ed25519.PrivateKey()
+    let node = try Roster.Node(id: PeerID(key.publicKey), name: nodeName, advertised: advertised, isWitness: false)
+    try ClusterCommand.create(name: name, policy: policy).check()
+    if try current.exists {
+      throw CommandFailure(
+        .data, "\(current.data) belongs to the cluster \(try current.leadership().roster.name) already", reason: "exists")
+    }
+    if try unfinished.exists, try ReplicaRecord.read(in: current.log, files: files) != nil {
+      return try await DataDirectory.withLock(of: current.data) { try finish() }
+    }
+    let address = try await configuration.checkForCluster(as: node, on: loop)
+    let roster = Roster(name: try await createDomain(name, policy), nodes: [node])
+
+    return try await DataDirectory.withLock(of: current.data) {
+      try await closeLogCleanly()
+      if try unfinished.exists { try files.removeTree(unfinished.path) }
+      try files.createDirectories(unfinished.path)
+      let (cluster, generation) = (Self.randomID(), Self.randomID())
+      let record = try ReplicaRecord(adopting: current.log, cluster: cluster, generation: generation, files: files)
+      try unfinished.store(key.seed, as: .key)
+      try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
+      try unfinished.store(node, of: cluster)
+      try await begin(record, roster: roster, epoch: 0, at: address, in: unfinished)
+      // Each node would otherwise generate a key of its own, with which it could not read the others' signing keys.
+      if configuration.sync.federation.keyEncryptionKeyFile == nil {
+        _ = try KEKFile(configuration.sync.federation, data: current.data).loadOrGenerate()
+      }
+      // In the other order, a crash would leave a cluster whose only log is taken for one that has lost records.
+      try record.store(in: current.log, files: files)
+      return try finish()
+    }
+  }
+
+  private func finish() throws -> (id: UUID, roster: Roster) {
+    try unfinished.finish()
+    return (try current.clusterID(), try current.leadership().roster)
+  }
+
+  /// Returns the name that the domain has afterwards.
+  private func createDomain(_ name: String, _ policy: ErasureCoding) async throws -> String {
+    try await Features.with(configuration) { features in
+      try UnfinishedImport.requireNone(
+        in: try await features.running(LogFeature.self), reserved: configuration.reservedNames)
+      let domain = try await features.running(ProjectionsFeature.self).open(try ClusterDomain())
+      do {
+        _ = try await domain.submit(.create(name: name, policy: policy))
+        return name
+      } catch CommandError<ClusterError>.refused(.clusterExists(_, let existing)) {
+        return existing
+      }
+    }
+  }
+
+  /// Only then do all its records count as committed.
+  private func closeLogCleanly() async throws {
+    var options = EventLog.Configuration(path: current.log)
+    options.completeTopics = Features.completeTopics
+    try await EventLog.open(options, files: files, pool: loop.pool, logger: .disabled).close()
+  }
+
+  // MARK: After a disaster
+
+  func recover(isDryRun: Bool) async throws -> ReplicationAPI.Recovery {
+    guard try current.exists else { throw ReplicationOperations.noCluster }
+    return try await DataDirectory.withLock(of: current.data) {
+      let (node, known) = (try current.node(), try current.leadership())
+      guard var record = try ReplicaRecord.read(in: current.log, files: files) else {
+        throw CommandFailure(.data, "\(node.name) has no copy of the log", hint: "run the command on a node that has one")
+      }
+      let epoch = max(record.epoch, known.epoch)
+      let report = ReplicationAPI.Recovery(
+        node: node.name, epoch: Int(epoch), version: Int(known.version),
+        inSync: known.inSync.map { known.roster.name(of: $0.node) },
+        wasInSync: known.inSync.contains { $0.replica == record.replica }, ends: try ends(), recovered: !isDryRun)
+      if isDryRun { return report }
+      let address = try await configuration.checkForCluster(as: node, on: loop)
+      record.generation = Self.randomID()
+      let roster = Roster(name: known.roster.name, nodes: [node])
+      try await begin(record, roster: roster, epoch: epoch + Self.recoveryEpochs, at: address, in: current)
+      try record.store(in: current.log, files: files)
+      return report
+    }
+  }
+
+  private func ends() throws -> [String: Int] {
+    let log = try LogDirectory(path: current.log, files: files)
+    var ends: [String: Int] = [:]
+    for topic in try log.topics() {
+      for id in topic.partitions { ends[id.description] = Int(try log.partition(id, of: topic).extent().end.value) }
+    }
+    return ends
+  }
+
+  // MARK: The first value
+
+  /// Creates an etcd unless an existing one is used, and stores the first value of a generation. The new authority keeps the members
+  /// of an earlier generation out.
+  private func begin(
+    _ record: ReplicaRecord, roster: Roster, epoch: Int32, at address: IPAddress, in directory: ClusterDirectory
+  ) async throws {
+    let (node, options) = (roster.nodes[0], configuration.cluster.etcd)
+    let value = Leadership(
+      founder: Leadership.Member(replica: record.replica, node: node.id), generation: record.generation, epoch: epoch,
+      roster: roster)
+    if try files.exists(directory.etcd) { _ = try directory.moveAside([directory.etcd.name]) }
+    try directory.createAuthority(named: roster.name, for: node, now: loop.time.wall)
+    let store = try EtcdLeadershipStore(
+      cluster: record.cluster, own: node, roster: roster, options, directory: directory, on: loop, logger: .disabled)
+    let etcd = EtcdKeeper(
+      EtcdServerSettings(node, listenAddress: address, options, directory: directory), store: store, on: loop,
+      logger: .disabled)
+    try await withCleanup {
+      if options.isSupervised { try await etcd.found(token: record.generation.description) }
+      do {
+        try await store.overwrite(with: value, within: Self.etcdPatience)
+      } catch let failure as CommandFailure {
+        throw CommandFailure(failure.code, messages: failure.messages + [etcd.failure].compactMap(\.self))
+      }
+    } cleanup: {
+      await etcd.stop()
+    }
+    try directory.store(value)
+  }
+
+  private static func randomID() -> UUID {
+    var random = SystemRandomNumberGenerator()
+    return UUID(version4: &random)
+  }
+}
+
+extension NodeConfiguration {
+  /// Throws if a node could not run in a cluster with this configuration on this machine. Returns the address to listen on.
+  func checkForCluster(as node: Roster.Node, on loop: EventLoop) async throws -> IPAddress {
+    try checkCombinations(inCluster: true)
+    if cluster.etcd.isSupervised {
+      do { _ = try EtcdProgram(at: cluster.etcd.program) } catch {
+        throw CommandFailure(.configuration, error.description, hint: "cluster.etcd.program names the program")
+      }
+    }
+    let address = try await cluster.listenAddress(for: node.address, on: loop)
+    let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
+    try await withCleanup {
+      let server: SocketServer
+      do {
+        server = try SocketServer(listeningAt: .ip(address, port: 0), on: group, limits: SocketServer.Limits()) { _ in }
+      } catch {
+        throw CommandFailure(
+          .configuration, "this machine cannot listen on \(address): \(error)",
+          hint: "if other nodes reach it through NAT, set cluster.listen")
+      }
+      _ = await server.drain(within: .zero)
+    } cleanup: {
+      await group.shutdown()
+    }
+    return address
+  }
+}

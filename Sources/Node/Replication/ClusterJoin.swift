@@ -1,0 +1,181 @@
+import CommandLine
+import Core
+import Crypto
+import Disk
+import Etcd
+import LibP2P
+import LogReplication
+import Protobuf
+import Runtime
+
+/// Makes a data directory that of a new node in an existing cluster.
+///
+/// The node's key is stored before the leader hears of it. So if the response is lost, the next attempt connects with that key,
+/// and needs the invitation no more.
+struct ClusterJoin: Sendable {
+  /// Long enough for a failover.
+  private static let patience = Duration.seconds(15)
+  /// What a node with a history of its own has.
+  private static let history = [DataDirectory.logDirectoryName, ReadModelStorage.directoryName, "etcd"]
+
+  private let configuration: NodeConfiguration
+  private let token: JoinToken
+  private let current, unfinished: ClusterDirectory
+  private let files = LocalFileSystem()
+  private let time = SystemTime()
+
+  init(_ configuration: NodeConfiguration, token: String) throws {
+    self.configuration = configuration
+    self.token = try JoinToken(parsing: token)
+    current = ClusterDirectory(in: configuration.dataPath)
+    unfinished = ClusterDirectory(unfinishedIn: configuration.dataPath)
+  }
+
+  /// It blocks between its requests, which does no harm in a command.
+  func run(_ request: ReplicationAPI.Joining, on loop: EventLoop) async throws -> ReplicationAPI.Joined {
+    let isRepeated = try files.exists(unfinished[.key])
+    let key = isRepeated ? try unfinished.key() : try Ed25519.PrivateKey()
+    let node = try Roster.Node(
+      id: PeerID(key.publicKey), name: request.name, advertised: request.advertise, isWitness: request.witness)
+    guard isRepeated || token.expires > time.wall else {
+      throw CommandFailure(.data, "the token has expired at \(token.expires)", hint: "`varve cluster token` prints a new one")
+    }
+    let address = try await configuration.checkForCluster(as: node, on: loop)
+
+    return try await DataDirectory.withLock(of: configuration.dataPath) {
+      var message = JoinRequest()
+      (message.node, message.formerID) = (node.entry, try formerID(isRepeated: isRepeated)?.description ?? "")
+      try files.createDirectories(unfinished.path)
+      try unfinished.store(key.seed, as: .key)
+      let response = try await ask(message, as: isRepeated ? [key, token.key] : [token.key], from: address)
+      if response.hasRefusal {
+        if !isRepeated && response.refusal.kind != .unknownOutcome { try files.removeTree(unfinished.path) }
+        throw response.refusal.failure
+      }
+      let leadership = try Leadership(encoded: response.leadership)
+      try JoinFiles(unfinished).store(response.files)
+      try unfinished.store(node, of: token.cluster)
+      try unfinished.store(leadership)
+      let aside = try current.exists ? try current.moveAside(Self.history + [ClusterDirectory.name]) : nil
+      try unfinished.finish()
+      return ReplicationAPI.Joined(cluster: leadership.roster.name, node: node.name, aside: aside?.string)
+    }
+  }
+
+  /// The id of a node that has belonged to this cluster; nil for a directory without data. Throws for any other.
+  private func formerID(isRepeated: Bool) throws -> PeerID? {
+    if try current.exists, try current.clusterID() == token.cluster { return try current.node().id }
+    let names = [ClusterDirectory.name] + Self.history + (isRepeated ? [] : JoinFiles.shared)
+    guard let found = try names.first(where: { try files.exists(current.data / $0) }) else { return nil }
+    throw CommandFailure(
+      .data, "\(current.data) has data already: \(found)",
+      hint: "a node joins with an empty data directory, and copies everything from the leader")
+  }
+
+  /// Asks the token's nodes until one gives a final response. Without one, it returns a refusal.
+  ///
+  /// - Parameter keys: the identities to connect with, the preferred one first.
+  private func ask(_ request: JoinRequest, as keys: [Ed25519.PrivateKey], from address: IPAddress) async throws
+    -> JoinResponse
+  {
+    let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
+    var hosts: [PeerHost] = []
+    return try await withCleanup {
+      for key in keys {
+        let host = try PeerHost(key: key, on: group) { _ in }
+        hosts.append(host)
+        _ = try host.start(listeningAt: .ip(address, port: 0))
+        host.setPeers(token.nodes.map { KnownPeer($0.id, addresses: [$0.address]) })
+      }
+      return try await ask(request, through: hosts)
+    } cleanup: {
+      for host in hosts { await host.stop() }
+      await group.shutdown()
+    }
+  }
+
+  private func ask(_ request: JoinRequest, through hosts: [PeerHost]) async throws -> JoinResponse {
+    let deadline = time.monotonic.advanced(by: Self.patience)
+    var response = JoinResponse()
+    let addresses = token.nodes.map(\.address.description).joined(separator: ", ")
+    response.refusal.kind = .unavailable
+    response.refusal.text =
+      "no node accepts the token: either it has been used or is that of another cluster, or \(addresses) cannot be reached"
+    // Once a request may have had its effect, no refusal is final: that request may be the one that has used the token.
+    var isInDoubt = hosts.count > 1
+    while time.monotonic < deadline {
+      for node in token.nodes {
+        guard let host = hosts.first(where: { $0.connectedPeers.contains(node.id) }) else { continue }
+        do {
+          response = try await host.call(node.id, MembershipProtocol.join, request, within: MembershipProtocol.timeout)
+        } catch {
+          response.refusal = Refusal(ReplicationError("\(node.name) has not responded: \(error)"))
+        }
+        if !response.hasRefusal || response.refusal.kind == .denied && !isInDoubt { return response }
+        if response.refusal.kind == .unknownOutcome { isInDoubt = true }
+      }
+      try await time.sleep(for: .milliseconds(100))
+    }
+    if isInDoubt {
+      response.refusal.kind = .unknownOutcome
+      response.refusal.text += "; the node may have joined, so repeat the command"
+    }
+    return response
+  }
+}
+
+/// The files that a new node gets from the leader. All calls block.
+struct JoinFiles {
+  /// The entries of a data directory that all nodes need, and that are not in the log.
+  static let shared = ["federation.seal", "trial-accounts.json", identities]
+  private static let identities = "identities"
+  private static let fileBytesMaximum = 32 << 20
+
+  private let directory: ClusterDirectory
+  private let files = LocalFileSystem()
+
+  init(_ directory: ClusterDirectory) { self.directory = directory }
+
+  /// A witness never leads, so it gets no secret but its own key for etcd.
+  func collect(for node: Roster.Node, now: Timestamp) throws -> [JoinResponse.File] {
+    var own = try directory.issueCertificate(for: node, now: now)
+    for file: ClusterDirectory.File in node.isWitness ? [.authority] : [.authority, .authorityKey, .secret] {
+      own[file] = try directory.contents(of: file)
+    }
+    var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
+    for name in node.isWitness ? [] : Self.shared where try files.exists(directory.data / name) {
+      let paths =
+        name == Self.identities
+        ? try files.list(directory.data / name).filter { $0.kind == .file }.map { "\(name)/\($0.name)" } : [name]
+      for path in paths {
+        contents.append((path, try files.contents(of: directory.data / path, bytesMaximum: Self.fileBytesMaximum)))
+      }
+    }
+    return contents.map { path, content in
+      var file = JoinResponse.File()
+      (file.path, file.content) = (path, content)
+      return file
+    }
+  }
+
+  func store(_ received: [JoinResponse.File]) throws {
+    for file in received {
+      let path = try place(of: file.path)
+      try files.createDirectories(path.parent)
+      try files.replace(atomically: path, with: file.content)
+    }
+  }
+
+  /// Throws for any path that `collect` does not produce.
+  func place(of path: String) throws -> FilePath {
+    let names = path.pathNames
+    let given: [ClusterDirectory.File] = [.authority, .authorityKey, .secret, .certificate, .certificateKey]
+    if let file = given.first(where: { names == [ClusterDirectory.name, $0.rawValue] }) { return directory[file] }
+    if names.count == 1, names[0] != Self.identities, Self.shared.contains(names[0]) { return directory.data / names[0] }
+    if names.count == 2, names[0] == Self.identities, names[1] != "..", !names[1].utf8.contains(0) {
+      return directory.data / names[0] / names[1]
+    }
+    throw CommandFailure(
+      .data, "the leader has sent the unknown file \(Quoting.quoted(path))", hint: "use the program of the leader's version")
+  }
+}

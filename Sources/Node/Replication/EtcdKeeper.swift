@@ -1,0 +1,156 @@
+import Core
+import Disk
+import Etcd
+import LogReplication
+import Observability
+import Runtime
+
+/// Runs this node's member of etcd for as long as etcd lists it. On the leader it also adds and removes the members of all nodes.
+final class EtcdKeeper: Sendable {
+  private static let timeout = Duration.seconds(2)
+
+  private let settings: EtcdServerSettings
+  private let store: EtcdLeadershipStore
+  private let loop: EventLoop
+  private let logger: Logger
+  private let server = LockedValue<EtcdServer?>(nil)
+  /// The member whose data is in the directory. A later member of this node has the same name and address, but another id.
+  private let memberID = LockedValue<EtcdMember.ID?>(nil)
+  private let files = LocalFileSystem()
+
+  init(_ settings: EtcdServerSettings, store: EtcdLeadershipStore, on loop: EventLoop, logger: Logger) {
+    (self.settings, self.store, self.loop, self.logger) = (settings, store, loop, logger)
+  }
+
+  private var client: EtcdClient { store.client }
+  private var idFile: FilePath { settings.directory / "member-id" }
+
+  /// The reason why the member does not run although it should.
+  var failure: String? {
+    guard let status = server.withLock({ $0 })?.status, status.processID == nil else { return nil }
+    return status.lastFailure
+  }
+
+  func hasData() async throws -> Bool {
+    try await loop.pool.perform { [settings] in try EtcdServerSettings.hasData(in: settings.directory) }
+  }
+
+  // MARK: This node's member
+
+  /// Starts the member if the node has one.
+  func start() async throws {
+    guard try await hasData() else { return }
+    let id = try await loop.pool.perform { [self] () -> EtcdMember.ID? in
+      guard try files.exists(idFile) else { return nil }
+      let text = String(validating: try files.contents(of: idFile, bytesMaximum: 64))
+      return text.flatMap { EtcdMember.ID($0.filter { !$0.isNewline }, radix: 16) }
+    }
+    memberID.withLock { $0 = id }
+    try await launch(in: nil)
+  }
+
+  /// Starts a new etcd with this member alone.
+  func found(token: String) async throws { try await launch(in: .new(token: token)) }
+
+  func stop() async { await server.withLock { $0.take() }?.stop() }
+
+  func prepareForExec() { server.withLock { $0 }?.prepareForExec() }
+
+  private func launch(in cluster: EtcdServerSettings.InitialCluster?) async throws {
+    var settings = settings
+    settings.initialCluster = cluster
+    let started = try await EtcdServer.start(settings, on: loop, logger: logger)
+    server.withLock { $0 = started }
+  }
+
+  /// Starts or ends the member as etcd's list says, and returns that list. It is nil while etcd has no quorum, which the
+  /// replicator reports.
+  func followMembers() async throws -> [EtcdMember]? {
+    guard let members = try? await client.members(timeout: Self.timeout) else { return nil }
+    let own = members.first { $0.peerURL == settings.peerURL }
+    if server.withLock({ $0 != nil }) {
+      let known = memberID.withLock { $0 }
+      if let own, known == nil { try await remember(own.id) }
+      if let own, known == nil || known == own.id { return members }
+      logger.info("etcd member removed")
+      await stop()
+      // etcd never takes a removed member back, and the others have all its data.
+      try await loop.pool.perform { [self] in
+        if try files.exists(settings.directory) { try files.removeTree(settings.directory) }
+      }
+    }
+    if let own, !own.hasStarted {
+      try await remember(own.id)
+      try await launch(in: .existing(members: members))
+    }
+    return members
+  }
+
+  private func remember(_ id: EtcdMember.ID) async throws {
+    try await loop.pool.perform { [self] in
+      try files.createDirectories(settings.directory)
+      try files.replace(atomically: idFile, with: ByteBuffer("\(String(id, radix: 16))\n"))
+    }
+    memberID.withLock { $0 = id }
+  }
+
+  // MARK: All members
+
+  /// Makes the next change that brings the members in line with the nodes.
+  ///
+  /// - Parameter reports: of the nodes that respond, by name. They must be newer than `members`, or a member that has just
+  ///   started would seem to have lost its data.
+  func adjust(_ members: [EtcdMember], to roster: Roster, reports: [String: ControlResponse]) async throws {
+    let nodes = roster.nodes.map {
+      EtcdMembership.Node(name: $0.name, peerURL: $0.etcdPeerURL, lacksData: reports[$0.name]?.lacksEtcdData == true)
+    }
+    let removed = members.filter { member in !nodes.contains { $0.name == member.name } }
+    let alive = Set(reports.keys).union(await client.responding(of: removed).map(\.name))
+    func name(_ id: EtcdMember.ID) -> LoggingValue { .string(members.first { $0.id == id }?.name ?? "") }
+    do throws(EtcdError) {
+      switch EtcdMembership(nodes: nodes, members: members, alive: alive).nextStep {
+      case .nothing: return
+      case .addLearner(let node):
+        try await client.addLearner(peerURL: node.peerURL, timeout: Self.timeout)
+        logger.info("etcd learner added", ["node": .string(node.name)])
+      case .promote(let id):
+        // Some releases promote a learner that has no data yet, which then blocks the quorum.
+        guard let endpoint = members.first(where: { $0.id == id })?.endpoint,
+          try await client.get(store.key, serializable: true, from: endpoint, timeout: Self.timeout) != nil
+        else { return }
+        try await client.promote(id, timeout: Self.timeout)
+        logger.info("etcd learner promoted", ["node": name(id)])
+      case .remove(let id):
+        try await client.remove(id, timeout: Self.timeout)
+        logger.info("etcd voter or learner removed", ["node": name(id)])
+      }
+    } catch {
+      guard error == .unhealthyCluster || error == .learnerNotInSync else { throw error }
+      logger.debug("change of etcd's members postponed", ["cause": .error(error)])
+    }
+  }
+}
+
+extension EtcdClient {
+  /// The members that respond within two seconds.
+  func responding(of members: [EtcdMember]) async -> [EtcdMember] {
+    await withTaskGroup(of: EtcdMember?.self) { group in
+      for member in members {
+        guard let endpoint = member.endpoint else { continue }
+        group.addTask { (try? await self.status(of: endpoint, timeout: .seconds(2)))?.memberID == member.id ? member : nil }
+      }
+      var found: [EtcdMember] = []
+      for await case let member? in group { found.append(member) }
+      return found
+    }
+  }
+}
+
+extension EtcdServerSettings {
+  init(_ node: Roster.Node, listenAddress: IPAddress, _ configuration: EtcdConfiguration, directory: ClusterDirectory) {
+    self.init(
+      name: node.name, directory: directory.etcd, advertisedHost: node.address.host, listenAddress: listenAddress,
+      identity: directory.identity, authorityFile: directory[.authority].string)
+    (program, clientPort, peerPort) = (configuration.program, node.etcdEndpoint.port, node.etcdPeerPort)
+  }
+}

@@ -1,0 +1,72 @@
+import CommandLine
+import Core
+import Disk
+import Etcd
+import LogReplication
+import Observability
+import Runtime
+import TLS
+
+/// The cluster's key in etcd.
+struct EtcdLeadershipStore: LeadershipStore {
+  let client: EtcdClient
+  let key: String
+
+  /// - Parameter own: its member is asked first.
+  init(
+    cluster: UUID, own: Roster.Node, roster: Roster, _ configuration: EtcdConfiguration,
+    directory: ClusterDirectory, on loop: EventLoop, logger: Logger
+  ) throws {
+    let authorities = configuration.isSupervised ? directory[.authority].string : configuration.authoritiesFile
+    var tls = authorities.map { TLSClientConfiguration(trust: .authorities(file: $0)) }
+    tls?.identity =
+      configuration.isSupervised
+      ? directory.identity
+      : configuration.certificateFile.map { TLSIdentity(certificateFile: $0, keyFile: configuration.keyFile ?? $0) }
+    let context: TLSClientContext?
+    do { context = try tls.map { try TLSClientContext($0) } } catch {
+      throw CommandFailure(.configuration, "the certificates for etcd cannot be used: \(error)")
+    }
+    client = EtcdClient(
+      endpoints: configuration.isSupervised ? ([own] + roster.nodes).map(\.etcdEndpoint) : configuration.endpoints,
+      tls: context, on: loop, logger: logger)
+    key = "/varve/\(cluster)/leadership"
+  }
+
+  func read(timeout: Duration) async throws -> Leadership {
+    try decode(try await client.get(key, serializable: false, timeout: timeout))
+  }
+
+  func swap(_ swap: LeadershipSwap, timeout: Duration) async throws -> Leadership? {
+    let (old, new) = (Array(try swap.old.encoded()), Array(try swap.new.encoded()))
+    switch try await client.swap(key, from: old, to: new, timeout: timeout) {
+    case .swapped: return nil
+    case .differs(let current): return try decode(current)
+    }
+  }
+
+  /// Stores the first value of a generation, whatever the key has. It waits for an etcd that has only just started.
+  func overwrite(with value: Leadership, within patience: Duration) async throws {
+    let (time, new) = (SystemTime(), Array(try value.encoded()))
+    let deadline = time.monotonic.advanced(by: patience)
+    var old: [UInt8]?
+    while old != new {
+      do throws(EtcdError) {
+        switch try await client.swap(key, from: old, to: new, timeout: .seconds(2)) {
+        case .swapped: old = new
+        case .differs(let current): old = current
+        }
+      } catch {
+        if time.monotonic >= deadline { throw CommandFailure(.unavailable, error.description) }
+        try await time.sleep(for: .milliseconds(50))
+      }
+    }
+  }
+
+  private func decode(_ bytes: [UInt8]?) throws -> Leadership {
+    guard let bytes else {
+      throw ReplicationError("etcd has no key \(key); if it has lost its data, run `varve cluster recover`")
+    }
+    return try Leadership(encoded: ByteBuffer(bytes))
+  }
+}

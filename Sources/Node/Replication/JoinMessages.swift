@@ -1,0 +1,129 @@
+import Cluster
+import CommandLine
+import Core
+import Crypto
+import Etcd
+import LibP2P
+import LogReplication
+import Protobuf
+import Runtime
+
+typealias JoinRequest = Varve_Membership_V1_JoinRequest
+typealias JoinResponse = Varve_Membership_V1_JoinResponse
+typealias ControlRequest = Varve_Membership_V1_ControlRequest
+typealias ControlResponse = Varve_Membership_V1_ControlResponse
+typealias Refusal = Varve_Membership_V1_Refusal
+
+/// The names and limits of the protocols that change a cluster's nodes.
+enum MembershipProtocol {
+  static let join = "/varve/join/1"
+  static let control = "/varve/control/1"
+
+  static let requestBytesMaximum = 4 << 10
+  static let responseBytesMaximum = 64 << 20
+  /// Longer than a leader waits for etcd to confirm a change.
+  static let timeout = Duration.seconds(20)
+}
+
+/// The permission for one node to join, with the way to the cluster.
+struct JoinToken: Sendable {
+  static let nodesMaximum = 5
+  private static let prefix = "varve1"
+
+  let cluster: UUID
+  let key: Ed25519.PrivateKey
+  let expires: Timestamp
+  let nodes: [Roster.Node]
+
+  /// The prefix, the message in Base64, and its checksum, which tells a typing error from a refusal.
+  func text() throws -> String {
+    var message = Varve_Membership_V1_Token()
+    (message.cluster, message.expires) = (cluster.description, expires.seconds)
+    message.nodes = nodes.map(\.entry)
+    var seed = ByteBuffer()
+    seed.append(key.seed)
+    message.seed = seed
+    let bytes: ByteBuffer = try message.serializedBytes()
+    return "\(Self.prefix).\(Base64.url.encode(bytes.readable)).\(Self.checksum(of: bytes))"
+  }
+
+  private static func checksum(of bytes: ByteBuffer) -> String {
+    String(bytes.withReadableBytes { CRC32C.checksum(of: $0) }, radix: 16)
+  }
+}
+
+extension JoinToken {
+  init(parsing text: String) throws {
+    let failure = CommandFailure(
+      .data, "this is not a join token, or only a part of one", hint: "`varve cluster token` prints one")
+    let parts = text.split(separator: ".").map(String.init)
+    guard parts.count == 3, parts[0] == Self.prefix, let bytes = try? Base64.url.decode(parts[1]),
+      parts[2] == Self.checksum(of: bytes), let message = try? Varve_Membership_V1_Token(serializedBytes: bytes)
+    else { throw failure }
+    let seed = message.seed
+    guard let cluster = UUID(message.cluster), let expires = Timestamp(seconds: message.expires, nanoseconds: 0),
+      let key = try? Ed25519.PrivateKey(seed: SecretBytes(copying: seed.readable)),
+      let nodes = try? message.nodes.map({ try Roster.Node($0) }), (1...Self.nodesMaximum).contains(nodes.count)
+    else { throw failure }
+    self.init(cluster: cluster, key: key, expires: expires, nodes: nodes)
+  }
+}
+
+extension Roster.Node {
+  static let defaultPort: UInt16 = 4001
+  /// Replication, the relay, etcd's clients, and etcd's peers.
+  static let portCount: UInt16 = 4
+
+  var etcdEndpoint: HostPort { HostPort(host: address.host, port: address.port + 2) }
+  var etcdPeerPort: UInt16 { address.port + 3 }
+  var etcdPeerURL: String { EtcdServerSettings.url(host: address.host, port: etcdPeerPort) }
+
+  /// The address as the `cluster` domain has it.
+  var multiaddress: String {
+    let kind = IPAddress(address.host) == nil ? "dns4" : address.host.contains(":") ? "ip6" : "ip4"
+    return "/\(kind)/\(address.host)/tcp/\(address.port)"
+  }
+
+  /// Checks what an operator or another node has given.
+  ///
+  /// - Parameters:
+  ///   - name: nil for the host.
+  ///   - advertised: a host, with or without a port.
+  init(id: PeerID, name: String?, advertised: String, isWitness: Bool) throws {
+    let withPort = advertised.hasSuffix("]") || !advertised.contains(":") ? "\(advertised):\(Self.defaultPort)" : advertised
+    guard let address = try? HostPort(parsing: withPort), (1...UInt16.max - Self.portCount).contains(address.port),
+      !["0.0.0.0", "::"].contains(address.host)
+    else {
+      throw InvalidValue(
+        "advertised address", advertised,
+        accepted: "HOST or HOST:PORT at which other nodes reach this one; it uses the next three ports too")
+    }
+    self.init(id: id, name: name ?? address.host, address: address, isWitness: isWitness)
+    try ClusterCommand.join(NewNode(name: self.name, addresses: [multiaddress])).check()
+  }
+
+  init(_ entry: Varve_Membership_V1_NodeEntry) throws {
+    let host = entry.host.contains(":") ? "[\(entry.host)]" : entry.host
+    try self.init(
+      id: try PeerID(parsing: entry.id), name: entry.name, advertised: "\(host):\(entry.port)",
+      isWitness: entry.witness)
+  }
+
+  var entry: Varve_Membership_V1_NodeEntry {
+    var entry = Varve_Membership_V1_NodeEntry()
+    (entry.id, entry.name, entry.witness) = (id.description, name, isWitness)
+    (entry.host, entry.port) = (address.host, UInt32(address.port))
+    return entry
+  }
+}
+
+extension Refusal {
+  /// The rules throw a `CommandFailure` before they change anything. After any other error the change may still take effect.
+  init(_ error: any Error) {
+    self.init()
+    text = "\(error)"
+    kind = (error as? CommandFailure).map { $0.code == .data ? .denied : .unavailable } ?? .unknownOutcome
+  }
+
+  var failure: CommandFailure { CommandFailure(kind == .denied ? .data : .unavailable, text) }
+}

@@ -1,0 +1,65 @@
+import CommandLine
+import Core
+import Glibc
+import LibP2P
+import Observability
+import Runtime
+
+/// Replaces the process of a node by a new one with the same id and arguments. That is how a leader steps down.
+///
+/// All descriptors are closed, so clients see their connections end and the new image takes the locks again. Only etcd goes on.
+package final class ProcessRestart: Sendable {
+  private struct State {
+    var etcd: EtcdKeeper?
+    var successor: PeerID?
+  }
+
+  private let context: NodeContext
+  /// Resolved at the start. Through /proc/self/exe the process would get the name "exe".
+  private let program: String?
+  private let state = LockedValue(State())
+
+  init(_ context: NodeContext) {
+    self.context = context
+    program = realpath("/proc/self/exe", nil).map { path in
+      defer { free(path) }
+      return String(cString: path)
+    }
+  }
+
+  func keep(_ etcd: EtcdKeeper) { state.withLock { $0.etcd = etcd } }
+
+  /// The node to which the leadership is being transferred.
+  var successor: PeerID? { state.withLock { $0.successor } }
+
+  var isNodeStopping: Bool { context.health.component("node").state == .notReady(reason: "stopping") }
+
+  /// Stops the features, after which `finishTransfer` restarts the process.
+  func beginTransfer(to successor: PeerID) {
+    if isNodeStopping { return }
+    // An operator's signal then counts as the second one and ends the process, instead of being lost in the restart.
+    if state.withLock({ exchange(&$0.successor, with: successor) }) == nil { kill(getpid(), SIGTERM) }
+  }
+
+  /// Call it when the features have stopped. It returns unless they have stopped for a transfer.
+  package func finishTransfer() {
+    if successor != nil { restart() }
+  }
+
+  /// Restarts at once. A node that was told to stop ends instead.
+  func restart() -> Never {
+    _ = context.logs.flush(within: .seconds(1))
+    if isNodeStopping && successor == nil { _exit(ExitCode.temporary.rawValue) }
+    state.withLock { $0.etcd }?.prepareForExec()
+    // The new image inherits the mask of this thread. A signal that arrives meanwhile has to stay pending until it is read.
+    var signals = sigset_t()
+    sigemptyset(&signals)
+    for signal in [SIGINT, SIGTERM, SIGHUP] { sigaddset(&signals, signal) }
+    pthread_sigmask(SIG_SETMASK, &signals, nil)
+    if let program { execv(program, Swift.CommandLine.unsafeArgv) }
+    execv("/proc/self/exe", Swift.CommandLine.unsafeArgv)
+    context.logger("node").critical("restart failed", ["cause": .error(SystemError.last("execve"))])
+    _ = context.logs.flush(within: .seconds(1))
+    _exit(ExitCode.internalError.rawValue)
+  }
+}

@@ -1,0 +1,189 @@
+package import AdminGateway
+import CommandLine
+import Core
+import Etcd
+import HTTP
+import LibP2P
+import LogReplication
+package import Runtime
+
+/// The operations on a cluster of several nodes. Only the leader can write the audit, so they go on without it elsewhere.
+package enum ReplicationOperations {
+  static let all: [AnyNodeOperation] = [status, token, join, transfer, recover]
+
+  static let noCluster = CommandFailure(
+    .data, "this node does not replicate its log",
+    hint: "`varve cluster init NAME --advertise HOST` makes a stopped node the first of a cluster")
+
+  package static let status = NodeOperation(
+    "cluster replication", .get, "/cluster/replication", right: .describe,
+    "Show the leader, the nodes in sync, and etcd's members.", example: Nothing(), isAlwaysAvailable: true
+  ) { _, call in
+    ReplicationAPI.OptionalStatus(
+      replication: call.node.configuration.isInCluster ? try await call.clusterControl().status() : nil)
+  }
+
+  package static let token = NodeOperation(
+    "cluster token", .post, "/cluster/tokens", right: .owner, "Create a token with which one node can join.",
+    example: Nothing(), audit: .attempted
+  ) { _, call in
+    let token = try await call.clusterControl().createToken()
+    return ReplicationAPI.Token(token: try token.text(), expires: token.expires)
+  }
+
+  package static let join = NodeOperation(
+    "cluster join", .post, "/cluster/join", right: .owner, "Make an empty data directory that of a new node.",
+    example: ReplicationAPI.Joining(token: "varve1.…", advertise: "10.0.0.2"), audit: .attempted, subject: ["advertise"]
+  ) { request, call in
+    try call.node.requireStopped()
+    return try await ClusterJoin(call.node.configuration, token: request.token).run(request, on: call.node.loop)
+  }
+
+  package static let transfer = NodeOperation(
+    "cluster transfer", .post, "/cluster/transfer", right: .manage, "Begin to make another node the leader.",
+    example: ClusterAPI.NodeName(node: "beta"), audit: .attempted, subject: ["node"]
+  ) { request, call in
+    try await call.clusterControl().askLeader(.transfer(request.node))
+    return Nothing()
+  }
+
+  package static let recover = NodeOperation(
+    "cluster recover", .post, "/cluster/recover", right: .owner, "Make a stopped node the only one of its cluster.",
+    example: ReplicationAPI.RecoveryRequest(dryRun: true), audit: .attempted
+  ) { request, call in
+    try call.node.requireStopped()
+    return try await ClusterFounding(call.node.configuration, on: call.node.loop).recover(isDryRun: request.dryRun)
+  }
+}
+
+extension NodeCall {
+  func clusterControl() async throws -> ClusterControl {
+    guard node.configuration.isInCluster,
+      let replication = try await node.requireRunning().running(ReplicationFeature.self)
+    else { throw ReplicationOperations.noCluster }
+    return replication.control
+  }
+}
+
+extension OperatedNode {
+  func requireStopped() throws {
+    if serving == nil { return }
+    throw CommandFailure(.data, "a node is running on \(configuration.data)", hint: "stop it first")
+  }
+}
+
+/// The requests and responses of `ReplicationOperations`. Nodes are named by their names.
+package enum ReplicationAPI {
+  package struct Joining: Codable, Sendable {
+    package var token, advertise: String
+    package var name: String?
+    package var witness: Bool
+
+    package init(token: String, advertise: String, name: String? = nil, witness: Bool = false) {
+      (self.token, self.advertise, self.name, self.witness) = (token, advertise, name, witness)
+    }
+  }
+
+  package struct RecoveryRequest: Codable, Sendable {
+    package var dryRun: Bool
+
+    package init(dryRun: Bool) { self.dryRun = dryRun }
+  }
+
+  package struct Token: Codable, Sendable {
+    package let token: String
+    package let expires: Timestamp
+  }
+
+  package struct Joined: Codable, Sendable {
+    package let cluster, node: String
+    /// The directory with the data that the node had before.
+    package let aside: String?
+  }
+
+  /// What a node knew before its recovery.
+  package struct Recovery: Codable, Sendable {
+    package let node: String
+    package let epoch: Int
+    /// Of two nodes, the one with the higher version has the newer `inSync`.
+    package let version: Int
+    package let inSync: [String]
+    package let wasInSync: Bool
+    /// The offsets up to which it knows its partitions to be committed.
+    package let ends: [String: Int]
+    package let recovered: Bool
+  }
+
+  package struct OptionalStatus: Codable, Sendable {
+    /// Nil on a node that does not replicate its log.
+    package let replication: Status?
+  }
+
+  /// A cluster as one of its nodes sees it.
+  package struct Status: Codable, Sendable {
+    package struct Node: Codable, Sendable {
+      package let name, address: String
+      package let witness, connected: Bool
+      /// The number of records that it has not acknowledged; nil unless it follows the leader.
+      package let lag: Int?
+    }
+
+    package struct Member: Codable, Sendable {
+      /// Empty until it has started.
+      package let name: String
+      package let voter, responds: Bool
+    }
+
+    package let name, id, node, role: String
+    /// The node that serves clients.
+    package let leader: String?
+    package let epoch: Int
+    package let inSync: [String]
+    package let inSyncMinimum: Int
+    package let nodes: [Node]
+    package let etcdMembers: [Member]
+    package let etcdFailure: String?
+    /// The reason why there is no leader.
+    package let obstacle: String?
+    /// Writes would go on if any one of these nodes failed now.
+    package let survivesLossOf: [String]
+  }
+}
+
+extension ClusterControl {
+  fileprivate func status() async throws -> ReplicationAPI.Status {
+    // `etcdFailure` tells why the members are missing.
+    let members = (try? await client.members(serializable: true, timeout: .seconds(1))) ?? []
+    let elected = try replicator.status.leadership.leader.node
+    async let asked = report(of: elected)
+    let responding = await client.responding(of: members)
+    let (report, status) = (await asked, try replicator.status)
+
+    let (roster, inSync) = (status.leadership.roster, status.leadership.inSync.map(\.node))
+    // A witness has no stream from the leader.
+    let leader = status.role == .witness && report?.leads == true ? elected : status.activeLeader
+    let up = roster.nodes.filter { $0.id == own.id || status.connected.contains($0.id) }
+    func survivesLoss(of lost: Roster.Node) -> Bool {
+      guard inSync.contains(lost.id) else { return true }
+      let votes = responding.count { !$0.isLearner && (etcd == nil || $0.name != lost.name) }
+      let rest = up.filter { $0 != lost && !$0.isWitness }
+      return votes > members.count { !$0.isLearner } / 2 && rest.contains { inSync.contains($0.id) }
+        && rest.count >= roster.inSyncMinimum
+    }
+    return ReplicationAPI.Status(
+      name: roster.name, id: cluster.description, node: own.name, role: status.role.rawValue,
+      leader: leader.map(roster.name(of:)), epoch: Int(status.leadership.epoch), inSync: inSync.map(roster.name(of:)),
+      inSyncMinimum: roster.inSyncMinimum,
+      nodes: roster.nodes.map { node in
+        ReplicationAPI.Status.Node(
+          name: node.name, address: node.address.description, witness: node.isWitness, connected: up.contains(node),
+          lag: report?.lags.first { $0.node == node.id.description }.map { Int($0.records) })
+      },
+      etcdMembers: members.sorted { $0.name < $1.name }.map {
+        ReplicationAPI.Status.Member(name: $0.name, voter: !$0.isLearner, responds: responding.contains($0))
+      },
+      etcdFailure: etcd?.failure ?? status.storeFailure,
+      obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
+      survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name))
+  }
+}

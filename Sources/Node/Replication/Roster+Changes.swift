@@ -1,0 +1,71 @@
+import CommandLine
+import Core
+import LibP2P
+import LogReplication
+import Runtime
+
+/// The rules for changes of a cluster's nodes.
+extension Roster {
+  static let nodesMaximum = 32
+  static let invitationsMaximum = 32
+
+  func node(named name: String) throws -> Node {
+    if let node = nodes.first(where: { $0.name == name }) { return node }
+    throw CommandFailure(.data, "there is no node \(name)", hint: "`varve cluster status` lists the nodes")
+  }
+
+  /// Adds an invitation. At the limit the oldest one gives way.
+  mutating func invite(_ invitation: Invitation, now: Timestamp) {
+    invitations = (invitations.filter { $0.expires > now } + [invitation]).suffix(Self.invitationsMaximum)
+  }
+
+  /// Uses up an invitation. A request that is repeated changes nothing.
+  ///
+  /// - Parameters:
+  ///   - peer: the sender of the request: an invitation, or the node itself if its join was interrupted.
+  ///   - former: the id that the node's data directory has had in this cluster.
+  mutating func admit(_ node: Node, from peer: PeerID, former: PeerID?, now: Timestamp) throws {
+    func refusal(_ text: String, _ hint: String) -> CommandFailure { CommandFailure(.data, text, hint: hint) }
+    if peer == node.id, let known = self[peer] {
+      if known == node { return }
+      throw refusal(
+        "this node has joined as \(known.name) at \(known.address)", "repeat the command as it was given then")
+    }
+    guard let invitation = invitations.first(where: { $0.key == peer }), invitation.expires > now else {
+      throw refusal("the token has been used, or has expired", "`varve cluster token` prints a new one")
+    }
+    if let member = former.flatMap({ self[$0] }) ?? self[node.id] {
+      throw refusal("the data directory is that of the node \(member.name)", "`varve serve` starts it")
+    }
+    let removal = "if that node is gone for good, run `varve cluster node remove` first"
+    if nodes.contains(where: { $0.name == node.name }) { throw refusal("the name \(node.name) is taken", removal) }
+    if let other = nodes.first(where: {
+      $0.address.host == node.address.host && abs(Int($0.address.port) - Int(node.address.port)) < Node.portCount
+    }) {
+      throw refusal(
+        "the address \(node.address) is taken: \(other.name) uses \(Node.portCount) ports from \(other.address) on",
+        removal)
+    }
+    guard nodes.count < Self.nodesMaximum else {
+      throw refusal("the cluster has \(Self.nodesMaximum) nodes, which is the maximum", "remove one first")
+    }
+    invitations.removeAll { $0.key == peer }
+    nodes.append(node)
+  }
+
+  mutating func remove(_ name: String, leader: PeerID, inSync: [PeerID]) throws {
+    let id = try node(named: name).id
+    guard id != leader else {
+      throw CommandFailure(.data, "\(name) is the leader", hint: "run `varve cluster transfer` first")
+    }
+    var rest = self
+    rest.nodes.removeAll { $0.id == id }
+    let copies = Set(inSync).count { rest[$0] != nil }
+    guard !inSync.contains(id) || copies >= rest.inSyncMinimum else {
+      throw CommandFailure(
+        .data, "without \(name), only \(copies) of the \(rest.inSyncMinimum) nodes that a commit needs would be in sync",
+        hint: "wait until another node has caught up")
+    }
+    self = rest
+  }
+}

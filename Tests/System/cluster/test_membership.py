@@ -1,0 +1,168 @@
+"""Making a cluster, changing its nodes, and replacing its leader, with the commands of an operator."""
+
+import shutil
+import signal
+
+import pytest
+
+from ..harness import Cluster, Process, free_port, wait
+from ..harness.cluster import ETCD
+
+
+def records(node):
+    return node.run("log", "cat", "jobs", "--value-only", code=None).stdout.split()
+
+
+def append(cluster, value):
+    leader = cluster.leader()
+    wait("the leader to take commands", lambda: leader.run("log", "topic", "list", code=None).returncode == 0)
+    leader.run("log", "append", "jobs", value)
+
+
+def expect_records(nodes, values):
+    __tracebackhide__ = True
+    for node in nodes:
+        node.wait_until(f"{values} on {node.name}", lambda node=node: records(node) == values)
+
+
+def with_data(cluster):
+    cluster.nodes[0].run("log", "topic", "create", "jobs")
+    cluster.nodes[0].run("log", "append", "jobs", "old")
+    return cluster
+
+
+def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
+    cluster = with_data(Cluster(folder))
+    first, second, third = cluster.nodes
+    (first.data / "identities").mkdir()
+    (first.data / "identities/anna.key").write_text("key")
+    status = cluster.start().settle()
+    assert sorted(status["survives_loss_of"]) == ["n1", "n2", "n3"]
+    assert "survives  the loss of any one node\n" in second.run("cluster", "status").stdout
+    for path in ["identities/anna.key", "federation.seal", "cluster/secret"]:
+        assert (third.data / path).read_bytes() == (first.data / path).read_bytes()
+    assert {path.stat().st_mode & 0o777 for path in (third.data / "cluster").iterdir()} == {0o600}
+    append(cluster, "one")
+    expect_records(cluster.nodes, ["old", "one"])
+
+    killed = cluster.leader()
+    killed.kill()
+    append(cluster, "two")
+    killed.launch()
+    assert cluster.settle()["epoch"] > status["epoch"]
+    expect_records(cluster.nodes, ["old", "one", "two"])
+
+    # A leader that was replaced restarts within its process, and keeps its etcd.
+    paused = cluster.leader()
+    paused.process.send_signal(signal.SIGSTOP)
+    cluster.leader(among=[node for node in cluster.nodes if node is not paused])
+    paused.process.send_signal(signal.SIGCONT)
+    paused.wait_for_lines("etcd adopted")
+    cluster.settle()
+    append(cluster, "three")
+    expect_records(cluster.nodes, ["old", "one", "two", "three"])
+    for node in cluster.nodes:
+        node.stop()
+
+
+def test_refusals_change_nothing(folder):
+    cluster = with_data(Cluster(folder))
+    first, second, third = cluster.nodes
+    assert "does not replicate" in first.run("cluster", "token", code=65).stderr
+    refused = first.run("cluster", "init", "lake", "--advertise", first.address, "--set=cluster.etcd.program=/none", code=78)
+    assert "install etcd" in refused.stderr
+    cluster.init(first)
+    assert "already" in first.run("cluster", "init", "lake", "--advertise", first.address, code=65).stderr
+    assert "only a running node" in first.run("log", "append", "jobs", "lost", code=69).stderr
+    first.launch()
+    token = cluster.token()
+
+    assert "not a join token" in cluster.join(second, token=token[:20] + token[21:], code=65).stderr
+    assert "the name n1 is taken" in cluster.join(second, token=token, name="n1", code=65).stderr
+    assert "is taken: n1 uses" in cluster.join(second, token=token, address=first.address, code=65).stderr
+    assert "cannot listen" in cluster.join(second, token=token, address="192.0.2.1", code=78).stderr
+    assert [path.name for path in second.data.iterdir()] == ["lock"]
+    third.run("log", "topic", "create", "own")
+    assert "has data already" in cluster.join(third, token=token, code=65).stderr
+    assert [node["name"] for node in cluster.status(first)["nodes"]] == ["n1"]
+
+    cluster.join(second, token=token)
+    shutil.rmtree(third.data)
+    assert "has been used" in cluster.join(third, token=token, code=65).stderr
+    assert "is that of the node n2" in cluster.join(second, name="other", address=third.address, code=65).stderr
+
+    # The leader has admitted the node, but its response was lost.
+    (second.data / "cluster.new").mkdir()
+    (second.data / "cluster/key").rename(second.data / "cluster.new/key")
+    shutil.rmtree(second.data / "cluster")
+    cluster.join(second, token=token)
+    expect_records([second.launch()], ["old"])
+    cluster.join(third, token=cluster.token(second))
+    assert "is the leader" in first.run("cluster", "node", "remove", "n1", code=65).stderr
+    assert "is not in sync" in second.run("cluster", "transfer", "n3", code=65).stderr
+
+
+def test_transfer_replacement_of_lost_directories_and_removal(folder):
+    cluster = with_data(Cluster(folder)).start()
+    old = cluster.leader()
+    new, other = cluster.followers()
+    old.run("cluster", "transfer", new.name)
+    assert cluster.leader() is new
+    old.wait_for_lines("etcd adopted")
+    cluster.settle()
+
+    other.stop()
+    (other.data / "log/replica").unlink()
+    shutil.rmtree(other.data / "etcd")
+    append(cluster, "one")
+    other.launch().wait_for_lines("etcd started")
+    cluster.settle()
+    expect_records([other], ["old", "one"])
+    assert (other.data / "aside-1/log/jobs-0").is_dir()
+
+    cluster.leader().run("cluster", "node", "remove", other.name)
+    other.wait_until("the removal", lambda: "removed" in (cluster.status(other).get("obstacle") or ""))
+    other.stop()
+    assert sorted(cluster.settle()["in_sync"]) == sorted([old.name, new.name])
+    append(cluster, "two")
+    expect_records([old, new], ["old", "one", "two"])
+
+
+def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folder):
+    cluster = with_data(Cluster(folder)).start(witnesses=1)
+    witness, stopped = cluster["n3"], cluster.leader()
+    assert cluster.status(witness)["leader"] == stopped.name
+    assert not any((witness.data / name).exists() for name in ["log", "projections", "federation.seal", "cluster/secret"])
+    stopped.stop()
+    append(cluster, "one")
+    survivor = cluster.leader()
+    assert cluster.status(survivor)["survives_loss_of"] == ["n3"]
+
+    assert "stop it first" in survivor.run("cluster", "recover", code=65).stderr
+    witness.kill()
+    survivor.stop()
+    survivor.start()
+    assert "there is no leader" in survivor.run("cluster", "status", code=69).stderr
+    survivor.stop()
+    report = survivor.run("cluster", "recover", "--dry-run").stdout
+    assert "this log is among them" in report
+    assert ["jobs-0", "2"] in [line.split() for line in report.splitlines()]
+    survivor.run("cluster", "recover", *survivor.arguments())
+    survivor.launch()
+    append(cluster, "two")
+    assert "aside-1" in cluster.join(stopped).stdout
+    stopped.launch()
+    assert cluster.settle()["epoch"] > 1000
+    expect_records([survivor, stopped], ["old", "one", "two"])
+
+
+@pytest.mark.long
+def test_cluster_uses_an_existing_etcd(folder):
+    client, peer = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    urls = [f"--{kind}-client-urls=http://{client}" for kind in ["listen", "advertise"]]
+    Process([ETCD, f"--data-dir={folder}/etcd", f"--listen-peer-urls=http://{peer}", *urls], folder / "etcd.log")
+    cluster = with_data(Cluster(folder, 2, {"cluster.etcd.endpoints": [client]})).start()
+    cluster.leader().kill()
+    append(cluster, "one")
+    expect_records(cluster.running, ["old", "one"])
+    assert not any((node.data / "etcd").exists() for node in cluster.nodes)

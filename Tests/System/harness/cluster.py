@@ -1,0 +1,113 @@
+"""Several nodes that replicate one log."""
+
+import json
+from pathlib import Path
+
+from .node import Node
+from .ports import free_ports
+from .process import ROOT
+from .waiting import wait
+
+ETCD = ROOT / ".peers/etcd/etcd"
+PORTS_OF_A_NODE = 4
+
+
+class Cluster:
+    """Nodes named n1, n2, … on 127.0.0.1, 127.0.0.2, …, each in a folder of that name and with its own etcd.
+
+    `settings` are those of all nodes, or a function that returns them for a node. Each `Node` also has `name`, `host` and
+    `address`. Until `start`, the first node is an ordinary one, so a test can give it data.
+    """
+
+    def __init__(self, folder, count=3, settings=None):
+        self.folder, self.settings, self.nodes = Path(folder), settings or {}, []
+        for _ in range(count):
+            self.new_node()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        for node in self.nodes:
+            node.kill()
+
+    def __getitem__(self, name):
+        return next(node for node in self.nodes if node.name == name)
+
+    def new_node(self):
+        """A further node, which has not joined yet."""
+        number = len(self.nodes) + 1
+        node = Node(self.folder / f"n{number}", {"cluster.etcd.program": ETCD})
+        node.name, node.host = f"n{number}", f"127.0.0.{number}"
+        node.address = f"{node.host}:{free_ports(PORTS_OF_A_NODE)}"
+        node.settings |= self.settings(node) if callable(self.settings) else self.settings
+        self.nodes.append(node)
+        return node
+
+    def start(self, witnesses=0):
+        """Creates the cluster, and returns when it has settled. The last nodes are the witnesses."""
+        first, *others = self.nodes
+        self.init(first).launch()
+        self.leader()
+        for node in others:
+            self.join(node, *(["--witness"] if node in self.nodes[len(self.nodes) - witnesses :] else []))
+            node.launch()
+        self.settle()
+        return self
+
+    def init(self, node):
+        node.run("cluster", "init", "lake", "--advertise", node.address, "--name", node.name, *node.arguments())
+        return node
+
+    def token(self, node=None):
+        return (node or self.leader()).run("cluster", "token").stdout.strip()
+
+    def join(self, node, *options, token=None, name=None, address=None, code=0):
+        """Runs `varve cluster join` for a stopped node, and returns its result."""
+        __tracebackhide__ = True
+        identity = ["--advertise", address or node.address, "--name", name or node.name]
+        return node.run("cluster", "join", token or self.token(), *identity, *options, *node.arguments(), code=code)
+
+    @property
+    def running(self):
+        return [node for node in self.nodes if node.is_running]
+
+    def status(self, node):
+        """The output of `varve cluster status --json`; empty while the node starts or restarts."""
+        return json.loads(node.run("cluster", "status", "--json", code=None).stdout or "{}")
+
+    def leader(self, among=None):
+        """Waits until a running node leads, and returns it. Leave a node that is stopped by SIGSTOP out of `among`."""
+        __tracebackhide__ = True
+
+        def find():
+            nodes = among or self.running
+            assert nodes, "no node is running"
+            return next((node for node in nodes if self.status(node).get("role") == "leader"), None)
+
+        return wait("a leader", find)
+
+    def followers(self):
+        leader = self.leader()
+        return [node for node in self.running if node is not leader]
+
+    def settle(self):
+        """Waits until all running nodes are ready and in sync, and etcd has all its voters. Returns the leader's status."""
+        __tracebackhide__ = True
+
+        def settled():
+            status = self.status(self.leader())
+            nodes, running = status.get("nodes", []), {node.name for node in self.running}
+            data = {node["name"] for node in nodes if not node["witness"]} & running
+            voters = [member for member in status.get("etcd_members", []) if member["voter"]]
+            is_external = "cluster.etcd.endpoints" in self.nodes[0].settings
+            return (
+                status.get("role") == "leader"
+                and set(status["in_sync"]) >= data
+                and (is_external or len(voters) == min(5, len(nodes) - 1 + len(nodes) % 2))
+                and all(member["responds"] for member in voters if member["name"] in running)
+                and all(self[node["name"]].is_ready() for node in nodes if node["name"] in running)
+                and status
+            )
+
+        return wait("the cluster to settle", settled)
