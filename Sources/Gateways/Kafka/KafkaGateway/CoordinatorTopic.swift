@@ -1,8 +1,34 @@
+import Core
 import Log
+import Runtime
+
+/// The topic in which a coordinator keeps its state. Only a leader can create it, so a follower's coordinator exists without it.
+final class CoordinatorTopic: Sendable {
+  private let name: String
+  private let log: EventLog
+  private let opened = LockedValue<Topic?>(nil)
+
+  init(_ name: String, in log: EventLog) { (self.name, self.log) = (name, log) }
+
+  /// Creates the topic if it is missing.
+  func open() async throws(LogError) {
+    let topic = try await log.openCoordinatorTopic(name)
+    opened.withLock { $0 = topic }
+  }
+
+  /// Nil while the log lacks the topic.
+  var id: UUID? { (opened.withLock { $0 } ?? log.topics.first { $0.name.text == name })?.id }
+
+  var partitions: [Partition] {
+    guard let topic = opened.withLock({ $0 }) else {
+      preconditionFailure("a coordinator gets no requests before it has loaded")
+    }
+    return topic.partitions
+  }
+}
 
 extension EventLog {
-  /// Opens a topic in which a coordinator keeps its state, and creates it if it is missing.
-  func openCoordinatorTopic(_ name: String) async throws(LogError) -> Topic {
+  fileprivate func openCoordinatorTopic(_ name: String) async throws(LogError) -> Topic {
     let name = try TopicName(name)
     var settings = TopicSettings()
     settings.cleanup = .compact

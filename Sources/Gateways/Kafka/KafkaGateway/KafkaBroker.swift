@@ -17,42 +17,65 @@ public final class KafkaBroker: Sendable {
     public init() {}
   }
 
-  /// The id of the only broker of a node.
-  static let nodeID: Int32 = 1
-
   let configuration: Configuration
   let log: EventLog
+  /// Nil on a node that is not part of one.
+  let cluster: (any KafkaCluster)?
   let groups: GroupCoordinator
   let transactions: TransactionCoordinator
   let authenticator: KafkaAuthenticator
   let time: any TimeSource
   let logger: Logger
-  /// Unique for each log.
-  let clusterID: String
+  private let hasLoaded = LockedValue(false)
 
-  /// Opens the committed offsets and the consumer groups of the log.
+  /// Creates a broker that serves no groups, transactions or producers until `loadCoordinators` has returned.
   public init(
-    _ configuration: Configuration, log: EventLog, authenticator: KafkaAuthenticator,
-    on group: EventLoopGroup,
-    time: some TimeSource, logger: Logger
-  ) async throws(LogError) {
+    _ configuration: Configuration, log: EventLog, cluster: (any KafkaCluster)?,
+    authenticator: KafkaAuthenticator, on group: EventLoopGroup, time: some TimeSource, logger: Logger
+  ) {
     self.configuration = configuration
     self.log = log
+    self.cluster = cluster
     self.authenticator = authenticator
     self.time = time
     self.logger = logger
     let memory = CoordinatorMemory(bytesMaximum: configuration.coordinatorMemoryMaximum, logger: logger)
     let owners = authenticator.access.owners
-    groups = try await GroupCoordinator(
+    groups = GroupCoordinator(
       log, ClassicGroup.Limits(), memory, owners, on: group, time: time, logger: logger)
-    transactions = try await TransactionCoordinator(
-      log, groups, memory, owners, on: group, time: time, logger: logger)
-    var id = ByteBuffer(capacity: 16)
-    groups.storage.topic.id.append(to: &id)
-    clusterID = Base64.url.encode(id.readable)
+    transactions = TransactionCoordinator(log, groups, memory, owners, on: group, time: time, logger: logger)
   }
 
-  /// Starts the coordinators' timers.
+  /// Creates the broker of a node that is not part of a cluster, and loads its coordinators.
+  public convenience init(
+    _ configuration: Configuration, log: EventLog, authenticator: KafkaAuthenticator,
+    on group: EventLoopGroup, time: some TimeSource, logger: Logger
+  ) async throws(LogError) {
+    self.init(
+      configuration, log: log, cluster: nil, authenticator: authenticator, on: group, time: time,
+      logger: logger)
+    try await loadCoordinators()
+  }
+
+  /// Reads the groups, offsets and transactions of a log that accepts appends. It can be repeated after an error.
+  public func loadCoordinators() async throws(LogError) {
+    try await groups.open()
+    try await transactions.open()
+    hasLoaded.withLock { $0 = true }
+  }
+
+  var hasCoordinators: Bool { hasLoaded.withLock { $0 } }
+
+  /// Unique for each log, and the same for all its copies. Nil until the first leader has loaded its coordinators.
+  var clusterID: String? {
+    groups.storage.topic.id.map { uuid in
+      var id = ByteBuffer(capacity: 16)
+      uuid.append(to: &id)
+      return Base64.url.encode(id.readable)
+    }
+  }
+
+  /// Starts the timers of the loaded coordinators.
   public func start() {
     groups.start()
     transactions.start()

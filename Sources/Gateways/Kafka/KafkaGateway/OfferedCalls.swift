@@ -43,10 +43,10 @@ struct OfferedCalls: Sendable {
       await broker.commitOffsets(request, context)
     }
     offer(1...9, .init(topic: .read, group: .describe)) { (broker, request: OffsetFetchRequest, context) in
-      broker.fetchOffsets(request, context)
+      await broker.fetchOffsets(request, context)
     }
     offer(0...6, .init(cluster: .describe)) { (broker, request: FindCoordinatorRequest, context) in
-      broker.findCoordinator(request, context)
+      await broker.findCoordinator(request, context)
     }
     offer(0...9, .init(group: .read)) { (broker, request: JoinGroupRequest, context) in
       await broker.joinGroup(request, context)
@@ -112,13 +112,13 @@ struct OfferedCalls: Sendable {
       broker.listTransactions(request, context)
     }
     offer(2...4, .init(topic: .read)) { (broker, request: OffsetForLeaderEpochRequest, context) in
-      broker.offsetsForLeaderEpochs(request, context)
+      await broker.offsetsForLeaderEpochs(request, context)
     }
     offer(1...3, .init(cluster: .describe)) { (broker, request: DescribeAclsRequest, context) in
       broker.describeACLs(request, context)
     }
     offer(0...4, .init(topic: .read)) { (broker, request: DescribeConfigsRequest, context) in
-      broker.describeConfigs(request, context)
+      await broker.describeConfigs(request, context)
     }
     offer(0...2, .init(topic: .manage)) { (broker, request: AlterConfigsRequest, context) in
       await broker.alterConfigs(request, context)
@@ -145,7 +145,7 @@ struct OfferedCalls: Sendable {
       await broker.deleteOffsets(request, context)
     }
     offer(0...2, .init(cluster: .describe)) { (broker, request: DescribeClusterRequest, context) in
-      broker.describeCluster(request, context)
+      await broker.describeCluster(request, context)
     }
     offer(0...1, .init(topic: .read, group: .read)) {
       (broker, request: ConsumerGroupHeartbeatRequest, context) in
@@ -158,7 +158,7 @@ struct OfferedCalls: Sendable {
       broker.listConfigResources(request, context)
     }
     offer(0...0, .init(topic: .read)) { (broker, request: DescribeTopicPartitionsRequest, context) in
-      broker.describeTopicPartitions(request, context)
+      await broker.describeTopicPartitions(request, context)
     }
   }
 

@@ -23,10 +23,11 @@ import Testing
       let log = try await EventLog.open(
         EventLog.Configuration(path: FilePath(folder.path("log"))), files: LocalFileSystem(), pool: group.pool
       )
-      try await body(
-        GroupCoordinator(
-          log, ClassicGroup.Limits(), CoordinatorMemory(bytesMaximum: memory, logger: .disabled),
-          ResourceOwners(), on: group, time: time, logger: .disabled))
+      let coordinator = GroupCoordinator(
+        log, ClassicGroup.Limits(), CoordinatorMemory(bytesMaximum: memory, logger: .disabled),
+        ResourceOwners(), on: group, time: time, logger: .disabled)
+      try await coordinator.open()
+      try await body(coordinator)
       try await log.close()
     } catch {
       await group.shutdown()

@@ -16,6 +16,8 @@ struct KafkaNode: Sendable {
     var server = KafkaServer.Configuration(addresses: [.ip(.loopbackV4, port: 0)])
     var access = LogAccess()
     var verifyToken: KafkaAuthenticator.TokenVerifier?
+    /// If set, the node starts as a follower.
+    var cluster: ManualCluster?
     /// The clock of the timeouts of connections.
     var time: any TimeSource = SystemTime()
 
@@ -37,15 +39,22 @@ struct KafkaNode: Sendable {
     logging = try LoggingPipeline(sink: sink, levels: try LogLevels(parsing: "debug"))
     let logger = logging.logger("kafka")
     do {
-      log = try await EventLog.open(
-        EventLog.Configuration(path: FilePath(folder)), files: LocalFileSystem(), pool: group.pool)
-      broker = try await KafkaBroker(
-        settings.broker, log: log,
-        authenticator: KafkaAuthenticator(settings.access, verifyToken: settings.verifyToken),
-        on: group, time: SystemTime(), logger: logger)
+      let authenticator = KafkaAuthenticator(settings.access, verifyToken: settings.verifyToken)
+      if let cluster = settings.cluster {
+        log = try await cluster.open(FilePath(folder), pool: group.pool)
+        broker = KafkaBroker(
+          settings.broker, log: log, cluster: cluster, authenticator: authenticator, on: group,
+          time: SystemTime(), logger: logger)
+      } else {
+        log = try await EventLog.open(
+          EventLog.Configuration(path: FilePath(folder)), files: LocalFileSystem(), pool: group.pool)
+        broker = try await KafkaBroker(
+          settings.broker, log: log, authenticator: authenticator, on: group, time: SystemTime(),
+          logger: logger)
+        broker.start()
+      }
       server = try KafkaServer(
         settings.server, broker, on: group, metrics: MetricRegistry(), logger: logger)
-      broker.start()
       port = try #require(server.addresses[0].port)
     } catch {
       await group.shutdown()

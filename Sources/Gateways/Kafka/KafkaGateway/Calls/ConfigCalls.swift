@@ -14,7 +14,10 @@ extension KafkaBroker {
   /// resources than this has neither.
   private static let documentedResourcesMaximum = 1000
 
-  func describeConfigs(_ request: DescribeConfigsRequest, _ context: CallContext) -> DescribeConfigsResponse {
+  func describeConfigs(_ request: DescribeConfigsRequest, _ context: CallContext) async
+    -> DescribeConfigsResponse
+  {
+    let brokers = await confirmedBrokers(context)
     var request = request
     if request.resources.count > Self.documentedResourcesMaximum {
       (request.includeDocumentation, request.includeSynonyms) = (false, false)
@@ -34,10 +37,11 @@ extension KafkaBroker {
               $0.described(topic.settings, defaults: log.topicDefaults, request)
             }
           case ResourceType.broker:
-            guard ["", String(Self.nodeID)].contains(requested.resourceName) else {
-              throw CallFailure(.invalidRequest, "the only broker has the ID \(Self.nodeID)")
+            guard ["", String(brokers.own)].contains(requested.resourceName) else {
+              throw CallFailure(
+                .invalidRequest, "\(cluster == nil ? "the only" : "this") broker has the ID \(brokers.own)")
             }
-            configs = brokerConfigs(context.session.advertised)
+            configs = brokerConfigs(brokers)
           default: throw CallFailure(.invalidRequest, "only topics and brokers have settings")
           }
           if let keys = requested.configurationKeys { configs.removeAll { !keys.contains($0.name) } }
@@ -62,7 +66,7 @@ extension KafkaBroker {
           ResourceType.topic,
           log.topics.map(\.name.text).filter { allows(.topic($0), context) }
         ),
-        (ResourceType.broker, [String(Self.nodeID)]),
+        (ResourceType.broker, brokers(context).endpoints.map { String($0.id) }),
       ]
       for (type, names) in names where request.resourceTypes.isEmpty || request.resourceTypes.contains(type) {
         $0.configResources += names.map { name in
@@ -93,16 +97,17 @@ extension KafkaBroker {
   ]
 
   /// Settings of the broker that programs ask for.
-  private func brokerConfigs(_ advertised: HostPort) -> [DescribeConfigsResponse.Resource.Config] {
+  private func brokerConfigs(_ brokers: BrokerList) -> [DescribeConfigsResponse.Resource.Config] {
+    let advertised = brokers.all.first { $0.id == brokers.own }?.address
     var values = [
-      ("advertised.listeners", "PLAINTEXT://\(advertised)", .string),
+      ("advertised.listeners", advertised.map { "PLAINTEXT://\($0)" } ?? "", .string),
       ("auto.create.topics.enable", String(configuration.createsTopics), TopicConfig.Kind.boolean),
-      ("broker.id", String(Self.nodeID), .integer),
-      ("default.replication.factor", "1", .integer),
+      ("broker.id", String(brokers.own), .integer),
+      ("default.replication.factor", String(brokers.all.count), .integer),
       ("delete.topic.enable", "true", .boolean),
       ("log.dirs", log.path.string, .string),
       ("num.partitions", String(newTopicSettings.partitions), .integer),
-      ("offsets.topic.replication.factor", "1", .integer),
+      ("offsets.topic.replication.factor", String(brokers.all.count), .integer),
     ]
     for config in TopicConfig.all {
       guard let name = Self.brokerNames[config.name] else { continue }
@@ -121,21 +126,14 @@ extension KafkaBroker {
 
   // MARK: Changes
 
-  /// A change of one setting.
-  private enum Change {
-    case set(String?)
-    case append(String)
-    case subtract(String)
-  }
-
   func alterConfigs(_ request: AlterConfigsRequest, _ context: CallContext) async -> AlterConfigsResponse {
     var response = AlterConfigsResponse()
     for requested in request.resources {
       // Settings that are not listed get their defaults.
       let listed = Dictionary(requested.configs.map { ($0.name, $0.value) }) { _, last in last }
       var changes = TopicConfig.all.filter { listed[$0.name] == nil }
-        .map { ($0.name, Change.set(nil)) }
-      changes += requested.configs.map { ($0.name, Change.set($0.value)) }
+        .map { ConfigChange(setting: $0.name, to: nil) }
+      changes += requested.configs.map { ConfigChange(setting: $0.name, to: $0.value) }
       let failure = await alter(
         requested.resourceType, requested.resourceName, changes, validateOnly: request.validateOnly, context)
       response.resources.append(
@@ -154,22 +152,9 @@ extension KafkaBroker {
   ) async -> IncrementalAlterConfigsResponse {
     var response = IncrementalAlterConfigsResponse()
     for requested in request.resources {
-      var changes: [(String, Change)] = []
-      var failure: CallFailure?
-      for config in requested.configs {
-        switch config.configOperation {
-        case 0: changes.append((config.name, .set(config.value)))
-        case 1: changes.append((config.name, .set(nil)))
-        case 2: changes.append((config.name, .append(config.value ?? "")))
-        case 3: changes.append((config.name, .subtract(config.value ?? "")))
-        default: failure = CallFailure(.invalidRequest, "unknown operation on \(config.name)")
-        }
-      }
-      if failure == nil {
-        failure = await alter(
-          requested.resourceType, requested.resourceName, changes, validateOnly: request.validateOnly, context
-        )
-      }
+      let failure = await alter(
+        requested.resourceType, requested.resourceName, requested.configs, validateOnly: request.validateOnly,
+        context)
       response.resources.append(
         IncrementalAlterConfigsResponse.Resource {
           $0.errorCode = failure?.error ?? .none
@@ -181,9 +166,9 @@ extension KafkaBroker {
     return response
   }
 
-  /// Changes the settings of a topic.
+  /// Changes the settings of a topic. Some clients send this to any broker.
   private func alter(
-    _ type: Int8, _ name: String, _ changes: [(String, Change)], validateOnly: Bool, _ context: CallContext
+    _ type: Int8, _ name: String, _ changes: [ConfigChange], validateOnly: Bool, _ context: CallContext
   ) async -> CallFailure? {
     do throws(CallFailure) {
       guard type == ResourceType.topic else {
@@ -191,18 +176,12 @@ extension KafkaBroker {
           .invalidRequest,
           "only topics can be changed; their defaults are under topic_defaults in the node's configuration")
       }
-      let topic = try topic(name, context).get()
-      var settings = topic.settings
-      for (name, change) in changes {
-        try TopicConfig.apply(
-          [(name, Self.value(of: name, change, settings))], to: &settings, defaults: log.topicDefaults)
-      }
-      do throws(LogError) {
-        try settings.validate(topic: name)
-        let changed = settings
-        if !validateOnly { try await log.alterTopic(topic.name) { $0 = changed } }
-      } catch {
-        throw CallFailure(error)
+      if let failure = denial(.topic(name), context) { throw failure }
+      if validateOnly {
+        guard await passesBarrier() else { throw CallFailure(controlling: .notLeader) }
+        try await alterTopic(name, changes, validateOnly: true)
+      } else {
+        try await perform(LeaderRequest { ($0.kind, $0.name, $0.changes) = (.alterTopic, name, changes) })
       }
       return nil
     } catch {
@@ -210,14 +189,34 @@ extension KafkaBroker {
     }
   }
 
+  func alterTopic(_ name: String, _ changes: [ConfigChange], validateOnly: Bool) async throws(CallFailure) {
+    let topic: Topic
+    do { topic = try log.topic(TopicName(name)) } catch { throw CallFailure(error) }
+    var settings = topic.settings
+    for change in changes {
+      try TopicConfig.apply(
+        [(change.name, Self.value(after: change, settings))], to: &settings, defaults: log.topicDefaults)
+    }
+    do throws(LogError) {
+      try settings.validate(topic: name)
+      let changed = settings
+      if !validateOnly { try await log.alterTopic(topic.name) { $0 = changed } }
+    } catch {
+      throw CallFailure(controlling: error)
+    }
+  }
+
   /// The new value of a setting. Lists can be changed by their elements.
-  private static func value(
-    of name: String, _ change: Change, _ settings: TopicSettings
-  ) throws(CallFailure) -> String? {
-    let element: String
-    switch change {
-    case .set(let value): return value
-    case .append(let value), .subtract(let value): element = value
+  private static func value(after change: ConfigChange, _ settings: TopicSettings) throws(CallFailure)
+    -> String?
+  {
+    let (name, element) = (change.name, change.value ?? "")
+    let operation = ConfigChange.Operation(rawValue: change.configOperation)
+    switch operation {
+    case .set: return change.value
+    case .delete: return nil
+    case .append, .subtract: break
+    case nil: throw CallFailure(.invalidRequest, "unknown operation on \(name)")
     }
     guard let config = TopicConfig.byName[name], config.kind == .list else {
       throw CallFailure(.invalidConfig, "\(name) is not a list")
@@ -225,8 +224,21 @@ extension KafkaBroker {
     var elements = config.value(in: settings).split(separator: ",").map(String.init)
     let changed = element.split(separator: ",").map(String.init)
     elements.removeAll { changed.contains($0) }
-    if case .append = change { elements += changed }
+    if operation == .append { elements += changed }
     return elements.sorted().joined(separator: ",")
+  }
+}
+
+/// A change of one setting.
+typealias ConfigChange = IncrementalAlterConfigsRequest.Resource.Config
+
+extension ConfigChange {
+  fileprivate enum Operation: Int8 {
+    case set, delete, append, subtract
+  }
+
+  fileprivate init(setting name: String, to value: String?) {
+    self.init { ($0.name, $0.configOperation, $0.value) = (name, Operation.set.rawValue, value) }
   }
 }
 

@@ -36,6 +36,8 @@ extension KafkaBroker {
     var bytes = 0
     var work = 0
     var hasFailure = false
+    /// The result of `confirmsLeadership`, once it was needed.
+    var isConfirmed: Bool?
     /// The positions from which readers wait for more.
     var ends: [(Partition, LogOffset)] = []
     let bytesMaximum: Int
@@ -64,7 +66,7 @@ extension KafkaBroker {
       }
       do {
         let source = try self.partition(partition.partition, of: topic).get()
-        try Self.check(partition.currentLeaderEpoch)
+        try Self.check(partition.currentLeaderEpoch, of: source)
         try await fetch(partition, from: source, &read, &result, context)
       } catch {
         result.errorCode = error.error
@@ -75,10 +77,12 @@ extension KafkaBroker {
     return response
   }
 
-  /// Checks the leader epoch that a client knows; -1 if it knows none.
-  static func check(_ epoch: Int32) throws(CallFailure) {
-    if epoch < 0 || epoch == leaderEpoch { return }
-    throw CallFailure(epoch < leaderEpoch ? .fencedLeaderEpoch : .unknownLeaderEpoch)
+  /// Checks the leader epoch that a client knows, which is -1 if it knows none. Returns the partition's.
+  @discardableResult
+  private static func check(_ epoch: Int32, of partition: Partition) throws(CallFailure) -> Int32 {
+    guard let current = partition.leaderEpoch else { throw CallFailure(.notLeaderOrFollower) }
+    if epoch < 0 || epoch == current { return current }
+    throw CallFailure(epoch < current ? .fencedLeaderEpoch : .unknownLeaderEpoch)
   }
 
   private func fetch(
@@ -86,6 +90,11 @@ extension KafkaBroker {
     _ result: inout FetchResponse.Topic.Partition, _ context: CallContext
   ) async throws(CallFailure) {
     read.work += Self.lookupWork
+    // A leader has all that its predecessors have shown. But the client may come from its successor, and would reset its position.
+    if requested.fetchOffset > partition.extent().end.value {
+      if read.isConfirmed == nil { read.isConfirmed = await confirmsLeadership() }
+      if read.isConfirmed == false { throw CallFailure(.notLeaderOrFollower) }
+    }
     let extent = partition.extent()
     result.highWatermark = extent.end.value
     let stable = partition.lastStableOffset
@@ -132,21 +141,23 @@ extension KafkaBroker {
   // MARK: Offsets
 
   func listOffsets(_ request: ListOffsetsRequest, _ context: CallContext) async -> ListOffsetsResponse {
+    let isConfirmed = await confirmsLeadership()
     var response = ListOffsetsResponse()
     for requested in request.topics {
       let topic = self.topic(requested.name, context)
       var listed = ListOffsetsResponse.Topic { $0.name = requested.name }
       for partition in requested.partitions {
         var result = ListOffsetsResponse.Topic.Partition { $0.partition = partition.partition }
-        do {
+        do throws(CallFailure) {
+          guard isConfirmed else { throw CallFailure(.notLeaderOrFollower) }
           let source = try self.partition(partition.partition, of: topic).get()
-          try Self.check(partition.currentLeaderEpoch)
+          let epoch = try Self.check(partition.currentLeaderEpoch, of: source)
           let isCommitted = request.isolationLevel == IsolationLevel.readCommitted
           if let found = try await Self.offset(at: partition.timestamp, in: source, isCommitted: isCommitted)
           {
             result.offset = found.offset.value
             result.timestamp = found.timestamp
-            result.leaderEpoch = Self.leaderEpoch
+            result.leaderEpoch = source.progress.epoch(at: found.offset.value, current: epoch)
           }
         } catch {
           result.errorCode = error.error
@@ -189,8 +200,9 @@ extension KafkaBroker {
 
   func offsetsForLeaderEpochs(
     _ request: OffsetForLeaderEpochRequest, _ context: CallContext
-  ) -> OffsetForLeaderEpochResponse {
-    OffsetForLeaderEpochResponse {
+  ) async -> OffsetForLeaderEpochResponse {
+    let isConfirmed = await confirmsLeadership()
+    return OffsetForLeaderEpochResponse {
       $0.topics = request.topics.map { requested in
         let topic = self.topic(requested.name, context)
         return OffsetForLeaderEpochResponse.Topic {
@@ -198,11 +210,12 @@ extension KafkaBroker {
           $0.partitions = requested.partitions.map { partition in
             var result = OffsetForLeaderEpochResponse.Topic.Partition { $0.partition = partition.partition }
             do throws(CallFailure) {
+              guard isConfirmed else { throw CallFailure(.notLeaderOrFollower) }
               let source = try self.partition(partition.partition, of: topic).get()
-              try Self.check(partition.currentLeaderEpoch)
-              if partition.leaderEpoch >= Self.leaderEpoch {
-                result.leaderEpoch = Self.leaderEpoch
-                result.endOffset = source.extent().end.value
+              let epoch = try Self.check(partition.currentLeaderEpoch, of: source)
+              if partition.leaderEpoch >= 0 {
+                (result.leaderEpoch, result.endOffset) = source.progress.end(
+                  of: partition.leaderEpoch, current: epoch)
               }
             } catch {
               result.errorCode = error.error
@@ -212,6 +225,21 @@ extension KafkaBroker {
         }
       }
     }
+  }
+}
+
+/// The epochs by which consumers find out whether records that they have read were replaced (KIP-320).
+extension ReplicaProgress {
+  /// The epoch of the record at an offset. The next record will have the `current` one.
+  fileprivate func epoch(at offset: Int64, current: Int32) -> Int32 {
+    offset >= highWatermark ? current : min(current, epochs.epoch(before: offset + 1))
+  }
+
+  /// The last epoch up to the given one in which the partition got records, and the offset after them.
+  fileprivate func end(of epoch: Int32, current: Int32) -> (epoch: Int32, offset: Int64) {
+    if epoch >= current { return (current, highWatermark) }
+    let end = epochs.end(of: epoch, before: highWatermark)
+    return (epochs.entries.last { $0.startOffset < end }?.epoch ?? epoch, end)
   }
 }
 

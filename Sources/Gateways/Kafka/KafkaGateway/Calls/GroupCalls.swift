@@ -7,8 +7,8 @@ import Runtime
 extension KafkaBroker {
   func findCoordinator(
     _ request: FindCoordinatorRequest, _ context: CallContext
-  ) -> FindCoordinatorResponse {
-    let advertised = context.session.advertised
+  ) async -> FindCoordinatorResponse {
+    let leader = await confirmedBrokers(context).leader
     let keys = context.version >= 4 ? request.coordinatorKeys : [request.key]
     let isGroup = request.keyType == 0
     let coordinators = keys.map { key in
@@ -24,9 +24,14 @@ extension KafkaBroker {
           $0.errorMessage = "the coordinator's topic is damaged: see the health of the node"
           return
         }
-        $0.nodeID = Self.nodeID
-        $0.host = advertised.host
-        $0.port = Int32(advertised.port)
+        guard let leader else {
+          $0.errorCode = .coordinatorNotAvailable
+          $0.errorMessage = "the cluster has no leader"
+          return
+        }
+        $0.nodeID = leader.id
+        $0.host = leader.address.host
+        $0.port = Int32(leader.address.port)
       }
     }
     return FindCoordinatorResponse {
@@ -43,12 +48,13 @@ extension KafkaBroker {
   // MARK: Members
 
   func joinGroup(_ request: JoinGroupRequest, _ context: CallContext) async -> JoinGroupResponse {
+    let error = refusal(request.groupID, members: [request.groupInstanceID], context)
     let refused = JoinGroupResponse {
-      $0.errorCode = refusal(request.groupID, members: [request.groupInstanceID], context) ?? .notCoordinator
+      $0.errorCode = error ?? .notCoordinator
       $0.generationID = -1
       $0.memberID = request.memberID
     }
-    if refused.errorCode != .notCoordinator { return refused }
+    if error != nil { return refused }
     await context.rights.claim(.group(request.groupID))
     let session = Duration.milliseconds(Int64(request.sessionTimeoutMs))
     let join = ClassicGroup.JoinRequest(
@@ -128,7 +134,9 @@ extension KafkaBroker {
     }
   }
 
-  func fetchOffsets(_ request: OffsetFetchRequest, _ context: CallContext) -> OffsetFetchResponse {
+  func fetchOffsets(_ request: OffsetFetchRequest, _ context: CallContext) async -> OffsetFetchResponse {
+    // With the offsets of a leader that was replaced, a consumer would process records again.
+    let deposed: KafkaError? = await confirmsLeadership() ? nil : .notCoordinator
     if context.version >= 8 {
       var limit = GroupResponseLimit()
       return OffsetFetchResponse {
@@ -136,7 +144,7 @@ extension KafkaBroker {
           let requested = group.topics.map { $0.map { ($0.name, $0.partitionIndexes) } }
           return OffsetFetchResponse.Group {
             $0.groupID = group.groupID
-            if let error = refusal(group.groupID, context) {
+            if let error = deposed ?? refusal(group.groupID, context) {
               $0.errorCode = error
             } else if let error = groups.refusal(group)
               ?? limit.add(bytes: groups.offsetBytes(of: group.groupID))
@@ -150,7 +158,7 @@ extension KafkaBroker {
       }
     }
     return OffsetFetchResponse {
-      if let error = refusal(request.groupID, context) {
+      if let error = deposed ?? refusal(request.groupID, context) {
         $0.errorCode = error
         // Version 1 has no error for the whole group, and clients take a missing partition for one without an offset.
         if context.version >= 2 { return }
@@ -254,8 +262,9 @@ extension KafkaBroker {
   // MARK: Administration
 
   func listGroups(_ request: ListGroupsRequest, _ context: CallContext) -> ListGroupsResponse {
-    if groups.failure != nil || lacksOwners(of: LogResource.group, context) {
-      return ListGroupsResponse { $0.errorCode = .coordinatorNotAvailable }
+    if groups.failure != nil { return ListGroupsResponse { $0.errorCode = .coordinatorNotAvailable } }
+    if let error = listRefusal(of: LogResource.group, context) {
+      return ListGroupsResponse { $0.errorCode = error }
     }
     let states = Set(request.statesFilter.map { $0.lowercased() })
     let types = Set(request.typesFilter.map { $0.lowercased() })

@@ -65,17 +65,18 @@ extension KafkaBroker {
     }
   }
 
-  func describeCluster(_ request: DescribeClusterRequest, _ context: CallContext) -> DescribeClusterResponse {
-    DescribeClusterResponse {
-      $0.clusterID = clusterID
-      $0.controllerID = Self.nodeID
-      $0.brokers = [
+  func describeCluster(
+    _ request: DescribeClusterRequest, _ context: CallContext
+  ) async -> DescribeClusterResponse {
+    let brokers = await confirmedBrokers(context)
+    return DescribeClusterResponse {
+      $0.clusterID = clusterID ?? ""
+      $0.controllerID = brokers.leader?.id ?? -1
+      $0.brokers = brokers.endpoints.map { id, address in
         DescribeClusterResponse.Broker {
-          $0.brokerID = Self.nodeID
-          $0.host = context.session.advertised.host
-          $0.port = Int32(context.session.advertised.port)
+          ($0.brokerID, $0.host, $0.port) = (id, address.host, Int32(address.port))
         }
-      ]
+      }
       if request.includeClusterAuthorizedOperations {
         $0.clusterAuthorizedOperations = ACLOperation.bits(ofCluster: context.rights)
       }
@@ -90,7 +91,7 @@ extension KafkaBroker {
     }
   }
 
-  /// A single node has nothing to reassign.
+  /// Every node has every partition, so there is nothing to reassign.
   func listPartitionReassignments(
     _ request: ListPartitionReassignmentsRequest, _ context: CallContext
   ) -> ListPartitionReassignmentsResponse {

@@ -2,30 +2,45 @@ import Core
 import KafkaProtocol
 import Log
 
+/// The leader and the replicas, which are the same for all partitions.
+private struct Placement {
+  let error: KafkaError
+  let leader: Int32
+  let epoch: Int32
+  let replicas: [Int32]
+  let inSync: [Int32]
+  let offline: [Int32]
+
+  init(_ brokers: BrokerList) {
+    error = brokers.leader == nil ? .leaderNotAvailable : .none
+    (leader, epoch) = (brokers.leader?.id ?? -1, brokers.epoch)
+    (replicas, inSync, offline) = (brokers.replicas, brokers.inSync, brokers.offline)
+  }
+}
+
 /// The calls that describe topics.
 extension KafkaBroker {
   func metadata(_ request: MetadataRequest, _ context: CallContext) async -> MetadataResponse {
-    let advertised = context.session.advertised
+    let brokers = await confirmedBrokers(context)
+    let placement = Placement(brokers)
     var topics: [MetadataResponse.Topic] = []
     // Without names all topics are meant: an empty list in version 0, null later.
     if let named = request.topics, !(named.isEmpty && context.version == 0) {
       var createdPartitions = 0
-      for topic in named { topics.append(await describe(topic, request, &createdPartitions, context)) }
+      for topic in named {
+        topics.append(await describe(topic, request, placement, &createdPartitions, context))
+      }
     } else {
       for topic in log.topics where allows(.topic(topic.name.text), context) {
-        topics.append(describe(topic, request, context))
+        topics.append(describe(topic, request, placement, context))
       }
     }
     return MetadataResponse {
-      $0.brokers = [
-        MetadataResponse.Broker {
-          $0.nodeID = Self.nodeID
-          $0.host = advertised.host
-          $0.port = Int32(advertised.port)
-        }
-      ]
+      $0.brokers = brokers.endpoints.map { id, address in
+        MetadataResponse.Broker { ($0.nodeID, $0.host, $0.port) = (id, address.host, Int32(address.port)) }
+      }
       $0.clusterID = clusterID
-      $0.controllerID = Self.nodeID
+      $0.controllerID = placement.leader
       $0.topics = topics
       if request.includeClusterAuthorizedOperations {
         $0.clusterAuthorizedOperations = ACLOperation.bits(ofCluster: context.rights)
@@ -37,12 +52,18 @@ extension KafkaBroker {
   private static let createdPartitionsMaximum = 100
 
   private func describe(
-    _ named: MetadataRequest.Topic, _ request: MetadataRequest, _ createdPartitions: inout Int,
-    _ context: CallContext
+    _ named: MetadataRequest.Topic, _ request: MetadataRequest, _ placement: Placement,
+    _ createdPartitions: inout Int, _ context: CallContext
   ) async -> MetadataResponse.Topic {
     // Java's client sends an empty name with an id.
     let name = named.topicID == .zero ? named.name ?? "" : ""
     var found = topic(name, id: named.topicID, context)
+    if case .failure(let failure) = found, placement.error != .none,
+      [.unknownTopicOrPartition, .unknownTopicID].contains(failure.error)
+    {
+      // The topic may exist on the other nodes.
+      found = .failure(CallFailure(placement.error))
+    }
     let mayCreate = context.version < 4 || request.allowAutoTopicCreation
     if case .failure(let failure) = found, failure.error == .unknownTopicOrPartition, mayCreate,
       configuration.createsTopics
@@ -54,12 +75,12 @@ extension KafkaBroker {
         // Kafka responds like this while it creates a topic, so clients repeat the request.
         found = .failure(CallFailure(.leaderNotAvailable))
       } else {
-        found = await createTopic(name)
+        found = await createTopic(name, context)
         createdPartitions += newTopicSettings.partitions
       }
     }
     switch found {
-    case .success(let topic): return describe(topic, request, context)
+    case .success(let topic): return describe(topic, request, placement, context)
     case .failure(let failure):
       return MetadataResponse.Topic {
         $0.errorCode = failure.error
@@ -69,21 +90,15 @@ extension KafkaBroker {
     }
   }
 
-  private func createTopic(_ name: String) async -> Result<Topic, CallFailure> {
-    do {
-      return .success(try await log.createTopic(TopicName(name), newTopicSettings))
-    } catch .topicExists(let name) {
-      // Another client was faster.
-      do { return .success(try log.topic(name)) } catch {
-        return .failure(CallFailure(error))
-      }
-    } catch {
-      return .failure(CallFailure(error))
+  private func createTopic(_ name: String, _ context: CallContext) async -> Result<Topic, CallFailure> {
+    do { try await perform(LeaderRequest { ($0.kind, $0.name) = (.createTopic, name) }) } catch {
+      return .failure(error.error == .notController ? CallFailure(.leaderNotAvailable) : error)
     }
+    return topic(name, context)
   }
 
   private func describe(
-    _ topic: Topic, _ request: MetadataRequest, _ context: CallContext
+    _ topic: Topic, _ request: MetadataRequest, _ placement: Placement, _ context: CallContext
   ) -> MetadataResponse.Topic {
     MetadataResponse.Topic {
       $0.name = topic.name.text
@@ -92,10 +107,9 @@ extension KafkaBroker {
       $0.partitions = topic.partitions.map { partition in
         MetadataResponse.Topic.Partition {
           $0.partition = Int32(partition.id.index)
-          $0.leaderID = Self.nodeID
-          $0.leaderEpoch = Self.leaderEpoch
-          $0.replicaNodes = [Self.nodeID]
-          $0.isrNodes = [Self.nodeID]
+          ($0.errorCode, $0.leaderID, $0.leaderEpoch) = (placement.error, placement.leader, placement.epoch)
+          ($0.replicaNodes, $0.isrNodes) = (placement.replicas, placement.inSync)
+          $0.offlineReplicas = placement.offline
         }
       }
       if request.includeTopicAuthorizedOperations {
@@ -105,12 +119,10 @@ extension KafkaBroker {
     }
   }
 
-  /// Partitions of a node's own log never change their leader.
-  static let leaderEpoch: Int32 = 0
-
   func describeTopicPartitions(
     _ request: DescribeTopicPartitionsRequest, _ context: CallContext
-  ) -> DescribeTopicPartitionsResponse {
+  ) async -> DescribeTopicPartitionsResponse {
+    let placement = Placement(await confirmedBrokers(context))
     var remaining = max(1, min(Int(request.responsePartitionLimit), 2000))
     var response = DescribeTopicPartitionsResponse()
     var names = request.topics.map(\.name).sorted()
@@ -131,7 +143,7 @@ extension KafkaBroker {
       case .success(let topic):
         let listed = topic.partitions.dropFirst(first).prefix(remaining)
         remaining -= listed.count
-        response.topics.append(describe(topic, listed, context))
+        response.topics.append(describe(topic, listed, placement, context))
         if let last = listed.last, last.id.index + 1 < topic.partitions.count {
           response.nextCursor = DescribeTopicPartitionsResponse.NextCursor {
             $0.topicName = name
@@ -145,7 +157,7 @@ extension KafkaBroker {
   }
 
   private func describe(
-    _ topic: Topic, _ partitions: some Collection<Partition>, _ context: CallContext
+    _ topic: Topic, _ partitions: some Collection<Partition>, _ placement: Placement, _ context: CallContext
   ) -> DescribeTopicPartitionsResponse.Topic {
     DescribeTopicPartitionsResponse.Topic {
       $0.name = topic.name.text
@@ -154,10 +166,9 @@ extension KafkaBroker {
       $0.partitions = partitions.map { partition in
         DescribeTopicPartitionsResponse.Topic.Partition {
           $0.partition = Int32(partition.id.index)
-          $0.leaderID = Self.nodeID
-          $0.leaderEpoch = Self.leaderEpoch
-          $0.replicaNodes = [Self.nodeID]
-          $0.isrNodes = [Self.nodeID]
+          ($0.errorCode, $0.leaderID, $0.leaderEpoch) = (placement.error, placement.leader, placement.epoch)
+          ($0.replicaNodes, $0.isrNodes) = (placement.replicas, placement.inSync)
+          $0.offlineReplicas = placement.offline
           $0.eligibleLeaderReplicas = []
           $0.lastKnownElr = []
         }

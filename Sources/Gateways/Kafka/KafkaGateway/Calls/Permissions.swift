@@ -86,13 +86,23 @@ extension KafkaBroker {
 
   func allows(_ resource: LogResource, _ context: CallContext) -> Bool { denial(resource, context) == nil }
 
-  /// True while it cannot be told which resources of a kind the client may see, so that a list of them would be incomplete.
-  func lacksOwners(of kind: (String) -> LogResource, _ context: CallContext) -> Bool {
-    denial(kind(""), context)?.error == .coordinatorNotAvailable
+  /// The error of a node whose coordinators do not run. It comes before all denials, which depend on what they have loaded.
+  var coordinatorAbsence: KafkaError? {
+    hasCoordinators ? nil : isFollower ? .notCoordinator : .coordinatorLoadInProgress
+  }
+
+  /// The error for a list of all groups or transactions; nil if this node can make it. Clients ask all brokers and merge the lists,
+  /// so a follower's is empty, unless there is no leader to tell the rest.
+  func listRefusal(of kind: (String) -> LogResource, _ context: CallContext) -> KafkaError? {
+    if isFollower { return brokers(context).leader == nil ? .coordinatorNotAvailable : nil }
+    if !hasCoordinators { return .coordinatorLoadInProgress }
+    // It cannot be told which resources the client may see, so the list would be incomplete.
+    return denial(kind(""), context)?.error == .coordinatorNotAvailable ? .coordinatorNotAvailable : nil
   }
 
   /// The error for a group that the client may not use, or that is unavailable.
   func refusal(_ group: String, _ context: CallContext) -> KafkaError? {
+    if let coordinatorAbsence { return coordinatorAbsence }
     if group.isEmpty || !group.isNormalized && !groups.has(spelling: group) { return .invalidGroupID }
     return loggedDenial(.group(group), context) ?? groups.failure.map { _ in .coordinatorNotAvailable }
   }
@@ -104,6 +114,7 @@ extension KafkaBroker {
 
   /// The error for a transactional ID that the client may not use, or that is unavailable.
   func refusal(transactionalID id: String, _ context: CallContext) -> KafkaError? {
+    if let coordinatorAbsence { return coordinatorAbsence }
     if !id.isNormalized && !transactions.has(spelling: id) { return .invalidRequest }
     return loggedDenial(.transactionalID(id), context)
       ?? transactions.failure.map { _ in .coordinatorNotAvailable }
@@ -139,10 +150,13 @@ extension KafkaBroker {
     }
   }
 
+  /// Finds a partition that this node leads.
   func partition(
     _ index: Int32, of topic: Result<Topic, CallFailure>
   ) -> Result<Partition, CallFailure> {
-    topic.flatMap { topic in
+    // A follower may not know a topic or a principal's new rights yet.
+    if isFollower { return .failure(CallFailure(LogError.notLeader)) }
+    return topic.flatMap { topic in
       guard topic.partitions.indices.contains(Int(index)) else {
         return .failure(CallFailure(.unknownTopicOrPartition))
       }

@@ -12,6 +12,8 @@ extension KafkaBroker {
     }
     // Not all clients repeat a batch after an error of a coordinator.
     if denied?.error == .coordinatorNotAvailable { denied = CallFailure(.storageError, denied?.message) }
+    // The producers of transactions are not known yet, and those that the coordinator has lost are about to be aborted.
+    if !hasCoordinators { denied = CallFailure(LogError.notLeader) }
     let isAcknowledged = [-1, 0, 1].contains(request.acks)
     for (topicIndex, topic) in request.topics.enumerated() {
       let found = self.topic(topic.name, id: topic.topicID, context)
@@ -27,16 +29,21 @@ extension KafkaBroker {
         }
         switch self.partition(partition.partition, of: denied.map { .failure($0) } ?? found) {
         case .failure(let failure): produce.refuse(position, failure)
+        case .success(let target) where request.acks == -1 && lacksReplicas(for: target.settings):
+          produce.refuse(
+            position,
+            CallFailure(.notEnoughReplicas, "fewer nodes are in sync than min.insync.replicas demands"))
         case .success(let target):
           await append(
-            partition.records, of: request.transactionalID, to: target, position, produce, context.session)
+            partition.records, of: request.transactionalID, to: target, needsReplicas: request.acks == -1,
+            position, produce, context.session)
         }
       }
     }
   }
 
   private func append(
-    _ records: ByteBuffer?, of transactionalID: String?, to partition: Partition,
+    _ records: ByteBuffer?, of transactionalID: String?, to partition: Partition, needsReplicas: Bool,
     _ position: PendingProduce.Position, _ produce: PendingProduce, _ session: ClientSession
   ) async {
     let settings = partition.settings
@@ -64,6 +71,12 @@ extension KafkaBroker {
       let enqueue = {
         partition.enqueue(admitted) { result in
           loop.post { _ in
+            // The commit may have come about only because a replica was removed.
+            if case .success = result, needsReplicas, self.cluster != nil,
+              self.lacksReplicas(for: partition.settings)
+            {
+              return produce.refuse(position, CallFailure(.notEnoughReplicasAfterAppend))
+            }
             produce.complete(position, result, logStart: partition.extent().first, appendTime: appendTime)
           }
         }

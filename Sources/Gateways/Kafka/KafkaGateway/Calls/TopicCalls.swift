@@ -27,17 +27,18 @@ extension KafkaBroker {
     for requested in request.topics {
       var result = CreateTopicsResponse.Topic { $0.name = requested.name }
       do throws(CallFailure) {
+        try requireController()
         let settings = try settings(of: requested, context)
         if !request.validateOnly {
           try allowance.take(settings.partitions)
           do {
             result.topicID = try await log.createTopic(TopicName(requested.name), settings).id
           } catch {
-            throw CallFailure(error)
+            throw CallFailure(controlling: error)
           }
         }
         result.numPartitions = Int32(settings.partitions)
-        result.replicationFactor = 1
+        result.replicationFactor = Int16(clamping: brokers(context).all.count)
         result.configs = TopicConfig.all.map { config in
           CreateTopicsResponse.Topic.Config {
             $0.name = config.name
@@ -74,9 +75,14 @@ extension KafkaBroker {
       }
       settings.partitions = Int(requested.numPartitions)
     }
-    // Many programs create their topics with a replication factor of 3. A node has one copy, whatever the factor.
     guard requested.replicationFactor >= 1 || requested.replicationFactor == -1 else {
       throw CallFailure(.invalidReplicationFactor, "the replication factor must be positive")
+    }
+    // Every node has one copy, whatever the factor. A single node stands in for the three that many programs expect.
+    if let count = cluster?.brokers.all.count, requested.replicationFactor > count {
+      throw CallFailure(
+        .invalidReplicationFactor,
+        "the replication factor exceeds the number of data nodes, which is \(count)")
     }
     try TopicConfig.apply(
       requested.configs.map { ($0.name, $0.value) }, to: &settings, defaults: log.topicDefaults)
@@ -114,11 +120,12 @@ extension KafkaBroker {
         $0.topicID = target.topicID
       }
       do throws(CallFailure) {
+        try requireController()
         let topic = try found.get()
         result.name = topic.name.text
         result.topicID = topic.id
         try allowance.take(topic.partitions.count)
-        do { try await log.deleteTopic(topic.name) } catch { throw CallFailure(error) }
+        do { try await log.deleteTopic(topic.name) } catch { throw CallFailure(controlling: error) }
       } catch {
         result.errorCode = error.error
         result.errorMessage = error.message
@@ -136,6 +143,7 @@ extension KafkaBroker {
     for requested in request.topics {
       var result = CreatePartitionsResponse.Topic { $0.name = requested.name }
       do throws(CallFailure) {
+        try requireController()
         let topic = try topic(requested.name, context).get()
         let count = Int(requested.count)
         guard count > topic.partitions.count else {
@@ -149,7 +157,7 @@ extension KafkaBroker {
           do {
             try await log.alterTopic(topic.name) { $0.partitions = max($0.partitions, count) }
           } catch {
-            throw CallFailure(error)
+            throw CallFailure(controlling: error)
           }
         }
       } catch {

@@ -137,7 +137,9 @@ struct TopicConfig: Sendable {
     },
     stored("min.cleanable.dirty.ratio", .double, "0.5"),
     duration("min.compaction.lag.ms", "Age below which records are not compacted.", \.compactionLag),
-    stored("min.insync.replicas", .integer, "1", "Has no effect: a node has one copy of each partition."),
+    stored(
+      "min.insync.replicas", .integer, "1",
+      "Nodes that must be in sync for acks=all. Has no effect outside a cluster."),
     stored("preallocate", .boolean, "false"),
     stored("remote.log.copy.disable", .boolean, "false"),
     stored("remote.log.delete.on.disable", .boolean, "false"),

@@ -13,7 +13,15 @@ extension KafkaBroker {
         return InitProducerIdResponse { $0.errorCode = failure.error }
       }
       let producerID = TransactionCoordinator.newProducerID
-      await context.rights.assign(producerID: producerID)
+      if let account = context.rights.account {
+        let assignment = LeaderRequest {
+          ($0.kind, $0.name, $0.producerID) = (.assignProducerID, account, producerID)
+        }
+        // A producer without a transactional ID has no coordinator to look for, and repeats its request after this error.
+        do { try await perform(assignment) } catch {
+          return InitProducerIdResponse { $0.errorCode = .coordinatorLoadInProgress }
+        }
+      }
       return InitProducerIdResponse { ($0.producerID, $0.producerEpoch) = (producerID, 0) }
     }
     if let error = refusal(transactionalID: id, context) {
@@ -151,8 +159,11 @@ extension KafkaBroker {
   func listTransactions(_ request: ListTransactionsRequest, _ context: CallContext)
     -> ListTransactionsResponse
   {
-    if transactions.failure != nil || lacksOwners(of: LogResource.transactionalID, context) {
+    if transactions.failure != nil {
       return ListTransactionsResponse { $0.errorCode = .coordinatorNotAvailable }
+    }
+    if let error = listRefusal(of: LogResource.transactionalID, context) {
+      return ListTransactionsResponse { $0.errorCode = error }
     }
     let now = time.wall.milliseconds
     let names = Set(ProducerTransaction.Status.allCases.map(\.name))

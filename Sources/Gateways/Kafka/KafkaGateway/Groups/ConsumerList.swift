@@ -41,10 +41,11 @@ public enum ConsumerList {
 
   /// The consumers of an open log.
   ///
-  /// - Parameter broker: nil if the Kafka port is off. The groups' offsets are then read from their topic.
+  /// - Parameter broker: nil if the Kafka port is off. The groups' offsets are then read from their topic, as on a follower.
   public static func read(_ log: EventLog, broker: KafkaBroker?) async throws -> [ConsumerState] {
     var (offsets, groups) = (CommittedOffsets(), [String: Membership]())
-    if let coordinator = broker?.groups {
+    if let broker, broker.hasCoordinators {
+      let coordinator = broker.groups
       if let failure = coordinator.failure { throw failure }
       coordinator.state.withLock { state in
         offsets = state.offsets

@@ -36,13 +36,12 @@ final class GroupCoordinator: Sendable {
   private let timer: AsyncCondition
   private let tasks = LockedValue<[Task<Void, Never>]>([])
 
-  /// Reads the groups and offsets that the log has.
   init(
     _ log: EventLog, _ limits: ClassicGroup.Limits, _ memory: CoordinatorMemory, _ owners: ResourceOwners,
     on group: EventLoopGroup, time: any TimeSource,
     logger: Logger
-  ) async throws(LogError) {
-    storage = try await GroupStorage(log, logger: logger)
+  ) {
+    storage = GroupStorage(log, logger: logger)
     self.limits = limits
     self.memory = memory
     self.owners = owners
@@ -51,6 +50,11 @@ final class GroupCoordinator: Sendable {
     self.logger = logger
     loop = group.next()
     timer = AsyncCondition(loop)
+  }
+
+  /// Reads the groups and offsets that the log has.
+  func open() async throws(LogError) {
+    try await storage.topic.open()
     do { try await load() } catch {
       guard storage.isDamaged else { throw error }
       logger.error("consumer groups are unavailable", ["cause": .error(error)])
@@ -304,7 +308,7 @@ final class GroupCoordinator: Sendable {
     }
     defer { growth.resize(to: 0) }
     switch await storage.store(commits, of: id) {
-    case .failure(let error): return KafkaError(error)
+    case .failure(let error): return KafkaError(coordinating: error)
     case .success(let receipt):
       record(commits, receipt, of: id, for: user, stagedBy: nil)
       return .none
@@ -382,7 +386,7 @@ final class GroupCoordinator: Sendable {
     for start in stride(from: 0, to: known.count, by: Self.deletionsPerBatch) {
       let batch = Array(known[start...].prefix(Self.deletionsPerBatch))
       switch await storage.delete(batch, of: id) {
-      case .failure(let error): return KafkaError(error)
+      case .failure(let error): return KafkaError(coordinating: error)
       case .success(let receipt):
         state.withLock { state in
           for (index, partition) in batch.enumerated() {

@@ -14,13 +14,12 @@ struct GroupStorage: Sendable {
   private static let offsetKeyVersion: Int16 = 1
   private static let groupKeyVersion: Int16 = 2
 
-  let topic: Topic
+  let topic: CoordinatorTopic
   private let logger: Logger
 
-  /// Creates the topic if it is missing.
-  init(_ log: EventLog, logger: Logger) async throws(LogError) {
+  init(_ log: EventLog, logger: Logger) {
     self.logger = logger
-    topic = try await log.openCoordinatorTopic(Self.topicName)
+    topic = CoordinatorTopic(Self.topicName, in: log)
   }
 
   var isDamaged: Bool { topic.partitions.contains { $0.damage != nil } }
@@ -56,7 +55,7 @@ struct GroupStorage: Sendable {
   func store(_ records: [Record], of group: String) async -> KafkaError {
     switch await append(records, of: group) {
     case .success: return .none
-    case .failure(let error): return KafkaError(error)
+    case .failure(let error): return KafkaError(coordinating: error)
     }
   }
 
@@ -75,7 +74,7 @@ struct GroupStorage: Sendable {
   /// Nil on success.
   func deleteGroup(_ group: String) async -> KafkaError? {
     let record = Record(key: Self.key(of: group), value: nil)
-    if case .failure(let error) = await append([record], of: group) { return KafkaError(error) }
+    if case .failure(let error) = await append([record], of: group) { return KafkaError(coordinating: error) }
     return nil
   }
 

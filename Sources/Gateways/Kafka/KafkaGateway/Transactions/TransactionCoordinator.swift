@@ -34,7 +34,7 @@ final class TransactionCoordinator: Sendable {
   private let groups: GroupCoordinator
   private let memory: CoordinatorMemory
   private let owners: ResourceOwners
-  private let topic: Topic
+  private let topic: CoordinatorTopic
   private let producers = LockedValue<[String: Producer]>([:])
   private let loop: EventLoop
   private let pool: BlockingPool
@@ -42,12 +42,11 @@ final class TransactionCoordinator: Sendable {
   private let time: any TimeSource
   private let logger: Logger
 
-  /// Reads the transactions that the log has.
   init(
     _ log: EventLog, _ groups: GroupCoordinator, _ memory: CoordinatorMemory, _ owners: ResourceOwners,
     on group: EventLoopGroup,
     time: any TimeSource, logger: Logger
-  ) async throws(LogError) {
+  ) {
     self.log = log
     self.groups = groups
     self.memory = memory
@@ -55,7 +54,12 @@ final class TransactionCoordinator: Sendable {
     self.time = time
     self.logger = logger
     (loop, pool) = (group.next(), group.pool)
-    topic = try await log.openCoordinatorTopic(Self.topicName)
+    topic = CoordinatorTopic(Self.topicName, in: log)
+  }
+
+  /// Reads the transactions that the log has.
+  func open() async throws(LogError) {
+    try await topic.open()
     do throws(LogError) { try await load() } catch {
       guard topic.partitions[0].damage != nil else { throw error }
       logger.error("transactions are unavailable", ["cause": .error(error)])
@@ -138,7 +142,8 @@ final class TransactionCoordinator: Sendable {
     return await store(next, of: producer)
   }
 
-  /// No id is assigned twice, also not after a restart, and none of those that `varve log import` and bridges take.
+  /// No id is assigned twice, whatever node assigns it and whatever a restart or a failover has lost: it is one of more than 2^62. None
+  /// is among those that `varve log import` and bridges take.
   static var newProducerID: Int64 { Int64.random(in: 1 << 40..<ReservedNames.producerIDs.lowerBound) }
 
   private func store(
@@ -221,23 +226,28 @@ final class TransactionCoordinator: Sendable {
     let target = TopicPartition(topic: partition.id.topic.text, partition: Int32(partition.id.index))
     let admitted: AdmittedBatch
     do throws(LogError) { admitted = try await partition.admit(batch) } catch {
-      return .failure(CallFailure(error))
+      return .failure(CallFailure(coordinating: error))
     }
     do throws(CallFailure) {
       while true {
         let result: Result<AppendReceipt, CallFailure>? = await suspend { waiter in
           let attempt = append(to: target, of: id, producerID: producerID, epoch: epoch) {
-            partition.enqueue(admitted) { waiter.resume(returning: $0.mapError { CallFailure($0) }) }
+            partition.enqueue(admitted) {
+              waiter.resume(returning: $0.mapError { CallFailure(coordinating: $0) })
+            }
           }
           switch attempt {
           case .success(.queued): break
           case .success(.noCapacity): waiter.resume(returning: nil)
-          case .success(.refused(let error)): waiter.resume(returning: .failure(CallFailure(error)))
+          case .success(.refused(let error)):
+            waiter.resume(returning: .failure(CallFailure(coordinating: error)))
           case .failure(let failure): waiter.resume(returning: .failure(failure))
           }
         }
         if let result { return .success(try result.get()) }
-        do throws(LogError) { try await partition.awaitCapacity() } catch { throw CallFailure(error) }
+        do throws(LogError) { try await partition.awaitCapacity() } catch {
+          throw CallFailure(coordinating: error)
+        }
       }
     } catch {
       return .failure(error)
@@ -434,11 +444,11 @@ final class TransactionCoordinator: Sendable {
       return nil
     } catch {
       logger.error("storing transaction failed", ["cause": .error(error)])
-      return CallFailure(error)
+      return CallFailure(coordinating: error)
     }
   }
 
-  private static func restore(_ topic: Topic, logger: Logger) async throws(LogError) -> [String:
+  private static func restore(_ topic: CoordinatorTopic, logger: Logger) async throws(LogError) -> [String:
     ProducerTransaction]
   {
     var states: [String: ProducerTransaction] = [:]
