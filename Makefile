@@ -7,13 +7,17 @@ export PREFIX DESTDIR
 TEST = .venv/bin/python Tests/run.py $(if $(ONLY),--only "$(ONLY)")
 
 .DEFAULT_GOAL := help
-.PHONY: help run varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-volume build-times coverage schemas clean
+.PHONY: help run cluster varve build volume install uninstall test test-long crash-test test-sanitize lint format fuzz bench bench-canal bench-catalogue bench-cluster bench-erasure bench-files bench-kafka bench-log bench-net bench-projections bench-sync bench-volume build-times coverage schemas clean
 
 help: ## print the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 20
 
 run: varve ## build varve and start a node on DATA (default data), with every service that needs no other server
 	@scripts/run bin/varve $(DATA)
+
+cluster: varve ## start a cluster of three nodes on 127.0.0.1 to 127.0.0.3, with nginx before them and data in DATA-cluster
+	@scripts/setup
+	@scripts/run-cluster bin/varve $(DATA)-cluster
 
 varve: ## build bin/varve
 	@scripts/setup --run-only
@@ -79,6 +83,10 @@ bench-canal: ## measure change data capture beside mysqlbinlog and Debezium
 bench-catalogue: ## measure Bangumi's API beside nginx, MySQL and a Python server; ARGUMENTS='--short write' selects a row
 	@scripts/setup
 	@scripts/bench bench-catalogue $(ARGUMENTS)
+
+bench-cluster: ## measure failover and durable writes of three nodes beside one; ARGUMENTS='--faults 3' shortens it
+	@scripts/setup
+	@scripts/bench bench-cluster $(ARGUMENTS)
 
 bench-files: ## measure a mounted file system beside ext4, libfuse and SeaweedFS; ARGUMENTS='--short write' selects a row
 	@scripts/setup

@@ -22,7 +22,9 @@ class Node:
         self.folder.mkdir(parents=True, exist_ok=True)
         self.data, self.log = self.folder / "data", self.folder / "node.log"
         self.settings, self.options, self.program = dict(settings or {}), list(options), Path(program).absolute()
-        self.admin_port = free_port()
+        self.admin_host, self.admin_port = "127.0.0.1", free_port()
+        # A command that runs the program, such as `nsenter`.
+        self.launcher = []
         self.process = None
 
     def __enter__(self):
@@ -45,8 +47,8 @@ class Node:
     def launch(self, prefix=(), env=None):
         """Starts the process and does not wait. `prefix` is a command that runs it, such as `taskset`."""
         assert not self.is_running, "the node is running already"
-        defaults = {"admin.listen": f"127.0.0.1:{self.admin_port}", "log.format": "json", "log.level": "info"}
-        command = [*prefix, self.program, "serve", "--quiet", *self.arguments(defaults)]
+        defaults = {"admin.listen": f"{self.admin_host}:{self.admin_port}", "log.format": "json", "log.level": "info"}
+        command = [*self.launcher, *prefix, self.program, "serve", "--quiet", *self.arguments(defaults)]
         self.process = Process(command, self.log, cwd=self.folder, env=env)
         return self
 
@@ -80,14 +82,14 @@ class Node:
 
     def is_ready(self):
         try:
-            get(self.admin_port, "/readyz")
+            get(self.admin_port, "/readyz", self.admin_host)
         except OSError:
             return False
         return True
 
     def metrics(self):
         """The value of each sample, by its name with the labels as they are printed."""
-        lines = get(self.admin_port, "/metrics").decode().splitlines()
+        lines = get(self.admin_port, "/metrics", self.admin_host).decode().splitlines()
         samples = (line.rpartition(" ") for line in lines if line and not line.startswith("#"))
         return {name: float(value) for name, _, value in samples}
 
@@ -101,4 +103,4 @@ class Node:
     def run(self, *arguments, **options):
         """Runs a command of the program in the node's folder, where it finds `data` by default. See `process.run`."""
         __tracebackhide__ = True
-        return run([self.program, *arguments], cwd=self.folder, **options)
+        return run([*self.launcher, self.program, *arguments], cwd=self.folder, **options)

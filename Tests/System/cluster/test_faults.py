@@ -1,0 +1,132 @@
+"""Nodes in network namespaces are killed, paused, cut off and emptied, while clients write and read through all of them."""
+
+import itertools
+import json
+import os
+import random
+import shutil
+import signal
+import time
+
+import pytest
+
+from ..harness import wait
+from ..harness.cluster import Cluster
+from ..harness.network import Network
+from .history import TOPIC, History
+
+pytestmark = pytest.mark.needs("root")
+
+GRPC_PORT = 7411
+
+
+class Hosts(Cluster):
+    """A cluster whose nodes each have a host of their own."""
+
+    def __init__(self, folder, count):
+        self.network = Network(folder)
+        super().__init__(folder, count)
+
+    def new_node(self):
+        node = super().new_node()
+        node.machine = self.network.new_host()
+        node.host, node.launcher = node.machine.address, node.machine.prefix
+        node.admin_host, node.address = node.host, f"{node.host}:4001"
+        node.settings |= {"grpc.listen": f"{node.host}:{GRPC_PORT}", "access.anonymous": "manage"}
+        node.settings |= {f"topics.{TOPIC}.segment_bytes": "16KiB"}
+        return node
+
+    def cut(self, some):
+        self.network.cut([node.machine for node in some], [node.machine for node in self.nodes if node not in some])
+
+
+# Each fault lasts until writes have resumed without the node, if they can.
+
+
+def kill_leader(cluster, history, leader, followers):
+    leader.kill()
+    history.wait_for_writes()
+
+
+def kill_follower(cluster, history, leader, followers):
+    followers[0].kill()
+    history.wait_for_writes()
+
+
+def kill_all(cluster, history, leader, followers):
+    for node in cluster.nodes:
+        node.kill()
+
+
+def pause_leader(cluster, history, leader, followers):
+    # The group has its etcd too.
+    os.killpg(leader.process.pid, signal.SIGSTOP)
+    cluster.leader(among=followers)
+    history.wait_for_writes()
+    os.killpg(leader.process.pid, signal.SIGCONT)
+
+
+def cut_off_leader(cluster, history, leader, followers):
+    # Clients still reach it, and of five nodes it keeps a follower.
+    minority = [leader, *followers[: len(cluster.nodes) // 2 - 1]]
+    cluster.cut(minority)
+    cluster.leader(among=[node for node in followers if node not in minority])
+    history.wait_for_writes()
+
+
+def cut_off_follower(cluster, history, leader, followers):
+    cluster.cut(followers[:1])
+    history.wait_for_writes()
+
+
+def lose_packets_to_leader(cluster, history, leader, followers):
+    for node in followers:
+        cluster.network.drop(node.machine, leader.machine)
+    cluster.leader(among=followers)
+    history.wait_for_writes()
+
+
+def empty_leader(cluster, history, leader, followers):
+    leader.kill()
+    shutil.rmtree(leader.data / "log")
+
+
+def transfer(cluster, history, leader, followers):
+    # On a busy machine the follower may have left the in-sync set by now, and is refused.
+    leader.run("cluster", "transfer", followers[0].name, code=None)
+
+
+FAULTS = [pause_leader, cut_off_leader, empty_leader, kill_all]
+FAULTS += [kill_leader, kill_follower, cut_off_follower, lose_packets_to_leader, transfer]
+
+
+@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
+def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, count, seed, duration):
+    choices = random.Random(seed)
+    with Hosts(folder, count) as cluster:
+        cluster.start()
+        with History([f"{node.host}:{GRPC_PORT}" for node in cluster.nodes]) as history:
+            end = time.monotonic() + duration(0, 600)
+            # The shortest run has the first faults of the list.
+            for number in itertools.takewhile(lambda number: number < 4 or time.monotonic() < end, itertools.count()):
+                history.wait_for_writes()
+                leader = cluster.leader()
+                fault = FAULTS[number] if number < len(FAULTS) else choices.choice(FAULTS)
+                print(f"{time.strftime('%T')} {fault.__name__}, led by {leader.name}, after {len(history.writes)} writes")
+                fault(cluster, history, leader, choices.sample([node for node in cluster.nodes if node is not leader], count - 1))
+                cluster.network.heal()
+                for node in cluster.nodes:
+                    if not node.is_running:
+                        assert node.process.returncode == -signal.SIGKILL, node.process.describe_end()
+                        node.launch()
+                cluster.settle()
+            history.wait_for_writes()
+
+        def equal_records():
+            found = [node.run("log", "cat", TOPIC, "--json", code=None).stdout for node in cluster.nodes]
+            return len(set(found)) == 1 and found[0]
+
+        history.check([line["value"] for line in map(json.loads, wait("equal records", equal_records).splitlines())])
+        for node in cluster.nodes:
+            node.run("log", "verify")
+            node.run("replay", "--verify")

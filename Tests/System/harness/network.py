@@ -1,0 +1,63 @@
+"""Hosts in network namespaces of their own, between which a test can drop packets. Tests declare `needs("root")`."""
+
+import ipaddress
+import os
+
+from .ports import free_port
+from .process import Process, run
+
+# The range for benchmarks (RFC 2544), which no real network uses.
+ADDRESSES = ipaddress.ip_network("198.18.0.0/15")
+NOBODY = "02:00:00:00:00:00"
+
+
+class Host:
+    """A namespace that ends with its process, and takes its interfaces with it."""
+
+    def __init__(self, folder, address=None):
+        self.address = address
+        self.process = Process(["unshare", "--net", "sleep", "infinity"], folder / "namespaces.log")
+        namespace = f"/proc/{self.process.pid}/ns/net"
+        self.process.wait_until("its namespace", lambda: os.readlink(namespace) != os.readlink("/proc/self/ns/net"))
+        # The words before a command that is to run on this host.
+        self.prefix = ["nsenter", f"--net={namespace}"]
+
+    def ip(self, *commands):
+        run([*self.prefix, "ip", "-batch", "-"], input="\n".join(commands))
+
+
+class Network:
+    """A switch that connects the test with hosts."""
+
+    def __init__(self, folder):
+        # No other test has this number.
+        number = free_port() - 12_000
+        self.folder, self.addresses, self.dropped = folder, (ADDRESSES[number * 8 + 1 + index] for index in range(6)), []
+        self.switch, own = Host(folder), f"varve{number}"
+        self.switch.ip("link add switch type bridge", "link set switch up")
+        run(["ip", "link", "add", own, "type", "veth", "peer", "name", "test", "netns", self.switch.process.pid])
+        run(["ip", "-batch", "-"], input=f"address add {next(self.addresses)}/29 dev {own}\nlink set {own} up")
+        self.switch.ip("link set test master switch up")
+
+    def new_host(self):
+        host = Host(self.folder, str(next(self.addresses)))
+        pid = host.process.pid
+        self.switch.ip(f"link add to{pid} type veth peer name eth0 netns {pid}", f"link set to{pid} master switch up")
+        host.ip("link set lo up", f"address add {host.address}/29 dev eth0", "link set eth0 up")
+        return host
+
+    def drop(self, source, target):
+        """Loses the packets of one direction in silence, by sending them to a hardware address that nobody has."""
+        source.ip(f"neighbour replace {target.address} lladdr {NOBODY} dev eth0 nud permanent")
+        self.dropped.append((source, target))
+
+    def cut(self, some, others):
+        for one in some:
+            for other in others:
+                self.drop(one, other)
+                self.drop(other, one)
+
+    def heal(self):
+        while self.dropped:
+            source, target = self.dropped.pop()
+            source.ip(f"neighbour delete {target.address} dev eth0")
