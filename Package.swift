@@ -322,7 +322,8 @@ let node: [Target] = [
     [
       "Access", "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture",
       "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "DomainLogs",
-      "Etcd", "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol", "GRPC",
+      "Etcd", "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
+      "GRPC",
       "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
       "KafkaLog", "LibP2P", "Log", "LogClient", "LogGateway", "LogReplication", "Mount", "MySQL",
       "MySQLCapture", "Namespace", "Needles",

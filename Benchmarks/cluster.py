@@ -91,7 +91,10 @@ def main():
         before = [usage(node)[0] for node in cluster.nodes]
         time.sleep(10)
         for node, seconds in zip(cluster.nodes, before):
-            print(f"idle {node.name}, with etcd: {(usage(node)[0] - seconds) * 10:.1f} % of a core, {usage(node)[1]:.0f} MiB", flush=True)
+            print(
+                f"idle {node.name}, with etcd: {(usage(node)[0] - seconds) * 10:.1f} % of a core, {usage(node)[1]:.0f} MiB",
+                flush=True,
+            )
 
         with Node(f"{folder}/single") as single:
             single.settings = settings(single)
@@ -104,11 +107,17 @@ def main():
 
                 rates = [(rate(cluster.leader()), rate(single)) for _ in range(options.turns)]
                 three, one = (statistics.median(side) for side in zip(*rates))
-                print(f"durable produce, {connections} connections: {three:,.0f}/s, one node {one:,.0f}/s: {three / one:.2f}x", flush=True)
+                print(
+                    f"durable produce, {connections} connections: {three:,.0f}/s, one node {one:,.0f}/s: {three / one:.2f}x",
+                    flush=True,
+                )
 
         for fault in (kill, pause, transfer):
             seconds = [seconds_without_writes(cluster, fault) for _ in range(options.faults)]
-            print(f"{fault.__name__} of the leader: median {statistics.median(seconds):.2f} s, at most {max(seconds):.2f} s", flush=True)
+            print(
+                f"{fault.__name__} of the leader: median {statistics.median(seconds):.2f} s, at most {max(seconds):.2f} s",
+                flush=True,
+            )
 
 
 main()

@@ -86,7 +86,9 @@ struct NodeRun {
   private func openDataDirectory(_ configuration: NodeConfiguration) throws -> DataDirectory {
     // A node of a cluster restarts by itself, and a command may take the lock in that moment.
     for _ in 0..<(configuration.isInCluster ? 100 : 0) {
-      if let data = try? DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime()) { return data }
+      if let data = try? DataDirectory(LocalFileSystem(), at: configuration.dataPath, time: SystemTime()) {
+        return data
+      }
       usleep(20_000)
     }
     do {

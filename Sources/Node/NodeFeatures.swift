@@ -33,14 +33,17 @@ extension Features {
     OperationsFeature.self,
   ]
 
-  private static let ofWitness: [any NodeFeature.Type] = [AdminFeature.self, ReplicationFeature.self, OperationsFeature.self]
+  private static let ofWitness: [any NodeFeature.Type] = [
+    AdminFeature.self, ReplicationFeature.self, OperationsFeature.self,
+  ]
 
   /// Creates the features that a configuration turns on. They start with `context.node(services)`.
   package convenience init(of configuration: NodeConfiguration) throws {
     try configuration.checkCombinations()
     let context = try NodeContext(configuration)
     context.logger("node").warnIfExposed(context.data)
-    let enabled = try configuration.isWitness ? Self.ofWitness : Self.all.filter { $0.isEnabled(in: configuration) }
+    let enabled =
+      try configuration.isWitness ? Self.ofWitness : Self.all.filter { $0.isEnabled(in: configuration) }
     var features: [any Feature] = try enabled.map { try $0.init(configuration, context) }
     if configuration.isInCluster, let index = features.firstIndex(where: { $0 is ReplicationFeature }) {
       features.insert(LeaderFeature(), at: index + 1)

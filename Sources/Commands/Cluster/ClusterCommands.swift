@@ -12,8 +12,10 @@ enum ClusterCommands {
       policies are events in the topic `cluster` of that log.
       """,
     [
-      .command(ClusterInitCommand.self), .command(ClusterTokenCommand.self), .command(ClusterJoinCommand.self),
-      .command(ClusterStatusCommand.self), .command(ClusterTransferCommand.self), .command(ClusterRecoverCommand.self),
+      .command(ClusterInitCommand.self), .command(ClusterTokenCommand.self),
+      .command(ClusterJoinCommand.self),
+      .command(ClusterStatusCommand.self), .command(ClusterTransferCommand.self),
+      .command(ClusterRecoverCommand.self),
       .group(
         "node", "Add, list, update, drain and remove nodes.",
         [
@@ -107,7 +109,9 @@ struct ClusterStatusCommand: DataCommand {
         return try print(summary, summary.text)
       }
       try print(status, status.text)
-      if let obstacle = status.obstacle { throw CommandFailure(.unavailable, "there is no leader: \(obstacle)") }
+      if let obstacle = status.obstacle {
+        throw CommandFailure(.unavailable, "there is no leader: \(obstacle)")
+      }
     }
   }
 }

@@ -11,7 +11,9 @@ struct ClusterTokenCommand: DataCommand {
       Run it on any running node of the cluster. The token is valid once, for an hour. Its holder gets all data \
       and the cluster's keys, so treat it like a password.
       """,
-    examples: [CommandExample("varve cluster token --data ./data", "Print a token for `varve cluster join`.")],
+    examples: [
+      CommandExample("varve cluster token --data ./data", "Print a token for `varve cluster join`.")
+    ],
     exitCodes: [.data] + ExitCodes.runningNode)
 
   var options = ReportOptions()
@@ -35,8 +37,10 @@ struct ClusterJoinCommand: DataCommand {
       removed, or left out by `varve cluster recover`, can join again; its log and tables are moved aside.
       """,
     examples: [
-      CommandExample("varve cluster join TOKEN --advertise 10.0.0.2 --name beta", "Add a node with a copy of the log."),
-      CommandExample("varve cluster join TOKEN --advertise 10.0.0.3 --witness", "Add a third vote to two nodes."),
+      CommandExample(
+        "varve cluster join TOKEN --advertise 10.0.0.2 --name beta", "Add a node with a copy of the log."),
+      CommandExample(
+        "varve cluster join TOKEN --advertise 10.0.0.3 --witness", "Add a third vote to two nodes."),
     ],
     exitCodes: ExitCodes.projections)
 
@@ -57,7 +61,8 @@ struct ClusterJoinCommand: DataCommand {
   func execute(_ console: Console) async throws {
     let request = ReplicationAPI.Joining(token: token, advertise: advertised, name: name, witness: isWitness)
     try await options.report(ReplicationOperations.join, request, console) { joined in
-      TerminalText.sanitized("node \(joined.node) joined the cluster \(joined.cluster); start it with `varve serve`")
+      TerminalText.sanitized(
+        "node \(joined.node) joined the cluster \(joined.cluster); start it with `varve serve`")
         + (joined.aside.map { "\nits former data is in \($0)" } ?? "")
     }
   }
@@ -143,7 +148,8 @@ extension ReplicationAPI.Status {
       : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
     let voters = etcdMembers.filter(\.voter)
     let lines = [
-      "cluster   \(name) (\(id))", "node      \(node), \(role)", "leader    \(leader ?? "none"), epoch \(epoch)",
+      "cluster   \(name) (\(id))", "node      \(node), \(role)",
+      "leader    \(leader ?? "none"), epoch \(epoch)",
       "in sync   \(inSync.joined(separator: ", ")); the minimum is \(inSyncMinimum)",
       "etcd      \(etcdFailure ?? "\(voters.count(where: \.responds)) of \(voters.count) voters respond")",
       "survives  \(survival)",

@@ -68,7 +68,8 @@ package struct NodeConfiguration: ConfigurationSection {
       "Bridges that copy topics between the event log and Kafka clusters, by name. Their positions are stored under the name: a renamed bridge starts from the beginning."
     )
     section.section("access", \.access, "Access to the event log over gRPC and the Kafka protocol.")
-    section.section("cluster", \.cluster, "Replication to other nodes, which `varve cluster init` and `join` turn on.")
+    section.section(
+      "cluster", \.cluster, "Replication to other nodes, which `varve cluster init` and `join` turn on.")
     section.section("follow", \.follow, "Another node to follow: its event log replaces this node's own.")
     section.section(
       "sync", \.sync, "The sync server: encrypted records and files, shared between devices and users.")

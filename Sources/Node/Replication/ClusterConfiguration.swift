@@ -57,7 +57,8 @@ struct EtcdConfiguration: ConfigurationSection {
     section.key(
       "ca_file", \.authoritiesFile, .path,
       "CA certificates (PEM) of the existing etcd. Without them the connections are not encrypted.")
-    section.key("certificate_file", \.certificateFile, .path, "Client certificate (PEM) for the existing etcd.")
+    section.key(
+      "certificate_file", \.certificateFile, .path, "Client certificate (PEM) for the existing etcd.")
     section.key("key_file", \.keyFile, .path, "Key of the client certificate; default: in the same file.")
     section.constraint("certificate_file needs ca_file", \.certificateFile, \.authoritiesFile) {
       $0.certificateFile == nil || $0.authoritiesFile != nil

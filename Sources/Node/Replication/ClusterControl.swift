@@ -66,7 +66,8 @@ final class ClusterControl: Sendable {
     let (leader, nodes) = (leadership.leader.node, leadership.roster.nodes.filter { !$0.isWitness })
     return JoinToken(
       cluster: cluster, key: key, expires: Timestamp(seconds: response.expires, nanoseconds: 0) ?? time.wall,
-      nodes: Array((nodes.filter { $0.id == leader } + nodes.filter { $0.id != leader }).prefix(JoinToken.nodesMaximum)))
+      nodes: Array(
+        (nodes.filter { $0.id == leader } + nodes.filter { $0.id != leader }).prefix(JoinToken.nodesMaximum)))
   }
 
   @discardableResult
@@ -79,7 +80,8 @@ final class ClusterControl: Sendable {
     } catch {
       throw CommandFailure(
         .unavailable,
-        "the leader \(status.leadership.roster.name(of: leader)) cannot be reached: \(status.obstacle ?? "\(error)")")
+        "the leader \(status.leadership.roster.name(of: leader)) cannot be reached: \(status.obstacle ?? "\(error)")"
+      )
     }
     if response.hasRefusal { throw response.refusal.failure }
     return response
@@ -101,7 +103,8 @@ final class ClusterControl: Sendable {
     }
   }
 
-  private func ask(_ node: PeerID, _ change: ControlRequest.OneOf_Change?, within timeout: Duration) async throws
+  private func ask(_ node: PeerID, _ change: ControlRequest.OneOf_Change?, within timeout: Duration)
+    async throws
     -> ControlResponse
   {
     if node == own.id { return try await respond(to: change) }
@@ -147,7 +150,8 @@ final class ClusterControl: Sendable {
 
   private func requireLeadership(_ status: ReplicationStatus) throws {
     if status.role == .leader && !restart.isNodeStopping { return }
-    throw CommandFailure(.unavailable, "\(own.name) does not lead" + (status.obstacle.map { ": \($0)" } ?? ""))
+    throw CommandFailure(
+      .unavailable, "\(own.name) does not lead" + (status.obstacle.map { ": \($0)" } ?? ""))
   }
 
   private func invite(_ key: PeerID) async throws -> Timestamp {
@@ -169,7 +173,8 @@ final class ClusterControl: Sendable {
   private func transfer(to name: String, _ status: ReplicationStatus) throws {
     let successor = try status.leadership.roster.node(named: name).id
     if successor == own.id { return }
-    guard status.leadership.inSync.contains(where: { $0.node == successor }), status.connected.contains(successor)
+    guard status.leadership.inSync.contains(where: { $0.node == successor }),
+      status.connected.contains(successor)
     else { throw CommandFailure(.data, "\(name) is not in sync, so it cannot lead") }
     if let failure = status.storeFailure {
       throw CommandFailure(.unavailable, "no leader can be elected while etcd is unavailable: \(failure)")
@@ -199,10 +204,14 @@ final class ClusterControl: Sendable {
     let former = request.formerID.isEmpty ? nil : try PeerID(parsing: request.formerID)
     var response = JoinResponse()
     // The files are read first, so that an error leaves the roster as it is.
-    response.files = try await pool.perform { [directory] in try JoinFiles(directory).collect(for: node, now: now) }
+    response.files = try await pool.perform { [directory] in
+      try JoinFiles(directory).collect(for: node, now: now)
+    }
     try await replicator.changeRoster { try $0.admit(node, from: peer, former: former, now: now) }
     response.leadership = try replicator.status.leadership.encoded()
-    logger.info("node joined", ["node": .string(node.name), "address": .describing(node.address), "invitation": .describing(peer)])
+    logger.info(
+      "node joined",
+      ["node": .string(node.name), "address": .describing(node.address), "invitation": .describing(peer)])
     return response
   }
 }
@@ -225,7 +234,9 @@ extension PeerHost {
 
 extension PeerStream {
   /// The other side of `PeerHost.call`.
-  fileprivate func serve<Request: Message, Response: Message>(_ respond: (Request) async throws -> Response) async throws {
+  fileprivate func serve<Request: Message, Response: Message>(_ respond: (Request) async throws -> Response)
+    async throws
+  {
     let request = try await receive(
       Request.self, bytesMaximum: MembershipProtocol.requestBytesMaximum,
       until: loop.deadline(in: MembershipProtocol.timeout))

@@ -94,7 +94,9 @@ struct ClusterDirectory: Sendable {
 
   /// The newest value of etcd's that the node has stored.
   func leadership() throws -> Leadership {
-    guard let value = try? Leadership(encoded: contents(of: .leadership)) else { throw damage(of: .leadership) }
+    guard let value = try? Leadership(encoded: contents(of: .leadership)) else {
+      throw damage(of: .leadership)
+    }
     return value
   }
 
@@ -115,7 +117,8 @@ struct ClusterDirectory: Sendable {
   }
 
   func issueCertificate(for node: Roster.Node, now: Timestamp) throws -> [File: ByteBuffer] {
-    let root = CertifiedKey(certificate: try read(.authority) { $0 }, key: try read(.authorityKey) { Secret($0) })
+    let root = CertifiedKey(
+      certificate: try read(.authority) { $0 }, key: try read(.authorityKey) { Secret($0) })
     let issued = try CertificateAuthority(root).issue(name: node.name, hosts: [node.address.host], now: now)
     return [.certificate: ByteBuffer(issued.certificate), .certificateKey: ByteBuffer(issued.key.reveal())]
   }

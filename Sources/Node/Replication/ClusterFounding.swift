@@ -37,11 +37,13 @@ struct ClusterFounding: Sendable {
     id: UUID, roster: Roster
   ) {
     let key = try Ed25519.PrivateKey()
-    let node = try Roster.Node(id: PeerID(key.publicKey), name: nodeName, advertised: advertised, isWitness: false)
+    let node = try Roster.Node(
+      id: PeerID(key.publicKey), name: nodeName, advertised: advertised, isWitness: false)
     try ClusterCommand.create(name: name, policy: policy).check()
     if try current.exists {
       throw CommandFailure(
-        .data, "\(current.data) belongs to the cluster \(try current.leadership().roster.name) already", reason: "exists")
+        .data, "\(current.data) belongs to the cluster \(try current.leadership().roster.name) already",
+        reason: "exists")
     }
     if try unfinished.exists, try ReplicaRecord.read(in: current.log, files: files) != nil {
       return try await DataDirectory.withLock(of: current.data) { try finish() }
@@ -54,7 +56,8 @@ struct ClusterFounding: Sendable {
       if try unfinished.exists { try files.removeTree(unfinished.path) }
       try files.createDirectories(unfinished.path)
       let (cluster, generation) = (Self.randomID(), Self.randomID())
-      let record = try ReplicaRecord(adopting: current.log, cluster: cluster, generation: generation, files: files)
+      let record = try ReplicaRecord(
+        adopting: current.log, cluster: cluster, generation: generation, files: files)
       try unfinished.store(key.seed, as: .key)
       try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
       try unfinished.store(node, of: cluster)
@@ -103,13 +106,15 @@ struct ClusterFounding: Sendable {
     return try await DataDirectory.withLock(of: current.data) {
       let (node, known) = (try current.node(), try current.leadership())
       guard var record = try ReplicaRecord.read(in: current.log, files: files) else {
-        throw CommandFailure(.data, "\(node.name) has no copy of the log", hint: "run the command on a node that has one")
+        throw CommandFailure(
+          .data, "\(node.name) has no copy of the log", hint: "run the command on a node that has one")
       }
       let epoch = max(record.epoch, known.epoch)
       let report = ReplicationAPI.Recovery(
         node: node.name, epoch: Int(epoch), version: Int(known.version),
         inSync: known.inSync.map { known.roster.name(of: $0.node) },
-        wasInSync: known.inSync.contains { $0.replica == record.replica }, ends: try ends(), recovered: !isDryRun)
+        wasInSync: known.inSync.contains { $0.replica == record.replica }, ends: try ends(),
+        recovered: !isDryRun)
       if isDryRun { return report }
       let address = try await configuration.checkForCluster(as: node, on: loop)
       record.generation = Self.randomID()
@@ -124,7 +129,9 @@ struct ClusterFounding: Sendable {
     let log = try LogDirectory(path: current.log, files: files)
     var ends: [String: Int] = [:]
     for topic in try log.topics() {
-      for id in topic.partitions { ends[id.description] = Int(try log.partition(id, of: topic).extent().end.value) }
+      for id in topic.partitions {
+        ends[id.description] = Int(try log.partition(id, of: topic).extent().end.value)
+      }
     }
     return ends
   }
@@ -134,16 +141,19 @@ struct ClusterFounding: Sendable {
   /// Creates an etcd unless an existing one is used, and stores the first value of a generation. The new authority keeps the members
   /// of an earlier generation out.
   private func begin(
-    _ record: ReplicaRecord, roster: Roster, epoch: Int32, at address: IPAddress, in directory: ClusterDirectory
+    _ record: ReplicaRecord, roster: Roster, epoch: Int32, at address: IPAddress,
+    in directory: ClusterDirectory
   ) async throws {
     let (node, options) = (roster.nodes[0], configuration.cluster.etcd)
     let value = Leadership(
-      founder: Leadership.Member(replica: record.replica, node: node.id), generation: record.generation, epoch: epoch,
+      founder: Leadership.Member(replica: record.replica, node: node.id), generation: record.generation,
+      epoch: epoch,
       roster: roster)
     if try files.exists(directory.etcd) { _ = try directory.moveAside([directory.etcd.name]) }
     try directory.createAuthority(named: roster.name, for: node, now: loop.time.wall)
     let store = try EtcdLeadershipStore(
-      cluster: record.cluster, own: node, roster: roster, options, directory: directory, on: loop, logger: .disabled)
+      cluster: record.cluster, own: node, roster: roster, options, directory: directory, on: loop,
+      logger: .disabled)
     let etcd = EtcdKeeper(
       EtcdServerSettings(node, listenAddress: address, options, directory: directory), store: store, on: loop,
       logger: .disabled)
@@ -172,7 +182,8 @@ extension NodeConfiguration {
     try checkCombinations(inCluster: true)
     if cluster.etcd.isSupervised {
       do { _ = try EtcdProgram(at: cluster.etcd.program) } catch {
-        throw CommandFailure(.configuration, error.description, hint: "cluster.etcd.program names the program")
+        throw CommandFailure(
+          .configuration, error.description, hint: "cluster.etcd.program names the program")
       }
     }
     let address = try await cluster.listenAddress(for: node.address, on: loop)
@@ -180,7 +191,9 @@ extension NodeConfiguration {
     try await withCleanup {
       let server: SocketServer
       do {
-        server = try SocketServer(listeningAt: .ip(address, port: 0), on: group, limits: SocketServer.Limits()) { _ in }
+        server = try SocketServer(
+          listeningAt: .ip(address, port: 0), on: group, limits: SocketServer.Limits()
+        ) { _ in }
       } catch {
         throw CommandFailure(
           .configuration, "this machine cannot listen on \(address): \(error)",

@@ -15,7 +15,7 @@ import Runtime
 struct ClusterJoin: Sendable {
   /// Long enough for a failover.
   private static let patience = Duration.seconds(15)
-  /// What a node with a history of its own has.
+  /// The entries of a data directory that has a history of its own.
   private static let history = [DataDirectory.logDirectoryName, ReadModelStorage.directoryName, "etcd"]
 
   private let configuration: NodeConfiguration
@@ -36,9 +36,11 @@ struct ClusterJoin: Sendable {
     let isRepeated = try files.exists(unfinished[.key])
     let key = isRepeated ? try unfinished.key() : try Ed25519.PrivateKey()
     let node = try Roster.Node(
-      id: PeerID(key.publicKey), name: request.name, advertised: request.advertise, isWitness: request.witness)
+      id: PeerID(key.publicKey), name: request.name, advertised: request.advertise, isWitness: request.witness
+    )
     guard isRepeated || token.expires > time.wall else {
-      throw CommandFailure(.data, "the token has expired at \(token.expires)", hint: "`varve cluster token` prints a new one")
+      throw CommandFailure(
+        .data, "the token has expired at \(token.expires)", hint: "`varve cluster token` prints a new one")
     }
     let address = try await configuration.checkForCluster(as: node, on: loop)
 
@@ -75,7 +77,8 @@ struct ClusterJoin: Sendable {
   /// Asks the token's nodes until one gives a final response. Without one, it returns a refusal.
   ///
   /// - Parameter keys: the identities to connect with, the preferred one first.
-  private func ask(_ request: JoinRequest, as keys: [Ed25519.PrivateKey], from address: IPAddress) async throws
+  private func ask(_ request: JoinRequest, as keys: [Ed25519.PrivateKey], from address: IPAddress)
+    async throws
     -> JoinResponse
   {
     let group = try EventLoopGroup(EventLoopGroup.Configuration(loops: 1))
@@ -107,7 +110,8 @@ struct ClusterJoin: Sendable {
       for node in token.nodes {
         guard let host = hosts.first(where: { $0.connectedPeers.contains(node.id) }) else { continue }
         do {
-          response = try await host.call(node.id, MembershipProtocol.join, request, within: MembershipProtocol.timeout)
+          response = try await host.call(
+            node.id, MembershipProtocol.join, request, within: MembershipProtocol.timeout)
         } catch {
           response.refusal = Refusal(ReplicationError("\(node.name) has not responded: \(error)"))
         }
@@ -146,9 +150,11 @@ struct JoinFiles {
     for name in node.isWitness ? [] : Self.shared where try files.exists(directory.data / name) {
       let paths =
         name == Self.identities
-        ? try files.list(directory.data / name).filter { $0.kind == .file }.map { "\(name)/\($0.name)" } : [name]
+        ? try files.list(directory.data / name).filter { $0.kind == .file }.map { "\(name)/\($0.name)" }
+        : [name]
       for path in paths {
-        contents.append((path, try files.contents(of: directory.data / path, bytesMaximum: Self.fileBytesMaximum)))
+        contents.append(
+          (path, try files.contents(of: directory.data / path, bytesMaximum: Self.fileBytesMaximum)))
       }
     }
     return contents.map { path, content in
@@ -170,12 +176,17 @@ struct JoinFiles {
   func place(of path: String) throws -> FilePath {
     let names = path.pathNames
     let given: [ClusterDirectory.File] = [.authority, .authorityKey, .secret, .certificate, .certificateKey]
-    if let file = given.first(where: { names == [ClusterDirectory.name, $0.rawValue] }) { return directory[file] }
-    if names.count == 1, names[0] != Self.identities, Self.shared.contains(names[0]) { return directory.data / names[0] }
+    if let file = given.first(where: { names == [ClusterDirectory.name, $0.rawValue] }) {
+      return directory[file]
+    }
+    if names.count == 1, names[0] != Self.identities, Self.shared.contains(names[0]) {
+      return directory.data / names[0]
+    }
     if names.count == 2, names[0] == Self.identities, names[1] != "..", !names[1].utf8.contains(0) {
       return directory.data / names[0] / names[1]
     }
     throw CommandFailure(
-      .data, "the leader has sent the unknown file \(Quoting.quoted(path))", hint: "use the program of the leader's version")
+      .data, "the leader has sent the unknown file \(Quoting.quoted(path))",
+      hint: "use the program of the leader's version")
   }
 }

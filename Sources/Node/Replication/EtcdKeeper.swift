@@ -102,7 +102,8 @@ final class EtcdKeeper: Sendable {
   ///   started would seem to have lost its data.
   func adjust(_ members: [EtcdMember], to roster: Roster, reports: [String: ControlResponse]) async throws {
     let nodes = roster.nodes.map {
-      EtcdMembership.Node(name: $0.name, peerURL: $0.etcdPeerURL, lacksData: reports[$0.name]?.lacksEtcdData == true)
+      EtcdMembership.Node(
+        name: $0.name, peerURL: $0.etcdPeerURL, lacksData: reports[$0.name]?.lacksEtcdData == true)
     }
     let removed = members.filter { member in !nodes.contains { $0.name == member.name } }
     let alive = Set(reports.keys).union(await client.responding(of: removed).map(\.name))
@@ -137,7 +138,9 @@ extension EtcdClient {
     await withTaskGroup(of: EtcdMember?.self) { group in
       for member in members {
         guard let endpoint = member.endpoint else { continue }
-        group.addTask { (try? await self.status(of: endpoint, timeout: .seconds(2)))?.memberID == member.id ? member : nil }
+        group.addTask {
+          (try? await self.status(of: endpoint, timeout: .seconds(2)))?.memberID == member.id ? member : nil
+        }
       }
       var found: [EtcdMember] = []
       for await case let member? in group { found.append(member) }
@@ -147,9 +150,13 @@ extension EtcdClient {
 }
 
 extension EtcdServerSettings {
-  init(_ node: Roster.Node, listenAddress: IPAddress, _ configuration: EtcdConfiguration, directory: ClusterDirectory) {
+  init(
+    _ node: Roster.Node, listenAddress: IPAddress, _ configuration: EtcdConfiguration,
+    directory: ClusterDirectory
+  ) {
     self.init(
-      name: node.name, directory: directory.etcd, advertisedHost: node.address.host, listenAddress: listenAddress,
+      name: node.name, directory: directory.etcd, advertisedHost: node.address.host,
+      listenAddress: listenAddress,
       identity: directory.identity, authorityFile: directory[.authority].string)
     (program, clientPort, peerPort) = (configuration.program, node.etcdEndpoint.port, node.etcdPeerPort)
   }

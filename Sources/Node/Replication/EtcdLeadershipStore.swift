@@ -17,18 +17,22 @@ struct EtcdLeadershipStore: LeadershipStore {
     cluster: UUID, own: Roster.Node, roster: Roster, _ configuration: EtcdConfiguration,
     directory: ClusterDirectory, on loop: EventLoop, logger: Logger
   ) throws {
-    let authorities = configuration.isSupervised ? directory[.authority].string : configuration.authoritiesFile
+    let authorities =
+      configuration.isSupervised ? directory[.authority].string : configuration.authoritiesFile
     var tls = authorities.map { TLSClientConfiguration(trust: .authorities(file: $0)) }
     tls?.identity =
       configuration.isSupervised
       ? directory.identity
-      : configuration.certificateFile.map { TLSIdentity(certificateFile: $0, keyFile: configuration.keyFile ?? $0) }
+      : configuration.certificateFile.map {
+        TLSIdentity(certificateFile: $0, keyFile: configuration.keyFile ?? $0)
+      }
     let context: TLSClientContext?
     do { context = try tls.map { try TLSClientContext($0) } } catch {
       throw CommandFailure(.configuration, "the certificates for etcd cannot be used: \(error)")
     }
     client = EtcdClient(
-      endpoints: configuration.isSupervised ? ([own] + roster.nodes).map(\.etcdEndpoint) : configuration.endpoints,
+      endpoints: configuration.isSupervised
+        ? ([own] + roster.nodes).map(\.etcdEndpoint) : configuration.endpoints,
       tls: context, on: loop, logger: logger)
     key = "/varve/\(cluster)/leadership"
   }

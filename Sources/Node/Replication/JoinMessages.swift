@@ -58,12 +58,15 @@ extension JoinToken {
       .data, "this is not a join token, or only a part of one", hint: "`varve cluster token` prints one")
     let parts = text.split(separator: ".").map(String.init)
     guard parts.count == 3, parts[0] == Self.prefix, let bytes = try? Base64.url.decode(parts[1]),
-      parts[2] == Self.checksum(of: bytes), let message = try? Varve_Membership_V1_Token(serializedBytes: bytes)
+      parts[2] == Self.checksum(of: bytes),
+      let message = try? Varve_Membership_V1_Token(serializedBytes: bytes)
     else { throw failure }
     let seed = message.seed
-    guard let cluster = UUID(message.cluster), let expires = Timestamp(seconds: message.expires, nanoseconds: 0),
+    guard let cluster = UUID(message.cluster),
+      let expires = Timestamp(seconds: message.expires, nanoseconds: 0),
       let key = try? Ed25519.PrivateKey(seed: SecretBytes(copying: seed.readable)),
-      let nodes = try? message.nodes.map({ try Roster.Node($0) }), (1...Self.nodesMaximum).contains(nodes.count)
+      let nodes = try? message.nodes.map({ try Roster.Node($0) }),
+      (1...Self.nodesMaximum).contains(nodes.count)
     else { throw failure }
     self.init(cluster: cluster, key: key, expires: expires, nodes: nodes)
   }
@@ -90,8 +93,11 @@ extension Roster.Node {
   ///   - name: nil for the host.
   ///   - advertised: a host, with or without a port.
   init(id: PeerID, name: String?, advertised: String, isWitness: Bool) throws {
-    let withPort = advertised.hasSuffix("]") || !advertised.contains(":") ? "\(advertised):\(Self.defaultPort)" : advertised
-    guard let address = try? HostPort(parsing: withPort), (1...UInt16.max - Self.portCount).contains(address.port),
+    let withPort =
+      advertised.hasSuffix("]") || !advertised.contains(":")
+      ? "\(advertised):\(Self.defaultPort)" : advertised
+    guard let address = try? HostPort(parsing: withPort),
+      (1...UInt16.max - Self.portCount).contains(address.port),
       !["0.0.0.0", "::"].contains(address.host)
     else {
       throw InvalidValue(

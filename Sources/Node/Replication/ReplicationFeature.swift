@@ -39,11 +39,14 @@ package struct ReplicationFeature: NodeFeature {
     scope.onStop { _ in await loop.shutdown() }
     let address = try await configuration.listenAddress(for: own.address, on: loop)
     let store = try EtcdLeadershipStore(
-      cluster: cluster, own: own, roster: leadership.roster, configuration.etcd, directory: directory, on: loop,
+      cluster: cluster, own: own, roster: leadership.roster, configuration.etcd, directory: directory,
+      on: loop,
       logger: scope.logger)
 
     let settings = EtcdServerSettings(own, listenAddress: address, configuration.etcd, directory: directory)
-    let etcd = configuration.etcd.isSupervised ? EtcdKeeper(settings, store: store, on: loop, logger: scope.logger) : nil
+    let etcd =
+      configuration.etcd.isSupervised
+      ? EtcdKeeper(settings, store: store, on: loop, logger: scope.logger) : nil
     if let etcd {
       restart.keep(etcd)
       scope.onStop { _ in if restart.successor == nil { await etcd.stop() } }
@@ -64,7 +67,8 @@ package struct ReplicationFeature: NodeFeature {
     try await replicator.start()
 
     scope.spawn(on: loop) { [logger = scope.logger] in
-      await remember(replicator, since: leadership, client: etcd == nil ? nil : store.client, on: loop, logger)
+      await remember(
+        replicator, since: leadership, client: etcd == nil ? nil : store.client, on: loop, logger)
     }
     if let etcd {
       scope.every(Self.membersInterval, "etcd-members", after: .zero, on: loop) {
@@ -76,13 +80,17 @@ package struct ReplicationFeature: NodeFeature {
     scope.reportHealth { Self.health(replicator.status, etcdFailure: etcd?.failure) }
     scope.logger.info(
       "replication started",
-      ["cluster": .string(leadership.roster.name), "node": .string(own.name), "address": .describing(own.address)])
+      [
+        "cluster": .string(leadership.roster.name), "node": .string(own.name),
+        "address": .describing(own.address),
+      ])
     return Replication(replicator: replicator, key: key, node: own, listenAddress: address, control: control)
   }
 
   /// Stores each new value of etcd's, so that the next start knows the nodes before it reaches etcd.
   private func remember(
-    _ replicator: Replicator, since first: Leadership, client: EtcdClient?, on loop: EventLoop, _ logger: Logger
+    _ replicator: Replicator, since first: Leadership, client: EtcdClient?, on loop: EventLoop,
+    _ logger: Logger
   ) async {
     var stored = first
     for await status in replicator.statuses where status.leadership != stored {
@@ -92,7 +100,9 @@ package struct ReplicationFeature: NodeFeature {
       do {
         try await loop.pool.perform { [directory] in try directory.store(value) }
       } catch {
-        if !Task.isCancelled { logger.warning("storing the cluster's state failed", ["cause": .error(error)]) }
+        if !Task.isCancelled {
+          logger.warning("storing the cluster's state failed", ["cause": .error(error)])
+        }
       }
     }
   }

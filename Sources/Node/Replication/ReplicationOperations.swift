@@ -7,7 +7,7 @@ import LibP2P
 import LogReplication
 package import Runtime
 
-/// The operations on a cluster of several nodes. Only the leader can write the audit, so they go on without it elsewhere.
+/// The operations on a cluster of several nodes. Only the leader can write the audit, so other nodes log them instead.
 package enum ReplicationOperations {
   static let all: [AnyNodeOperation] = [status, token, join, transfer, recover]
 
@@ -33,10 +33,12 @@ package enum ReplicationOperations {
 
   package static let join = NodeOperation(
     "cluster join", .post, "/cluster/join", right: .owner, "Make an empty data directory that of a new node.",
-    example: ReplicationAPI.Joining(token: "varve1.…", advertise: "10.0.0.2"), audit: .attempted, subject: ["advertise"]
+    example: ReplicationAPI.Joining(token: "varve1.…", advertise: "10.0.0.2"), audit: .attempted,
+    subject: ["advertise"]
   ) { request, call in
     try call.node.requireStopped()
-    return try await ClusterJoin(call.node.configuration, token: request.token).run(request, on: call.node.loop)
+    return try await ClusterJoin(call.node.configuration, token: request.token).run(
+      request, on: call.node.loop)
   }
 
   package static let transfer = NodeOperation(
@@ -48,11 +50,13 @@ package enum ReplicationOperations {
   }
 
   package static let recover = NodeOperation(
-    "cluster recover", .post, "/cluster/recover", right: .owner, "Make a stopped node the only one of its cluster.",
+    "cluster recover", .post, "/cluster/recover", right: .owner,
+    "Make a stopped node the only one of its cluster.",
     example: ReplicationAPI.RecoveryRequest(dryRun: true), audit: .attempted
   ) { request, call in
     try call.node.requireStopped()
-    return try await ClusterFounding(call.node.configuration, on: call.node.loop).recover(isDryRun: request.dryRun)
+    return try await ClusterFounding(call.node.configuration, on: call.node.loop).recover(
+      isDryRun: request.dryRun)
   }
 }
 
@@ -101,7 +105,7 @@ package enum ReplicationAPI {
     package let aside: String?
   }
 
-  /// What a node knew before its recovery.
+  /// The state of a node before its recovery.
   package struct Recovery: Codable, Sendable {
     package let node: String
     package let epoch: Int
@@ -172,11 +176,13 @@ extension ClusterControl {
     }
     return ReplicationAPI.Status(
       name: roster.name, id: cluster.description, node: own.name, role: status.role.rawValue,
-      leader: leader.map(roster.name(of:)), epoch: Int(status.leadership.epoch), inSync: inSync.map(roster.name(of:)),
+      leader: leader.map(roster.name(of:)), epoch: Int(status.leadership.epoch),
+      inSync: inSync.map(roster.name(of:)),
       inSyncMinimum: roster.inSyncMinimum,
       nodes: roster.nodes.map { node in
         ReplicationAPI.Status.Node(
-          name: node.name, address: node.address.description, witness: node.isWitness, connected: up.contains(node),
+          name: node.name, address: node.address.description, witness: node.isWitness,
+          connected: up.contains(node),
           lag: report?.lags.first { $0.node == node.id.description }.map { Int($0.records) })
       },
       etcdMembers: members.sorted { $0.name < $1.name }.map {

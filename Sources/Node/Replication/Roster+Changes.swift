@@ -29,7 +29,8 @@ extension Roster {
     if peer == node.id, let known = self[peer] {
       if known == node { return }
       throw refusal(
-        "this node has joined as \(known.name) at \(known.address)", "repeat the command as it was given then")
+        "this node has joined as \(known.name) at \(known.address)", "repeat the command as it was given then"
+      )
     }
     guard let invitation = invitations.first(where: { $0.key == peer }), invitation.expires > now else {
       throw refusal("the token has been used, or has expired", "`varve cluster token` prints a new one")
@@ -38,9 +39,12 @@ extension Roster {
       throw refusal("the data directory is that of the node \(member.name)", "`varve serve` starts it")
     }
     let removal = "if that node is gone for good, run `varve cluster node remove` first"
-    if nodes.contains(where: { $0.name == node.name }) { throw refusal("the name \(node.name) is taken", removal) }
+    if nodes.contains(where: { $0.name == node.name }) {
+      throw refusal("the name \(node.name) is taken", removal)
+    }
     if let other = nodes.first(where: {
-      $0.address.host == node.address.host && abs(Int($0.address.port) - Int(node.address.port)) < Node.portCount
+      $0.address.host == node.address.host
+        && abs(Int($0.address.port) - Int(node.address.port)) < Node.portCount
     }) {
       throw refusal(
         "the address \(node.address) is taken: \(other.name) uses \(Node.portCount) ports from \(other.address) on",
@@ -63,7 +67,8 @@ extension Roster {
     let copies = Set(inSync).count { rest[$0] != nil }
     guard !inSync.contains(id) || copies >= rest.inSyncMinimum else {
       throw CommandFailure(
-        .data, "without \(name), only \(copies) of the \(rest.inSyncMinimum) nodes that a commit needs would be in sync",
+        .data,
+        "without \(name), only \(copies) of the \(rest.inSyncMinimum) nodes that a commit needs would be in sync",
         hint: "wait until another node has caught up")
     }
     self = rest

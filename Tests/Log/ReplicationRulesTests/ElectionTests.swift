@@ -63,7 +63,9 @@ import Testing
   @Test func probesCanVetoTheCampaign() {
     var known = Leadership(nodes: 4, inSync: [0, 1, 2])
     known.roster.nodes[3].isWitness = true
-    func opinion(_ node: Int, hasLeader: Bool = false, _ highWatermarks: [PartitionKey: Int64] = [:]) -> Opinion {
+    func opinion(_ node: Int, hasLeader: Bool = false, _ highWatermarks: [PartitionKey: Int64] = [:])
+      -> Opinion
+    {
       Opinion(node: peers[node], hasLeader: hasLeader, highWatermarks: highWatermarks)
     }
     let rows: [(opinions: [Opinion], defect: String?, obstacle: String?)] = [

@@ -162,7 +162,9 @@ private struct Leader {
 
   @Test func theDelayBeforeARejoinGrowsUntilTheNodeWasStableForAMinute() {
     var leader = Leader(nodes: 3)
-    for (stable, delay) in [(0, 300), (0, 500), (0, 1000), (0, 2000), (0, 4000), (0, 8000), (0, 10_000), (60_000, 300)] {
+    for (stable, delay) in [
+      (0, 300), (0, 500), (0, 1000), (0, 2000), (0, 4000), (0, 8000), (0, 10_000), (60_000, 300),
+    ] {
       leader.time += stable
       leader.acknowledge(2)
       leader.disconnect(2)

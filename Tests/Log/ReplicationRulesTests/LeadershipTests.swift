@@ -15,7 +15,9 @@ import Testing
 
   /// A swap compares bytes, so a release that encoded a value in another way could never replace it.
   @Test func theEncodingIsFixed() throws {
-    func field(_ number: UInt8, _ bytes: [UInt8]) -> [UInt8] { [number << 3 | 2, UInt8(bytes.count)] + bytes }
+    func field(_ number: UInt8, _ bytes: [UInt8]) -> [UInt8] {
+      [number << 3 | 2, UInt8(bytes.count)] + bytes
+    }
     let id = Array(peers[0].description.utf8)
     let member = field(1, [UInt8](repeating: 0, count: 15) + [1]) + field(2, id)
     let node = [field(1, id), field(2, [65]), field(3, [65]), [0x20, 0xa1, 0x1f]].flatMap(\.self)
@@ -29,7 +31,9 @@ import Testing
   @Test func aValueWithAnUnknownFieldIsRefused() throws {
     var bytes = try Leadership(nodes: 3).encoded()
     bytes.append("\u{78}\u{01}")
-    #expect(throws: ReplicationError("a newer release of Varve has written the cluster's state; upgrade this node")) {
+    #expect(
+      throws: ReplicationError("a newer release of Varve has written the cluster's state; upgrade this node")
+    ) {
       try Leadership(encoded: bytes)
     }
   }

@@ -29,7 +29,7 @@ class LogClient(Service):
 
 
 class History:
-    """One writer and one reader for each address. No write is repeated, so a value that occurs twice was doubled by the cluster."""
+    """One writer and one reader for each address. No write is repeated, so only the cluster can double a value."""
 
     def __init__(self, addresses):
         # (time of the response, offset, value) and (time of the request, end)

@@ -7,4 +7,17 @@ from .process import PROGRAMS, ROOT, VARVE, Process, run
 from .waiting import PATIENCE, wait
 from .web import get
 
-__all__ = ["PATIENCE", "PROGRAMS", "ROOT", "VARVE", "Cluster", "Node", "Process", "free_port", "get", "is_listening", "run", "wait"]
+__all__ = [
+    "PATIENCE",
+    "PROGRAMS",
+    "ROOT",
+    "VARVE",
+    "Cluster",
+    "Node",
+    "Process",
+    "free_port",
+    "get",
+    "is_listening",
+    "run",
+    "wait",
+]

@@ -126,7 +126,9 @@ final class DirectorySource: BatchSource {
     let log = directory.path.parent
     if try directory.files.exists(log / ReplicaRecord.fileName) {
       // Only the cluster knows whether later batches are committed. Sealed segments and applied changes of topics are.
-      let replica = directory.partition.topic == .metadata ? try? ReplicaRecord.read(in: log, files: directory.files) : nil
+      let replica =
+        directory.partition.topic == .metadata
+        ? try? ReplicaRecord.read(in: log, files: directory.files) : nil
       return max(durable ?? 0, listing.last?.base ?? 0, replica?.applied ?? 0)
     }
     guard let durable else { return try wholeEnd(SegmentListing(directory)) }

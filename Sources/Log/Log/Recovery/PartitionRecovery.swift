@@ -104,7 +104,8 @@ struct PartitionRecovery {
     if bounds.allSatisfy({ $0 < used }) {
       // This offset may be inside a batch, and batches are committed whole.
       let scanner = SegmentScanner(checksums: false, isContiguous: false)
-      _ = try scanner.run(try files.open(directory.log(active.base), .read), offset: active.base) { header, _ in
+      _ = try scanner.run(try files.open(directory.log(active.base), .read), offset: active.base) {
+        header, _ in
         if header.baseOffset < used { used = max(used, header.nextOffset) }
       }
     }

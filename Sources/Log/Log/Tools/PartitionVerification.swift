@@ -33,7 +33,8 @@ public struct PartitionVerification: Sendable {
         .leftover, directory.reset, expected: "nothing",
         found: "a reset, which the node completes by emptying the partition")
       return VerificationReport(
-        partition: partition.id, issues: [issue], issuesOmitted: 0, segments: 0, batches: 0, records: 0, bytes: 0,
+        partition: partition.id, issues: [issue], issuesOmitted: 0, segments: 0, batches: 0, records: 0,
+        bytes: 0,
         extent: OffsetRange(first: .zero, end: .zero), wasLive: try partition.holder() != nil)
     }
     let analysis = try PartitionAnalysis(

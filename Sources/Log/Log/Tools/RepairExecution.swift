@@ -49,7 +49,9 @@ struct RepairExecution {
     if try files.exists(directory.path.parent / ReplicaRecord.fileName) {
       // Uncommitted records stay so, unless a gap leads to them, which recovery would take for damage.
       let committed = try HighWatermark.examine(directory).offset ?? 0
-      if !plan.isCutting || plan.gaps.ranges.allSatisfy({ $0.upperBound.value < committed }) { limit = committed }
+      if !plan.isCutting || plan.gaps.ranges.allSatisfy({ $0.upperBound.value < committed }) {
+        limit = committed
+      }
     }
     // Even if the file has this value already, because its writer never syncs it.
     if plan.isCutting { try HighWatermark.replace(with: min(plan.endBefore, limit), in: directory) }
@@ -248,7 +250,9 @@ struct RepairExecution {
       if entries == before { return }
     } catch {
       // Without the file, the recovery of a replicated partition reads the epochs from the batches.
-      if try files.exists(directory.path.parent / ReplicaRecord.fileName) { return try files.removeDurably(path) }
+      if try files.exists(directory.path.parent / ReplicaRecord.fileName) {
+        return try files.removeDurably(path)
+      }
       entries = []
     }
     if entries.isEmpty { entries = [LeaderEpochCheckpoint.Entry(epoch: 0, startOffset: 0)] }

@@ -542,7 +542,9 @@ extension EventLog {
           name: stored.name, kind: .consumer, partition: partition.id, position: end,
           committedAt: shared.time.wall.milliseconds))
       // A new leader must not wait for its followers here.
-      do throws(LogError) { try await commit(change, durability: shared.replica == nil ? .durable : .written) } catch {
+      do throws(LogError) {
+        try await commit(change, durability: shared.replica == nil ? .durable : .written)
+      } catch {
         // A full disk must not keep the log from opening. The consumer's next commit stores its position.
         let offset = metadata.nextOffset.value
         state.withLock { $0.catalogue.apply(change, at: offset) }

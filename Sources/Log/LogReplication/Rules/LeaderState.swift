@@ -288,7 +288,9 @@ public struct LeaderState: Sendable {
       return LeadershipSwap(leadership) { ($0.inSync, $0.roster) = (members, roster) }
     }
     failures = 0
-    if joiner == nil && beginJoin(now, isReplacement: members.contains(where: hasFailed)) { return nextSwap(now) }
+    if joiner == nil && beginJoin(now, isReplacement: members.contains(where: hasFailed)) {
+      return nextSwap(now)
+    }
     return nil
   }
 

@@ -236,13 +236,13 @@ extension PostgresHandle {
   /// because the relay runs on the same loop.
   private func checkAuthentication() -> String? {
     guard relay != nil, PQstatus(connection) == CONNECTION_AWAITING_RESPONSE else { return nil }
-    let room = AuthenticationCheck.bytesMaximum + 1
-    var bytes = [UInt8](repeating: 0, count: room)
+    let limit = AuthenticationCheck.bytesMaximum + 1
+    var bytes = [UInt8](repeating: 0, count: limit)
     let count: Int
     if let session = PQsslStruct(connection, "OpenSSL") {
-      count = Int(SSL_peek(OpaquePointer(session), &bytes, Int32(room)))
+      count = Int(SSL_peek(OpaquePointer(session), &bytes, Int32(limit)))
     } else {
-      count = recv(PQsocket(connection), &bytes, room, Int32(MSG_PEEK))
+      count = recv(PQsocket(connection), &bytes, limit, Int32(MSG_PEEK))
     }
     // An error is left for libpq's own read.
     return count > 0 ? authentication.add(bytes[..<count]) : nil

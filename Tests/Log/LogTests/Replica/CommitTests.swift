@@ -13,14 +13,18 @@ struct ReplicaCommitTests {
     try await withReplicas { _, follower in
       await #expect(throws: LogError.notLeader) { try await follower.events.append(Record("a")) }
       await #expect(throws: LogError.notLeader) { try await follower.log.createTopic(.test("other")) }
-      await #expect(throws: LogError.notLeader) { try await follower.log.deleteRecords(in: ReplicaNode.events) }
+      await #expect(throws: LogError.notLeader) {
+        try await follower.log.deleteRecords(in: ReplicaNode.events)
+      }
     }
   }
 
   @Test func recordIsNeitherAcknowledgedNorVisibleBeforeItsCommit() async throws {
     try await withReplicas { leader, follower in
       leader.holdCommits()
-      let (first, second) = (try await leader.events.begin(Record("a")), try await leader.events.begin(Record("b")))
+      let (first, second) = (
+        try await leader.events.begin(Record("a")), try await leader.events.begin(Record("b"))
+      )
       try await follower.copy(from: leader)
       #expect(follower.acknowledged[ReplicaNode.events] == 2)
       #expect(first.isWaiting && second.isWaiting)
@@ -39,7 +43,9 @@ struct ReplicaCommitTests {
     try await withReplicas { leader, _ in
       leader.holdCommits()
       let (partition, isReported) = (try leader.events, LockedValue(false))
-      async let receipt = partition.append([Record("a")], waitsForSync: false) { isReported.withLock { $0 = true } }
+      async let receipt = partition.append([Record("a")], waitsForSync: false) {
+        isReported.withLock { $0 = true }
+      }
       try await waitUntil { partition.progress.end == 1 }
       await partition.settle()
       #expect(!isReported.withLock { $0 })
@@ -111,7 +117,9 @@ struct ReplicaCommitTests {
       leader.holdCommits()
       var appends: [PendingAppend] = []
       // The later ones wait in the queue, for a roll.
-      for _ in 0..<8 { appends.append(try await leader.events.begin(Record(String(repeating: "v", count: 900)))) }
+      for _ in 0..<8 {
+        appends.append(try await leader.events.begin(Record(String(repeating: "v", count: 900))))
+      }
       let (log, end) = (leader.log, leader.log.topicList.progress.end)
       let creation = Task { try await log.createTopic(.test("other")) }
       try await waitUntil { log.topicList.progress.end > end }
@@ -135,13 +143,17 @@ struct ReplicaCommitTests {
       #expect(try reader.next() != nil && reader.next() == nil)
       try await new.lead(epoch: 2)
       try await old.copy(from: new)
-      try await withLog(ReplicaNode(old.files.afterCrash(.nothing), time: old.time, pool: old.pool).log) { log in
+      try await withLog(ReplicaNode(old.files.afterCrash(.nothing), time: old.time, pool: old.pool).log) {
+        log in
         #expect(try log.partition(ReplicaNode.events).progress.end == 1)
       }
       try await new.events.append(Record("b"))
       try await old.copy(from: new)
       #expect(try reader.next()?.records().map(\.text) == ["b"])
-      #expect(try old.events.progress.epochs.entries.map { [Int64($0.epoch), $0.startOffset] } == [[1, 0], [2, 1]])
+      #expect(
+        try old.events.progress.epochs.entries.map { [Int64($0.epoch), $0.startOffset] } == [
+          [1, 0], [2, 1],
+        ])
       try await old.expectLasting(as: new)
     }
   }

@@ -21,7 +21,9 @@ struct ReplicaCopyTests {
         try await leader.events.end(producer == 1 ? .abort : .commit, by: producer)
       }
       // These replace none of the records that the follower has.
-      for index in 0..<40 { try await leader.events.append(Record(String(repeating: "v", count: 200), key: "\(index % 3)")) }
+      for index in 0..<40 {
+        try await leader.events.append(Record(String(repeating: "v", count: 200), key: "\(index % 3)"))
+      }
       try await leader.compact(leader.events, purging: false)
       try await follower.copy(from: leader)
       #expect(try follower.texts.count == known + 4)
@@ -55,7 +57,9 @@ struct ReplicaCopyTests {
       try await leader.compact(leader.events, purging: true)
       try await leader.crash(.nothing)
       #expect(try leader.events.progress.purgedEnd == 2)
-      await #expect(throws: LogError.self) { try await FollowerCursor(leader.events, at: 1, purgedEnd: 0).next() }
+      await #expect(throws: LogError.self) {
+        try await FollowerCursor(leader.events, at: 1, purgedEnd: 0).next()
+      }
       try await follower.copy(from: leader)
       try await follower.expectLasting(as: leader)
       #expect(try follower.resets == 1 && follower.events.progress.purgedEnd == 2)
@@ -94,7 +98,9 @@ struct ReplicaCopyTests {
     try await withReplicas(on: diskWithGaps()) { leader, follower in
       var (reader, offsets): (BatchReader?, [Int64]) = (nil, [])
       try await follower.copy(from: leader) {
-        if reader == nil && follower.log.hasTopic(Self.name) { reader = try follower.events.reader(from: .beginning) }
+        if reader == nil && follower.log.hasTopic(Self.name) {
+          reader = try follower.events.reader(from: .beginning)
+        }
         while let batch = try reader?.next() { offsets.append(batch.header.baseOffset) }
       }
       #expect(try offsets == leader.events.contents().map(\.offset))

@@ -17,7 +17,8 @@ struct ReplicaCrashTests {
   @Test(arguments: Work.allCases)
   func followerRecoversAndCatchesUp(from work: Work) async throws {
     let disk = work == .gaps ? try await diskWithGaps() : nil
-    try await withReplicas(work == .reset ? compactedSegments() : smallSegments(), on: disk) { first, second in
+    try await withReplicas(work == .reset ? compactedSegments() : smallSegments(), on: disk) {
+      first, second in
       let (leader, follower) = work == .truncation ? (second, first) : (first, second)
       try await prepare(work, leader, follower)
       // A short run tests a sample of the steps.
@@ -73,8 +74,11 @@ struct ReplicaCrashTests {
     try await closing([node]) {
       #expect(node.log.partitions.allSatisfy { $0.status == .open }, "\(survivor)")
       for (id, end) in acknowledged {
-        let (own, epochs) = (try node.log.partition(id).progress, try leader.log.partition(id).progress.epochs)
-        #expect(own.end >= end && own.end <= epochs.end(of: own.lastEpoch, before: .max), "\(id): \(survivor)")
+        let (own, epochs) = (
+          try node.log.partition(id).progress, try leader.log.partition(id).progress.epochs
+        )
+        #expect(
+          own.end >= end && own.end <= epochs.end(of: own.lastEpoch, before: .max), "\(id): \(survivor)")
       }
       try await node.copy(from: leader)
       try node.expectSame(as: leader, "\(survivor)")

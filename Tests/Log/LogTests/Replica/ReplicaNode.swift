@@ -32,7 +32,8 @@ final class ReplicaNode {
     log = try await Self.open(files, time, pool)
   }
 
-  private static func open(_ files: SimulatedFileSystem, _ time: ManualTime, _ pool: BlockingPool) async throws
+  private static func open(_ files: SimulatedFileSystem, _ time: ManualTime, _ pool: BlockingPool)
+    async throws
     -> EventLog
   {
     var configuration = EventLog.Configuration(path: path)
@@ -76,7 +77,9 @@ final class ReplicaNode {
     init(_ log: EventLog) { self.log = log }
 
     func noteProgress(of id: PartitionID) {
-      for partition in log.partitions where partition.id == id { partition.commit(upTo: partition.progress.end) }
+      for partition in log.partitions where partition.id == id {
+        partition.commit(upTo: partition.progress.end)
+      }
     }
     func noteTopicChange() {}
     func passBarrier() async throws(LogError) {}
@@ -102,7 +105,8 @@ final class ReplicaNode {
   /// Appends records of which about 15 fill a small segment.
   func fill(_ count: Int, keys: Int = 4) async throws {
     for index in 0..<count {
-      try await events.append(Record(String(repeating: "v", count: 200) + "\(index)", key: "k\(index % keys)"))
+      try await events.append(
+        Record(String(repeating: "v", count: 200) + "\(index)", key: "k\(index % keys)"))
     }
   }
 
@@ -156,7 +160,9 @@ final class ReplicaNode {
   // MARK: Checking
 
   /// Expects the topics, positions and committed batches of another node.
-  func expectSame(as leader: ReplicaNode, _ note: Comment? = nil, at line: SourceLocation = #_sourceLocation) throws {
+  func expectSame(as leader: ReplicaNode, _ note: Comment? = nil, at line: SourceLocation = #_sourceLocation)
+    throws
+  {
     #expect(log.topics.map(\.id) == leader.log.topics.map(\.id), note, sourceLocation: line)
     #expect(log.topics.map(\.settings) == leader.log.topics.map(\.settings), note, sourceLocation: line)
     #expect(log.consumers == leader.log.consumers, note, sourceLocation: line)
@@ -266,7 +272,8 @@ extension Partition {
   /// Appends a record to the transaction of a producer.
   func append(_ text: String, by producer: Int64) async throws {
     try await append(
-      RecordBatch(transactional: [Record(text, key: text)], producerID: producer, producerEpoch: 0, timestamp: 1))
+      RecordBatch(
+        transactional: [Record(text, key: text)], producerID: producer, producerEpoch: 0, timestamp: 1))
   }
 
   /// Writes the end marker of a transaction, without waiting for its commit.

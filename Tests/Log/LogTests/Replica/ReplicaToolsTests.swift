@@ -89,11 +89,13 @@ struct ReplicaToolsTests {
       let id = leader.log.replica?.replica
       try await leader.restart {
         #expect(try PartitionRepair(leader.directory.partition(Self.events)).run().isEmpty)
-        #expect(try await TopicListRepair(leader.directory, hasLostRecords: false).run(pool: leader.pool) == [])
+        #expect(
+          try await TopicListRepair(leader.directory, hasLostRecords: false).run(pool: leader.pool) == [])
       }
       #expect(leader.log.replica?.replica == id)
       try await leader.restart {
-        try leader.files.flipBit(in: directory.log(0), at: leader.files.batchPositions(in: directory.log(0))[2] + 100)
+        try leader.files.flipBit(
+          in: directory.log(0), at: leader.files.batchPositions(in: directory.log(0))[2] + 100)
         try leader.files.flipBit(6, in: directory.path / SegmentDirectory.leaderEpochName, at: 0)
         let plan = try PartitionRepair(leader.directory.partition(Self.events)).run()
         #expect(plan.lost.count == 1 && plan.doubts.contains { $0.contains("move /log aside") })
@@ -131,7 +133,8 @@ struct ReplicaToolsTests {
       try ReplicaRecord(adopting: fixture.path, cluster: .zero, generation: .zero, files: crashed)
     }
     try await fixture.on(crashed).withLog { _ in }
-    let node = try await ReplicaNode(crashed.afterCrash(.nothing), time: ManualTime(), pool: LogFixture().pool)
+    let node = try await ReplicaNode(
+      crashed.afterCrash(.nothing), time: ManualTime(), pool: LogFixture().pool)
     #expect(try node.texts.count == 4)
     try await node.close()
     await #expect(throws: LogError.self) { try await fixture.on(node.files).open() }

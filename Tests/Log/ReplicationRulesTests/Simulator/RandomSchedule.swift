@@ -52,7 +52,9 @@ final class RandomSchedule {
     }
   }
 
-  private func anyNode() -> SimulatedNode { simulation.nodes[simulation.number(0...simulation.nodes.count - 1)] }
+  private func anyNode() -> SimulatedNode {
+    simulation.nodes[simulation.number(0...simulation.nodes.count - 1)]
+  }
 
   /// Writes on every node that takes itself for the leader.
   private func write() {
@@ -91,7 +93,9 @@ final class RandomSchedule {
       simulation.cut(from: node, to: other)
       later { _ in node.unreachable.remove(other.index) }
     case .closedStream:
-      for stream in simulation.streams where stream.follower.node === node { stream.fail(within: 1...duration) }
+      for stream in simulation.streams where stream.follower.node === node {
+        stream.fail(within: 1...duration)
+      }
     case .slowNetwork:
       simulation.latency = simulation.number(10...400)
       later { $0.latency = 3 }

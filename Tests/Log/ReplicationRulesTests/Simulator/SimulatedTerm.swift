@@ -96,7 +96,9 @@ final class SimulatedTerm {
   }
 
   /// The offset from which maintenance spares the records for a follower.
-  func firstUnsent(in partition: Int) -> Int? { followers.compactMap { $0.cursors[partition]?.position }.min() }
+  func firstUnsent(in partition: Int) -> Int? {
+    followers.compactMap { $0.cursors[partition]?.position }.min()
+  }
 
   // MARK: The log
 
@@ -179,18 +181,25 @@ final class SimulatedTerm {
     }
     simulation.swap(swap, for: process, failures: state.failures) { [self] outcome in
       state.swapped(outcome, now: now)
-      if case .differs(let value) = outcome { process.observe(value) } else { process.observe(state.leadership) }
+      if case .differs(let value) = outcome {
+        process.observe(value)
+      } else {
+        process.observe(state.leadership)
+      }
       update()
     }
   }
 
   /// The planted bugs that wait for fewer replicas than `LeaderState` counts.
   private func commitWithoutCounted() {
-    guard bug == .commitOnMajority || bug == .joinNotCounted || bug == .trustReadAfterTimeout && state.failures > 0
+    guard
+      bug == .commitOnMajority || bug == .joinNotCounted
+        || bug == .trustReadAfterTimeout && state.failures > 0
     else { return }
     let others = state.leadership.inSync.filter { $0 != state.leadership.leader }
     for log in node.partitions {
-      let ends = others.map { member in followers.first { $0.member == member }?.acknowledged[log.index] ?? 0 }
+      let ends = others.map { member in followers.first { $0.member == member }?.acknowledged[log.index] ?? 0
+      }
       commit(log.index, upTo: (bug == .commitOnMajority ? ends.max() : ends.min()) ?? log.end)
     }
   }
@@ -198,7 +207,9 @@ final class SimulatedTerm {
   // MARK: Streams
 
   /// Takes a follower's `Follow`.
-  func admit(_ member: Leadership.Member, epoch: Int32, _ states: [FollowerPartition], on stream: SimulatedStream) {
+  func admit(
+    _ member: Leadership.Member, epoch: Int32, _ states: [FollowerPartition], on stream: SimulatedStream
+  ) {
     for old in followers where old.member.node == member.node {
       old.stream?.close(by: process)
       remove(old)
@@ -255,7 +266,9 @@ final class SimulatedTerm {
       while isComplete, let read = follower.reads.first, hasPassed(read.barrier) {
         append.reads.append(follower.reads.removeFirst().end)
       }
-      guard follower.isDue || !append.parts.isEmpty || !append.reads.isEmpty || follower.sentBarrier < append.barrier
+      guard
+        follower.isDue || !append.parts.isEmpty || !append.reads.isEmpty
+          || follower.sentBarrier < append.barrier
       else { return }
       append.asksToCampaign = exchange(&follower.asksToCampaign, with: false)
       (follower.isDue, follower.sentBarrier) = (false, append.barrier)
@@ -286,7 +299,9 @@ final class SimulatedTerm {
     follower.unacknowledged -= 1
     for (partition, end) in ends { follower.acknowledged[partition.index] = Int(end) }
     state.acknowledged(by: follower.member.replica, ends, barrier: barrier, now: now)
-    if bug?.forgesJoin == true && !state.leadership.inSync.contains(follower.member) { forgeJoin(of: follower) }
+    if bug?.forgesJoin == true && !state.leadership.inSync.contains(follower.member) {
+      forgeJoin(of: follower)
+    }
     update()
   }
 

@@ -208,8 +208,9 @@ final class Simulation {
   // MARK: The network
 
   /// Delivers a message that is not repeated if it is lost.
-  func send(from sender: SimulatedNode, to node: SimulatedNode, _ receive: @escaping (SimulatedProcess) -> Void)
-  {
+  func send(
+    from sender: SimulatedNode, to node: SimulatedNode, _ receive: @escaping (SimulatedProcess) -> Void
+  ) {
     guard let process = node.process, !sender.unreachable.contains(node.index) else { return }
     process.after(delay()) { receive(process) }
   }
@@ -377,7 +378,9 @@ final class SimulatedStream {
 
   private func pipe(to process: SimulatedProcess) -> Pipe { process === leader ? toLeader : toFollower }
 
-  private func peer(of process: SimulatedProcess) -> SimulatedProcess { process === leader ? follower : leader }
+  private func peer(of process: SimulatedProcess) -> SimulatedProcess {
+    process === leader ? follower : leader
+  }
 
   private func deliver(to receiver: SimulatedProcess, stalled: Int) {
     let pipe = pipe(to: receiver)
