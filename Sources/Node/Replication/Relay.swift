@@ -32,6 +32,12 @@ struct RelayedPort: Sendable {
   let server: HTTPServer.Configuration
 }
 
+/// A protocol between the data nodes of a cluster, which the relay serves. A feature provides it when it is created.
+struct PeerProtocol: Sendable {
+  let name: String
+  let handler: PeerHost.Handler
+}
+
 /// Both sides of the relay. It has connections of its own to the other nodes, so that clients never delay commits.
 final class Relay: Sendable {
   private static let protocolName = "/varve/relay/1"
@@ -49,7 +55,7 @@ final class Relay: Sendable {
     var servers: [String: HTTPServer] = [:]
   }
 
-  private let replicator: Replicator
+  let replicator: Replicator
   private let loops: EventLoopGroup
   private let logger: Logger
   private let state = LockedValue(State())
@@ -65,11 +71,20 @@ final class Relay: Sendable {
     var options = PeerHost.Options()
     options.streamsMaximum = Self.connectionsMaximum
     options.redialBackoff = Backoff(.milliseconds(50), upTo: .seconds(1))
-    let host = try PeerHost(
-      key: replication.key, on: loops, options: options,
-      handlers: [Self.protocolName: { [weak self] in try await self?.accept($0) }]
-    ) { _ in }
+    var handlers: [String: PeerHost.Handler] = [
+      Self.protocolName: { [weak self] in try await self?.accept($0) }
+    ]
+    for other in scope.context.provided(PeerProtocol.self) { handlers[other.name] = other.handler }
+    let host = try PeerHost(key: replication.key, on: loops, options: options, handlers: handlers) { _ in }
     state.withLock { $0.host = host }
+  }
+
+  /// Opens a stream of a `PeerProtocol` to another node, and runs `body` with it on the connection's loop.
+  func withStream<Output: Sendable>(
+    to node: PeerID, protocol name: String, _ body: @escaping @Sendable (PeerStream) async throws -> Output
+  ) async throws -> Output {
+    guard let host = state.withLock({ $0.host }) else { throw PeerError.notConnected(node) }
+    return try await host.withStream(to: node, protocol: name, body)
   }
 
   fileprivate func start(ports: [RelayedPort], _ scope: FeatureScope) throws {
@@ -156,10 +171,8 @@ final class Relay: Sendable {
           isTaken.withLock { $0 = true }
           return try await connect(pipe, to: server, for: request)
         }
-        if let leader = replicator.status.activeLeader, leader != replicator.id,
-          let host = state.withLock({ $0.host })
-        {
-          return try await host.withStream(to: leader, protocol: Self.protocolName) { stream in
+        if let leader = replicator.status.activeLeader, leader != replicator.id {
+          return try await withStream(to: leader, protocol: Self.protocolName) { stream in
             try await stream.send(request)
             guard try await stream.receive(Varve_Replication_V1_Relay.self, until: deadline) != nil else {
               throw ReplicationError(
