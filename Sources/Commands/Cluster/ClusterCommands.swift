@@ -1,7 +1,9 @@
 import AdminGateway
 import Cluster
 import CommandLine
+import Core
 import Node
+import Runtime
 
 /// The commands under `varve cluster`.
 enum ClusterCommands {
@@ -96,10 +98,35 @@ struct ClusterStatusCommand: DataCommand {
     exitCodes: ExitCodes.projections)
 
   var options = ReportOptions()
+  var waitsForLeader = false
+  var waitsForAll = false
 
-  static func declare(_ arguments: inout ArgumentDeclaration<Self>) { arguments.group(\.options) }
+  static func declare(_ arguments: inout ArgumentDeclaration<Self>) {
+    arguments.group(\.options)
+    arguments.flag("wait", \.waitsForLeader, "Wait until the node runs, and its cluster has a leader.")
+    arguments.flag("wait-all", \.waitsForAll, "Also wait until all nodes are up and in sync.")
+  }
+
+  /// Returns nil when there is nothing to wait for.
+  private func obstacle(_ console: Console) async throws -> String? {
+    do {
+      guard
+        let status = try await options.node.call(ReplicationOperations.status, Nothing(), console).replication
+      else { return nil }
+      return status.obstacle ?? (waitsForAll ? status.unsettled : nil)
+    } catch let failure as CommandFailure where [.unavailable, .temporary].contains(failure.code) {
+      return failure.messages.first ?? "the node does not respond"
+    }
+  }
 
   func execute(_ console: Console) async throws {
+    var last: String?
+    while waitsForLeader || waitsForAll, let reason = try await obstacle(console) {
+      if exchange(&last, with: reason) != reason {
+        try console.note(TerminalText.sanitized("waiting: \(reason)"))
+      }
+      try await SystemTime().sleep(for: .milliseconds(200))
+    }
     func print(_ value: some Encodable, _ text: String) throws {
       if options.isJSON { try console.printJSON(value) } else { try console.print(text) }
     }

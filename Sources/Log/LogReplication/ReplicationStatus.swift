@@ -48,34 +48,39 @@ public struct ReplicationStatus: Hashable, Sendable {
 
 extension Replicator {
   func registerMetrics(in registry: MetricRegistry) {
-    let gauges: [(String, String, @Sendable (ReplicationStatus) -> Int)] = [
-      ("is_leader", "1 on the active leader of the cluster.", { $0.role == .leader ? 1 : 0 }),
-      (
-        "has_leader", "1 if the node is the active leader, or follows it.", { $0.activeLeader == nil ? 0 : 1 }
-      ),
-      ("epoch", "The newest leader epoch that the node knows.", { Int($0.leadership.epoch) }),
-      ("in_sync_replicas", "Replicas that have every committed record.", { $0.leadership.inSync.count }),
-      (
-        "in_sync_minimum", "The size below which the in-sync set never shrinks.",
-        { $0.leadership.roster.inSyncMinimum }
-      ),
-      ("nodes", "Nodes of the cluster, witnesses included.", { $0.leadership.roster.nodes.count }),
-      ("connected_nodes", "Other nodes to which a connection is open.", { $0.connected.count }),
-      ("etcd_up", "1 if the last request to etcd succeeded.", { $0.storeFailure == nil ? 1 : 0 }),
-    ]
-    for (name, help, value) in gauges {
-      registry.gauge("varve_cluster_\(name)", help: help) { [weak self] in
-        self.map { Double(value($0.status)) }
-      }
+    let current = { @Sendable [weak self] in self?.status }
+    registry.gauge("varve_cluster_is_leader", help: "1 on the active leader of the cluster.") {
+      current().map { $0.role == .leader ? 1 : 0 }
+    }
+    registry.gauge("varve_cluster_has_leader", help: "1 if the node is the active leader, or follows it.") {
+      current().map { $0.activeLeader == nil ? 0 : 1 }
+    }
+    registry.gauge("varve_cluster_epoch", help: "The newest leader epoch that the node knows.") {
+      current().map { Double($0.leadership.epoch) }
+    }
+    registry.gauge("varve_cluster_in_sync_replicas", help: "Replicas that have every committed record.") {
+      current().map { Double($0.leadership.inSync.count) }
+    }
+    registry.gauge(
+      "varve_cluster_in_sync_minimum", help: "The size below which the in-sync set never shrinks."
+    ) { current().map { Double($0.leadership.roster.inSyncMinimum) } }
+    registry.gauge("varve_cluster_nodes", help: "Nodes of the cluster, witnesses included.") {
+      current().map { Double($0.leadership.roster.nodes.count) }
+    }
+    registry.gauge("varve_cluster_connected_nodes", help: "Other nodes to which a connection is open.") {
+      current().map { Double($0.connected.count) }
+    }
+    registry.gauge("varve_cluster_etcd_up", help: "1 if the last request to etcd succeeded.") {
+      current().map { $0.storeFailure == nil ? 1 : 0 }
     }
     registry.counter("varve_cluster_elections_total", help: "Changes of the leader that the node has seen.") {
-      [weak self] in self.map { Double($0.status.elections) }
+      current().map { Double($0.elections) }
     }
     registry.gauge(
       "varve_cluster_follower_lag", help: "Records that a follower has not acknowledged, on the leader.",
       labels: ["node"]
-    ) { [weak self] in
-      guard let status = self?.status else { return [] }
+    ) {
+      guard let status = current() else { return [] }
       return status.followers.map { ([status.leadership.roster.name(of: $0.node)], Double($0.lag)) }
     }
   }

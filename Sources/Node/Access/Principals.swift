@@ -15,7 +15,7 @@ import Runtime
 package final class Principals: Sendable {
   private typealias Reader = @Sendable (TableReader) async throws(DatabaseError) -> [StoredPrincipal]
 
-  private static let keyFileName = "access.key"
+  static let keyFileName = "access.key"
   private static let retryInterval = Duration.seconds(1)
   /// The interval at which a node of a cluster looks for the topic, which another node may create.
   private static let topicInterval = Duration.milliseconds(100)

@@ -25,6 +25,7 @@ final class ClusterControl: Sendable {
   let etcd: EtcdKeeper?
   private let directory: ClusterDirectory
   private let restart: ProcessRestart
+  private let setup: [String: String]
   private let pool: BlockingPool
   private let logger: Logger
   private let time = SystemTime()
@@ -32,10 +33,10 @@ final class ClusterControl: Sendable {
 
   init(
     cluster: UUID, own: Roster.Node, directory: ClusterDirectory, client: EtcdClient, etcd: EtcdKeeper?,
-    restart: ProcessRestart, pool: BlockingPool, logger: Logger
+    restart: ProcessRestart, setup: [String: String], pool: BlockingPool, logger: Logger
   ) {
     (self.cluster, self.own, self.directory, self.client) = (cluster, own, directory, client)
-    (self.etcd, self.restart, self.pool, self.logger) = (etcd, restart, pool, logger)
+    (self.etcd, self.restart, self.setup, self.pool, self.logger) = (etcd, restart, setup, pool, logger)
   }
 
   var handlers: [String: PeerHost.Handler] {
@@ -133,6 +134,7 @@ final class ClusterControl: Sendable {
     }
     guard let change else {
       response.lacksEtcdData = try await etcd?.hasData() == false
+      response.setup = setup
       return response
     }
     do {

@@ -12,7 +12,7 @@ import TLS
 
 /// The directory `cluster`, whose presence makes a data directory that of a node in a cluster. All calls block.
 ///
-/// docs/formats/cluster.md describes the files.
+/// docs/reference/formats/cluster.md describes the files.
 struct ClusterDirectory: Sendable {
   enum File: String {
     case id, key, secret, node, leadership

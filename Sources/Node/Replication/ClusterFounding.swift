@@ -62,10 +62,7 @@ struct ClusterFounding: Sendable {
       try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
       try unfinished.store(node, of: cluster)
       try await begin(record, roster: roster, epoch: 0, at: address, in: unfinished)
-      // Each node would otherwise generate a key of its own, with which it could not read the others' signing keys.
-      if configuration.sync.federation.keyEncryptionKeyFile == nil {
-        _ = try KEKFile(configuration.sync.federation, data: current.data).loadOrGenerate()
-      }
+      try JoinFiles(current).createKeys(for: configuration)
       // In the other order, a crash would leave a cluster whose only log is taken for one that has lost records.
       try record.store(in: current.log, files: files)
       return try finish()

@@ -14,14 +14,18 @@ package struct ReplicationFeature: NodeFeature {
   package static let name = "replication"
   package static var operations: [AnyNodeOperation] { ReplicationOperations.all }
   private static let membersInterval = Duration.milliseconds(500)
+  private static let progressInterval = Duration.seconds(5)
 
   private let configuration: ClusterConfiguration
+  /// The names of the features that are on.
+  private let services: [String]
   private let directory: ClusterDirectory
   /// Nil outside a cluster.
   private let restart: ProcessRestart?
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     self.configuration = configuration.cluster
+    services = Features.all.filter { $0.isEnabled(in: configuration) }.map { $0.name }
     directory = ClusterDirectory(in: configuration.dataPath)
     restart = configuration.isInCluster ? ProcessRestart(context) : nil
     if let restart { context.provide(restart) }
@@ -53,8 +57,11 @@ package struct ReplicationFeature: NodeFeature {
       try await etcd.start()
     }
 
+    var setup = try await scope.loops.pool.perform { [directory] in try JoinFiles(directory).keyDigests() }
+    for name in services { setup["the service \(name)"] = "" }
     let control = ClusterControl(
       cluster: cluster, own: own, directory: directory, client: store.client, etcd: etcd, restart: restart,
+      setup: setup,
       pool: scope.loops.pool, logger: scope.logger)
     var options = Replicator.Configuration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
@@ -75,6 +82,15 @@ package struct ReplicationFeature: NodeFeature {
         guard let members = try await etcd.followMembers(), replicator.status.role == .leader else { return }
         let reports = await control.reports()
         try await etcd.adjust(members, to: replicator.status.leadership.roster, reports: reports)
+      }
+    }
+    if log != nil {
+      scope.every(Self.progressInterval, "catch-up", on: loop) { [logger = scope.logger] in
+        let status = replicator.status
+        guard !status.hasCaughtUp, let report = await control.report(of: status.leadership.leader.node),
+          let lag = report.lags.first(where: { $0.node == own.id.description })
+        else { return }
+        logger.info("copying the log", ["records_left": .int(Int(lag.records))])
       }
     }
     scope.reportHealth { Self.health(replicator.status, etcdFailure: etcd?.failure) }

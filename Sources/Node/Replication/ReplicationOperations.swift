@@ -151,6 +151,10 @@ package enum ReplicationAPI {
     package let obstacle: String?
     /// Writes would go on if any one of these nodes failed now.
     package let survivesLossOf: [String]
+    /// The keys and services in which data nodes differ from the leader, so that a failover would change what clients see.
+    package let differences: [String]
+    /// The reason why the cluster is not complete; nil if all nodes are up and in sync, and etcd has all its voters.
+    package let unsettled: String?
   }
 }
 
@@ -159,9 +163,10 @@ extension ClusterControl {
     // `etcdFailure` tells why the members are missing.
     let members = (try? await client.members(serializable: true, timeout: .seconds(1))) ?? []
     let elected = try replicator.status.leadership.leader.node
-    async let asked = report(of: elected)
+    async let asked = reports()
     let responding = await client.responding(of: members)
-    let (report, status) = (await asked, try replicator.status)
+    let (reports, status) = (await asked, try replicator.status)
+    let report = reports[status.leadership.roster.name(of: elected)]
 
     let (roster, inSync) = (status.leadership.roster, status.leadership.inSync.map(\.node))
     // A witness has no stream from the leader.
@@ -173,6 +178,18 @@ extension ClusterControl {
       let rest = up.filter { $0 != lost && !$0.isWitness }
       return votes > members.count { !$0.isLearner } / 2 && rest.contains { inSync.contains($0.id) }
         && rest.count >= roster.inSyncMinimum
+    }
+    var unsettled: String?
+    // The largest odd number that the nodes allow.
+    let voters = (min(roster.nodes.count, EtcdMembership.votersMaximum) - 1) | 1
+    if let node = roster.nodes.first(where: { !up.contains($0) }) {
+      unsettled = "\(node.name) is unreachable"
+    } else if inSync.count < Leadership.inSyncMaximum,
+      let node = roster.nodes.first(where: { !$0.isWitness && !inSync.contains($0.id) })
+    {
+      unsettled = "\(node.name) is catching up"
+    } else if etcd != nil, responding.count(where: { !$0.isLearner }) < voters {
+      unsettled = "etcd lacks voters"
     }
     return ReplicationAPI.Status(
       name: roster.name, id: cluster.description, node: own.name, role: status.role.rawValue,
@@ -190,6 +207,18 @@ extension ClusterControl {
       },
       etcdFailure: etcd?.failure ?? status.storeFailure,
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
-      survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name))
+      survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name),
+      differences: roster.nodes.filter { !$0.isWitness }.flatMap { node -> [String] in
+        guard let report, let other = reports[node.name] else { return [] }
+        return Self.differences(of: other.setup, from: report.setup).map { "\(node.name) \($0)" }
+      }, unsettled: unsettled)
+  }
+
+  private static func differences(of setup: [String: String], from leader: [String: String]) -> [String] {
+    Set(setup.keys).union(leader.keys).sorted().filter { setup[$0] != leader[$0] }.map { name in
+      setup[name] == nil
+        ? "lacks \(name), which the leader has"
+        : leader[name] == nil ? "has \(name), which the leader lacks" : "has another \(name) than the leader"
+    }
   }
 }

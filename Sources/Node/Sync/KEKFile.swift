@@ -8,7 +8,7 @@ import SyncGateway
 /// The file with the key encryption key of a sync server: 32 bytes in hexadecimal. It encrypts the signing keys in the
 /// log, so a copy of the log alone cannot be used to sign.
 struct KEKFile: Sendable {
-  private static let name = "federation.seal"
+  static let name = "federation.seal"
   private static let bytesMaximum = 1024
   /// Keeps two operations from generating a key each, of which one would be lost.
   private static let generation = LockedValue(())

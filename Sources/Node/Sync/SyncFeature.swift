@@ -24,6 +24,7 @@ struct SyncFeature: NodeFeature {
     configuration.sync.isEnabled ? nil : "sync.http.listen"
   }
 
+  static let trialAccountsFileName = "trial-accounts.json"
   private static let maintenanceInterval = Duration.seconds(600)
   /// The interval of the search for orphaned blobs, which lists all of them.
   private static let orphanSearchInterval = Duration.seconds(24 * 3600)
@@ -136,7 +137,7 @@ struct SyncFeature: NodeFeature {
   private func openTrialAccounts(_ scope: FeatureScope) async throws -> TrialAccountsHandler? {
     guard configuration.hasTrialAccounts else { return nil }
     return try await TrialAccountsHandler.open(
-      scope.data / "trial-accounts.json",
+      scope.data / Self.trialAccountsFileName,
       files: scope.context.fileSystem,
       configuration.trialAccounts)
   }

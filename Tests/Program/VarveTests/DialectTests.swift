@@ -48,7 +48,7 @@ import Testing
     }
     #expect(
       found.map(\.0).sorted() == [
-        "files recover", "log import", "log migrate", "log repair", "log topic delete",
+        "cluster init", "files recover", "log import", "log migrate", "log repair", "log topic delete",
       ])
   }
 }

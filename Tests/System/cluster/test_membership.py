@@ -1,5 +1,6 @@
 """Making a cluster, changing its nodes, and replacing its leader, with the commands of an operator."""
 
+import collections
 import shutil
 import signal
 
@@ -25,6 +26,11 @@ def expect_records(nodes, values):
         node.wait_until(f"{values} on {node.name}", lambda node=node: records(node) == values)
 
 
+def member_states(node):
+    rows = node.run("cluster", "node", "list", code=None).stdout.splitlines()[1:]
+    return collections.defaultdict(str, (row.split()[:2] for row in rows))
+
+
 def with_data(cluster):
     cluster.nodes[0].run("log", "topic", "create", "jobs")
     cluster.nodes[0].run("log", "append", "jobs", "old")
@@ -39,7 +45,8 @@ def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
     status = cluster.start().settle()
     assert sorted(status["survives_loss_of"]) == ["n1", "n2", "n3"]
     assert "survives  the loss of any one node\n" in second.run("cluster", "status").stdout
-    for path in ["identities/anna.key", "federation.seal", "cluster/secret"]:
+    assert status["differences"] == []
+    for path in ["identities/anna.key", "access.key", "federation.seal", "trial-accounts.json", "cluster/secret"]:
         assert (third.data / path).read_bytes() == (first.data / path).read_bytes()
     assert {path.stat().st_mode & 0o777 for path in (third.data / "cluster").iterdir()} == {0o600}
     append(cluster, "one")
@@ -48,8 +55,12 @@ def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
     killed = cluster.leader()
     killed.kill()
     append(cluster, "two")
+    wait("the failure to be recorded", lambda: member_states(cluster.leader())[killed.name] in ("suspect", "offline"))
+    (killed.data / "access.key").write_text("0" * 64)
     killed.launch()
     assert cluster.settle()["epoch"] > status["epoch"]
+    wait("the return to be recorded", lambda: member_states(killed) == dict.fromkeys(["n1", "n2", "n3"], "active"))
+    wait("the warning", lambda: "has another access.key than the leader" in killed.run("cluster", "status", code=None).stdout)
     expect_records(cluster.nodes, ["old", "one", "two"])
 
     # A leader that was replaced restarts within its process, and keeps its etcd.
@@ -124,6 +135,7 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     other.wait_until("the removal", lambda: "removed" in (cluster.status(other).get("obstacle") or ""))
     other.stop()
     assert sorted(cluster.settle()["in_sync"]) == sorted([old.name, new.name])
+    wait("the removal to be recorded", lambda: set(member_states(new)) == {old.name, new.name})
     append(cluster, "two")
     expect_records([old, new], ["old", "one", "two"])
 

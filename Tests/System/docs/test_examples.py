@@ -82,6 +82,7 @@ STEPS = {
     },
 }
 LONG = ["docs/guides/capture.md", "docs/guides/bangumi/api.md", "docs/guides/files/overview.md", "docs/guides/files/mount.md"]
+LONG += ["docs/operating/replication.md"]
 
 
 def blocks(page, *languages):

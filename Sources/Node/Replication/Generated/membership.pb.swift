@@ -269,6 +269,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The expiry of a new invitation, in seconds since 1970.
   var expires: Int64 = 0
 
+  /// The keys and services that all data nodes should have alike: by name, a digest or nothing.
+  var setup: [String: String] = [:]
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -295,5 +298,6 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .repeated(3, Varve_Membership_V1_ControlResponse.Lag.self, MemoryLayout<Self>.offset(of: \.lags)),
     .plain(4, .bool, MemoryLayout<Self>.offset(of: \.lacksEtcdData)),
     .plain(5, .int64, MemoryLayout<Self>.offset(of: \.expires)),
+    .map(6, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.setup)),
   ])
 }

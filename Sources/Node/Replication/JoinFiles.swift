@@ -1,0 +1,98 @@
+import Access
+import CommandLine
+import Core
+import Crypto
+import Disk
+import LogReplication
+import Runtime
+import SyncGateway
+
+/// The files that a new node gets from the leader. All calls block.
+struct JoinFiles {
+  /// The entries of a data directory that all nodes need, and that are not in the log.
+  static let shared = keys + [SyncFeature.trialAccountsFileName, identities]
+  private static let keys = [Principals.keyFileName, KEKFile.name]
+  private static let identities = "identities"
+  private static let fileBytesMaximum = 32 << 20
+
+  private let directory: ClusterDirectory
+  private let files = LocalFileSystem()
+
+  init(_ directory: ClusterDirectory) { self.directory = directory }
+
+  /// Creates the keys that a single node creates at their first use. In a cluster each leader would then have its own, and what one
+  /// has issued or encrypted would be useless after a failover.
+  func createKeys(for configuration: NodeConfiguration) throws {
+    if configuration.sync.federation.keyEncryptionKeyFile == nil {
+      _ = try KEKFile(configuration.sync.federation, data: directory.data).loadOrGenerate()
+    }
+    let contents = [
+      Principals.keyFileName: ByteBuffer(
+        Hex.encode(SecureRandom.bytes(count: AccessKey.byteCount).readable) + "\n"),
+      SyncFeature.trialAccountsFileName: try TrialAccounts().document,
+    ]
+    for (name, content) in contents where try !files.exists(directory.data / name) {
+      try files.replace(atomically: directory.data / name, with: content)
+    }
+  }
+
+  /// Short digests of the keys by the names of their files, by which nodes can tell whether they have the same ones.
+  func keyDigests() throws -> [String: String] {
+    var digests: [String: String] = [:]
+    for name in Self.keys where try files.exists(directory.data / name) {
+      let content = try files.contents(of: directory.data / name, bytesMaximum: Self.fileBytesMaximum)
+      digests[name] = String(SHA256.hash(content).withBytes { Hex.encode($0) }.prefix(16))
+    }
+    return digests
+  }
+
+  /// A witness never leads, so it gets no secret but its own key for etcd.
+  func collect(for node: Roster.Node, now: Timestamp) throws -> [JoinResponse.File] {
+    var own = try directory.issueCertificate(for: node, now: now)
+    for file: ClusterDirectory.File in node.isWitness ? [.authority] : [.authority, .authorityKey, .secret] {
+      own[file] = try directory.contents(of: file)
+    }
+    var contents = own.map { ("\(ClusterDirectory.name)/\($0.key.rawValue)", $0.value) }
+    for name in node.isWitness ? [] : Self.shared where try files.exists(directory.data / name) {
+      let paths =
+        name == Self.identities
+        ? try files.list(directory.data / name).filter { $0.kind == .file }.map { "\(name)/\($0.name)" }
+        : [name]
+      for path in paths {
+        contents.append(
+          (path, try files.contents(of: directory.data / path, bytesMaximum: Self.fileBytesMaximum)))
+      }
+    }
+    return contents.map { path, content in
+      var file = JoinResponse.File()
+      (file.path, file.content) = (path, content)
+      return file
+    }
+  }
+
+  func store(_ received: [JoinResponse.File]) throws {
+    for file in received {
+      let path = try place(of: file.path)
+      try files.createDirectories(path.parent)
+      try files.replace(atomically: path, with: file.content)
+    }
+  }
+
+  /// Throws for any path that `collect` does not produce.
+  func place(of path: String) throws -> FilePath {
+    let names = path.pathNames
+    let given: [ClusterDirectory.File] = [.authority, .authorityKey, .secret, .certificate, .certificateKey]
+    if let file = given.first(where: { names == [ClusterDirectory.name, $0.rawValue] }) {
+      return directory[file]
+    }
+    if names.count == 1, names[0] != Self.identities, Self.shared.contains(names[0]) {
+      return directory.data / names[0]
+    }
+    if names.count == 2, names[0] == Self.identities, names[1] != "..", !names[1].utf8.contains(0) {
+      return directory.data / names[0] / names[1]
+    }
+    throw CommandFailure(
+      .data, "the leader has sent the unknown file \(Quoting.quoted(path))",
+      hint: "use the program of the leader's version")
+  }
+}
