@@ -14,13 +14,25 @@ enum PlantedBug: CaseIterable {
   case removeBeforeResponse, trustReadAfterTimeout, shrinkBelowMinimum
   case sameIDAfterEmptiedDisk, noResetAfterPurge
   case readWithoutBarrier, barrierBeforeOwnCommit
+  case tablesBeforeCommit, topicDeletedBeforeCommit, transactionEndedBeforeCommit, uncommittedCompacted
 
   var forgesJoin: Bool { self == .joinAtHighWatermark || self == .joinChecksOnePartition }
+
+  /// The effect that a leader applies as soon as it has written the record.
+  var earlyEffect: SimulatedRecord.Effect? {
+    switch self {
+    case .tablesBeforeCommit: .tableRow
+    case .topicDeletedBeforeCommit: .topicDeletion
+    case .transactionEndedBeforeCommit: .transactionEnd
+    default: nil
+    }
+  }
 
   /// The invariant that its schedule violates first.
   var invariant: Violation.Invariant {
     switch self {
-    case .resumeEpoch, .noTruncation, .highWatermarkBeforeTruncation, .noResetAfterPurge: .agreement
+    case .resumeEpoch, .noTruncation, .highWatermarkBeforeTruncation, .noResetAfterPurge, .uncommittedCompacted: .agreement
+    case .tablesBeforeCommit, .topicDeletedBeforeCommit, .transactionEndedBeforeCommit: .replay
     case .epochNotStored, .acceptOldEpoch, .truncationNotSynced, .activationSkipsIdlePartition: .finality
     case .readWithoutBarrier, .barrierBeforeOwnCommit: .freshness
     default: .durability
@@ -33,7 +45,7 @@ extension Simulation {
   func runSchedule(for bug: PlantedBug) {
     let (a, b, c) = (nodes[0], nodes[1], nodes[2])
     func write(_ partition: Int = 0, isTombstone: Bool = false) {
-      leader?.write(to: partition, isTombstone: isTombstone)
+      leader?.write(to: partition, isTombstone: isTombstone, effect: bug.earlyEffect ?? .tableRow)
       run(for: 50)
     }
     func cyclePower(_ node: SimulatedNode) {
@@ -97,7 +109,7 @@ extension Simulation {
       reconnect(a)
       run(for: 1000)
 
-    case .noTruncation, .highWatermarkBeforeTruncation:
+    case .noTruncation, .highWatermarkBeforeTruncation, .tablesBeforeCommit, .topicDeletedBeforeCommit, .transactionEndedBeforeCommit:
       // A returns with a record at an offset that B has committed.
       a.etcdLink = .cut
       isolate(a)
@@ -219,6 +231,15 @@ extension Simulation {
       write(SimulatedPartition.compacted, isTombstone: true)
       run(for: 2000)
       maintain(SimulatedPartition.compacted, on: a, before: .max)
+
+    case .uncommittedCompacted:
+      // A drops the committed value of a key for a newer one, which B's election takes back.
+      write(SimulatedPartition.compacted)
+      a.etcdLink = .cut
+      isolate(a)
+      write(SimulatedPartition.compacted)
+      maintain(SimulatedPartition.compacted, on: a, before: .max)
+      run(for: 3000) { leader?.node === b }
 
     case .readWithoutBarrier:
       a.etcdLink = .cut

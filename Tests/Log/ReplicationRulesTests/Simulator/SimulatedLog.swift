@@ -3,17 +3,23 @@ import LogReplication
 
 /// A record that a leader has written. Its identity stands for its bytes.
 final class SimulatedRecord {
+  /// The state outside the partition that the record changes. No truncation takes that back.
+  enum Effect: CaseIterable {
+    case tableRow, topicDeletion, transactionEnd
+  }
+
   let partition: Int
   let offset: Int
   let epoch: Int32
   let key: Int
   let isTombstone: Bool
+  let effect: Effect
   /// True once a leader of a later epoch has become active without it.
   var isDiscarded = false
 
-  init(partition: Int, offset: Int, epoch: Int32, key: Int, isTombstone: Bool) {
+  init(partition: Int, offset: Int, epoch: Int32, key: Int, isTombstone: Bool, effect: Effect) {
     (self.partition, self.offset, self.epoch) = (partition, offset, epoch)
-    (self.key, self.isTombstone) = (key, isTombstone)
+    (self.key, self.isTombstone, self.effect) = (key, isTombstone, effect)
   }
 }
 
@@ -36,6 +42,8 @@ final class SimulatedPartition {
   var epochs = LeaderEpochCheckpoint()
   /// The records that a power failure brings back, if a truncation was not synced.
   var beforeTruncation: [SimulatedRecord?]?
+  /// The records whose effects the node has applied, until `History` has compared them with the committed ones.
+  var applied: [SimulatedRecord] = []
   /// The end of the segments that maintenance has worked on, which recovery knows to be committed.
   private var sealed = 0
 
@@ -53,6 +61,11 @@ final class SimulatedPartition {
 
   func sync() {
     if synced < end { (synced, beforeTruncation) = (end, nil) }
+  }
+
+  /// Applies the records from the high watermark on; only those with one kind of effect, if that is given.
+  func applyEffects(before limit: Int, only effect: SimulatedRecord.Effect? = nil) {
+    applied += records[highWatermark..<limit].compactMap(\.self).filter { $0.effect == effect ?? $0.effect }
   }
 
   func truncate(to offset: Int) {
@@ -74,8 +87,8 @@ final class SimulatedPartition {
   }
 
   /// Runs retention or compaction on the committed records before an offset.
-  func maintain(before limit: Int) {
-    let limit = min(limit, highWatermark)
+  func maintain(before limit: Int, sparesUncommitted: Bool) {
+    let limit = min(limit, sparesUncommitted ? highWatermark : end)
     guard limit > first else { return }
     sealed = max(sealed, limit)
     var newerKeys = Set<Int>()
@@ -94,7 +107,7 @@ final class SimulatedPartition {
 /// A broken promise of the replicated log.
 struct Violation: Equatable {
   enum Invariant {
-    /// All nodes show the same record at a committed offset, forever, and no deleted key returns.
+    /// All nodes show the same record at a committed offset, forever. Compaction loses no key, and no deleted key returns.
     case agreement
     /// Every member of the in-sync set has synced every committed record, and every later leader has them.
     case durability
@@ -102,6 +115,8 @@ struct Violation: Equatable {
     case finality
     /// A read after the barrier sees all that was committed before it began.
     case freshness
+    /// Tables, topics and the outcomes of transactions are those of a replay of the committed records.
+    case replay
     /// When the faults end, writes resume, and all nodes become equal and in sync.
     case liveness
   }
@@ -130,19 +145,41 @@ final class History {
       var place: String { "offset \(offset) of partition \(log.index) on \(node.name)" }
       if offset < committed[log.index].count {
         let expected = committed[log.index][offset]
-        if let record = log.records[offset] {
-          require(record === expected, .agreement, "another record than the committed one is at \(place)")
-        } else if expected.isTombstone {
-          require(
-            !log.records[..<offset].contains { $0?.key == expected.key && $0?.isTombstone == false },
-            .agreement, "a deleted key returns without the tombstone at \(place)")
-        }
+        require(
+          log.records[offset] ?? expected === expected, .agreement,
+          "another record than the committed one is at \(place)")
       } else if let record = log.records[offset] {
         require(!record.isDiscarded, .finality, "a record that an active leader lacked is back at \(place)")
         committed[log.index].append(record)
       } else {
         require(false, .agreement, "a record was removed before its commit at \(place)")
       }
+    }
+    if log.index == SimulatedPartition.compacted && offsets.upperBound == committed[log.index].count {
+      checkKeys(of: log, on: node)
+    }
+  }
+
+  /// Compares the value of each key on a node that shows all committed records. A node that is behind may lack a tombstone,
+  /// because compaction has kept only a later record of that key.
+  private func checkKeys(of log: SimulatedPartition, on node: SimulatedNode) {
+    func values(_ records: [SimulatedRecord]) -> [Int: Int] {
+      records.reduce(into: [:]) { $0[$1.key] = $1.isTombstone ? nil : $1.offset }
+    }
+    let expected = values(committed[log.index])
+    let found = values(log.records[..<committed[log.index].count].compactMap(\.self))
+    require(found.keys.allSatisfy { expected[$0] != nil }, .agreement, "a deleted key returns on \(node.name)")
+    require(found == expected, .agreement, "the last value of a key is lost on \(node.name)")
+  }
+
+  /// Compares the effects that a node has applied with the records that are committed at their offsets.
+  func checkEffects(of log: SimulatedPartition, on node: SimulatedNode) {
+    log.applied.removeAll { record in
+      guard record.offset < committed[log.index].count else { return false }
+      require(
+        committed[log.index][record.offset] === record, .replay,
+        "\(node.name) keeps the \(record.effect) of a record that was taken back")
+      return true
     }
   }
 

@@ -56,14 +56,15 @@ final class SimulatedTerm {
   // MARK: Clients and operators
 
   @discardableResult
-  func write(to partition: Int, key: Int = 0, isTombstone: Bool = false) -> SimulatedRecord? {
+  func write(to partition: Int, key: Int = 0, isTombstone: Bool = false, effect: SimulatedRecord.Effect = .tableRow) -> SimulatedRecord? {
     guard isServing, !process.isPaused, !process.isStopping else { return nil }
     let log = node.partitions[partition]
     let record = SimulatedRecord(
-      partition: partition, offset: log.end, epoch: epoch, key: key, isTombstone: isTombstone)
+      partition: partition, offset: log.end, epoch: epoch, key: key, isTombstone: isTombstone, effect: effect)
     simulation.history.noteWritten(record)
     log.epochs = log.epochs.adding(epoch, at: Int64(log.end))
     log.records.append(record)
+    if let early = bug?.earlyEffect { log.applyEffects(before: log.end, only: early) }
     if bug == .replyBeforeCommit { simulation.show(log, upTo: log.end, on: node) }
     noteProgress(of: log)
     wakeWriter()

@@ -142,7 +142,9 @@ final class Simulation {
     guard end > log.highWatermark else { return }
     let isNew = end > history.committed[log.index].count
     history.show(log.highWatermark..<end, of: log, on: node)
+    log.applyEffects(before: end)
     log.highWatermark = end
+    history.checkEffects(of: log, on: node)
     if isNew { checkMembers() }
   }
 
@@ -395,10 +397,11 @@ final class SimulatedStream {
 
   /// Closes one end. The other end sees that after the messages under way.
   func close(by process: SimulatedProcess) {
-    guard process === leader || process === follower, !pipe(to: process).isClosed else { return }
+    guard process === leader || process === follower else { return }
+    let (peer, wasOpen) = (peer(of: process), !pipe(to: process).isClosed)
+    // A process that gives up a failed stream does not wait until it would have noticed the failure.
     end(at: process)
-    let peer = peer(of: process)
-    send(to: peer) { self.end(at: peer) }
+    if wasOpen { send(to: peer) { self.end(at: peer) } }
   }
 
   /// Loses the messages under way. Each end notices after a time of its own.
