@@ -253,11 +253,12 @@ public final class Replicator: @unchecked Sendable {
     let before = election.known
     election.observe(value, now: now)
     term?.state.observe(value)
-    term?.update()
     if value.generation != before.generation {
       followingFailure = "the cluster was recovered without this node; run `varve cluster join` again"
     }
     noteChange(since: before)
+    // The status comes first: a client's `min.insync.replicas` is compared with it after the commits that a removal allows.
+    term?.update()
   }
 
   /// Acts on what `election` has learned.

@@ -5,6 +5,7 @@ import Crypto
 import Database
 import Disk
 package import Log
+import LogReplication
 import Observability
 import Projections
 import Runtime
@@ -36,6 +37,9 @@ package final class Principals: Sendable {
   private let isLookingUp = LockedValue(false)
   /// The table in memory has no principal that was revoked before this position.
   private let revokedThrough = LockedValue<ConsistencyToken?>(nil)
+  /// The table in memory has all changes before this position.
+  private let loadedThrough = LockedValue<ConsistencyToken?>(nil)
+  private let hasCaughtUp = LockedValue(false)
 
   init(_ rules: LogAccess, isFollower: Bool, _ scope: FeatureScope) {
     self.rules = rules
@@ -136,6 +140,35 @@ package final class Principals: Sendable {
     return rules
   }
 
+  /// Applies the changes that the leader of the cluster has committed. Without a leader the table stays as it is.
+  ///
+  /// - Returns: false if the node has not had a leader since its start, so that the table lacks the principals of the log.
+  func catchUpWithLeader() async -> Bool {
+    guard let status = features.clusterStatus, status.activeLeader != nil, status.hasCaughtUp else {
+      return hasCaughtUp.withLock { $0 }
+    }
+    do {
+      let (log, topic) = (try await features.running(LogFeature.self), try AccessDomain().topic)
+      try await log.passBarrier()
+      if log.hasTopic(topic) {
+        let partition = try log.topic(topic).partitions[0]
+        let end = ConsistencyToken(partition.id, next: partition.extent().end)
+        if loadedThrough.withLock({ $0 }) != end { try await refresh() }
+      }
+    } catch {
+      logger.debug("updating principals failed", ["cause": .error(error)])
+      // If the tables have failed instead, the ports serve the other principals, as they do on a single node.
+      if Self.isTransient(error) { return hasCaughtUp.withLock { $0 } }
+    }
+    hasCaughtUp.withLock { $0 = true }
+    return true
+  }
+
+  private static func isTransient(_ error: any Error) -> Bool {
+    if case QueryError.tooEarly = error { return true }
+    return cause(of: error) == .log(.notLeader)
+  }
+
   /// Applies the changes that other nodes make, from the time at which the topic is known to exist until the task is cancelled. While
   /// the tables fail, revocations still take effect.
   func follow() async {
@@ -188,6 +221,7 @@ package final class Principals: Sendable {
     let principals = stored.map { effectivePrincipal(of: $0, key) }
     rules.principals.replace(.log, with: principals)
     rules.owners.setRead(.principals, true)
+    loadedThrough.withLock { $0 = loaded?.changes.position }
     warn(ofLocked: Set(principals.filter { $0.token == nil }.map(\.name)))
     return loaded
   }
@@ -295,9 +329,19 @@ package final class Principals: Sendable {
     defer { mutex.unlock() }
     if let key = try await readKey() { return key }
     let bytes = SecureRandom.bytes(count: AccessKey.byteCount)
-    let text = ByteBuffer(Hex.encode(bytes.readable) + "\n")
-    try await features.context.fileSystem.replace(atomically: keyPath, with: text)
+    try await features.context.fileSystem.replace(atomically: keyPath, with: Self.keyFile(of: bytes))
     return adoptKey(bytes)
+  }
+
+  /// Creates the key of a stopped node, unless it has one.
+  static func createKey(in data: FilePath) throws {
+    let (files, path) = (LocalFileSystem(), data / keyFileName)
+    if try files.exists(path) { return }
+    try files.replace(atomically: path, with: keyFile(of: SecureRandom.bytes(count: AccessKey.byteCount)))
+  }
+
+  private static func keyFile(of key: ByteBuffer) -> ByteBuffer {
+    ByteBuffer(Hex.encode(key.readable) + "\n")
   }
 
   private func adoptKey(_ bytes: ByteBuffer) -> AccessKey {

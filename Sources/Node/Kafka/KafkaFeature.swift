@@ -4,7 +4,7 @@ import Log
 import Observability
 import Runtime
 
-/// The Kafka port: the event log for Kafka clients.
+/// The Kafka port: the event log for Kafka clients. In a cluster every node opens it, and sends its clients to the leader.
 struct KafkaFeature: NodeFeature {
   static let name = "kafka"
   static let listener: ListenerStatus? = ListenerStatus("kafka", path: nil)
@@ -16,37 +16,36 @@ struct KafkaFeature: NodeFeature {
   private let configuration: KafkaConfiguration
   private let anonymous: LogAccess.Permission
   private let server: KafkaServer.Configuration
+  private let peers: KafkaPeers
 
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     (configuration, anonymous) = (node.kafka, node.kafka.anonymousPermission(node.access))
     server = try configuration.server(
       tls: try context.tls(configuration.tls, key: "kafka", applicationProtocols: []))
     try node.requireClients(of: "kafka", anonymous: anonymous, key: "kafka.anonymous")
+    peers = KafkaPeers(context)
   }
 
   /// Returns nil if the port is optional and its address is in use.
   func start(_ scope: FeatureScope) async throws -> KafkaBroker? {
     let log = try await scope.need(LogFeature.self)
-    var rules = try await scope.need(AccessFeature.self).rules
+    let relay = try await scope.need(RelayFeature.self)
+    let principals = try await scope.need(AccessFeature.self)
+    var rules = principals.rules
     rules.anonymous = anonymous
     let tokens = configuration.issuers.isEmpty ? nil : try await KafkaTokens(configuration, scope)
     var settings = KafkaBroker.Configuration()
     settings.createsTopics = configuration.createsTopics
     settings.defaultPartitions = configuration.defaultPartitions
     settings.coordinatorMemoryMaximum = configuration.coordinatorMemoryMaximum
-    let broker = try await KafkaBroker(
-      settings, log: log,
+    let broker = KafkaBroker(
+      settings, log: log, cluster: relay.map { peers.cluster($0, principals) },
       authenticator: KafkaAuthenticator(rules, verifyToken: tokens?.verify),
       on: scope.loops, time: scope.time, logger: scope.logger)
+    try await scope.whenLeading { try await broker.loadCoordinators() }
+    let port: KafkaServer
     do {
-      let port = try KafkaServer(
-        server, broker, on: scope.loops, metrics: scope.metrics, logger: scope.logger)
-      broker.start()
-      scope.onStop { _ in broker.stop() }
-      scope.opened(Self.listener, at: port.addresses, isEncrypted: server.tls != nil) {
-        await port.drain(within: $0)
-      }
-      return broker
+      port = try KafkaServer(server, broker, on: scope.loops, metrics: scope.metrics, logger: scope.logger)
     } catch {
       guard case .addressInUse(let address) = error, !configuration.isRequired else { throw error }
       scope.logger.warning(
@@ -54,5 +53,12 @@ struct KafkaFeature: NodeFeature {
         ["address": .describing(address), "setting": .string("kafka.listen")])
       return nil
     }
+    scope.onStop { _ in broker.stop() }
+    scope.opened(Self.listener, at: port.addresses, isEncrypted: server.tls != nil) {
+      await port.drain(within: $0)
+    }
+    try await scope.whenLeading { broker.start() }
+    if let relay { peers.announce(broker, at: server.advertised, listening: port.addresses, relay, scope) }
+    return broker
   }
 }

@@ -1,4 +1,3 @@
-import Access
 import CommandLine
 import Core
 import Crypto
@@ -26,14 +25,9 @@ struct JoinFiles {
     if configuration.sync.federation.keyEncryptionKeyFile == nil {
       _ = try KEKFile(configuration.sync.federation, data: directory.data).loadOrGenerate()
     }
-    let contents = [
-      Principals.keyFileName: ByteBuffer(
-        Hex.encode(SecureRandom.bytes(count: AccessKey.byteCount).readable) + "\n"),
-      SyncFeature.trialAccountsFileName: try TrialAccounts().document,
-    ]
-    for (name, content) in contents where try !files.exists(directory.data / name) {
-      try files.replace(atomically: directory.data / name, with: content)
-    }
+    try Principals.createKey(in: directory.data)
+    let accounts = directory.data / SyncFeature.trialAccountsFileName
+    if try !files.exists(accounts) { try files.replace(atomically: accounts, with: TrialAccounts().document) }
   }
 
   /// Short digests of the keys by the names of their files, by which nodes can tell whether they have the same ones.

@@ -14,10 +14,11 @@ from ..harness import wait
 from ..harness.cluster import Cluster
 from ..harness.network import Network
 from .history import TOPIC, History
+from .pipeline import TOPICS, Pipeline
 
 pytestmark = pytest.mark.needs("root")
 
-GRPC_PORT = 7411
+GRPC_PORT, KAFKA_PORT = 7411, 9092
 
 
 class Hosts(Cluster):
@@ -34,6 +35,7 @@ class Hosts(Cluster):
         node.admin_host, node.address = node.host, f"{node.host}:4001"
         node.settings |= {"grpc.listen": f"{node.host}:{GRPC_PORT}", "access.anonymous": "manage"}
         node.settings |= {f"topics.{TOPIC}.segment_bytes": "16KiB"}
+        node.settings |= {"kafka.listen": f"0.0.0.0:{KAFKA_PORT}", **TOPICS}
         return node
 
     def cut(self, some):
@@ -105,11 +107,13 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
     choices = random.Random(seed)
     with Hosts(folder, count) as cluster:
         cluster.start()
+        pipeline = Pipeline(folder, [f"{node.host}:{KAFKA_PORT}" for node in cluster.nodes])
         with History([f"{node.host}:{GRPC_PORT}" for node in cluster.nodes]) as history:
             end = time.monotonic() + duration(0, 600)
             # The shortest run has the first faults of the list.
             for number in itertools.takewhile(lambda number: number < 4 or time.monotonic() < end, itertools.count()):
                 history.wait_for_writes()
+                pipeline.wait_for_records()
                 leader = cluster.leader()
                 fault = FAULTS[number] if number < len(FAULTS) else choices.choice(FAULTS)
                 print(f"{time.strftime('%T')} {fault.__name__}, led by {leader.name}, after {len(history.writes)} writes")
@@ -121,6 +125,7 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
                         node.launch()
                 cluster.settle()
             history.wait_for_writes()
+        pipeline.check()
 
         def equal_records():
             found = [node.run("log", "cat", TOPIC, "--json", code=None).stdout for node in cluster.nodes]

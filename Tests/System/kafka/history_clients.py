@@ -1,4 +1,4 @@
-"""The clients of test_histories.py. Each is a process that runs until it is killed or the file STOP exists.
+"""Clients whose histories are checked. Each is a process that runs until it is killed or the file STOP exists.
 
 Usage: python -m System.kafka.history_clients FUNCTION SERVERS FOLDER STOP [ARGUMENT...]
 """

@@ -46,17 +46,6 @@ public final class KafkaBroker: Sendable {
     transactions = TransactionCoordinator(log, groups, memory, owners, on: group, time: time, logger: logger)
   }
 
-  /// Creates the broker of a node that is not part of a cluster, and loads its coordinators.
-  public convenience init(
-    _ configuration: Configuration, log: EventLog, authenticator: KafkaAuthenticator,
-    on group: EventLoopGroup, time: some TimeSource, logger: Logger
-  ) async throws(LogError) {
-    self.init(
-      configuration, log: log, cluster: nil, authenticator: authenticator, on: group, time: time,
-      logger: logger)
-    try await loadCoordinators()
-  }
-
   /// Reads the groups, offsets and transactions of a log that accepts appends. It can be repeated after an error.
   public func loadCoordinators() async throws(LogError) {
     try await groups.open()

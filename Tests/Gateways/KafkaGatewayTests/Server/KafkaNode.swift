@@ -42,15 +42,15 @@ struct KafkaNode: Sendable {
       let authenticator = KafkaAuthenticator(settings.access, verifyToken: settings.verifyToken)
       if let cluster = settings.cluster {
         log = try await cluster.open(FilePath(folder), pool: group.pool)
-        broker = KafkaBroker(
-          settings.broker, log: log, cluster: cluster, authenticator: authenticator, on: group,
-          time: SystemTime(), logger: logger)
       } else {
         log = try await EventLog.open(
           EventLog.Configuration(path: FilePath(folder)), files: LocalFileSystem(), pool: group.pool)
-        broker = try await KafkaBroker(
-          settings.broker, log: log, authenticator: authenticator, on: group, time: SystemTime(),
-          logger: logger)
+      }
+      broker = KafkaBroker(
+        settings.broker, log: log, cluster: settings.cluster, authenticator: authenticator, on: group,
+        time: SystemTime(), logger: logger)
+      if settings.cluster == nil {
+        try await broker.loadCoordinators()
         broker.start()
       }
       server = try KafkaServer(

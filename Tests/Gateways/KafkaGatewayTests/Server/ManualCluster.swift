@@ -24,6 +24,8 @@ final class ManualCluster: KafkaCluster, ReplicationDelegate {
 
   func sendToLeader(_ request: ByteBuffer) async throws -> ByteBuffer { throw NetworkError.closed }
 
+  func updatePrincipals() async -> Bool { true }
+
   /// Opens a log as a follower's.
   func open(_ path: FilePath, pool: BlockingPool) async throws -> EventLog {
     let files = LocalFileSystem()

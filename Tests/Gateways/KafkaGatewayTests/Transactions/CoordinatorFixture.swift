@@ -54,10 +54,10 @@ final class CoordinatorFixture {
     _ time: ManualTime
   ) async throws -> (EventLog, KafkaBroker) {
     let log = try await EventLog.open(EventLog.Configuration(path: "/log"), files: files, pool: loops.pool)
-    let broker = try await KafkaBroker(
-      configuration, log: log, authenticator: KafkaAuthenticator(LogAccess()), on: loops,
-      time: time,
-      logger: .disabled)
+    let broker = KafkaBroker(
+      configuration, log: log, cluster: nil, authenticator: KafkaAuthenticator(LogAccess()), on: loops,
+      time: time, logger: .disabled)
+    try await broker.loadCoordinators()
     broker.start()
     return (log, broker)
   }

@@ -176,6 +176,8 @@ extension KafkaBroker {
           .invalidRequest,
           "only topics can be changed; their defaults are under topic_defaults in the node's configuration")
       }
+      // The leader trusts this check, so it must not miss a revocation.
+      if isFollower { _ = await cluster?.updatePrincipals() }
       if let failure = denial(.topic(name), context) { throw failure }
       if validateOnly {
         guard await passesBarrier() else { throw CallFailure(controlling: .notLeader) }

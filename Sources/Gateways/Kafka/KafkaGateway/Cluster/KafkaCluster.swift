@@ -7,6 +7,9 @@ public protocol KafkaCluster: Sendable {
   var brokers: BrokerList { get }
   /// Passes a request to `KafkaBroker.respond(toFollower:)` on the leader, and returns its response.
   func sendToLeader(_ request: ByteBuffer) async throws -> ByteBuffer
+  /// Applies the changes of principals that the leader has committed. Without a leader it keeps those that the node has, and returns
+  /// false if it has not read them since its start.
+  func updatePrincipals() async -> Bool
 }
 
 /// The nodes that keep the log, as one of them sees them. All partitions, groups and transactions have the same leader.

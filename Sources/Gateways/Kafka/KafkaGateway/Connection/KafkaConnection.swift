@@ -20,6 +20,8 @@ struct KafkaConnection {
     shared.metrics.connections.increment()
     defer { shared.metrics.connections.decrement() }
     guard let local = transport.localAddress, let peer = transport.peerAddress else { return }
+    // Clients give up when their credentials are refused, but try another broker when a connection ends.
+    if await shared.broker.cluster?.updatePrincipals() == false { return shared.metrics.closed("starting") }
     let loop = transport.loop
     let requests = RequestQueue(loop)
     let session = ClientSession(

@@ -1,0 +1,76 @@
+"""Kafka clients that copy a topic in transactions, and the check that each record arrives exactly once."""
+
+import sys
+
+from confluent_kafka import Consumer, KafkaError, TopicPartition
+
+from ..harness import ROOT, Process, wait
+from ..kafka.history_clients import PARTITIONS, SOURCE, TARGET, Journal
+
+# The settings of the nodes.
+TOPICS = {f"topics.{topic}.partitions": PARTITIONS for topic in (SOURCE, TARGET)}
+
+
+class Pipeline:
+    """Starts an idempotent producer, a member of a group that copies its records, and a reader of the committed copies.
+
+    `copier` is the command of another program than librdkafka's. It gets the servers, and a file whose existence ends it.
+    """
+
+    def __init__(self, folder, addresses, copier=None):
+        self.folder, self.servers = folder / "pipeline", ",".join(addresses)
+        self.folder.mkdir()
+        self.feeder = self.client("feed", "stop-feeding")
+        self.reader = self.client("read", "stop", TARGET, "read_committed")
+        if copier:
+            self.copier = Process([*copier, self.servers, self.folder / "stop"], self.folder / "copier.log")
+        else:
+            self.copier = self.client("transform", "stop", 0)
+
+    def client(self, function, stop, *arguments):
+        command = [sys.executable, "-m", "System.kafka.history_clients", function, self.servers, self.folder, self.folder / stop]
+        return Process([*command, *arguments], self.folder / f"{function}.log", cwd=ROOT / "Tests")
+
+    def seen(self):
+        """The (partition, offset, value) that the reader has got so far."""
+        return [tuple(entry) for _, entry in Journal.read(self.folder, f"seen-{TARGET}")]
+
+    def wait_for_records(self, count=30):
+        """The count is more than a transaction has, so the copier must have committed one since the call."""
+        target = len(self.seen()) + count
+        self.copier.wait_until(f"{count} more copies", lambda: len(self.seen()) >= target)
+
+    def check(self):
+        """Lets the clients finish their work. Returns the leader epochs of the copies."""
+        (self.folder / "stop-feeding").touch()
+        self.feeder.finish()
+        [(_, (acknowledged, unsent))] = Journal.read(self.folder, "fed")
+        assert unsent == 0
+        self.copier.wait_until("a copy of each record", lambda: {value for _, _, value in self.seen()} >= set(acknowledged))
+        (self.folder / "stop").touch()
+        self.copier.finish()
+        self.reader.finish()
+        copies = self.stored()
+        stored = [(copy.partition(), copy.offset(), copy.value().decode()) for copy in copies]
+        assert sorted(self.seen()) == sorted(stored), "the reader has got other records than the topic has in the end"
+        expected = sorted((int(value) % PARTITIONS, int(value)) for value in acknowledged)
+        assert [(partition, int(value)) for partition, _, value in sorted(stored)] == expected, "lost, doubled or reordered"
+        return {copy.leader_epoch() for copy in copies}
+
+    def stored(self):
+        settings = {"group.id": "check", "enable.auto.commit": False, "enable.partition.eof": True, "log_level": 0}
+        consumer = Consumer({"bootstrap.servers": self.servers, "isolation.level": "read_committed", **settings})
+        consumer.assign([TopicPartition(TARGET, partition, 0) for partition in range(PARTITIONS)])
+        copies, ended = [], set()
+
+        def read():
+            for message in consumer.consume(10_000, 0.1):
+                if message.error() is None:
+                    copies.append(message)
+                elif message.error().code() == KafkaError._PARTITION_EOF:
+                    ended.add(message.partition())
+            return len(ended) == PARTITIONS
+
+        wait("the end of the copies", read)
+        consumer.close()
+        return copies
