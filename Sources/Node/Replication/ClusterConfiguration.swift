@@ -16,14 +16,16 @@ package struct ClusterConfiguration: ConfigurationSection {
       "IP address of the ports for other nodes, such as 0.0.0.0 behind NAT; default: that of the advertised host."
     )
     section.section("etcd", \.etcd, "The etcd in which the cluster elects its leader.")
-    section.constraint("listen must be an IP address without a port", \.listen) {
-      $0.listen.map { IPAddress($0) != nil } ?? true
-    }
   }
 
   /// The address on which a node with the given advertised address listens.
   func listenAddress(for advertised: HostPort, on loop: EventLoop) async throws -> IPAddress {
-    if let address = listen.flatMap({ IPAddress($0) }) { return address }
+    if let listen {
+      guard let address = IPAddress(listen) else {
+        throw CommandFailure(.configuration, "cluster.listen must be an IP address without a port")
+      }
+      return address
+    }
     let problem: String
     do {
       let found = try await loop.run { try await loop.resolve(advertised.host, port: advertised.port) }
