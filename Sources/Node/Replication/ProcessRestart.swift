@@ -49,7 +49,8 @@ package final class ProcessRestart: Sendable {
   /// Restarts at once. A node that was told to stop ends instead.
   func restart() -> Never {
     _ = context.logs.flush(within: .seconds(1))
-    if isNodeStopping && successor == nil { _exit(ExitCode.temporary.rawValue) }
+    // That is how the last node of a cluster stops if something waits for a commit. All that it has acknowledged is durable.
+    if isNodeStopping && successor == nil { _exit(0) }
     state.withLock { $0.etcd }?.prepareForExec()
     // The new image inherits the mask of this thread. A signal that arrives meanwhile has to stay pending until it is read.
     var signals = sigset_t()
