@@ -1,6 +1,6 @@
 """A cluster of three nodes on this machine beside a single node: failover, durable writes, and the cost of idling.
 
-`make bench-cluster` runs it; docs/operating/performance.md has the results. The load comes from kafka.c.
+`make bench-cluster` runs it. The load comes from kafka.c.
 """
 
 import argparse
@@ -24,7 +24,7 @@ HERE = pathlib.Path(__file__).parent
 def settings(node):
     host = getattr(node, "host", "127.0.0.1")
     node.grpc, node.kafka = f"{host}:{free_port()}", f"{host}:{free_port()}"
-    return {"grpc.listen": node.grpc, "kafka.listen": node.kafka, "access.anonymous": "manage", f"topics.{TOPIC}.partitions": 1}
+    return {"grpc.listen": node.grpc, "kafka.listen": node.kafka, "access.anonymous": "manage", "topics": {TOPIC: {}}}
 
 
 def seconds_without_writes(cluster, fault):

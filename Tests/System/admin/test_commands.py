@@ -32,6 +32,8 @@ LOCAL = {
 OWNERS_ONLY = {
     "makes the node write to a directory of its machine": ["files_disk_add"],
     "gives the node's secrets or keys to commands on its machine": ["config_sources", "files_endpoint"],
+    "gives a new node all data and keys": ["cluster_token"],
+    "replaces the identity of a stopped node": ["cluster_join", "cluster_recover"],
 }
 # The options that name files of the node's machine instead of a node, or that are compared with those files.
 LOCAL_OPTIONS = {"--log", "--partition-dir", "--acks"}
@@ -63,7 +65,8 @@ def test_every_command_is_an_operation_or_says_why_not(folder):
     assert sorted(local) == sorted(name for names in LOCAL.values() for name in names)
     assert "admin.listen" in pages["sync serve"]
     offline = [name for name, text in pages.items() if "must be stopped" in " ".join(text.split())]
-    assert sorted(offline) == sorted(LOCAL["needs the node stopped"])
+    # Without --advertise, `cluster init` works beside a running node.
+    assert sorted(offline) == sorted([*LOCAL["needs the node stopped"], "cluster init"])
 
     with FilesNode.with_disks(folder, 3).start() as node:
         owners = [operation.name for operation in operations(node.admin_port) if operation.right == "owner"]

@@ -7,8 +7,8 @@ from confluent_kafka import Consumer, KafkaError, TopicPartition
 from ..harness import ROOT, Process, wait
 from ..kafka.history_clients import PARTITIONS, SOURCE, TARGET, Journal
 
-# The settings of the nodes.
-TOPICS = {f"topics.{topic}.partitions": PARTITIONS for topic in (SOURCE, TARGET)}
+# For the setting `topics` of the nodes.
+TOPICS = {topic: {"partitions": PARTITIONS} for topic in (SOURCE, TARGET)}
 
 
 class Pipeline:

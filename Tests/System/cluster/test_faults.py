@@ -34,8 +34,8 @@ class Hosts(Cluster):
         node.host, node.launcher = node.machine.address, node.machine.prefix
         node.admin_host, node.address = node.host, f"{node.host}:4001"
         node.settings |= {"grpc.listen": f"{node.host}:{GRPC_PORT}", "access.anonymous": "manage"}
-        node.settings |= {f"topics.{TOPIC}.segment_bytes": "16KiB"}
-        node.settings |= {"kafka.listen": f"0.0.0.0:{KAFKA_PORT}", **TOPICS}
+        node.settings |= {"topics": {TOPIC: {"segment_bytes": "16KiB"}, **TOPICS}}
+        node.settings |= {"kafka.listen": f"0.0.0.0:{KAFKA_PORT}"}
         return node
 
     def cut(self, some):

@@ -15,7 +15,7 @@ ORDERS = "shop.orders"
 
 def settings(node):
     node.kafka = f"{node.host}:{free_port()}"
-    return {"kafka.listen": node.kafka, "access.anonymous_topics": [SOURCE, TARGET], "topics.private.partitions": 1, **TOPICS}
+    return {"kafka.listen": node.kafka, "access.anonymous_topics": [SOURCE, TARGET], "topics": {"private": {}, **TOPICS}}
 
 
 class User:

@@ -18,7 +18,7 @@ def settings(node):
         "sync.files.store": "none",
         "sync.trial_accounts": True,
         "sync.http.access_log": "info",
-        f"topics.{TOPIC}.partitions": 1,
+        "topics": {TOPIC: {}},
     }
 
 
@@ -37,7 +37,7 @@ def test_every_node_serves_every_port_through_a_failover(folder):
         with socket.create_connection(follower.sync, PATIENCE, ("127.0.0.77", 0)) as client:
             client.sendall(b"GET /nowhere HTTP/1.1\r\nHost: varve\r\n\r\n")
             client.shutdown(socket.SHUT_WR)
-            assert client.makefile("rb").read().startswith(b"HTTP/1.1 404 ")
+            assert client.makefile("rb").read().startswith(b"HTTP/1.1 401 ")
         leader.wait_for_lines("127.0.0.77")
         wait("the relays to end", lambda: follower.metrics()["varve_relay_connections"] == 0)
 
