@@ -31,7 +31,9 @@ enum PlantedBug: CaseIterable {
   /// The invariant that its schedule violates first.
   var invariant: Violation.Invariant {
     switch self {
-    case .resumeEpoch, .noTruncation, .highWatermarkBeforeTruncation, .noResetAfterPurge, .uncommittedCompacted: .agreement
+    case .resumeEpoch, .noTruncation, .highWatermarkBeforeTruncation, .noResetAfterPurge,
+      .uncommittedCompacted:
+      .agreement
     case .tablesBeforeCommit, .topicDeletedBeforeCommit, .transactionEndedBeforeCommit: .replay
     case .epochNotStored, .acceptOldEpoch, .truncationNotSynced, .activationSkipsIdlePartition: .finality
     case .readWithoutBarrier, .barrierBeforeOwnCommit: .freshness
@@ -109,7 +111,8 @@ extension Simulation {
       reconnect(a)
       run(for: 1000)
 
-    case .noTruncation, .highWatermarkBeforeTruncation, .tablesBeforeCommit, .topicDeletedBeforeCommit, .transactionEndedBeforeCommit:
+    case .noTruncation, .highWatermarkBeforeTruncation, .tablesBeforeCommit, .topicDeletedBeforeCommit,
+      .transactionEndedBeforeCommit:
       // A returns with a record at an offset that B has committed.
       a.etcdLink = .cut
       isolate(a)

@@ -64,7 +64,7 @@ final class RandomSchedule {
         term.write(
           to: partition, key: simulation.number(0...7),
           isTombstone: partition == SimulatedPartition.compacted && simulation.chance(30),
- effect: SimulatedRecord.Effect.allCases[simulation.number(0...2)])
+          effect: SimulatedRecord.Effect.allCases[simulation.number(0...2)])
       }
     }
   }
@@ -139,7 +139,9 @@ extension Simulation {
   /// Runs retention or compaction on a node.
   func maintain(_ partition: Int, on node: SimulatedNode, before offset: Int) {
     guard let process = node.process else { return }
-    node.partitions[partition].maintain(before: min(offset, process.term?.firstUnsent(in: partition) ?? .max), sparesUncommitted: bug != .uncommittedCompacted)
+    node.partitions[partition].maintain(
+      before: min(offset, process.term?.firstUnsent(in: partition) ?? .max),
+      sparesUncommitted: bug != .uncommittedCompacted)
   }
 
   /// Runs the random schedule of a seed, on two to five nodes, and lets the cluster recover.

@@ -168,7 +168,8 @@ final class History {
     }
     let expected = values(committed[log.index])
     let found = values(log.records[..<committed[log.index].count].compactMap(\.self))
-    require(found.keys.allSatisfy { expected[$0] != nil }, .agreement, "a deleted key returns on \(node.name)")
+    require(
+      found.keys.allSatisfy { expected[$0] != nil }, .agreement, "a deleted key returns on \(node.name)")
     require(found == expected, .agreement, "the last value of a key is lost on \(node.name)")
   }
 

@@ -56,7 +56,9 @@ final class SimulatedTerm {
   // MARK: Clients and operators
 
   @discardableResult
-  func write(to partition: Int, key: Int = 0, isTombstone: Bool = false, effect: SimulatedRecord.Effect = .tableRow) -> SimulatedRecord? {
+  func write(
+    to partition: Int, key: Int = 0, isTombstone: Bool = false, effect: SimulatedRecord.Effect = .tableRow
+  ) -> SimulatedRecord? {
     guard isServing, !process.isPaused, !process.isStopping else { return nil }
     let log = node.partitions[partition]
     let record = SimulatedRecord(
