@@ -18,19 +18,27 @@ final class KafkaPeers: Sendable {
   private static let exchangeTimeout = Duration.seconds(5)
   /// Clients give up after 30 s. It takes several syncs to create a partition.
   private static let leaderTimeout = Duration.seconds(20)
+  /// A node stays a broker for this long after its connection has ended. librdkafka hangs for good if its transaction coordinator
+  /// vanishes from the metadata while it uses it.
+  private static let absenceMaximum = Duration.seconds(15)
 
   private struct State {
     var running: (id: PeerID, broker: KafkaBroker)?
     /// The address of a node stays while it is down.
     var addresses: [PeerID: HostPort] = [:]
+    var lastConnected: [PeerID: MonotonicInstant] = [:]
   }
 
   private let state = LockedValue(State())
   private let logger: Logger
+  private let time: any TimeSource
+  private let started: MonotonicInstant
 
   /// The relay starts first, and must know all protocols by then.
   init(_ context: NodeContext) {
     logger = context.logger(KafkaFeature.loggingModule)
+    time = context.time
+    started = context.time.monotonic
     context.provide(PeerProtocol(name: Self.addressProtocol) { try await self.serveAddress($0) })
     context.provide(PeerProtocol(name: Self.leaderProtocol) { try await self.serveFollower($0) })
   }
@@ -55,7 +63,8 @@ final class KafkaPeers: Sendable {
     }
     scope.onStop { _ in self.state.withLock { $0 = State() } }
     scope.every(Self.exchangeInterval, "kafka-addresses", after: .zero) {
-      let status = replicator.status
+      let (status, now) = (replicator.status, self.time.monotonic)
+      self.state.withLock { for node in status.connected { $0.lastConnected[node] = now } }
       await withDiscardingTaskGroup { group in
         for node in status.leadership.roster.nodes where !node.isWitness && status.connected.contains(node.id)
         {
@@ -103,12 +112,14 @@ final class KafkaPeers: Sendable {
   }
 
   private func note(_ bytes: ByteBuffer, asAddressOf node: PeerID) throws {
-    let address = bytes.isEmpty ? nil : try HostPort(parsing: String(validating: bytes) ?? "")
+    // The node is starting or stopping.
+    if bytes.isEmpty { return }
+    let address = try HostPort(parsing: String(validating: bytes) ?? "")
     let isNewDuplicate = state.withLock { state in
       exchange(&state.addresses[node], with: address) != address
         && state.addresses.values.count { $0 == address } > 1
     }
-    guard isNewDuplicate, let address else { return }
+    guard isNewDuplicate else { return }
     logger.warning(
       "several nodes have the same Kafka address, so clients may not find the leader",
       ["address": .describing(address), "setting": .string("kafka.advertise")])
@@ -132,14 +143,22 @@ final class KafkaPeers: Sendable {
 
     private var replicator: Replicator { relay.replicator }
 
-    func updatePrincipals() async -> Bool { await principals.catchUpWithLeader() }
+    func updatePrincipals() async -> Bool {
+      // A node that has just started would name too few brokers, so it takes no clients until the others have had time to respond.
+      let isNew = peers.time.monotonic.since(peers.started) < KafkaPeers.exchangeTimeout
+      if isNew && brokers.all.contains(where: { $0.address == nil }) { return false }
+      return await principals.catchUpWithLeader()
+    }
 
     var brokers: BrokerList {
-      let (status, addresses) = (replicator.status, peers.state.withLock { $0.addresses })
+      let (status, now) = (replicator.status, peers.time.monotonic)
+      let (addresses, lastConnected) = peers.state.withLock { ($0.addresses, $0.lastConnected) }
       let leadership = status.leadership
       let all = leadership.roster.nodes.filter { !$0.isWitness }.map { node in
         var broker = BrokerList.Broker(id: node.id.brokerID, address: addresses[node.id])
-        broker.isConnected = node.id == replicator.id || status.connected.contains(node.id)
+        broker.isConnected =
+          node.id == replicator.id || status.connected.contains(node.id)
+          || lastConnected[node.id].map { now.since($0) < KafkaPeers.absenceMaximum } == true
         broker.isInSync = leadership.inSync.contains { $0.node == node.id }
         return broker
       }
