@@ -10,7 +10,7 @@ import Runtime
 
 /// Makes a data directory that of a new node in an existing cluster.
 ///
-/// The node's key is stored before the leader hears of it. So if the response is lost, the next attempt connects with that key,
+/// The node's key is stored before the request is sent. So if the response is lost, the next attempt connects with that key,
 /// and needs the invitation no more.
 struct ClusterJoin: Sendable {
   /// Long enough for a failover.

@@ -130,7 +130,7 @@ final class PartitionWriter {
     for waiter in pending.capacityWaiters { waiter.waiter.resume(returning: .capacityAvailable) }
     pending.capacityWaiters.removeAll()
     if isReplicated {
-      // A record that is only in the file may be taken back by a failover, so no caller hears of it earlier.
+      // A record that is only in the file may be taken back by a failover, so no caller is notified earlier.
       uncommittedWaiters += pending.durableWaiters
       try write(preallocating: !pending.durableWaiters.isEmpty)
       if !pending.durableWaiters.isEmpty || isFlushDue(now) { try sync() }
