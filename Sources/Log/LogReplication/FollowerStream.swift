@@ -32,10 +32,9 @@ extension Replicator {
   private func follow(_ known: Leadership, _ log: EventLog) async {
     let name = known.roster.name(of: known.leader.node)
     do {
-      try await peers.withStream(to: known.leader.node, protocol: ReplicationProtocol.replicate) {
-        connection in
-        let epoch = try await self.begin(on: connection, log)
-        self.logger.info("following leader", ["node": .string(name), "epoch": .int(Int(epoch))])
+      try await withStream(to: known.leader.node, protocol: ReplicationProtocol.replicate) { connection in
+        try await self.enter(known.epoch, on: connection, log)
+        self.logger.info("following leader", ["node": .string(name), "epoch": .int(Int(known.epoch))])
         let stream = FollowerStream(connection, log: log, of: self)
         (self.stream, self.followingFailure) = (stream, nil)
         defer { self.stream = nil }
@@ -50,8 +49,8 @@ extension Replicator {
     publish()
   }
 
-  /// Enters the leader's epoch, and removes the records that it lacks. Returns the epoch.
-  private func begin(on connection: PeerStream, _ log: EventLog) async throws -> Int32 {
+  /// Enters the leader's epoch, and removes the records that it lacks.
+  private func enter(_ epoch: Int32, on connection: PeerStream, _ log: EventLog) async throws {
     try await log.applyCommitted()
     if let defect = log.defect { throw defect }
     guard let record = log.replica else { preconditionFailure("the log is replicated") }
@@ -59,7 +58,7 @@ extension Replicator {
     try await connection.send(FollowMessage(record, partitions))
     guard
       let start = try await connection.receive(
-        StartMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum)
+        StartMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum, until: now.advanced(by: timing.blockage * 2))
     else { throw PeerError.streamReset }
     if start.needsNewID {
       var random = SystemRandomNumberGenerator()
@@ -68,7 +67,11 @@ extension Replicator {
       election.own = Leadership.Member(replica: replica, node: id)
       try await log.updateReplica { $0.replica = replica }
     }
-    guard start.refusal.isEmpty else { throw ReplicationError(start.refusal) }
+    guard start.refusal.isEmpty, !start.needsNewID else { throw ReplicationError(String(start.refusal.prefix(1000))) }
+    // A stored epoch that no election has given out would keep this node from following any later leader.
+    guard start.epoch == epoch else {
+      throw ReplicationError("it leads epoch \(start.epoch), and this node knows of its election in epoch \(epoch)")
+    }
     guard start.epoch >= record.epoch else {
       throw ReplicationError("it leads the past epoch \(start.epoch)")
     }
@@ -83,9 +86,22 @@ extension Replicator {
       }
       logger.info(
         "removing uncommitted records", ["partition": .describing(partition.id), "offset": .int(Int(offset))])
-      try await partition.truncate(to: offset)
+      try await partition.truncate(beforeBatchAt: offset)
     }
-    return start.epoch
+  }
+}
+
+extension Partition {
+  /// Refuses an offset inside a batch, where a truncation would remove earlier records too and leave a gap.
+  func truncate(beforeBatchAt offset: Int64) async throws {
+    guard offset < progress.end else { return }
+    var options = BatchReader.Options()
+    (options.isolation, options.controlBatches) = (.written, true)
+    var reader = try subscription(from: LogOffset(offset), options: options)
+    guard try await reader.nextIfAny()?.header.baseOffset ?? offset >= offset else {
+      throw ReplicationError.malformed("offset for a truncation")
+    }
+    try await truncate(to: offset)
   }
 }
 
@@ -134,6 +150,9 @@ final class FollowerStream: @unchecked Sendable {
       AppendMessage.self, bytesMaximum: ReplicationProtocol.appendBytesMaximum)
     {
       try Task.checkCancellation()
+      guard outbox.count < ReplicationProtocol.unsentMaximum else {
+        throw ReplicationError("it does not read the acknowledgements")
+      }
       noteLeader()
       isBusy = true
       var acknowledgement = AcknowledgeMessage()
@@ -186,6 +205,10 @@ final class FollowerStream: @unchecked Sendable {
   private func store(_ part: AppendPart, in partition: Partition) async throws -> Int64 {
     if let reset = part.reset {
       if partition.progress.end > 0 {
+        // A member may have the last copy. If it has been removed from the set, it learns that within a second.
+        if replicator.election.known.inSync.contains(replicator.election.own) {
+          throw ReplicationError("it asks to empty \(partition.id), although this node is in the in-sync set")
+        }
         replicator.logger.warning(
           "the leader no longer has the next records, copying the partition again",
           ["partition": .describing(partition.id)])
@@ -194,6 +217,14 @@ final class FollowerStream: @unchecked Sendable {
         let reason = "the topic list is too old to be continued, so the whole log is copied again"
         replicator.stepDown(reason)
         throw ReplicationError(reason)
+      }
+    }
+    if let gaps = part.update.gaps {
+      let own = try await connection.loop.pool.perform { [directory = partition.directory] in
+        try KnownGaps.load(directory).gaps
+      }
+      guard own.union(gaps.ranges).ranges.count <= KnownGaps.rangesMaximum else {
+        throw ReplicationError.malformed("list of gaps")
       }
     }
     return try await partition.append(part.update)

@@ -37,6 +37,8 @@ extension Replicator {
       response.refusal = "this node's log belongs to another cluster"
     } else if try UUID(field: follow.generation) != leadership.generation {
       response.refusal = "the cluster was recovered without this node; run `varve cluster join` again"
+    } else if leadership.roster[member.node]?.isWitness == true {
+      response.refusal = "this node has joined as a witness, which keeps no log"
     } else if member.replica == leadership.leader.replica
       || term.streams[member.replica].map({ $0.node != member.node }) == true
       || leadership.inSync.contains(where: { $0.replica == member.replica && $0 != member })
@@ -93,7 +95,8 @@ final class LeaderStream: @unchecked Sendable {
   private var pending: [PartitionKey] = []
   private var isPending: Set<PartitionKey> = []
   private let changed: AsyncCondition
-  private var unacknowledged = 1
+  /// For each message that has no response yet, the ends that the follower has after it. The first is `Start`.
+  private var unacknowledged: [[PartitionKey: Int64]] = [[:]]
   private var lastAcknowledgement: MonotonicInstant
   private var sentBarrier: UInt64 = 0
   /// The follower's reads, each with the barrier that the leader has to pass for it.
@@ -181,13 +184,13 @@ final class LeaderStream: @unchecked Sendable {
       guard term.now.since(lastAcknowledgement) < Self.idleMaximum else {
         throw ReplicationError("it acknowledges nothing")
       }
-      let hasWindow = unacknowledged < ReplicationProtocol.unacknowledgedMaximum
+      let hasWindow = unacknowledged.count < ReplicationProtocol.unacknowledgedMaximum
       guard hasWindow && (hasWork || term.now >= heartbeat) else {
         _ = await changed.wait(until: hasWindow ? heartbeat : term.now.advanced(by: .seconds(1)))
         continue
       }
       let (sentBefore, wasDue) = (sentBarrier, isUrgent || term.now >= heartbeat)
-      let (append, isComplete) = try await nextAppend()
+      let (append, ends, isComplete) = try await nextAppend()
       if append.updates.isEmpty && append.read == 0 && append.barrier == sentBefore && !wasDue
         && !append.campaign
       {
@@ -195,7 +198,7 @@ final class LeaderStream: @unchecked Sendable {
         continue
       }
       heartbeat = term.now.advanced(by: term.replicator.timing.heartbeat)
-      unacknowledged += 1
+      unacknowledged.append(ends)
       term.state.sent(to: replica, isComplete: isComplete, now: term.now)
       try await connection.send(append)
       if term.now < release { continue }
@@ -209,8 +212,8 @@ final class LeaderStream: @unchecked Sendable {
       || reads.first?.barrier ?? .max <= term.passedBarrier
   }
 
-  /// Returns the message, and true if it has all that the leader had when this was called.
-  private func nextAppend() async throws -> (AppendMessage, isComplete: Bool) {
+  /// Returns the message, the ends that it changes, and true if it has all that the leader had when this was called.
+  private func nextAppend() async throws -> (AppendMessage, ends: [PartitionKey: Int64], isComplete: Bool) {
     term.replicator.drainInbox()
     // The barrier and the role are noted first, so that the offsets that follow are at least as new.
     var append = AppendMessage()
@@ -220,7 +223,7 @@ final class LeaderStream: @unchecked Sendable {
     let keys = exchange(&pending, with: []).filter { $0 != .topicList }
     isPending = []
     let listEnd = term.log.topicList.progress.highWatermark
-    var (bytes, isComplete) = (0, true)
+    var (bytes, ends, isComplete) = (0, [PartitionKey: Int64](), true)
     var served: [PartitionKey] = []
     for key in [.topicList] + keys {
       guard let partition = term.partitions[key] else { continue }
@@ -229,6 +232,7 @@ final class LeaderStream: @unchecked Sendable {
       let isListed = key == .topicList || cursors[.topicList]?.position ?? 0 >= listEnd
       if isListed, let part = try await nextPart(key, of: partition, withBatches: hasTurn) {
         bytes += part.update.batches.count
+        ends[key] = try part.end()
         append.updates.append(part.message)
       }
       if !isListed || cursors[key]?.position ?? -1 < end {
@@ -242,7 +246,7 @@ final class LeaderStream: @unchecked Sendable {
     while isComplete, let read = reads.first, read.barrier <= passedBarrier {
       append.read = reads.removeFirst().number
     }
-    return (append, isComplete)
+    return (append, ends, isComplete)
   }
 
   private func nextPart(_ key: PartitionKey, of partition: Partition, withBatches: Bool) async throws
@@ -290,9 +294,15 @@ final class LeaderStream: @unchecked Sendable {
       if message.isKeepalive {
         term.state.heard(from: replica, now: term.now)
       } else {
-        guard unacknowledged > 0 else { throw ReplicationError.malformed("acknowledgement") }
-        (unacknowledged, lastAcknowledgement) = (unacknowledged - 1, term.now)
-        term.state.acknowledged(by: replica, try .init(message.ends), barrier: message.barrier, now: term.now)
+        // Any other end than the one that was sent would commit records that the follower lacks, or a part of a batch.
+        let ends = try [PartitionKey: Int64](message.ends)
+        guard let sent = unacknowledged.first, sent.allSatisfy({ ends[$0] ?? $1 == $1 }) else {
+          throw ReplicationError.malformed("acknowledgement")
+        }
+        unacknowledged.removeFirst()
+        lastAcknowledgement = term.now
+        term.state.acknowledged(
+          by: replica, sent.filter { ends[$0.key] != nil }, barrier: message.barrier, now: term.now)
       }
       wake()
       term.update()

@@ -107,7 +107,7 @@ extension Replicator {
   }
 
   private func probe(_ node: PeerID, _ request: ProbeMessage) async throws -> Election.Opinion {
-    try await peers.withStream(to: node, protocol: ReplicationProtocol.probe) { stream in
+    try await withStream(to: node, protocol: ReplicationProtocol.probe) { stream in
       try await stream.send(request)
       let response = try await self.receiveProbe(from: stream)
       return Election.Opinion(

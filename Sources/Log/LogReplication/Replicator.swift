@@ -80,6 +80,10 @@ public final class Replicator: @unchecked Sendable {
   var followingFailure: String?
   let electionDue: AsyncCondition
   let leaderChanged: AsyncCondition
+  /// For each connected node of another release, the protocol of this one that it lacks.
+  private var missingProtocols: [PeerID: String] = [:]
+  /// True while etcd has a value that this release cannot read.
+  private var isOutdated = false
   private var hasRestarted = false
   private var tasks: [Task<Void, Never>] = []
   /// Invitations that were used stay authorized until they expire, so that their holders get a response.
@@ -202,7 +206,7 @@ public final class Replicator: @unchecked Sendable {
     if hasWon { new.role = log?.acceptsAppends == true ? .leader : .elected }
     new.activeLeader = new.role == .leader ? id : stream?.activeLeader
     new.hasCaughtUp = new.hasCaughtUp || new.role == .leader || stream?.isCurrent == true
-    new.obstacle = new.activeLeader == nil ? obstacle : nil
+    new.obstacle = new.activeLeader == nil ? releaseMismatch ?? obstacle : nil
     change(&new)
     let observers = published.withLock {
       exchange(&$0.status, with: new) == new ? [] : Array($0.observers.values)
@@ -223,6 +227,34 @@ public final class Replicator: @unchecked Sendable {
         known.roster.name(of: $0.node) + ($0.node == id ? " (before it lost its log)" : "")
       }
       .joined(separator: ", ")
+  }
+
+  // MARK: Other releases
+
+  /// Opens a stream to another node, and notes if its release lacks the protocol.
+  func withStream<Output: Sendable>(
+    to node: PeerID, protocol name: String, _ body: @escaping @Sendable (PeerStream) async throws -> Output
+  ) async throws -> Output {
+    do {
+      return try await peers.withStream(to: node, protocol: name, body)
+    } catch PeerError.unsupportedProtocol {
+      let reason = mismatch(with: node, lacking: name)
+      if missingProtocols[node] == nil {
+        missingProtocols[node] = name
+        logger.warning("node has an incompatible release", ["cause": .string(reason)])
+      }
+      throw ReplicationError(reason)
+    }
+  }
+
+  private func mismatch(with node: PeerID, lacking name: String) -> String {
+    "\(election.known.roster.name(of: node)) runs a release of Varve without the protocol \(name); "
+      + "upgrade the older of the two nodes"
+  }
+
+  /// It comes before other obstacles, which would describe such a node, or etcd, as silent.
+  private var releaseMismatch: String? {
+    isOutdated ? ReplicationError.newerRelease.description : missingProtocols.map(mismatch).min()
   }
 
   // MARK: The roster
@@ -290,6 +322,7 @@ public final class Replicator: @unchecked Sendable {
 
   private func handle(_ event: PeerEvent) {
     let roster = election.known.roster
+    if case .disconnected(let peer, _) = event { missingProtocols[peer] = nil }
     switch event {
     case .connected(let peer) where roster[peer] != nil:
       logger.info("node connected", ["node": .string(roster.name(of: peer))])
@@ -321,6 +354,7 @@ public final class Replicator: @unchecked Sendable {
   func noteStore(failure: (any Error)?) {
     if Task.isCancelled { return }
     let isNew = (failure == nil) != (status.storeFailure == nil)
+    isOutdated = failure as? ReplicationError == .newerRelease
     publish { $0.storeFailure = failure.map { "\($0)" } }
     guard isNew else { return }
     guard let failure else { return logger.info("etcd available") }

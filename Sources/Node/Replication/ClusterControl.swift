@@ -120,7 +120,12 @@ final class ClusterControl: Sendable {
     guard try replicator.status.leadership.roster[stream.peer] != nil else {
       throw ReplicationError("\(stream.peer) is not a node of this cluster")
     }
-    try await stream.serve { (request: ControlRequest) in try await respond(to: request.change) }
+    try await stream.serve { (request: ControlRequest) in
+      guard let refusal = request.refusalAsUnknown else { return try await respond(to: request.change) }
+      var response = ControlResponse()
+      response.refusal = refusal
+      return response
+    }
   }
 
   private func respond(to change: ControlRequest.OneOf_Change?) async throws -> ControlResponse {

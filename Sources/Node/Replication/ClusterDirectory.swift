@@ -94,10 +94,13 @@ struct ClusterDirectory: Sendable {
 
   /// The newest value of etcd's that the node has stored.
   func leadership() throws -> Leadership {
-    guard let value = try? Leadership(encoded: contents(of: .leadership)) else {
+    do {
+      return try Leadership(encoded: contents(of: .leadership))
+    } catch let error as ReplicationError where error == .newerRelease {
+      throw CommandFailure(.data, "\(self[.leadership]): \(error)")
+    } catch {
       throw damage(of: .leadership)
     }
-    return value
   }
 
   func store(_ leadership: Leadership) throws { try store(try leadership.encoded(), as: .leadership) }

@@ -74,8 +74,6 @@ extension JoinToken {
 
 extension Roster.Node {
   static let defaultPort: UInt16 = 4001
-  /// Replication, the relay, etcd's clients, and etcd's peers.
-  static let portCount: UInt16 = 4
 
   var etcdEndpoint: HostPort { HostPort(host: address.host, port: address.port + 2) }
   var etcdPeerPort: UInt16 { address.port + 3 }
@@ -97,7 +95,7 @@ extension Roster.Node {
       advertised.hasSuffix("]") || !advertised.contains(":")
       ? "\(advertised):\(Self.defaultPort)" : advertised
     guard let address = try? HostPort(parsing: withPort),
-      (1...UInt16.max - Self.portCount).contains(address.port),
+      Self.firstPorts.contains(address.port),
       !["0.0.0.0", "::"].contains(address.host)
     else {
       throw InvalidValue(
@@ -120,6 +118,14 @@ extension Roster.Node {
     (entry.id, entry.name, entry.witness) = (id.description, name, isWitness)
     (entry.host, entry.port) = (address.host, UInt32(address.port))
     return entry
+  }
+}
+
+extension ControlRequest {
+  /// A change of a newer release looks like a request for the report, and its sender would take that for a success.
+  var refusalAsUnknown: Refusal? {
+    guard change == nil, !unknownFields.isEmpty else { return nil }
+    return Refusal(CommandFailure(.data, "the leader's release of Varve does not know this request; upgrade it first"))
   }
 }
 

@@ -2,6 +2,7 @@ import Core
 import LibP2P
 import LogReplication
 import Runtime
+import TestKit
 import Testing
 
 @Suite struct LeadershipTests {
@@ -28,19 +29,34 @@ import Testing
     #expect(try Leadership(nodes: 1).encoded() == ByteBuffer(fields.flatMap(\.self)))
   }
 
-  @Test func aValueWithAnUnknownFieldIsRefused() throws {
-    var bytes = try Leadership(nodes: 3).encoded()
-    bytes.append("\u{78}\u{01}")
-    #expect(
-      throws: ReplicationError("a newer release of Varve has written the cluster's state; upgrade this node")
-    ) {
-      try Leadership(encoded: bytes)
+  @Test func aSwapComparesAndKeepsTheFieldsOfANewerRelease() throws {
+    func withNewField(_ value: Leadership) throws -> ByteBuffer {
+      var bytes = try value.encoded()
+      bytes.append("\u{78}\u{01}")
+      return bytes
     }
+    let (old, stored) = (Leadership(nodes: 3), try withNewField(Leadership(nodes: 3)))
+    var election = Election(own: member(1), known: try Leadership(encoded: stored), timing: ReplicationTiming(), now: at(0))
+    guard case .swap(let swap) = election.takeOver() else { throw TestFailure("a member campaigns") }
+    #expect(try swap.old.encoded() == stored)
+    #expect(try swap.new.encoded() == withNewField(old.changed { ($0.epoch, $0.leader) = (2, member(1)) }))
   }
 
-  @Test func aValueThatNoElectionCanContinueIsRefused() throws {
+  @Test(arguments: [
+    // A later format, and an unknown field in the leader.
+    "\u{48}\u{01}", "\u{22}\u{02}\u{78}\u{01}",
+  ])
+  func aValueThatThisReleaseCannotKeepIsRefused(addition: String) throws {
+    var bytes = try Leadership(nodes: 3).encoded()
+    bytes.append(addition)
+    #expect(throws: ReplicationError.newerRelease) { try Leadership(encoded: bytes) }
+  }
+
+  @Test func aValueThatANodeCouldNotUseIsRefused() throws {
     let changes: [(inout Leadership) -> Void] = [
-      { $0.epoch = .max }, { $0.epoch = -1 }, { $0.version = 1 << 63 }, { $0.inSync.removeFirst() },
+      { $0.epoch = .max - 500 }, { $0.epoch = -1 }, { $0.version = 1 << 63 }, { $0.inSync.removeFirst() },
+      { $0.roster.nodes[1].address = HostPort(host: "B", port: .max - 1) }, { $0.roster.nodes = [] },
+      { $0.roster.name = String(repeating: "n", count: 1 << 20) },
     ]
     for change in changes {
       let bytes = try Leadership(nodes: 3).changed(change).encoded()

@@ -22,6 +22,8 @@ enum ReplicationProtocol {
   static let appendBytesMaximum = RecordLimits.batchBytesMaximum + listBytesMaximum
   /// With two messages under way, the leader reads the next while the follower syncs.
   static let unacknowledgedMaximum = 2
+  /// A follower ends the stream of a leader that leaves this many acknowledgements unread.
+  static let unsentMaximum = 64
 }
 
 /// A failure of the replication, with its explanation for an operator.
@@ -29,6 +31,9 @@ public struct ReplicationError: Error, Hashable, Sendable, CustomStringConvertib
   public let description: String
 
   public init(_ description: String) { self.description = description }
+
+  public static let newerRelease = ReplicationError(
+    "a newer release of Varve has written the cluster's state; upgrade this node")
 
   static func malformed(_ what: String) -> ReplicationError {
     ReplicationError("another node sent an invalid \(what)")
@@ -129,6 +134,18 @@ public struct AppendPart: Sendable {
   var reset: PartitionReset?
   var update = PartitionUpdate()
 
+  /// The end of the follower's partition after this part; nil if it stays as it is.
+  func end() throws -> Int64? {
+    try update.batches.withReadableBytes { bytes in
+      var (end, position) = (update.segmentBase ?? reset?.start, 0)
+      while position < bytes.count {
+        let header = try RecordBatchHeader(parsing: UnsafeRawBufferPointer(rebasing: bytes[position...]))
+        (end, position) = (try offset(header.nextOffset), position + header.totalBytes)
+      }
+      return end
+    }
+  }
+
   init(_ partition: PartitionKey) { self.partition = partition }
 
   public init(_ message: Varve_Replication_V1_PartitionUpdate) throws {
@@ -144,6 +161,7 @@ public struct AppendPart: Sendable {
     (update.highWatermark, update.deletedBefore) = (
       try offset(message.highWatermark), try offset(message.deletedBefore)
     )
+    _ = try end()
     if message.gaps.isEmpty { return }
     let bounds = try message.gaps.map { LogOffset(try offset($0)) }
     guard bounds.count.isMultiple(of: 2), bounds.count <= 2 * KnownGaps.rangesMaximum,
@@ -170,24 +188,28 @@ public struct AppendPart: Sendable {
 }
 
 extension Leadership {
+  /// Well above the size of a full roster, and below that of the file in which a node keeps the value.
+  private static let bytesMaximum = 256 << 10
+  /// Leaves space for the epochs that a recovery skips.
+  private static let epochs: Range<Int32> = 0..<1 << 30
+
   /// The bytes in etcd.
   public func encoded() throws -> ByteBuffer { try message.serializedBytes() }
 
   /// A swap compares the whole value, so one that this release cannot write again byte for byte is refused.
   public init(encoded bytes: ByteBuffer) throws {
     try self.init(Varve_Replication_V1_Leadership(serializedBytes: bytes))
-    guard try encoded() == bytes else {
-      throw ReplicationError("a newer release of Varve has written the cluster's state; upgrade this node")
-    }
+    guard try encoded() == bytes else { throw ReplicationError.newerRelease }
   }
 
   init(_ message: Varve_Replication_V1_Leadership) throws {
     func member(_ message: Varve_Replication_V1_Member) throws -> Member {
       Member(replica: try UUID(field: message.replica), node: try PeerID(parsing: message.node))
     }
+    guard message.format == 0 else { throw ReplicationError.newerRelease }
     var roster = Roster(name: message.name, nodes: [])
     for node in message.nodes {
-      guard let port = UInt16(exactly: node.port) else { throw ReplicationError.malformed("port") }
+      guard let port = UInt16(exactly: node.port), Roster.Node.firstPorts.contains(port) else { throw ReplicationError.malformed("port") }
       roster.nodes.append(
         Roster.Node(
           id: try PeerID(parsing: node.id), name: node.name, address: HostPort(host: node.host, port: port),
@@ -203,9 +225,12 @@ extension Leadership {
       founder: try member(message.leader), generation: try UUID(field: message.generation),
       epoch: message.epoch, roster: roster)
     (version, inSync) = (message.version, try message.inSync.map(member))
-    guard (0..<Int32.max).contains(epoch), version < 1 << 63, inSync.contains(leader) else {
-      throw ReplicationError.malformed("state of the cluster")
-    }
+    unknownFields.storage = message.unknownFields
+    guard Self.epochs.contains(epoch), version < 1 << 63, inSync.contains(leader), !roster.nodes.isEmpty,
+      try encoded().count <= Self.bytesMaximum
+    else { throw ReplicationError.malformed("state of the cluster") }
+    // A value that has lost fields would spread by probes, under the version of the one in etcd.
+    guard self.message == message else { throw ReplicationError.newerRelease }
   }
 
   var message: Varve_Replication_V1_Leadership {
@@ -215,6 +240,7 @@ extension Leadership {
       return message
     }
     var message = Varve_Replication_V1_Leadership()
+    message.unknownFields = unknownFields.storage
     (message.version, message.generation, message.epoch) = (version, generation.field, epoch)
     (message.leader, message.inSync, message.name) = (member(leader), inSync.map(member), roster.name)
     message.nodes = roster.nodes.map { node in

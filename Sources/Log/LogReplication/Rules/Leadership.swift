@@ -1,5 +1,6 @@
 public import Core
 public import LibP2P
+import Protobuf
 public import Runtime
 
 /// The one value that a cluster keeps in etcd. Every change of it is a compare-and-swap of the whole.
@@ -25,6 +26,14 @@ public struct Leadership: Hashable, Sendable {
   /// The replicas that have synced every committed record. Only they can become leader.
   public var inSync: [Member]
   public var roster: Roster
+  var unknownFields = UnknownFields()
+
+  /// The fields of newer releases. They are written back, because a swap compares the whole value.
+  struct UnknownFields: Hashable, Sendable {
+    var storage = UnknownStorage()
+
+    func hash(into hasher: inout Hasher) { hasher.combine(storage.bytes) }
+  }
 
   /// Further nodes follow too, but commits do not wait for them.
   public static let inSyncMaximum = 5
@@ -45,6 +54,11 @@ public struct Roster: Hashable, Sendable {
     public var address: HostPort
     /// True if it keeps no log, and only takes part in etcd.
     public var isWitness: Bool
+
+    /// Replication, the relay, etcd's clients, and etcd's peers.
+    public static let portCount: UInt16 = 4
+    /// The ports at which a node's ports can begin.
+    public static let firstPorts = 1...UInt16.max - portCount
 
     public init(id: PeerID, name: String, address: HostPort, isWitness: Bool = false) {
       (self.id, self.name, self.address, self.isWitness) = (id, name, address, isWitness)

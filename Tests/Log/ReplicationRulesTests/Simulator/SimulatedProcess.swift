@@ -240,6 +240,7 @@ final class SimulatedProcess {
   /// - Parameter highWatermarks: the leader's, which a correct follower does not get before its truncation.
   func begin(epoch: Int32, starts: [StreamStart], highWatermarks: [Int]) {
     guard let stream else { return }
+    guard epoch == known.epoch else { return stream.close(by: self) }
     store(epoch: epoch)
     let isSameLeader = exchange(&lastLeader, with: stream.leader.node.index) == stream.leader.node.index
     for log in node.partitions {
@@ -272,6 +273,9 @@ final class SimulatedProcess {
     guard !isStoring, !appends.isEmpty, let stream else { return }
     let append = appends.removeFirst()
     noteLeader()
+    if known.inSync.contains(node.own), append.parts.contains(where: { $0.reset != nil && node.partitions[$0.partition].end > 0 }) {
+      return stream.close(by: self)
+    }
     var ends: [PartitionKey: Int64] = [:]
     for part in append.parts {
       let log = node.partitions[part.partition]

@@ -6,7 +6,8 @@
 public import Core
 public import Protobuf
 
-/// The value of the cluster's key in etcd.
+/// The value of the cluster's key in etcd. A release keeps the fields of this message that it does not know, and writes them back
+/// unchanged. It refuses a value with unknown fields in the nested messages.
 public struct Varve_Replication_V1_Leadership: Protobuf.Message {
   public var unknownFields = Protobuf.UnknownStorage()
 
@@ -37,6 +38,9 @@ public struct Varve_Replication_V1_Leadership: Protobuf.Message {
 
   public var invitations: [Varve_Replication_V1_Invitation] = []
 
+  /// Rises with a change that older releases must not ignore. They refuse the value then.
+  public var format: UInt32 = 0
+
   private var _generation: ByteBuffer?
   private var _leader: Varve_Replication_V1_Member?
 
@@ -51,6 +55,7 @@ public struct Varve_Replication_V1_Leadership: Protobuf.Message {
     .plain(6, .string, MemoryLayout<Self>.offset(of: \.name)),
     .repeated(7, Varve_Replication_V1_Node.self, MemoryLayout<Self>.offset(of: \.nodes)),
     .repeated(8, Varve_Replication_V1_Invitation.self, MemoryLayout<Self>.offset(of: \.invitations)),
+    .plain(9, .uint32, MemoryLayout<Self>.offset(of: \.format)),
   ])
 }
 
