@@ -225,7 +225,7 @@ let projections: [Target] = [
   library("Volumes", in: "Projections", .size, ["Core", "Database", "Log", "Projections", "Protobuf"]),
   library(
     "Sync", in: "Projections", .speed,
-    ["Core", "Crypto", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
+    ["CBOR", "Core", "Crypto", "Database", "Log", "Projections", "Protobuf", "Runtime"]),
 ]
 
 let services: [Target] = [
@@ -263,7 +263,7 @@ let gateways: [Target] = [
     ]),
   library(
     "LogGateway", in: "Gateways/Log", .size,
-    ["Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
+    ["CBOR", "Core", "Crypto", "GRPC", "Log", "LogClient", "Protobuf", "Runtime"]),
   library("KafkaProtocol", in: "Gateways/Kafka", .speed, ["Core"]),
   library(
     "KafkaGateway", in: "Gateways/Kafka", .speed,
@@ -311,7 +311,7 @@ let gateways: [Target] = [
   library(
     "SyncGateway", in: "Gateways/Sync", .speed,
     [
-      "Core", "Crypto", "Database", "Disk", "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON",
+      "CBOR", "Core", "Crypto", "Database", "Disk", "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON",
       "Observability", "Projections", "Runtime", "S3", "Sync", "SyncProtocol", "TLS", "WebSocket",
     ]),
 ]
@@ -321,7 +321,8 @@ let node: [Target] = [
     "Node", .off,
     [
       "Access", "AdminGateway", "Bangumi", "BangumiGateway", "BangumiStore", "BangumiWorkers", "Capture",
-      "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk", "DomainLogs",
+      "CBOR", "Chunks", "Cluster", "CommandLine", "Configuration", "Core", "Crypto", "Database", "Disk",
+      "DomainLogs",
       "Etcd", "FileInterface", "FilesClient", "FileService", "FilesGateway", "FilesHTTP", "FilesProtocol",
       "GRPC",
       "HTTP", "HTTPClient", "HTTPServer", "Identity", "JSON", "KafkaBridge", "KafkaClient", "KafkaGateway",
@@ -575,7 +576,7 @@ let suites: [Target] = [
   fuzzTargets([
     "AdminGateway", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto",
     "Disk", "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
-    "KafkaProtocol", "LibP2P", "Log", "LogReplication", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability",
+    "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability",
     "Projections", "Protobuf", "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway",
     "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
   ]),

@@ -37,8 +37,8 @@ package final class Principals: Sendable {
   private let isLookingUp = LockedValue(false)
   /// The table in memory has no principal that was revoked before this position.
   private let revokedThrough = LockedValue<ConsistencyToken?>(nil)
-  /// The table in memory has all changes before this position.
-  private let loadedThrough = LockedValue<ConsistencyToken?>(nil)
+  /// The table in memory has all changes before this offset; nil if the last attempt to load it has failed.
+  private let loadedThrough = LockedValue<LogOffset?>(nil)
   private let hasCaughtUp = LockedValue(false)
 
   init(_ rules: LogAccess, isFollower: Bool, _ scope: FeatureScope) {
@@ -126,6 +126,15 @@ package final class Principals: Sendable {
     try await load()?.principals ?? []
   }
 
+  /// Like `refresh`, but free while the table in memory has all changes that are in the node's own log.
+  func catchUp(with log: EventLog) async throws {
+    let topic = try TopicName(AccessDomain.topicText)
+    guard log.hasTopic(topic) else { return }
+    let end = try log.partition(PartitionID(topic, 0)).extent().end
+    if let loaded = loadedThrough.withLock({ $0 }), loaded >= end { return }
+    try await refresh()
+  }
+
   /// Returns the rules for checking a token. An unknown one may just have been added by another node, so the log is asked first.
   func rules(for token: String) async -> LogAccess {
     guard features.configuration?.logPlace != .ownLog || !features.isLeading,
@@ -148,13 +157,9 @@ package final class Principals: Sendable {
       return hasCaughtUp.withLock { $0 }
     }
     do {
-      let (log, topic) = (try await features.running(LogFeature.self), try AccessDomain().topic)
+      let log = try await features.running(LogFeature.self)
       try await log.passBarrier()
-      if log.hasTopic(topic) {
-        let partition = try log.topic(topic).partitions[0]
-        let end = ConsistencyToken(partition.id, next: partition.extent().end)
-        if loadedThrough.withLock({ $0 }) != end { try await refresh() }
-      }
+      try await catchUp(with: log)
     } catch {
       logger.debug("updating principals failed", ["cause": .error(error)])
       // If the tables have failed instead, the ports serve the other principals, as they do on a single node.
@@ -209,6 +214,7 @@ package final class Principals: Sendable {
     defer { mutex.unlock() }
     let loaded: (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)?
     do { loaded = try await read() } catch {
+      loadedThrough.withLock { $0 = nil }
       if Self.cause(of: error)?.hidesEvents == true { removeAll() }
       throw error
     }
@@ -220,8 +226,9 @@ package final class Principals: Sendable {
     }
     let principals = stored.map { effectivePrincipal(of: $0, key) }
     rules.principals.replace(.log, with: principals)
+    let end = loaded?.changes.position.next
+    loadedThrough.withLock { $0 = end }
     rules.owners.setRead(.principals, true)
-    loadedThrough.withLock { $0 = loaded?.changes.position }
     warn(ofLocked: Set(principals.filter { $0.token == nil }.map(\.name)))
     return loaded
   }

@@ -28,14 +28,18 @@ struct CatalogueTablesFeature: NodeFeature {
 
   private let policy: BangumiPolicy
   private let isShared: Bool
+  private let proposals: Proposals<BangumiDomain>?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     policy = try configuration.bangumi.policy()
     isShared = configuration.mayHaveFollowers || configuration.capturesBangumi
+    proposals = configuration.servesBangumiOnFollowers ? Proposals(of: "catalogue", context) : nil
   }
 
   func start(_ scope: FeatureScope) async throws -> DomainService<BangumiDomain> {
-    try await scope.open(try BangumiDomain(policy), isShared: isShared)
+    let domain = try await scope.open(try BangumiDomain(policy), isShared: isShared)
+    try await proposals?.connect(domain, scope)
+    return domain
   }
 }
 
@@ -52,6 +56,7 @@ struct CatalogueFeature: NodeFeature {
   private let database: BangumiDatabase?
   private let hasTables: Bool
   private let isCaptured: Bool
+  private let isServedOnFollowers: Bool
   private let policy: BangumiPolicy
   private let codes: CodeTables
   private let redis: RedisServer?
@@ -61,6 +66,7 @@ struct CatalogueFeature: NodeFeature {
     configuration = node.bangumi
     database = try node.bangumiDatabase()
     (hasTables, isCaptured) = (!node.servesBangumiFromMySQL, node.capturesBangumi)
+    isServedOnFollowers = node.servesBangumiOnFollowers
     policy = try configuration.policy()
     redis = try configuration.redisServer()
     http = try context.server(
@@ -75,7 +81,7 @@ struct CatalogueFeature: NodeFeature {
   }
 
   func start(_ scope: FeatureScope) async throws {
-    try scope.requireLeadership()
+    if !isServedOnFollowers { try scope.requireLeadership() }
     let (logger, time) = (scope.logger, scope.time)
     if !hasTables, let database {
       let log = scope.features.configuration == nil ? nil : try await scope.need(LogFeature.self)
@@ -95,10 +101,11 @@ struct CatalogueFeature: NodeFeature {
       let health = scope.context.health.component("catalogue-messages")
       health.state = .ready
       let queue = try QueuedMessages(of: domain, in: log, health: health, logger: logger, time: time)
-      scope.spawn { await queue.run() }
+      try await scope.whenLeading { scope.spawn { await queue.run() } }
     }
     let cache = ResponseCache(
-      of: domain, bytesMaximum: configuration.cacheBytesMaximum, logger: logger, time: time)
+      of: domain, bytesMaximum: configuration.cacheBytesMaximum, isInCluster: isServedOnFollowers,
+      logger: logger, time: time)
     scope.spawn { await cache.run() }
     guard try await serve(CatalogueStore(location, time: time), cache: cache, scope) else { return }
     let canImport = log != nil && !isCaptured
@@ -194,4 +201,10 @@ struct CatalogueFeature: NodeFeature {
 extension NodeConfiguration {
   /// True if the API has no tables of its own, and reads Bangumi's MySQL server.
   fileprivate var servesBangumiFromMySQL: Bool { bangumi.mysql.address != nil && !capturesBangumi }
+
+  /// With a MySQL server the API stays on the leader, because a node knows only its own users' recent changes there, and appends
+  /// their messages to its log.
+  fileprivate var servesBangumiOnFollowers: Bool {
+    isInCluster && bangumi.mysql.address == nil && !capturesBangumi
+  }
 }

@@ -4,7 +4,9 @@ import GRPC
 import HTTPServer
 import Log
 import LogGateway
+import LogReplication
 import Observability
+import Projections
 import Runtime
 
 /// The gRPC port: the event log for other processes, health and reflection.
@@ -18,25 +20,32 @@ struct GRPCFeature: NodeFeature {
 
   private let http: HTTPServer.Configuration
   private let isCapturing: Bool
+  /// Nil outside a cluster.
+  private let calls: Forwarding<ForwardedCall, ForwardedCall.Outcome>?
 
   init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     http = try context.server(configuration.grpc, key: "grpc", relayedAs: Self.listener)
     isCapturing = configuration.capturesBangumi
+    calls = configuration.isInCluster ? Forwarding("/varve/log-call/1", context) : nil
     try configuration.requireClients(
       of: "grpc", anonymous: configuration.access.anonymous, key: "access.anonymous")
   }
 
   func start(_ scope: FeatureScope) async throws {
-    try scope.requireLeadership()
-    let log = try await scope.need(LogFeature.self)
+    // A node that is still copying the log leaves its clients to the relay.
+    if scope.features.clusterStatus?.hasCaughtUp != true { try scope.requireLeadership() }
+    let (log, principals) = (try await scope.need(LogFeature.self), try await scope.need(AccessFeature.self))
     var logService = LogRPCService.Configuration()
-    logService.access = try await scope.need(AccessFeature.self).rules
+    logService.access = principals.rules
+    logService.leader = calls.map { Leader(calls: $0, log: log, principals: principals, time: scope.time) }
     if isCapturing {
       logService.readOnlyForGateways[CaptureProjection.topicText] =
         "the node with the log captures these tables from another database, so changes must go through that node"
     }
     let health = GRPCHealth(.serving)
-    var services = [LogRPCService(logService) { log }.service, health.service]
+    let service = LogRPCService(logService) { log }.service
+    try await calls?.start(scope) { call, loop in await call.perform(by: service, on: loop) }
+    var services = [service, health.service]
     services += try GRPCReflection(of: services).services
     var router = GRPCRouter.Configuration(name: "grpc")
     // The largest batch and its envelope.
@@ -48,5 +57,33 @@ struct GRPCFeature: NodeFeature {
       handler: GRPCRouter(services, router, metrics: scope.metrics, logger: scope.logger))
     // Clients that watch the health service switch to another node before the port closes.
     scope.onStop { _ in health.shutDown() }
+  }
+}
+
+private struct Leader: LogLeader {
+  let calls: Forwarding<ForwardedCall, ForwardedCall.Outcome>
+  let log: EventLog
+  let principals: Principals
+  let time: SystemTime
+
+  var isThisNode: Bool { calls.isLeading }
+
+  func catchUp() async throws(GRPCStatus) {
+    do {
+      try await log.passBarrierWaitingForLeader(time: time)
+      try await principals.catchUp(with: log)
+    } catch {
+      throw GRPCStatus(.unavailable, "\(error)")
+    }
+  }
+
+  func send(_ call: ForwardedCall, isRepeatable: Bool) async throws(GRPCStatus) -> ForwardedCall.Outcome {
+    do throws(ForwardingError) {
+      return try await calls.send(call, isRepeatable: isRepeatable).response
+    } catch {
+      throw GRPCStatus(
+        .unavailable,
+        "\(error.reason); the call \(error.isCertain ? "was not executed" : "may have been executed")")
+    }
   }
 }

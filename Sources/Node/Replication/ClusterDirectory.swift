@@ -73,6 +73,17 @@ struct ClusterDirectory: Sendable {
     }
   }
 
+  /// Derives a key that all data nodes of the cluster share.
+  func sharedKey(for purpose: String) throws -> SecretBytes {
+    let secret = try read(.secret) { text -> SecretBytes? in
+      let bytes = try Hex.decode(text.filter { !$0.isNewline })
+      return bytes.isEmpty ? nil : SecretBytes(copying: bytes.readable)
+    }
+    return HMAC<SHA256>.code(of: ByteBuffer(purpose).readable, key: secret).withBytes {
+      SecretBytes(copying: $0)
+    }
+  }
+
   func store(_ secret: SecretBytes, as file: File) throws {
     try store(ByteBuffer(secret.withBytes { Hex.encode($0) } + "\n"), as: file)
   }

@@ -32,26 +32,41 @@ struct SyncFeature: NodeFeature {
   private let configuration: SyncConfiguration
   private let http: HTTPServer.Configuration
   private let isShared: Bool
+  /// Nil unless the followers of a cluster serve their clients themselves.
+  private let cluster: (proposals: Proposals<SyncDomain>, presence: PresenceExchange)?
 
   init(_ node: NodeConfiguration, _ context: NodeContext) throws {
     configuration = node.sync
     http = try context.server(
       configuration.http, key: "sync.http", name: "sync", reportsHealth: true, relayedAs: Self.listener)
     isShared = node.mayHaveFollowers
+    // The logins of trial accounts, and the subscriptions and limits of other servers, are in the memory of one node.
+    let needsOneNode = configuration.hasTrialAccounts || !configuration.federation.trusted.isEmpty
+    cluster =
+      node.isInCluster && !needsOneNode ? (Proposals(of: "sync", context), PresenceExchange(context)) : nil
   }
 
   func start(_ scope: FeatureScope) async throws -> DomainService<SyncDomain> {
     let spaces = try await scope.open(try SyncDomain(configuration.policy), isShared: isShared)
-    try scope.requireLeadership()
+    if cluster == nil { try scope.requireLeadership() }
     // This reads the tables, so it comes before anything that could not be repeated after their failure.
     let signer = try await openSigner(spaces, scope)
+    try await cluster?.proposals.connect(spaces, scope)
     let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)
     var limits = ConnectionHub.Configuration()
     limits.connectionsPerMailbox = configuration.connectionsPerMailboxMaximum
     limits.connection.outputFrames = configuration.waitingFramesMaximum
     limits.disabledWorkarounds = configuration.disabledWorkarounds
     limits.peers = configuration.federation.limits
+    if let presence = cluster?.presence {
+      let directory = ClusterDirectory(in: scope.data)
+      limits.names = try await scope.loops.pool.perform {
+        PresencePseudonyms(secret: try directory.sharedKey(for: "presence pseudonyms"))
+      }
+      limits.otherNodes = { presence.send($0) }
+    }
     let hub = ConnectionHub(limits, on: scope.loops, metrics: scope.metrics, logger: logger)
+    try await cluster?.presence.start(for: hub, scope)
     let accounts = try await openTrialAccounts(scope)
     let authenticator = try await openAuthenticator(accounts, scope)
     let homes = try openHomes(hub, signer, scope)
@@ -71,7 +86,12 @@ struct SyncFeature: NodeFeature {
 
     let files = try await openFiles(scope)
     let garbageCollector = files.map { BlobGarbageCollector(of: spaces, in: $0, logger: logger) }
-    scope.run { await runMaintenance(spaces, garbageCollector, scope) }
+    let following = AsyncStream.makeStream(of: Never.self)
+    try await scope.whenLeading { following.continuation.finish() }
+    scope.run {
+      for await _ in following.stream {}
+      if !Task.isCancelled { await runMaintenance(spaces, garbageCollector, scope) }
+    }
     try await scope.listen(
       http, as: Self.listener, handler: SyncHTTPHandler(service, files: files, accounts: accounts))
     return spaces
@@ -93,7 +113,7 @@ struct SyncFeature: NodeFeature {
     return authenticator
   }
 
-  /// Verifies that the signing key can be decrypted.
+  /// Verifies that the signing key can be decrypted, which only a leader needs.
   private func openSigner(_ spaces: DomainService<SyncDomain>, _ scope: FeatureScope) async throws
     -> FederationSigner
   {
@@ -105,6 +125,11 @@ struct SyncFeature: NodeFeature {
       // The file appears with the first signing key, which may be generated while the node runs.
       return try await pool.perform { try file.load() }
     }
+    try await scope.whenLeading { try await check(signer, scope) }
+    return signer
+  }
+
+  private func check(_ signer: FederationSigner, _ scope: FeatureScope) async throws {
     do {
       if let (id, _) = try await signer.primary() {
         scope.logger.info("federation signing key loaded", ["key": .string(id.text)])
@@ -116,7 +141,6 @@ struct SyncFeature: NodeFeature {
           "sync.federation.key_encryption_key_file must be the key that was used to generate the signing key; `varve sync federation-keygen` generates another signing key"
       )
     }
-    return signer
   }
 
   /// Creates the client for other sync servers.

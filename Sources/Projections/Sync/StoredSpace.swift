@@ -1,3 +1,4 @@
+import CBOR
 public import Core
 public import Crypto
 
@@ -45,7 +46,7 @@ extension StoredSpace {
 }
 
 /// The current state of a record.
-public struct StoredRecord: Hashable, Sendable {
+public struct StoredRecord: Hashable, Codable, Sendable {
   public let id: UUID
   /// The cursor of the last change.
   public let cursor: SpaceCursor
@@ -62,7 +63,7 @@ public struct StoredRecord: Hashable, Sendable {
 }
 
 /// An entry of a space's membership log.
-public struct StoredMember: Hashable, Sendable {
+public struct StoredMember: Hashable, Codable, Sendable {
   /// The number of the entry, from 1.
   public let sequence: Int
   /// The cursor of the change.
@@ -84,7 +85,7 @@ public struct StoredMember: Hashable, Sendable {
 }
 
 /// The current state of a file.
-public struct StoredFile: Hashable, Sendable {
+public struct StoredFile: Hashable, Codable, Sendable {
   public let id: UUID
   /// The record to which the file belongs.
   public let record: UUID

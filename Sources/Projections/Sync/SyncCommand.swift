@@ -1,8 +1,12 @@
+import CBOR
 public import Core
 public import Crypto
 
 /// A command to the sync domain. Callers have to check access before, as the domain does not know users.
-public enum SyncCommand: Sendable {
+///
+/// Commands and errors are `Codable`, so that a node can send them to another. The names of cases, labels and properties are part of
+/// that encoding.
+public enum SyncCommand: Codable, Sendable {
   /// Creates a shared space. The key is the compressed P-256 public key at the root of all its access tokens.
   case createSpace(SpaceID, client: String, rootKey: FixedBytes<33>)
   /// Creates a user's personal space if it does not exist, for a caller that wants to read it.
@@ -43,7 +47,7 @@ public enum SyncCommand: Sendable {
 }
 
 /// A change within a space.
-public enum SpaceChange: Sendable {
+public enum SpaceChange: Codable, Sendable {
   /// Changes records atomically. The reply repeats `digest`.
   case push([RecordChange], digest: ByteBuffer? = nil)
   /// Records an uploaded file.
@@ -66,7 +70,7 @@ public enum SpaceChange: Sendable {
 }
 
 /// The origin of a space change. The domain does not know users.
-public struct Caller: Hashable, Sendable {
+public struct Caller: Hashable, Codable, Sendable {
   /// The application whose personal space the caller changes, which is created on demand; nil for a shared
   /// space.
   public var personalClient: String?
@@ -80,7 +84,7 @@ public struct Caller: Hashable, Sendable {
 }
 
 /// A pushed change of one record.
-public struct RecordChange: Hashable, Sendable {
+public struct RecordChange: Hashable, Codable, Sendable {
   public var id: UUID
   /// The cursor of the record's last change known to the caller; 0 for a new record.
   public var expected: SpaceCursor
@@ -95,7 +99,7 @@ public struct RecordChange: Hashable, Sendable {
 }
 
 /// An uploaded file to record.
-public struct NewFile: Hashable, Sendable {
+public struct NewFile: Hashable, Codable, Sendable {
   public var id: UUID
   /// The record to which the file belongs.
   public var record: UUID
@@ -109,7 +113,7 @@ public struct NewFile: Hashable, Sendable {
 }
 
 /// The rewrapped key of a record or file.
-public struct ReplacedKey: Hashable, Sendable {
+public struct ReplacedKey: Hashable, Codable, Sendable {
   public var id: UUID
   public var key: WrappedKey
 
@@ -117,7 +121,7 @@ public struct ReplacedKey: Hashable, Sendable {
 }
 
 /// A new entry of a space's membership log.
-public struct NewMember: Hashable, Sendable {
+public struct NewMember: Hashable, Codable, Sendable {
   /// The number of entries that the caller knows.
   public var expectedVersion: Int
   /// The hash of the last known entry; nil if there is none.
@@ -134,7 +138,7 @@ public struct NewMember: Hashable, Sendable {
 public typealias RateLimitedAction = Varve_Sync_V1_LimitedAction
 
 /// A pseudonymous user with an hourly limit of actions.
-public struct RateLimitKey: Hashable, Sendable {
+public struct RateLimitKey: Hashable, Codable, Sendable {
   /// A keyed hash of the user id.
   public var name: String
   /// The maximum number of actions per hour.
@@ -149,7 +153,7 @@ public struct RateLimitKey: Hashable, Sendable {
 }
 
 /// A new signing key for federation.
-public struct NewFederationKey: Hashable, Sendable {
+public struct NewFederationKey: Hashable, Codable, Sendable {
   /// A URL.
   public var id: String
   /// The Ed25519 public key.
@@ -164,7 +168,7 @@ public struct NewFederationKey: Hashable, Sendable {
 }
 
 /// The requests of another server, counted per hour.
-public struct PeerUsage: Hashable, Sendable {
+public struct PeerUsage: Hashable, Codable, Sendable {
   /// The canonical domain of the server.
   public var domain: String
   /// Pushed records.
@@ -183,7 +187,7 @@ public struct PeerUsage: Hashable, Sendable {
 }
 
 /// The hourly limits of another server.
-public struct PeerQuota: Hashable, Sendable {
+public struct PeerQuota: Hashable, Codable, Sendable {
   /// Pushed records.
   public var records = 10_000
   /// Bytes of pushed records.
@@ -200,7 +204,7 @@ public struct PeerQuota: Hashable, Sendable {
 
 /// A part of a space imported from another server's database. The first is `.beginning`, the last `.end`;
 /// those between may be repeated after an interruption. Cursors are kept, so that clients can continue.
-public enum ImportedSpacePart: Sendable {
+public enum ImportedSpacePart: Codable, Sendable {
   /// The space; without a root key it is a personal one.
   case beginning(client: String, rootKey: FixedBytes<33>?)
   /// Current records.
@@ -216,7 +220,7 @@ public enum ImportedSpacePart: Sendable {
 }
 
 /// The state of an imported space.
-public struct ImportedSpaceState: Hashable, Sendable {
+public struct ImportedSpaceState: Hashable, Codable, Sendable {
   /// The cursor of the last change.
   public var cursor: SpaceCursor = 0
   /// The generation of the space key.
@@ -232,7 +236,7 @@ public struct ImportedSpaceState: Hashable, Sendable {
 }
 
 /// An imported invitation.
-public struct ImportedInvitation: Hashable, Sendable {
+public struct ImportedInvitation: Hashable, Codable, Sendable {
   public var id: UUID
   public var mailbox: String
   /// The encrypted invitation.

@@ -1,7 +1,7 @@
 public import Core
 
 /// An error of a sync command. Gateways translate it to their protocol.
-public enum SyncError: Error, Hashable, Sendable {
+public enum SyncError: Error, Hashable, Codable, Sendable {
   // MARK: Spaces
 
   case noSpace(SpaceID)

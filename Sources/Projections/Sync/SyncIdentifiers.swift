@@ -1,8 +1,9 @@
+import CBOR
 public import Core
 public import Crypto
 
 /// The UUID of a space. Clients may use any common notation; stored and sent ids are canonical.
-public struct SpaceID: Hashable, Sendable {
+public struct SpaceID: Hashable, Codable, Sendable {
   public let uuid: UUID
 
   public init(_ uuid: UUID) { self.uuid = uuid }
@@ -106,5 +107,52 @@ public struct WrappedKey: Hashable, Sendable {
     guard bytes.count == SyncLimits.wrappedKeyBytes else { return nil }
     self.bytes = bytes
     epoch = (0..<4).reduce(0) { $0 << 8 | Int32(bytes[$1]) }
+  }
+}
+
+// MARK: Byte strings in forwarded commands
+
+extension UUID: Codable {
+  public init(from decoder: any Decoder) throws { self = try decoder.bytes { UUID(bytes: $0.readable) } }
+
+  public func encode(to encoder: any Encoder) throws { try encoder.bytes { append(to: &$0) } }
+}
+
+extension FixedBytes: Codable {
+  public init(from decoder: any Decoder) throws { self = try decoder.bytes { Self($0.readable) } }
+
+  public func encode(to encoder: any Encoder) throws { try encoder.bytes { $0.append(self) } }
+}
+
+extension UCANIdentifier: Codable {
+  public init(from decoder: any Decoder) throws {
+    digest = try decoder.bytes { Digest<SHA256>($0.readable) }
+  }
+
+  public func encode(to encoder: any Encoder) throws { try encoder.bytes { $0.append(digest) } }
+}
+
+extension WrappedKey: Codable {
+  public init(from decoder: any Decoder) throws { self = try decoder.bytes { WrappedKey($0) } }
+
+  public func encode(to encoder: any Encoder) throws { try bytes.encode(to: encoder) }
+}
+
+extension Decoder {
+  fileprivate func bytes<Value>(_ parse: (ByteBuffer) -> Value?) throws -> Value {
+    let bytes = try ByteBuffer(from: self)
+    guard let value = parse(bytes) else {
+      throw DecodingError.dataCorrupted(
+        .init(codingPath: codingPath, debugDescription: "\(bytes.count) bytes are not a valid \(Value.self)"))
+    }
+    return value
+  }
+}
+
+extension Encoder {
+  fileprivate func bytes(_ write: (inout ByteBuffer) -> Void) throws {
+    var bytes = ByteBuffer()
+    write(&bytes)
+    try bytes.encode(to: self)
   }
 }

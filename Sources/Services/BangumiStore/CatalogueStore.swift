@@ -59,7 +59,7 @@ public final class CatalogueStore: Sendable {
     }
   }
 
-  /// Makes sure that this node still leads its cluster, before a request is answered from memory.
+  /// Makes sure that the tables have all changes that the nodes of a cluster have acknowledged, before a request is answered from memory.
   public func passBarrier() async throws(StoreError) {
     switch location {
     case .mysql: return

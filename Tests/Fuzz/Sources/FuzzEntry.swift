@@ -38,6 +38,7 @@ let allTargets: [FuzzTarget] = [
   exportLineFuzz,
   fileUserFuzz,
   filesHTTPFieldsFuzz,
+  forwardedMessageFuzz,
   hexFuzz,
   http1ChunkedFuzz,
   http1RequestFuzz,

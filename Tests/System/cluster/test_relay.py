@@ -1,37 +1,36 @@
-"""The HTTP and gRPC ports of followers, which relay their connections to the leader."""
+"""Followers relay the connections of a port that only the leader can serve: here a sync server with trial accounts."""
 
 import http.client
 import socket
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 from ..harness import PATIENCE, free_port, wait
 from ..harness.cluster import Cluster
-from .history import TOPIC, LogClient
 
 
 def settings(node):
-    node.grpc, node.sync = f"{node.host}:{free_port()}", (node.host, free_port())
+    node.sync = (node.host, free_port())
     return {
-        "grpc.listen": node.grpc,
-        "access.anonymous": "manage",
         "sync.http.listen": "{}:{}".format(*node.sync),
         "sync.files.store": "none",
         "sync.trial_accounts": True,
         "sync.http.access_log": "info",
-        "topics": {TOPIC: {}},
     }
 
 
-def test_every_node_serves_every_port_through_a_failover(folder):
+def test_every_node_serves_a_relayed_port_through_a_failover(folder):
     with Cluster(folder, 3, settings) as cluster:
         cluster.start()
         leader, follower = cluster.leader(), cluster.followers()[0]
-        # These are larger than the window of a stream.
-        values = [character * 900_000 for character in "abc"]
-        with closing(LogClient(follower.grpc)) as client:
-            assert [client.append(value, PATIENCE) for value in values] == [0, 1, 2]
-            responses = client.responses("Read", {"topic": TOPIC}, PATIENCE, None)
-            assert [record.value.decode() for response in responses for record in response.records] == values
+        # The requests and the responses are each larger than the window of a stream.
+        request, count = b"OPTIONS / HTTP/1.1\r\nHost: varve\r\nX-Padding: " + b"x" * 400 + b"\r\n\r\n", 4000
+        with socket.create_connection(follower.sync, PATIENCE) as client, ThreadPoolExecutor() as pool:
+            responses = pool.submit(client.makefile("rb").read)
+            client.sendall(request * count)
+            wait("the relay", lambda: follower.metrics()["varve_relay_connections"] == 1)
+            client.shutdown(socket.SHUT_WR)
+            assert responses.result().count(b"HTTP/1.1 204 ") == count
 
         # The server sees the client's address, and answers a client that has finished sending.
         with socket.create_connection(follower.sync, PATIENCE, ("127.0.0.77", 0)) as client:
@@ -56,5 +55,3 @@ def test_every_node_serves_every_port_through_a_failover(folder):
                     return client.getresponse().status == 200
 
             wait("the next leader's server", is_ready, ignoring=(OSError,))
-            with closing(LogClient(node.grpc)) as client:
-                assert client.end() == 3

@@ -48,12 +48,13 @@ struct CatalogueRequest: CallContext, Sendable {
   func details(
     _ kind: DetailCache.Kind, _ id: Int64, _ body: @escaping @Sendable (Call) async throws -> HTTPResponse
   ) async throws -> HTTPResponse {
-    guard let details = backend.cache?.details, !backend.store.readsFromServer(viewer.id) else {
+    guard let cache = backend.cache, !backend.store.readsFromServer(viewer.id) else {
       return try await read(body)
     }
     try await backend.store.passBarrier()
+    if cache.isBehindTables { return try await read(body) }
     let key = DetailCache.Key(kind: kind, id: id, allowsNSFW: allowsNSFW)
-    return try await details.response(for: key) { try await read(body) }
+    return try await cache.details.response(for: key) { try await read(body) }
   }
 
   /// Executes a command. Responses that it makes outdated have left the cache on return.

@@ -2,6 +2,7 @@ import Bangumi
 public import BangumiStore
 public import HTTP
 public import HTTPServer
+import Projections
 
 // The responses to the errors of the store, the domain and the search. Routes let these errors pass, and the router converts them.
 
@@ -10,6 +11,8 @@ extension StoreError: HTTPErrorConvertible {
     switch self {
     case .refused(let refusal): HTTPError(refusal)
     case .readOnly, .overloaded: .unavailable(description)
+    case .unavailable(let cause as CommandError<BangumiError>) where cause.mayHaveBeenExecuted:
+      .unavailable("the database is not available, and the change may have been stored or not", cause: cause)
     case .unavailable(let cause): .unavailable("the database is not available", cause: cause)
     case .failed(let cause): .internalFailure(cause)
     }

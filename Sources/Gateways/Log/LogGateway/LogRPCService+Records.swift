@@ -27,7 +27,12 @@ extension LogRPCService {
     let (log, rights) = try await authorize(call, .append, on: .cluster)
     for try await request in requests {
       try rights.check(.append, on: .topic(request.topic))
-      try await responses.send(try await append(request, to: log, rights))
+      if let leader = configuration.leader, !leader.isThisNode {
+        try await responses.send(
+          try await leader.forward(Varve_Log_V1_LogService.Methods.append, request, call))
+      } else {
+        try await responses.send(try await append(request, to: log, rights))
+      }
     }
   }
 
@@ -127,15 +132,27 @@ extension LogRPCService {
     // The first response reports the position, even if no record follows for a long time.
     try await responses.send(stream.emptyResponse)
     while true {
-      while let response = try await stream.next() { try await responses.send(response) }
+      while let response = try await stream.next() {
+        // A follower may get a record a moment before it applies an earlier revocation.
+        if rights.name != nil { try await catchUpAsFollower(rights) }
+        try await responses.send(response)
+      }
       if stream.isDone { return }
       if call.isDraining {
         throw GRPCStatus(.unavailable, "the node is shutting down: retry later or on another node")
       }
       if try await !stream.waitForMore(atMost: configuration.tailInterval) {
+        // The clients of a follower that is cut off must not take its silence for an idle topic.
+        try await catchUpAsFollower(rights)
         try await responses.send(stream.emptyResponse)
       }
     }
+  }
+
+  private func catchUpAsFollower(_ rights: LogAccess.Rights) async throws(GRPCStatus) {
+    guard let leader = configuration.leader, !leader.isThisNode else { return }
+    try await leader.catchUp()
+    try rights.checkNotRevoked()
   }
 
   public func findOffset(

@@ -14,6 +14,8 @@ public struct LogRPCService: Sendable {
     public var tailInterval = Duration.seconds(2)
     /// Limit of the batches and unsent responses that all reads and tails hold together.
     public var readBytesMaximum = 256 << 20
+    /// Nil outside a cluster.
+    public var leader: (any LogLeader)?
 
     /// Denies all calls.
     public init() {}
@@ -32,7 +34,9 @@ public struct LogRPCService: Sendable {
   }
 
   public var service: GRPCService {
-    Varve_Log_V1_LogService.service(self).intercepted(by: LogAccessInterceptor(access: configuration.access))
+    let own = Varve_Log_V1_LogService.service(self)
+    if let leader = configuration.leader { return forwarding(own, to: leader) }
+    return own.intercepted(by: LogAccessInterceptor(access: configuration.access))
   }
 
   /// The log and the caller's rights, if the caller may perform an operation on a resource. Calls have no other way to the log. Those
@@ -43,8 +47,9 @@ public struct LogRPCService: Sendable {
     let rights = try configuration.access.rights(of: call)
     try rights.check(operation, on: resource)
     guard let log = source() else { throw GRPCStatus(.unavailable, "the log is not open") }
-    // An append shows by its commit that this node still leads its cluster.
-    if operation != .append {
+    // An append shows by its commit that this node still leads its cluster. A follower has passed the barrier before it has looked up
+    // the token.
+    if operation != .append && configuration.leader?.isThisNode != false {
       do { try await log.passBarrier() } catch { throw GRPCStatus(error) }
     }
     return (log, rights)

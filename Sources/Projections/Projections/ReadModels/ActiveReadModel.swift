@@ -17,6 +17,8 @@ final class ActiveReadModel: Sendable {
   let gaps: GapRule
   /// The log, if it is part of a cluster.
   let replicated: EventLog?
+  /// True if clients use the tables on every node of the cluster.
+  let isServedOnFollowers = LockedValue(false)
   /// The id of the projection's topic; nil if its log has none.
   let topicID: UUID?
   /// The ends of the log when the tables were opened.
@@ -140,11 +142,34 @@ final class ActiveReadModel: Sendable {
     }
   }
 
-  /// Makes sure that no other node has taken over from this leader. A follower serves no clients: its tables are read by
+  /// Makes sure that the tables have all events that any node of a cluster has acknowledged.
+  ///
+  /// If clients use them on the leader only, it is enough that no other node has taken over. A follower's tables are then read by
   /// operators and by the node itself, who get them as they are, also while there is no leader.
   func passBarrier() async throws(QueryError) {
-    guard let replicated, replicated.acceptsAppends else { return }
-    do { try await replicated.passBarrier() } catch { throw .outdated(partitions[0], cause: .log(error)) }
+    guard let replicated else { return }
+    let isServedOnFollowers = isServedOnFollowers.withLock { $0 }
+    guard isServedOnFollowers || replicated.acceptsAppends else { return }
+    var ends: [ConsistencyToken] = []
+    do throws(LogError) {
+      try await replicated.passBarrierWaitingForLeader(time: time)
+      // A new leader waits too, because it goes on serving while its tables take the last events of the former one.
+      for partition in notifiers.keys where isServedOnFollowers {
+        ends.append(ConsistencyToken(partition, next: try replicated.partition(partition).extent().end))
+      }
+    } catch {
+      throw .outdated(partitions[0], cause: .log(error))
+    }
+    for end in ends {
+      try requireCurrent()
+      if await !reach(end) { throw .tooEarly(end, reached: LogOffset(notifier(end.partition).next)) }
+    }
+  }
+
+  /// Waits for events that the cluster has committed. Returns false if the tables do not get them in time.
+  func reach(_ position: ConsistencyToken) async -> Bool {
+    await notifiers[position.partition]?.wait(for: position.next.value, timeout: Failover.waitMaximum)
+      ?? false
   }
 
   /// Tables that lack acknowledged events would hide a client's own write, or grant a right that was revoked.

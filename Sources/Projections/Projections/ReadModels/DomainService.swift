@@ -5,7 +5,14 @@ import Runtime
 
 /// A running domain: it processes commands, and serves queries and change feeds.
 public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
+  /// Has the leader of the cluster execute a command with its id. Returns nil if this node is the leader.
+  public typealias Forwarder =
+    @Sendable (Decider.Command, ByteBuffer?) async -> Result<
+      AcceptedCommand<Decider.Reply>, CommandError<Decider.DomainError>
+    >?
+
   private struct State: ~Copyable {
+    var forwarder: Forwarder?
     var processors: [CommandProcessor<Decider>] = []
     var tasks: [Task<Void, Never>] = []
     /// Callers waiting for the end of a swap or a pause; nil if there is none.
@@ -64,6 +71,14 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
     for task in tasks { await task.value }
   }
 
+  /// Prepares the domain for clients on every node of a cluster. From now on a follower forwards its commands, and every query sees
+  /// all commands that any node has acknowledged before, or fails.
+  public func serveOnFollowers(forwardingWith forwarder: @escaping Forwarder) {
+    precondition(tables.replicated != nil, "the log is part of a cluster")
+    state.withLock { $0.forwarder = forwarder }
+    tables.isServedOnFollowers.withLock { $0 = true }
+  }
+
   // MARK: Commands
 
   /// Executes a command. On return its effects are durable and in the tables.
@@ -76,6 +91,14 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
   public func submit(
     _ command: Decider.Command, id: ByteBuffer? = nil
   ) async throws(CommandError<Decider.DomainError>) -> AcceptedCommand<Decider.Reply> {
+    if tables.replicated != nil, let forwarder = state.withLock({ $0.forwarder }),
+      let outcome = await forwarder(command, id)
+    {
+      let accepted = try outcome.get()
+      // The command has succeeded even if the tables are late, and queries wait for them.
+      _ = await tables.reach(accepted.position)
+      return accepted
+    }
     while true {
       let processor = await processor(for: command)
       do throws(CommandError<Decider.DomainError>) {
@@ -139,7 +162,8 @@ public final class DomainService<Decider: Domain>: RunningProjection, Sendable {
       atLeast: position, timeout: timeout, isBrief: isBrief, acceptsOutdated: acceptsOutdated, body)
   }
 
-  /// Makes sure that this node still leads its cluster, for callers that answer from memory. `read` does this itself.
+  /// Makes sure that no other node of a cluster has acknowledged commands that the tables lack, for callers that answer from memory.
+  /// `read` does this itself.
   public func passBarrier() async throws(QueryError) { try await tables.passBarrier() }
 
   /// Returns the changes of the read model from `position` on.
@@ -235,6 +259,10 @@ public enum CommandError<DomainError: Error & Sendable & Equatable>: Error, Equa
   /// The engine cannot process commands at present. If `isCertain` is false, the command may have been
   /// executed; a retry with the same id is safe.
   case unavailable(EngineError, isCertain: Bool)
+
+  public var mayHaveBeenExecuted: Bool {
+    if case .unavailable(_, isCertain: false) = self { true } else { false }
+  }
 }
 
 extension CommandError: CustomStringConvertible {
@@ -260,4 +288,10 @@ public struct AcceptedCommand<Reply: Sendable>: Sendable {
   public let position: ConsistencyToken
   /// True if the command id was known, and this is the original reply.
   public let isRepeated: Bool
+
+  public init(reply: Reply, position: ConsistencyToken, isRepeated: Bool) {
+    self.reply = reply
+    self.position = position
+    self.isRepeated = isRepeated
+  }
 }

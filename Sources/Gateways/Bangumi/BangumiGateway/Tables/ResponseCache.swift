@@ -11,17 +11,32 @@ public final class ResponseCache: Sendable {
   let lists = SubjectLists()
   let search = SearchChanges()
   let domain: DomainService<BangumiDomain>
+  private let isInCluster: Bool
+  /// The responses that events before this offset have made outdated are gone.
+  private let current = LockedValue<LogOffset?>(nil)
   private let logger: Logger
   private let time: any TimeSource
 
-  /// - Parameter bytesMaximum: the memory for responses.
+  /// - Parameters:
+  ///   - bytesMaximum: the memory for responses.
+  ///   - isInCluster: true if other nodes acknowledge commands too.
   public init(
-    of domain: DomainService<BangumiDomain>, bytesMaximum: Int, logger: Logger, time: any TimeSource
+    of domain: DomainService<BangumiDomain>, bytesMaximum: Int, isInCluster: Bool = false, logger: Logger,
+    time: any TimeSource
   ) {
     self.domain = domain
+    self.isInCluster = isInCluster
     details = DetailCache(bytesMaximum: bytesMaximum)
     self.logger = logger
     self.time = time
+  }
+
+  /// True if the cache may have responses that an acknowledged command has made outdated. A node removes those of its own commands
+  /// before it replies, but learns of the others only from their events, which get here after they have reached the tables.
+  var isBehindTables: Bool {
+    guard isInCluster else { return false }
+    guard let current = current.withLock({ $0 }) else { return true }
+    return current < domain.positions[0].next
   }
 
   private func removeAll() {
@@ -37,9 +52,9 @@ public final class ResponseCache: Sendable {
     await consumer.run { events in
       // Reading begins, perhaps after a failure. Nothing is known of the changes before.
       if events.isEmpty {
+        let position = domain.positions.first
         removeAll()
         // Attempts repeat while the log is unavailable, and a scan after each would keep a core busy.
-        let position = domain.positions.first
         if exchange(&reached, with: position) != position { search.addAll() }
       }
       for event in events {
@@ -59,6 +74,7 @@ public final class ResponseCache: Sendable {
         default: break
         }
       }
+      current.withLock { $0 = reached?.next }
     }
   }
 }

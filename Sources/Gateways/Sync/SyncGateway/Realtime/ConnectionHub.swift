@@ -25,6 +25,8 @@ public final class ConnectionHub: Sendable {
     /// Pseudonyms of connections in presence notifications.
     public var names = PresencePseudonyms()
     public var disabledWorkarounds: [Workaround] = []
+    /// Sends a message to the other nodes of a cluster, without waiting.
+    public var otherNodes: (@Sendable (HubMessage) -> Void)?
 
     public init() {}
   }
@@ -51,6 +53,7 @@ public final class ConnectionHub: Sendable {
   let logger: Logger
   let names: PresencePseudonyms
   let random: any RandomSource
+  let otherNodes: (@Sendable (HubMessage) -> Void)?
   private let loop: EventLoop
 
   /// - Parameter group: the loops of the connections, whose clock is used.
@@ -61,6 +64,7 @@ public final class ConnectionHub: Sendable {
     limits = configuration.connection
     random = configuration.random
     names = configuration.names
+    otherNodes = configuration.otherNodes
     workarounds = ClientWorkarounds.Shared(disabled: configuration.disabledWorkarounds)
     self.logger = logger
     let metrics = SyncMetrics(metrics)
@@ -140,6 +144,11 @@ public final class ConnectionHub: Sendable {
   /// Notifies the owner of a mailbox of a new invitation, after a random delay: an observer of the network
   /// could otherwise correlate sender and recipient.
   public func announceInvitation(to mailbox: String) {
+    announceInvitationLocally(to: mailbox)
+    otherNodes?(.invitation(mailbox: mailbox))
+  }
+
+  func announceInvitationLocally(to mailbox: String) {
     guard mailboxes.withLock({ $0.beginAnnouncement(to: mailbox) }) else { return }
     let delay = Duration.milliseconds(1000 + Int64(random.next(below: 4000)))
     loop.post { loop in

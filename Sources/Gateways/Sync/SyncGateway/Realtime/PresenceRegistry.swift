@@ -111,25 +111,55 @@ struct PresenceRegistry {
 extension ConnectionHub {
   /// Sets the presence of a connection in a space.
   func setPresence(of connection: SyncConnection, in space: SpaceID, _ data: ByteBuffer) {
-    let now = connection.loop.now
+    guard setPresence(of: connection.id, in: space, data, on: connection.loop) else { return }
+    otherNodes?(.presence(connection: connection.id, space: space, data: data))
+  }
+
+  /// Broadcasts an ephemeral event of a connection.
+  func broadcastEvent(in space: SpaceID, from connection: SyncConnection, _ data: ByteBuffer) {
+    broadcastEvent(in: space, from: connection.id, data)
+    otherNodes?(.event(connection: connection.id, space: space, data: data))
+  }
+
+  /// Clears the presence of a connection in a space.
+  func clearPresence(of connection: SyncConnection, in space: SpaceID) {
+    guard presence.withLock({ $0.registry.clear(connection.id, from: space) }) else { return }
+    broadcastLeft(connection.id, space)
+    otherNodes?(.left(connection: connection.id, space: space))
+  }
+
+  /// Clears the presence of a connection in all spaces.
+  func clearPresence(of connection: SyncConnection) {
+    for space in presence.withLock({ $0.registry.clear(connection.id) }) {
+      broadcastLeft(connection.id, space)
+      otherNodes?(.left(connection: connection.id, space: space))
+    }
+  }
+
+  // MARK: The clients of this node
+
+  /// Returns false when the space is full.
+  @discardableResult
+  func setPresence(of connection: UUID, in space: SpaceID, _ data: ByteBuffer, on loop: EventLoop) -> Bool {
+    let now = loop.now
     let (isSet, isSweeping) = presence.withLock { state in
-      let isSet = state.registry.set(connection.id, in: space, data, now: now)
+      let isSet = state.registry.set(connection, in: space, data, now: now)
       defer { state.isSweeping = state.isSweeping || isSet }
       return (isSet, state.isSweeping)
     }
-    guard isSet else { return }
-    if !isSweeping { connection.loop.spawn { await self.sweepPresence(on: connection.loop) } }
-    broker.broadcast(in: space, except: connection.id) {
+    guard isSet else { return false }
+    if !isSweeping { loop.spawn { await self.sweepPresence(on: loop) } }
+    broker.broadcast(in: space, except: connection) {
       .notification(
         PresenceNotification {
           ($0.space, $0.peer, $0.data) = (space.description, name(of: connection, in: space), data)
         })
     }
+    return true
   }
 
-  /// Broadcasts an ephemeral event of a connection.
-  func broadcastEvent(in space: SpaceID, from connection: SyncConnection, _ data: ByteBuffer) {
-    broker.broadcast(in: space, except: connection.id) {
+  func broadcastEvent(in space: SpaceID, from connection: UUID, _ data: ByteBuffer) {
+    broker.broadcast(in: space, except: connection) {
       .notification(
         EventNotification {
           ($0.space, $0.peer, $0.data) = (space.description, name(of: connection, in: space), data)
@@ -137,27 +167,16 @@ extension ConnectionHub {
     }
   }
 
-  /// Clears the presence of a connection in a space.
-  func clearPresence(of connection: SyncConnection, in space: SpaceID) {
-    guard presence.withLock({ $0.registry.clear(connection.id, from: space) }) else { return }
-    broadcastLeft(name(of: connection, in: space), space, except: connection)
-  }
-
-  /// Clears the presence of a connection in all spaces.
-  func clearPresence(of connection: SyncConnection) {
-    for space in presence.withLock({ $0.registry.clear(connection.id) }) {
-      broadcastLeft(name(of: connection, in: space), space, except: connection)
+  /// - Parameter hasExpired: true notifies the connection itself too.
+  func broadcastLeft(_ connection: UUID, _ space: SpaceID, hasExpired: Bool = false) {
+    broker.broadcast(in: space, except: hasExpired ? nil : connection) {
+      .notification(
+        PresenceLeft { ($0.space, $0.peer) = (space.description, name(of: connection, in: space)) })
     }
   }
 
-  private func name(of connection: SyncConnection, in space: SpaceID) -> String {
-    names.name(connection: connection.id.text(), space: space)
-  }
-
-  private func broadcastLeft(_ name: String, _ space: SpaceID, except connection: SyncConnection?) {
-    broker.broadcast(in: space, except: connection?.id) {
-      .notification(PresenceLeft { ($0.space, $0.peer) = (space.description, name) })
-    }
+  private func name(of connection: UUID, in space: SpaceID) -> String {
+    names.name(connection: connection.text(), space: space)
   }
 
   /// Removes expired presence at intervals, until none is left.
@@ -173,8 +192,7 @@ extension ConnectionHub {
       presence.withLock { state in
         // Sent under the lock, so that a presence set at this moment is announced afterwards.
         for departure in state.registry.sweep(now: now) {
-          let name = names.name(connection: departure.connection.text(), space: departure.space)
-          broadcastLeft(name, departure.space, except: nil)
+          broadcastLeft(departure.connection, departure.space, hasExpired: true)
         }
         state.isSweeping = !state.registry.isEmpty
         isSweeping = state.isSweeping

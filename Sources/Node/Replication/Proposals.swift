@@ -1,0 +1,96 @@
+import CBOR
+package import Core
+import Log
+import Projections
+import Protobuf
+
+/// The commands of a domain on their way from followers to the leader.
+struct Proposals<Decider: Domain>: Sendable where Decider.Command: Codable, Decider.DomainError: Codable {
+  private typealias Outcome = ProposalOutcome<Decider.DomainError>
+  private typealias Failure = CommandError<Decider.DomainError>
+  private typealias Accepted = AcceptedCommand<Decider.Reply>
+
+  private let forwarding: Forwarding<Proposal<Decider.Command>, Outcome>
+
+  /// Call it in the `init` of the feature that opens the domain.
+  init(of domain: String, _ context: NodeContext) {
+    forwarding = Forwarding("/varve/propose/\(domain)/1", context)
+  }
+
+  /// Lets clients use the domain on this node, whether or not it leads.
+  func connect(_ service: DomainService<Decider>, _ scope: FeatureScope) async throws {
+    try await forwarding.start(scope) { proposal, _ in try await Self.execute(proposal, in: service) }
+    service.serveOnFollowers { command, id in
+      if forwarding.isLeading { return nil }
+      return await send(Proposal(command: command, id: id))
+    }
+  }
+
+  private static func execute(_ proposal: Proposal<Decider.Command>, in service: DomainService<Decider>)
+    async throws -> Outcome?
+  {
+    let accepted: Accepted
+    do throws(Failure) {
+      accepted = try await service.submit(proposal.command, id: proposal.id)
+    } catch {
+      switch error {
+      case .refused(let refusal): return .refused(refusal)
+      case .overloaded(let ofKey, let maximum): return .overloaded(ofKey: ofKey, maximum: maximum)
+      case .tooLarge(let bytes, let maximum): return .tooLarge(bytes: bytes, maximum: maximum)
+      case .badIdentifier(let bytes, let maximum): return .badIdentifier(bytes: bytes, maximum: maximum)
+      case .unavailable(.closed, isCertain: true), .unavailable(.log(.notLeader), isCertain: true): return nil
+      // The next leader knows whether a command with this id was executed.
+      case .unavailable(_, isCertain: false) where proposal.id != nil: throw error
+      case .unavailable(let cause, let isCertain):
+        return .unavailable(reason: "\(cause)", isCertain: isCertain)
+      }
+    }
+    return .accepted(
+      reply: try accepted.reply.serializedBytes(), position: accepted.position.description,
+      isRepeated: accepted.isRepeated)
+  }
+
+  private func send(_ proposal: Proposal<Decider.Command>) async -> Result<Accepted, Failure> {
+    func unavailable(_ reason: String, isCertain: Bool) -> Result<Accepted, Failure> {
+      .failure(.unavailable(.log(.remote(reason)), isCertain: isCertain))
+    }
+    let sent: (response: Outcome, isRepetition: Bool)
+    do throws(ForwardingError) {
+      sent = try await forwarding.send(proposal, isRepeatable: proposal.id != nil)
+    } catch {
+      return unavailable(error.reason, isCertain: error.isCertain)
+    }
+    switch sent.response {
+    case .accepted(let reply, let position, let isRepeated):
+      guard let reply = try? Decider.Reply(serializedBytes: reply), let position = ConsistencyToken(position)
+      else { return unavailable("the reply of the cluster's leader is malformed", isCertain: false) }
+      return .success(AcceptedCommand(reply: reply, position: position, isRepeated: isRepeated))
+    case .refused(let refusal): return .failure(.refused(refusal))
+    // The leader has not looked for the id, so it cannot tell what became of the earlier attempt.
+    case .overloaded where sent.isRepetition:
+      return unavailable("the leader of the cluster is overloaded", isCertain: false)
+    case .overloaded(let ofKey, let maximum): return .failure(.overloaded(ofKey: ofKey, maximum: maximum))
+    case .tooLarge(let bytes, let maximum): return .failure(.tooLarge(bytes: bytes, maximum: maximum))
+    case .badIdentifier(let bytes, let maximum):
+      return .failure(.badIdentifier(bytes: bytes, maximum: maximum))
+    case .unavailable(let reason, let isCertain):
+      return unavailable(
+        "on the leader of the cluster: \(reason)", isCertain: isCertain && !sent.isRepetition)
+    }
+  }
+}
+
+package struct Proposal<Command: Codable & Sendable>: Codable, Sendable {
+  let command: Command
+  let id: ByteBuffer?
+}
+
+/// An `AcceptedCommand` or a `CommandError`. Failures of the leader's engine become text, since only an operator can act on them.
+package enum ProposalOutcome<Refusal: Codable & Sendable>: Codable, Sendable {
+  case accepted(reply: ByteBuffer, position: String, isRepeated: Bool)
+  case refused(Refusal)
+  case overloaded(ofKey: Bool, maximum: Int)
+  case tooLarge(bytes: Int, maximum: Int)
+  case badIdentifier(bytes: Int, maximum: Int)
+  case unavailable(reason: String, isCertain: Bool)
+}

@@ -1,0 +1,307 @@
+"""Followers serve Bangumi's API, the log's gRPC port and the sync server themselves, and forward what changes something."""
+
+import asyncio
+import contextlib
+import http.client
+import itertools
+import json
+import os
+import signal
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from ..bangumi.servers import MANY_REQUESTS, Client
+from ..bangumi.writers import ADD_USERS
+from ..clients import sync_client_peer as sync
+from ..harness import PATIENCE, ROOT, free_port, wait
+from ..harness.cluster import Cluster
+from ..sync.accounts import IdentityProvider
+from .history import TOPIC, LogClient
+
+# The tests share a cluster, which the last ones take apart.
+pytestmark = pytest.mark.xdist_group("cluster-gateways")
+
+CALLS, COMMANDS, PUSHES = "log-call", "propose/catalogue", "propose/sync"
+COLLECTION = "/v0/users/-/collections/1"
+
+
+@pytest.fixture(scope="module")
+def cluster(module_folder):
+    provider = IdentityProvider()
+
+    def settings(node):
+        node.grpc, node.bangumi, node.sync = f"{node.host}:{free_port()}", Client(free_port()), free_port()
+        return {
+            "grpc.listen": node.grpc,
+            "access.anonymous": "manage",
+            f"topics.{TOPIC}.partitions": 1,
+            "bangumi.http.listen": f"127.0.0.1:{node.bangumi.port}",
+            "bangumi.requests.maximum": MANY_REQUESTS,
+            "sync.http.listen": f"127.0.0.1:{node.sync}",
+            "sync.files.store": "none",
+            "sync.issuers": [provider.url],
+        }
+
+    provider.open()
+    with contextlib.closing(provider), Cluster(module_folder, 3, settings) as cluster:
+        first, users = cluster.nodes[0], module_folder / "users.sql"
+        users.write_text("".join(f"{statement};\n" for statement in ADD_USERS))
+        first.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql", users, *first.arguments())
+        cluster.issuer = provider.url
+        cluster.start()
+        with contextlib.ExitStack() as clients:
+            for node in cluster.nodes:
+                # Until then the relay has the ports.
+                node.wait_for_lines("listening", 4)
+                node.client = clients.enter_context(contextlib.closing(LogClient(node.grpc)))
+            yield cluster
+
+
+def under_one_leader(cluster, check):
+    """Calls `check` with the leader and the followers, and again if it fails while a busy machine has caused an election."""
+    __tracebackhide__ = True
+    while True:
+        epoch = cluster.settle()["epoch"]
+        leader = cluster.leader()
+        try:
+            return check(leader, *(node for node in cluster.nodes if node is not leader))
+        except Exception:
+            if cluster.settle()["epoch"] == epoch:
+                raise
+
+
+def forwarded(node, protocol):
+    return node.metrics()[f'varve_forwarded_requests_total{{protocol="/varve/{protocol}/1"}}']
+
+
+@contextlib.contextmanager
+def paused(node):
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        node.process.send_signal(signal.SIGCONT)
+
+
+def refusal(call, *arguments, **request):
+    with pytest.raises(grpc.RpcError) as raised:
+        call(*arguments, **request)
+    return raised.value
+
+
+def collect(node, state):
+    """Puts subject 1 among the finished (2) or the dropped ones (5) of a user."""
+    node.bangumi.status(202, "POST", COLLECTION, {"type": state}, token="t100")
+
+
+def finished(node):
+    return node.bangumi.status(200, "GET", "/v0/subjects/1")["collection"]["collect"]
+
+
+def values(node):
+    responses = node.client.responses("Read", {"topic": TOPIC}, PATIENCE, None)
+    return [record.value.decode() for response in responses for record in response.records]
+
+
+def test_a_change_of_the_catalogue_shows_on_every_node(cluster):
+    def check(leader, one, other):
+        before = forwarded(one, COMMANDS)
+        collect(leader, 5)
+        others = finished(leader)
+        # Each reader has the former response in its cache.
+        for writer, reader in itertools.product(cluster.nodes, repeat=2):
+            for state in (2, 5):
+                collect(writer, state)
+                assert finished(reader) == others + (state == 2)
+                assert reader.bangumi.status(200, "GET", "/v0/users/u100/collections/1", token="t100")["type"] == state
+        assert forwarded(one, COMMANDS) >= before + 6
+
+        # Replies and refusals keep their content.
+        title = uuid.uuid4().hex
+        index = one.bangumi.status(200, "POST", "/v0/indices", {"title": title}, token="t100")["id"]
+        assert other.bangumi.status(200, "GET", f"/v0/indices/{index}")["title"] == title
+        refused = one.bangumi.status(401, "PUT", f"/v0/indices/{index}", {"title": "mine"}, token="t101")
+        assert refused["description"] == "only its creator may change an index"
+
+        def search():
+            status, _, found = other.bangumi("POST", "/v0/search/subjects", {"keyword": "Harbour Trader"})
+            return status == 200 and [subject["id"] for subject in found["data"]]
+
+        assert wait("the follower's search index", search) == [4]
+        assert other.metrics()["varve_relay_connections"] == 0
+
+    under_one_leader(cluster, check)
+
+
+def test_a_change_of_the_log_shows_on_every_node(cluster):
+    def check(leader, one, other):
+        before = forwarded(one, CALLS)
+        for writer, reader in itertools.product(cluster.nodes, repeat=2):
+            assert writer.client.append("x") + 1 == reader.client.end()
+        # This is larger than the window of a stream.
+        one.client.append("y" * 900_000)
+        appended = one.client.call("AppendAll", topic=TOPIC, records=[{"value": b"z"}])
+        assert values(other)[appended.first - 1 :] == ["y" * 900_000, "z"]
+        assert forwarded(one, CALLS) >= before + 5
+        assert other.metrics()["varve_relay_connections"] == 0
+
+        name = uuid.uuid4().hex
+        one.client.call("CreateTopic", name=name)
+        assert other.client.call("FindOffset", topic=name).offset == 0
+        one.client.call("CommitPosition", consumer=name, topic=TOPIC, position=3)
+        assert other.client.call("Positions", consumer=name).positions[0].position == 3
+        one.client.call("DeleteTopic", name=name)
+        assert refusal(other.client.call, "Topics", topic=name).code() == grpc.StatusCode.NOT_FOUND
+
+        late = {"topic": TOPIC, "records": [{"value": b"late"}], "expected_next": 0}
+        there, here = (refusal(node.client.call, "Append", **late) for node in (leader, one))
+        assert (here.code(), here.details()) == (grpc.StatusCode.ABORTED, there.details())
+        assert here.trailing_metadata() == there.trailing_metadata() != ()
+
+    under_one_leader(cluster, check)
+
+
+def test_a_follower_that_was_left_behind_shows_nothing_outdated(cluster):
+    def check(leader, one, other):
+        name = f"user-{uuid.uuid4().hex[:8]}"
+        token = leader.run("access", "add", name, "--right=append").stdout.strip()
+        with (
+            contextlib.closing(LogClient(one.grpc)) as user,
+            contextlib.closing(http.client.HTTPConnection("127.0.0.1", one.bangumi.port, timeout=PATIENCE)) as web,
+            ThreadPoolExecutor() as pool,
+        ):
+            user.metadata = [("authorization", f"Bearer {token}")]
+            # The leader acts with the caller's rights, so the position belongs to this user and not to anonymous clients.
+            user.call("CommitPosition", consumer=name, topic=TOPIC, position=1)
+            assert user.call("Positions", consumer=name).positions[0].position == 1
+            assert leader.client.call("Positions", consumer=name).positions
+            owners = wait("the owner", lambda: other.run("log", "cat", "varve.owners", "--json", code=None).stdout)
+            assert name in [json.loads(line)["value"] for line in owners.splitlines()]
+            method = user.channel.unary_stream(f"/{user.service.full_name}/Tail")
+            tail = method(user.check(["Tail"], {"topic": TOPIC, "end": True}), timeout=PATIENCE, metadata=user.metadata)
+            next(tail)
+            collect(leader, 5)
+            others = finished(one)
+
+            # The leader goes on without the follower, whose requests wait in its sockets.
+            with paused(one):
+                collect(other, 2)
+                leader.run("access", "revoke", name)
+                offset = other.client.append("after the revocation")
+                web.request("GET", "/v0/subjects/1", headers={"User-Agent": "varve-test/1"})
+                end, read = pool.submit(one.client.end), pool.submit(refusal, user.call, "Read", topic=TOPIC)
+            assert json.load(web.getresponse())["collection"]["collect"] == others + 1
+            assert end.result() == offset + 1
+            assert read.result().code() == refusal(user.append, "revoked").code() == grpc.StatusCode.UNAUTHENTICATED
+            with pytest.raises(grpc.RpcError, match="revoked"):
+                for response in tail:
+                    assert b"after the revocation" not in response
+
+    under_one_leader(cluster, check)
+
+
+class Ports:
+    """Stands for the port of a sync server, and leads each new connection to the next node."""
+
+    def __init__(self, *nodes):
+        self.ports = itertools.cycle(node.sync for node in nodes)
+
+    def __format__(self, _):
+        return str(next(self.ports))
+
+
+def new_users(cluster):
+    return [sync.User(cluster.issuer, uuid.uuid4().hex) for _ in range(2)]
+
+
+async def presence(port, alice, bob):
+    a, b, c = [await sync.Connection.open(port, alice.token()) for _ in range(3)]
+    spaces = [{"id": alice.space, "since": 0, "presence": True}]
+    for connection in (a, b):
+        await connection.call("subscribe", spaces=spaces)
+    await a.send({"type": 2, "method": "presence.set", "params": {"space": alice.space, "data": b"here"}})
+    await a.send({"type": 2, "method": "event.send", "params": {"space": alice.space, "data": b"typing"}})
+    present = await b.hear("presence")
+    assert present["data"] == b"here" and await b.hear("event") == present | {"data": b"typing"}
+    # The third node lists the same pseudonym, once it has the message too.
+    listed = (await c.call("subscribe", spaces=spaces))["spaces"][0].get("peers") or [await c.hear("presence")]
+    assert [(peer["peer"], peer["data"]) for peer in listed] == [(present["peer"], b"here")]
+    await a.socket.close()
+    for connection in (b, c):
+        assert await connection.hear("presence.leave") == {"space": alice.space, "peer": present["peer"]}
+        await connection.socket.close()
+
+
+def test_sync_clients_on_different_nodes_work_together(cluster):
+    scenarios = [sync.own_space, sync.repeated_push, sync.shared_space, sync.members_and_keys, sync.many_pushers, presence]
+
+    def check(leader, one, other):
+        async def run():
+            # An invitation is announced after some seconds, which the other scenarios use.
+            await asyncio.gather(
+                sync.invitations(Ports(one, other), *new_users(cluster)),
+                *(scenario(Ports(one, other, leader), *new_users(cluster)) for scenario in scenarios),
+            )
+
+        before = forwarded(one, PUSHES)
+        asyncio.run(run())
+        assert forwarded(one, PUSHES) > before + 80
+
+    under_one_leader(cluster, check)
+
+
+def test_requests_that_the_death_of_the_leader_interrupts_are_reported_truthfully(cluster):
+    cluster.settle()
+    leader, (alice, _), value = cluster.leader(), new_users(cluster), uuid.uuid4().hex
+    one, other = (node for node in cluster.nodes if node is not leader)
+    push = {"space": alice.space, "changes": [sync.change(0, b"once")], "op_id": os.urandom(16)}
+
+    async def send_push():
+        connection = await sync.Connection.open(one.sync, alice.token())
+        result = await connection.call("push", **push)
+        await connection.socket.close()
+        return result
+
+    def outcome(value):
+        try:
+            one.client.append(value, PATIENCE)
+        except grpc.RpcError as error:
+            return error.details().rpartition("; ")[2]
+        return "appended"
+
+    # The leader has both requests, and cannot commit them without the paused node.
+    before = [forwarded(one, protocol) for protocol in (CALLS, PUSHES)]
+    with ThreadPoolExecutor() as pool, paused(other):
+        appended, pushed = pool.submit(outcome, value), pool.submit(asyncio.run, send_push())
+
+        def are_sent():
+            sent = [forwarded(one, protocol) for protocol in (CALLS, PUSHES)]
+            return (sent[0] > before[0] or appended.done()) and (sent[1] > before[1] or pushed.done())
+
+        wait("the requests to be sent", are_sent)
+        leader.kill()
+        other.process.send_signal(signal.SIGCONT)
+    print(f"the append: {appended.result()}; the push: {pushed.result()}")
+
+    # The push has an id, so the follower repeats it. On a busy machine the election may take too long for that.
+    assert pushed.result() in ({"ok": True, "cursor": 1}, {"ok": False, "error": "internal"})
+    assert wait("the next leader", lambda: asyncio.run(send_push()).get("cursor")) == 1
+    counts = {"appended": [1], "the call may have been executed": [0, 1], "the call was not executed": [0]}
+    assert wait("the records", lambda: values(other), ignoring=(grpc.RpcError,)).count(value) in counts[appended.result()]
+    for writer, reader, state in ((one, other, 5), (other, one, 2)):
+        wait("a change", lambda: writer.bangumi("POST", COLLECTION, {"type": state}, token="t100")[0] == 202)  # noqa: B023
+        assert reader.bangumi.status(200, "GET", "/v0/users/u100/collections/1", token="t100")["type"] == state
+
+    # A node that is alone cannot know what it lacks.
+    last = cluster.followers()[0]
+    cluster.leader().kill()
+    wait("the loss of the leader", lambda: not cluster.status(last).get("leader"))
+    with ThreadPoolExecutor() as pool:
+        page = pool.submit(last.bangumi, "GET", "/v0/subjects/1")
+        read, write = pool.submit(refusal, last.client.end), pool.submit(refusal, last.client.append, "alone")
+    assert page.result()[0] == 503
+    assert read.result().code() == write.result().code() == grpc.StatusCode.UNAVAILABLE
+    assert write.result().details().endswith("the call was not executed")
