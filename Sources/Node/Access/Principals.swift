@@ -16,6 +16,9 @@ import Runtime
 package final class Principals: Sendable {
   private typealias Reader = @Sendable (TableReader) async throws(DatabaseError) -> [StoredPrincipal]
 
+  /// The principals of the log before an offset, and the events from there on if this node has opened the tables.
+  private typealias Loaded = (principals: [StoredPrincipal], end: LogOffset, changes: EventFeed<AccessEvent>?)
+
   static let keyFileName = "access.key"
   private static let retryInterval = Duration.seconds(1)
   /// The interval at which a node of a cluster looks for the topic, which another node may create.
@@ -25,6 +28,8 @@ package final class Principals: Sendable {
   package let rules: LogAccess
   private let features: Features
   private let isFollower: Bool
+  /// Nil unless the nodes of a cluster share their tables.
+  private let leaderTables: LeaderPrincipals?
   private let logger: Logger
   private let health: HealthComponent
   /// Keeps an older snapshot of the table from replacing a newer one, and two keys from being created.
@@ -44,6 +49,7 @@ package final class Principals: Sendable {
   init(_ rules: LogAccess, isFollower: Bool, _ scope: FeatureScope) {
     self.rules = rules
     self.isFollower = isFollower
+    leaderTables = scope.features.configuration.flatMap { LeaderPrincipals($0) }
     (features, logger, health) = (scope.features, scope.logger, scope.health)
   }
 
@@ -178,7 +184,7 @@ package final class Principals: Sendable {
   /// the tables fail, revocations still take effect.
   func follow() async {
     if features.isInCluster {
-      while !canOpenInCluster {
+      while !canOpenInCluster && leaderTables == nil {
         do { try await features.context.time.sleep(for: Self.topicInterval) } catch { return }
       }
     } else {
@@ -187,6 +193,11 @@ package final class Principals: Sendable {
     var lastCause: String?
     while !Task.isCancelled {
       do {
+        while let leaderTables, !canOpenInCluster {
+          if let end = try committedEnd, !leaderTables.hasRead(before: end) { try await refresh() }
+          if lastCause.take() != nil { health.state = .ready }
+          try await features.context.time.sleep(for: Self.topicInterval)
+        }
         while var changes = try await load()?.changes {
           if lastCause.take() != nil { health.state = .ready }
           _ = try await changes.nextAppended()
@@ -206,13 +217,24 @@ package final class Principals: Sendable {
     return features.started(ProjectionsFeature.self)?.canOpenAsFollower(domain) == true
   }
 
+  /// The end of the topic on a node of a cluster; nil if it does not exist, or the node has not caught up.
+  private var committedEnd: LogOffset? {
+    get throws {
+      let topic = try AccessDomain().topic
+      guard features.clusterStatus?.hasCaughtUp == true, let log = features.started(LogFeature.self),
+        log.hasTopic(topic)
+      else { return nil }
+      return try log.partition(PartitionID(topic, 0)).extent().end
+    }
+  }
+
   func startFollowing() { topicFound.continuation.yield() }
 
-  /// Returns the principals of the log, and the events after them; nil while the topic does not exist.
-  private func load() async throws -> (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)? {
+  /// Returns nil while the topic does not exist.
+  private func load() async throws -> Loaded? {
     await mutex.lock()
     defer { mutex.unlock() }
-    let loaded: (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)?
+    let loaded: Loaded?
     do { loaded = try await read() } catch {
       loadedThrough.withLock { $0 = nil }
       if Self.cause(of: error)?.hidesEvents == true { removeAll() }
@@ -226,7 +248,7 @@ package final class Principals: Sendable {
     }
     let principals = stored.map { effectivePrincipal(of: $0, key) }
     rules.principals.replace(.log, with: principals)
-    let end = loaded?.changes.position.next
+    let end = loaded?.end
     loadedThrough.withLock { $0 = end }
     rules.owners.setRead(.principals, true)
     warn(ofLocked: Set(principals.filter { $0.token == nil }.map(\.name)))
@@ -249,7 +271,15 @@ package final class Principals: Sendable {
     return principal
   }
 
-  private func read() async throws -> (principals: [StoredPrincipal], changes: EventFeed<AccessEvent>)? {
+  private func read() async throws -> Loaded? {
+    if let leaderTables, features.started(ProjectionsFeature.self) == nil {
+      guard features.clusterStatus?.hasCaughtUp == true else { throw features.notLeader }
+      guard let end = try committedEnd else { return nil }
+      do { return (try await leaderTables.read(before: end), end, nil) } catch {
+        if !Task.isCancelled { removeAll() }
+        throw error
+      }
+    }
     let (domain, projections) = (try AccessDomain(), try await features.running(ProjectionsFeature.self))
     let (events, partition) = (projections.engine.log.events, PartitionID(domain.topic, 0))
     guard try await events.contains(domain.topic) else { return nil }
@@ -261,11 +291,11 @@ package final class Principals: Sendable {
     if isFollower {
       let replica = try await projections.follow(domain)
       try await applyRevocations(before: end) { try replica.events(from: $0) }
-      return (try await replica.read(atLeast: end, reader), try replica.events(from: end))
+      return (try await replica.read(atLeast: end, reader), end.next, try replica.events(from: end))
     }
     let service = try await projections.open(domain)
     try await applyRevocations(before: end) { try service.events(from: $0) }
-    return (try await service.read(atLeast: end, reader), try service.events(from: end))
+    return (try await service.read(atLeast: end, reader), end.next, try service.events(from: end))
   }
 
   /// Removes the principals that the log has revoked since the last call. It does not need the tables, which lack these events while

@@ -49,10 +49,7 @@ package struct Combination: Sendable {
     Combination("grpc.listen", GRPCFeature.self, onUnusedLog),
     Combination("bridges", BridgesFeature.self, onUnusedLog),
     Combination("topics", if: { !$0.topics.isEmpty }, onUnusedLog),
-    Combination(
-      "projections.store: postgres", if: { $0.projections.store == .postgres }, [:],
-      inCluster: "nothing keeps a former leader from writing to the tables; each node keeps its own in SQLite"
-    ),
+    Combination("projections.store: postgres", if: { $0.projections.store == .postgres }, [:]),
   ]
 
   private static let onUnusedLog = outside("it would work on this node's own log, which no other node sees")

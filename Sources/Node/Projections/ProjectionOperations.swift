@@ -319,8 +319,12 @@ struct StoredProjections {
       try? await call.node.serving?.started(ProjectionsFeature.self)?.maintain()
     }
     let configuration = call.node.configuration
-    let storage = try ReadModelStorage(configuration)
-    let writer = call.node.startedLog
+    var available = try ReadModelStorage(configuration)
+    if access == .full && configuration.sharesTablesInCluster {
+      if let refusal = call.node.notLeader { throw refusal }
+      available = try await available.takenOver(byLeaderOf: try await call.node.log(), on: call.node.loop)
+    }
+    let (storage, writer) = (available, call.node.startedLog)
     return try await TemporaryEventLoop.with { loop in
       try await DomainEvents.read(configuration, on: loop, writer: writer) { log in
         try await storage.with(access, on: loop) {

@@ -16,14 +16,23 @@ package struct ProjectionsFeature: NodeFeature {
 
   private let configuration: NodeConfiguration
   private let storage: ReadModelStorage
+  /// Nil outside a cluster, and with PostgreSQL.
+  private let snapshots: SnapshotTransfer?
 
   package init(_ configuration: NodeConfiguration, _ context: NodeContext) throws {
     self.configuration = configuration
     storage = try ReadModelStorage(configuration)
+    if case .directory(let path) = storage, configuration.isInCluster {
+      snapshots = SnapshotTransfer(path, context)
+    } else {
+      snapshots = nil
+    }
   }
 
   package func start(_ scope: FeatureScope) async throws -> OpenProjections {
     let ownLog = try await scope.need(LogFeature.self)
+    // On a follower, every feature that needs tables is then on standby too.
+    if configuration.sharesTablesInCluster { try scope.requireLeadership() }
     // It runs the connections to the catalogue of read models and to a followed node.
     let loop = try EventLoop.start(name: "read-models", pool: scope.loops.pool, time: scope.time)
     scope.onStop { _ in await loop.shutdown() }
@@ -33,7 +42,9 @@ package struct ProjectionsFeature: NodeFeature {
         reason: OpenProjections.describe(unavailability: error), cause: error,
         isPermanent: error is CommandFailure)
     }
-    let projections = OpenProjections(engine, leader: configuration.follow.address, scope)
+    snapshots?.serve(engine)
+    scope.onStop { _ in snapshots?.serve(nil) }
+    let projections = OpenProjections(engine, leader: configuration.follow.address, snapshots: snapshots, scope)
     scope.logger.info("projections open", ["location": .string(engine.readModels.location)])
     guard scope.isServing else { return projections }
     // A rebuild may take long, and must not delay the health reports.
@@ -46,7 +57,7 @@ package struct ProjectionsFeature: NodeFeature {
     -> ProjectionEngine
   {
     let logger = scope.logger
-    let models = try await storage.open(.full, on: loop)
+    let models = try await storage.takenOver(byLeaderOf: ownLog, on: loop).open(.full, on: loop)
     scope.onStop { _ in
       do { try await models.close() } catch {
         logger.error("closing read models failed", ["cause": .error(error)])
@@ -81,6 +92,7 @@ struct RecoveryAdvice: Sendable {
 package final class OpenProjections: Sendable {
   package let engine: ProjectionEngine
   private let leader: NodeAddress?
+  private let snapshots: SnapshotTransfer?
   private let features: Features
   private let component: HealthComponent
   private let services = LockedValue<[ProjectionName: any Sendable]>([:])
@@ -89,8 +101,9 @@ package final class OpenProjections: Sendable {
   /// The error of the last access to the read models or to a log outside this process.
   private let unavailability = LockedValue<(any Error)?>(nil)
 
-  fileprivate init(_ engine: ProjectionEngine, leader: NodeAddress?, _ scope: FeatureScope) {
+  fileprivate init(_ engine: ProjectionEngine, leader: NodeAddress?, snapshots: SnapshotTransfer?, _ scope: FeatureScope) {
     self.engine = engine
+    self.snapshots = snapshots
     self.leader = leader
     (features, component) = (scope.features, scope.health)
   }
@@ -101,12 +114,12 @@ package final class OpenProjections: Sendable {
   package func open<Decider: Domain>(_ domain: Decider, isShared: Bool = false) async throws
     -> DomainService<Decider>
   {
-    try await service(domain.name) { try await engine.open(domain, isShared: isShared) }
+    try await service(domain) { try await engine.open(domain, isShared: isShared) }
   }
 
   /// Opens a projection without commands, wherever its events are.
   package func follow<Followed: Projection>(_ projection: Followed) async throws -> ReplicaService<Followed> {
-    try await service(projection.name) { try await engine.follow(projection) }
+    try await service(projection) { try await engine.follow(projection) }
   }
 
   /// True if a node of a cluster has the projection's topic, and has had all committed events once. Before that, its tables could be
@@ -118,9 +131,10 @@ package final class OpenProjections: Sendable {
   /// The `DomainService` or `ReplicaService` of a projection; nil if nobody has opened it.
   func opened(_ name: ProjectionName) -> (any Sendable)? { services.withLock { $0[name] } }
 
-  private func service<Opened: Sendable>(_ name: ProjectionName, open: () async throws -> Opened) async throws
+  private func service<Opened: Sendable>(_ projection: some Projection, open: () async throws -> Opened) async throws
     -> Opened
   {
+    let name = projection.name
     await openings.lock(name)
     defer { openings.unlock(name) }
     if let known = services.withLock({ $0[name] }) {
@@ -128,6 +142,9 @@ package final class OpenProjections: Sendable {
       throw CommandFailure(
         .configuration, "this node only reads the tables of \(name), and takes no commands for them",
         hint: leader.map { "send them to \($0.at)" })
+    }
+    if let snapshots, let relay = try await features.running(RelayFeature.self) {
+      try await snapshots.fetchIfNeeded(projection, for: engine, through: relay)
     }
     let service = try await open()
     services.withLock { $0[name] = service }

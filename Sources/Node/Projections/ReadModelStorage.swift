@@ -1,7 +1,9 @@
 import CommandLine
 import Configuration
+import Core
 package import Database
 package import Disk
+import Log
 package import Projections
 package import Runtime
 
@@ -41,6 +43,18 @@ package enum ReadModelStorage: Sendable {
     }
   }
 
+  /// Locks the former leaders of a cluster out of tables in PostgreSQL, and returns the storage for this one.
+  func takenOver(byLeaderOf log: EventLog, on loop: EventLoop) async throws -> ReadModelStorage {
+    guard case .schemas(var settings) = self, let schema = settings.schema, let replica = log.replica else {
+      return self
+    }
+    guard let epoch = log.topicList.leaderEpoch else { throw LogError.notLeader }
+    let fence = PostgresFence(schema: schema, cluster: replica.cluster.description, epoch: epoch)
+    do { try await fence.raise(in: settings, on: loop) } catch { throw EngineError.database(error) }
+    settings.fence = fence
+    return .schemas(settings)
+  }
+
   /// Opens the read models, runs `body`, and closes them.
   package func with<Result: Sendable>(
     _ access: ReadModelSchemas.Access, on loop: EventLoop, _ body: (any ReadModels) async throws -> Result
@@ -52,4 +66,9 @@ package enum ReadModelStorage: Sendable {
       try await models.close()
     }
   }
+}
+
+extension NodeConfiguration {
+  /// True if the nodes of a cluster have one set of tables, which only the leader writes.
+  var sharesTablesInCluster: Bool { projections.store == .postgres && isInCluster }
 }

@@ -135,7 +135,7 @@ extension Store {
     }
   }
 
-  private static func quoted(_ text: String, by quote: Character) -> String {
+  static func quoted(_ text: String, by quote: Character) -> String {
     var quoted = String(quote)
     for character in text {
       if character == quote { quoted.append(quote) }

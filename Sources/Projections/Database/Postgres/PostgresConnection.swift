@@ -83,6 +83,7 @@ final class PostgresConnection {
     let connection = PostgresConnection(handle, settings)
     do {
       try await connection.setSession()
+      try await settings.fence?.admit(connection)
       return connection
     } catch {
       connection.close()

@@ -40,6 +40,8 @@ public struct PostgresSettings: Sendable {
 
   /// The schema of the tables; nil for the server's `search_path`.
   public var schema: String?
+  /// Refuses connections once a later leader of the cluster uses the database.
+  public var fence: PostgresFence?
   /// The timeout for connecting, over all addresses of the server together.
   public var connectTimeout = Duration.seconds(10)
   /// PostgreSQL's `statement_timeout`; zero for none.

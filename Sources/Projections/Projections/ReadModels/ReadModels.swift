@@ -55,6 +55,8 @@ public protocol SnapshotStore: Sendable {
     of generation: Generation, from store: Store, at time: Timestamp,
     whenCopied awaitDurable: () async throws(EngineError) -> Void
   ) async throws(EngineError) -> Snapshot
+  /// Returns a projection's snapshots, oldest first.
+  func snapshotList(of projection: ProjectionName) throws(EngineError) -> [Snapshot]
   /// Deletes all but the newest `keep` snapshots of the newest version.
   ///
   /// - Returns: the remaining snapshots, oldest first.

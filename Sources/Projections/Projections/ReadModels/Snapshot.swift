@@ -60,18 +60,38 @@ extension ReadModelDirectory: SnapshotStore {
     of generation: Generation, from store: Store, at time: Timestamp,
     whenCopied awaitDurable: () async throws(EngineError) -> Void
   ) async throws(EngineError) -> Snapshot {
-    let newest = try snapshotList(of: generation.projection).last?.time ?? 0
-    let snapshot = Snapshot(
-      generation.projection, version: generation.version, time: max(time.milliseconds, newest + 1))
-    let folder = snapshots(of: generation.projection)
-    let temporary = folder / Self.unfinishedName
+    let temporary = try unfinishedFile(of: generation.projection)
+    do { try await store.copy(to: temporary.string) } catch { throw .database(error) }
+    try await awaitDurable()
+    return try finish(temporary, of: generation.projection, version: generation.version, at: time)
+  }
+
+  /// Adds a snapshot from another node, before the projection is opened.
+  ///
+  /// - Parameter write: creates the file and syncs it.
+  public func addSnapshot(
+    of projection: ProjectionName, version: Int, at time: Timestamp, write: (FilePath) async throws -> Void
+  ) async throws {
+    let temporary = try unfinishedFile(of: projection)
+    try await write(temporary)
+    _ = try finish(temporary, of: projection, version: version, at: time)
+  }
+
+  private func unfinishedFile(of projection: ProjectionName) throws(EngineError) -> FilePath {
+    let temporary = snapshots(of: projection) / Self.unfinishedName
     try EngineError.wrapFileErrors { () throws(FileError) in
-      try files.createDirectories(folder)
+      try files.createDirectories(temporary.parent)
       // Left by an interrupted copy.
       if try files.exists(temporary) { try files.remove(temporary) }
     }
-    do { try await store.copy(to: temporary.string) } catch { throw .database(error) }
-    try await awaitDurable()
+    return temporary
+  }
+
+  private func finish(_ temporary: FilePath, of projection: ProjectionName, version: Int, at time: Timestamp)
+    throws(EngineError) -> Snapshot
+  {
+    let newest = try snapshotList(of: projection).last?.time ?? 0
+    let snapshot = Snapshot(projection, version: version, time: max(time.milliseconds, newest + 1))
     try EngineError.wrapFileErrors { () throws(FileError) in
       try files.renameDurably(temporary, to: file(of: snapshot))
     }
@@ -205,23 +225,56 @@ extension ProjectionEngine {
   /// Takes a snapshot if the log has a gap that none contains. The tables are then the only copy of the removed events'
   /// effects, and the rebuild after a power failure would lose them.
   func snapshotGaps(of service: any RunningProjection) async {
-    guard let log = log.segments, configuration.readModels.snapshotStore != nil else { return }
+    guard configuration.readModels.snapshotStore != nil else { return }
     let name = LoggingValue.string(service.name.text)
     do {
-      for partition in service.tables.partitions {
-        guard let end = try await LocalEventSource(log).history(of: partition)?.gaps.last?.upperBound else {
-          continue
-        }
-        let isContained = log.consumers.contains {
-          $0.partition == partition && $0.position >= end && Snapshot.isConsumer($0.name, of: service.name)
-        }
-        if isContained { continue }
-        let snapshot = try await takeSnapshot(of: service.name)
-        logger.info(
-          "snapshot taken after a repair", ["projection": name, "file": .string(snapshot.fileName)])
+      let ends = try await gapEnds(in: service.tables.partitions)
+      guard !ends.isEmpty, try snapshot(of: service.name, version: service.version, reaching: ends) == nil else {
+        return
       }
+      let snapshot = try await takeSnapshot(of: service.name)
+      logger.info("snapshot taken after a repair", ["projection": name, "file": .string(snapshot.fileName)])
     } catch {
       logger.error("taking snapshot failed", ["projection": name, "cause": .error(error)])
+    }
+  }
+
+  /// True if a projection has neither tables nor a snapshot, and the log lacks events that a replay would need.
+  public func needsSnapshot(of projection: some Projection) async throws -> Bool {
+    guard let store = readModels.snapshotStore, try await readModels.generations(of: projection.name).isEmpty,
+      try !store.snapshotList(of: projection.name).contains(where: { $0.version == projection.version }),
+      try await log.events.contains(projection.topic)
+    else { return false }
+    return try await !gapEnds(in: log.events.partitionList(of: projection.topic)).isEmpty
+  }
+
+  /// Returns the newest snapshot that contains all events which the log lacks.
+  public func snapshotBeyondGaps(of projection: some Projection) async throws -> Snapshot? {
+    let ends = try await gapEnds(in: log.events.partitionList(of: projection.topic))
+    return try snapshot(of: projection.name, version: projection.version, reaching: ends)
+  }
+
+  /// The offset after the last gap of each partition that has one. In a cluster, a start that the retention of an earlier
+  /// release has removed counts as a gap, since new nodes need a snapshot for that too.
+  private func gapEnds(in partitions: [PartitionID]) async throws(LogError) -> [PartitionID: LogOffset] {
+    guard log.segments != nil else { return [:] }
+    var ends: [PartitionID: LogOffset] = [:]
+    for partition in partitions {
+      var end = try await log.events.history(of: partition)?.gaps.last?.upperBound ?? .zero
+      if log.replicated != nil { end = max(end, try await log.events.extent(of: partition).first) }
+      if end > .zero { ends[partition] = end }
+    }
+    return ends
+  }
+
+  /// The log of a cluster also lists the snapshots that its first node took before, so a position alone does not prove a file.
+  private func snapshot(of projection: ProjectionName, version: Int, reaching ends: [PartitionID: LogOffset])
+    throws -> Snapshot?
+  {
+    try readModels.snapshotStore?.snapshotList(of: projection).last { snapshot in
+      let consumer = try snapshot.consumer
+      return snapshot.version == version
+        && ends.allSatisfy { log.segments?.position(of: consumer, in: $0.key)?.position ?? .zero >= $0.value }
     }
   }
 

@@ -1,0 +1,136 @@
+import CommandLine
+import Core
+import Crypto
+import Disk
+import LibP2P
+import LogReplication
+import Observability
+import Projections
+import Protobuf
+import Runtime
+
+/// Copies a snapshot of tables to a node of a cluster that cannot compute them, because the log lacks some of their events.
+final class SnapshotTransfer: Sendable {
+  private typealias Request = Varve_Membership_V1_SnapshotRequest
+  private typealias Part = Varve_Membership_V1_SnapshotPart
+
+  private static let protocolName = "/varve/snapshot/1"
+  private static let partBytes = 512 << 10
+  private static let partTimeout = Duration.seconds(30)
+  private static let progressInterval = Duration.seconds(5)
+
+  private let directory: ReadModelDirectory
+  private let context: NodeContext
+  private let logger: Logger
+  private let served = LockedValue<ProjectionEngine?>(nil)
+
+  init(_ path: FilePath, _ context: NodeContext) {
+    directory = ReadModelDirectory(path, files: LocalFileSystem())
+    self.context = context
+    logger = context.logger(ProjectionsFeature.name)
+    context.provide(PeerProtocol(name: Self.protocolName) { [weak self] in try await self?.send(to: $0) })
+  }
+
+  // MARK: Sending
+
+  /// Offers the snapshots of an engine to the other nodes; none after nil.
+  func serve(_ engine: ProjectionEngine?) { served.withLock { $0 = engine } }
+
+  private func send(to stream: PeerStream) async throws {
+    guard
+      let request = try await stream.receive(
+        Request.self, bytesMaximum: 1024, until: stream.loop.deadline(in: Self.partTimeout)),
+      let engine = served.withLock({ $0 }),
+      let projection = try Features.projections.first(where: { $0.name.text == request.projection }),
+      projection.version == Int(request.version),
+      let snapshot = try await engine.snapshotBeyondGaps(of: projection)
+    else { return }
+    let (path, pool) = (directory.file(of: snapshot), context.loops.pool)
+    // The open file stays readable if newer snapshots replace it.
+    let file = try await pool.perform { try LocalFileSystem().open(path, .read) }
+    let total = try file.status().bytes
+    var hash = SHA256()
+    for offset in stride(from: 0, to: total, by: Self.partBytes) {
+      var part = Part()
+      part.totalBytes = Int64(total)
+      part.data = try await pool.perform {
+        var data = ByteBuffer()
+        try file.read(exactly: min(Self.partBytes, total - offset), into: &data, at: offset)
+        return data
+      }
+      hash.update(part.data)
+      if offset + part.data.count == total {
+        part.sha256 = hash.finalize().withUnsafeBytes { ByteBuffer(Array($0)) }
+      }
+      try await stream.send(part, until: stream.loop.deadline(in: Self.partTimeout))
+    }
+  }
+
+  // MARK: Fetching
+
+  /// Fetches a snapshot if the node has no tables of the projection, and cannot compute them. The engine then restores it as it
+  /// would one of its own.
+  func fetchIfNeeded(_ projection: some Projection, for engine: ProjectionEngine, through relay: Relay)
+    async throws
+  {
+    guard try await engine.needsSnapshot(of: projection) else { return }
+    let (name, status) = (projection.name, relay.replicator.status)
+    let others = status.leadership.roster.nodes.filter { $0.id != relay.replicator.id && !$0.isWitness }
+    var request = Request()
+    (request.projection, request.version) = (name.text, Int32(projection.version))
+    var causes: [String] = []
+    // The other followers are tried too, because the leader may be a new node itself.
+    for node in others.filter({ $0.id == status.activeLeader }) + others.filter({ $0.id != status.activeLeader }) {
+      let logger = logger.with(["projection": .string(name.text), "node": .string(node.name)])
+      do {
+        try await directory.addSnapshot(of: name, version: projection.version, at: context.time.wall) { path in
+          try await relay.withStream(to: node.id, protocol: Self.protocolName) { [self, request] stream in
+            try await stream.send(request, until: stream.loop.deadline(in: Self.partTimeout))
+            try await receive(from: stream, into: path, logger)
+          }
+          // Tables that are ahead of this node's log would look like a loss of events.
+          try await engine.log.segments?.passBarrier()
+        }
+        return logger.info("snapshot fetched")
+      } catch {
+        try Task.checkCancellation()
+        causes.append("\(node.name): \(error)")
+      }
+    }
+    let details = causes.isEmpty ? "" : " (\(causes.joined(separator: "; ")))"
+    throw ReplicationError(
+      "the log lacks events of \(projection.topic), and no other node has sent a snapshot that contains them\(details). "
+        + "Start a node that has the tables, or give up those events with `varve replay --projection \(name) --accept-loss`"
+    )
+  }
+
+  /// On return the file is verified and durable.
+  private func receive(from stream: PeerStream, into path: FilePath, _ logger: Logger) async throws {
+    func next() async throws -> Part? {
+      try await stream.receive(Part.self, until: stream.loop.deadline(in: Self.partTimeout))
+    }
+    guard var part = try await next() else { throw ReplicationError("it has none") }
+    let pool = context.loops.pool
+    let file = try await pool.perform { try LocalFileSystem().open(path, [.write, .create, .exclusive]) }
+    var (hash, received, nextReport) = (SHA256(), 0, stream.loop.now)
+    while true {
+      try await pool.perform { [data = part.data, received] in try file.write(data, at: received) }
+      hash.update(part.data)
+      received += part.data.count
+      if stream.loop.now >= nextReport {
+        logger.info("fetching snapshot", ["bytes": .int(received), "total_bytes": .int(Int(part.totalBytes))])
+        nextReport = stream.loop.deadline(in: Self.progressInterval)
+      }
+      if received >= part.totalBytes { break }
+      guard let following = try await next() else { throw ReplicationError("the transfer was cut short") }
+      part = following
+    }
+    guard Digest<SHA256>(part.sha256.readable) == hash.finalize() else {
+      throw ReplicationError("the file does not match its SHA-256")
+    }
+    try await pool.perform {
+      try file.sync()
+      try file.close()
+    }
+  }
+}

@@ -1,0 +1,185 @@
+"""The services that only the leader runs, and the tables of all nodes, through changes of the leader."""
+
+import json
+import os
+import shutil
+import signal
+import sqlite3
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from ..admin.api import PREFIX, send
+from ..bangumi.test_workers import post
+from ..faults.test_flipped_bits import RECORD, flip_batch, segment
+from ..harness import PATIENCE, Process, wait
+from ..harness.cluster import Cluster
+from ..harness.mysql import MARIADB, MySQL
+from ..harness.postgres import Postgres
+from ..kafka.broker import Broker
+
+
+def rows(node, projection, query):
+    with closing(node.tables(projection)) as tables:
+        return tables.execute(query).fetchall()
+
+
+def succeed(node, *words):
+    """Repeats a command while the node restarts, catches up or waits for a leader."""
+    return wait(f"`{' '.join(words)}` on {node.name}", lambda: (result := node.run(*words, code=None)).returncode == 0 and result)
+
+
+def on_leader(cluster, *words, among=None):
+    def attempt():
+        result = cluster.leader(among).run(*words, code=None)
+        return result.returncode == 0 and result
+
+    return wait(f"`{' '.join(words)}`", attempt).stdout
+
+
+def values(node, topic):
+    return [json.loads(line) for line in node.run("log", "cat", topic, "--json", code=None).stdout.splitlines()]
+
+
+def test_capture_worker_and_bridge_go_on_after_the_leader_is_killed(folder):
+    mysql = MySQL(folder / "mysql", MARIADB).start()
+    mysql.sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id int PRIMARY KEY, changes int)")
+    source = Broker(folder / "source").start()
+    source.create("timeline", {})
+    settings = {
+        "canal.mysql.address": f"127.0.0.1:{mysql.port}",
+        "canal.mysql.user": "root",
+        "canal.tables": ["shop.*"],
+        "canal.separate": True,
+        # The worker gets its messages from the bridge.
+        "bridges": {"posts": {"direction": "in", "brokers": [source.address], "topics": ["timeline"]}},
+        "bangumi.timeline": True,
+    }
+    stopped, sent = threading.Event(), []
+
+    def change():
+        # The pause leaves the processor to the nodes.
+        while not stopped.wait(0.05):
+            number = len(sent)
+            mysql.sql(
+                f"INSERT INTO shop.orders VALUES ({number}, 0)",
+                f"UPDATE shop.orders SET changes = changes + 1 WHERE id = {number // 2}",
+            )
+            assert source.produce("timeline", "key", post(f"post {number}")) is None
+            sent.append(number)
+
+    def wait_for_changes(node, count):
+        def has_them():
+            orders = rows(node, "canal_separate", "SELECT sum(changes) FROM orders")[0][0] or 0
+            return orders >= count and len(rows(node, "timeline", "SELECT 1 FROM chii_timeline")) >= count
+
+        node.wait_until(f"{count} changes on {node.name}", has_them, ignoring=sqlite3.Error)
+
+    with Cluster(folder, 3, settings) as cluster, ThreadPoolExecutor(1) as pool:
+        cluster.start()
+        changing = pool.submit(change)
+        try:
+            for node in cluster.nodes:
+                wait_for_changes(node, 10)
+            former = cluster.leader()
+            former.kill()
+            wait_for_changes(cluster.leader(), len(sent) + 10)
+            former.launch()
+        finally:
+            stopped.set()
+        changing.result()
+        query = "SELECT id, changes FROM orders ORDER BY id"
+        for node in cluster.nodes:
+            wait_for_changes(node, len(sent))
+            assert rows(node, "canal_separate", query) == [(int(a), int(b)) for a, b in mysql.sql(query, database="shop")]
+            assert sorted(rows(node, "timeline", "SELECT tml_memo FROM chii_timeline")) == sorted((f"post {n}",) for n in sent)
+            verified = succeed(node, "replay", "--verify").stdout
+            assert "canal_separate." in verified and "timeline." in verified
+        leader = cluster.leader()
+        events = succeed(leader, "log", "cat", "canal_separate", "--json").stdout
+        assert events.count("RowChanged") == 2 * len(sent)
+        assert len(values(leader, "timeline")) == len(sent)
+
+
+def policies(node):
+    return succeed(node, "cluster", "policy", "list").stdout
+
+
+@pytest.mark.long
+def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
+    def status_with(token, node):
+        return send(node.admin_port, "GET", f"{PREFIX}/projections", headers={"Authorization": f"Bearer {token}"}).status
+
+    def connections(condition="true"):
+        """The server's processes that work for a leader."""
+        query = f"SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND objsubid = 2 AND {condition}"
+        return set(postgres.query(query).split())
+
+    with Postgres(folder / "postgres") as postgres:
+        settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+        with Cluster(folder, 3, settings) as cluster:
+            cluster.start()
+            on_leader(cluster, "cluster", "policy", "set", "/before")
+            token = on_leader(cluster, "access", "add", "operator", "--right=manage").strip()
+            for node in cluster.nodes:
+                assert "/before" in policies(node)
+                wait("the principal", lambda node=node: status_with(token, node) == 200, ignoring=OSError)
+            former, followers = cluster.leader(), cluster.followers()
+            assert "not the leader" in followers[0].run("replay", "--projection=cluster", code=69).stderr
+
+            # The leader is stopped in a transaction, which then gets the lock on its position.
+            blocker = ["BEGIN", "LOCK varve_cluster_1.varve_positions IN EXCLUSIVE MODE", f"SELECT pg_sleep({PATIENCE})"]
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(postgres.run, "psql", "--no-psqlrc", f"--command={';'.join(blocker)}", code=None)
+                sleeping = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+                wait("the lock", lambda: postgres.query(f"SELECT pid {sleeping}"))
+                command = Process([former.program, "cluster", "policy", "set", "/lost"], folder / "command.log", cwd=former.folder)
+                wait("the transaction", lambda: connections("wait_event_type = 'Lock'"))
+                earlier = connections()
+                os.killpg(former.process.pid, signal.SIGSTOP)
+                postgres.query(f"SELECT pg_cancel_backend(pid) {sleeping}")
+            on_leader(cluster, "cluster", "policy", "set", "/after", among=followers)
+            assert not earlier & connections()
+            on_leader(cluster, "access", "revoke", "operator", among=followers)
+
+            os.killpg(former.process.pid, signal.SIGCONT)
+            assert command.wait(PATIENCE) != 0
+            cluster.settle()
+            for node in cluster.nodes:
+                wait("the revocation", lambda node=node: status_with(token, node) == 401, ignoring=OSError)
+                listed = policies(node)
+                assert "/before" in listed and "/after" in listed and "/lost" not in listed
+                assert "cluster." in succeed(node, "replay", "--verify").stdout
+                assert not (node.data / "projections").exists()
+            assert len(set(postgres.query("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2").split())) == 1
+
+
+@pytest.mark.long
+def test_a_new_node_fetches_the_tables_that_a_log_with_a_gap_cannot_give(folder):
+    with Cluster(folder, 2) as cluster:
+        first, second = cluster.nodes
+        for name in ("early", "kept", "late"):
+            first.run("access", "add", name, "--right=read")
+        flip_batch(segment(first, "varve.access"), 1, RECORD)
+        first.run("log", "repair", "varve.access", "--yes")
+        cluster.start()
+        assert "kept" in succeed(second, "access", "list").stdout
+        second.wait_for_lines("fetching snapshot", projection="access", node="n1")
+        # A follower takes snapshots without the leader, and passes them on.
+        second.wait_for_lines("snapshot taken after a repair", projection="access")
+        cluster.new_node()
+        third = cluster["n3"]
+        cluster.join(third)
+        third.launch()
+        cluster.settle()
+        first.kill()
+        on_leader(cluster, "access", "add", "new", "--right=read")
+        shutil.rmtree(first.data / "projections")
+        shutil.rmtree(first.data / "log")
+        first.launch()
+        first.wait_for_lines("snapshot fetched", projection="access")
+        for node in cluster.nodes:
+            wait("the newest principal", lambda node=node: "new" in succeed(node, "access", "list").stdout)
+            assert "kept" in succeed(node, "access", "list").stdout
