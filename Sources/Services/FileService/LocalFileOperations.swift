@@ -15,6 +15,8 @@ public final class LocalFileOperations: FileOperations {
     let mode: OpenMode
     /// Writes of others than root clear the set-user-id bit.
     let isRoot: Bool
+    /// True from a flush until the next change through this handle.
+    var isFlushed = false
   }
 
   private struct State: ~Copyable {
@@ -84,6 +86,7 @@ public final class LocalFileOperations: FileOperations {
       if let handle {
         if try self.handle(handle).file.inode != inode { throw FileOperationError(.invalid) }
         if try !self.handle(handle).mode.contains(.write) { throw FileOperationError(.invalid) }
+        state.withLock { $0.handles[handle]?.isFlushed = false }
       }
       try await resize(inode, to: change, isOpen: handle != nil, as: caller)
     }
@@ -312,6 +315,7 @@ public final class LocalFileOperations: FileOperations {
   private func writable(_ handle: FileHandle) throws(FileOperationError) -> Handle {
     let found = try self.handle(handle)
     if !found.mode.contains(.write) { throw FileOperationError(.badDescriptor) }
+    state.withLock { $0.handles[handle]?.isFlushed = false }
     return found
   }
 
@@ -357,28 +361,30 @@ public final class LocalFileOperations: FileOperations {
 
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {
     try await service.commit(try self.handle(handle).file)
+    state.withLock { $0.handles[handle]?.isFlushed = true }
   }
 
   public func sync(_ handle: FileHandle) async throws(FileOperationError) {
     let found = try self.handle(handle)
-    try await service.commit(found.file)
+    try await flush(handle)
     await service.writeIndex(of: found.file)
     try await service.checkpointer.sync()
   }
 
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
-    let closed = state.withLock { state -> (file: OpenFile, mode: OpenMode, isLast: Bool)? in
+    let found = state.withLock { state -> (handle: Handle, isLast: Bool)? in
       guard let removed = state.handles.removeValue(forKey: handle) else { return nil }
       let file = removed.file
       let count = state.counts[file.inode, default: 1] - 1
       state.counts[file.inode] = count == 0 ? nil : count
-      return (file, removed.mode, count == 0)
+      return (removed, count == 0)
     }
-    guard let closed else { throw FileOperationError(.stale) }
+    guard let (closed, isLast) = found else { throw FileOperationError(.stale) }
     defer { if closed.mode.changesContent { service.locks.endUse(of: closed.file.inode, by: id) } }
-    if closed.isLast { service.locks.unlockAll(of: closed.file.inode) { $0.client == id } }
-    // A reader must not commit half of what another program is saving.
-    try await service.close(closed.file, commits: closed.mode.contains(.write))
+    if isLast { service.locks.unlockAll(of: closed.file.inode) { $0.client == id } }
+    // A reader must not commit half of what another program is saving. Nor must a writer that has finished: the kernel releases a
+    // file after `close` has returned, when the next save may have begun.
+    try await service.close(closed.file, commits: closed.mode.contains(.write) && !closed.isFlushed)
   }
 
   public func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError) {

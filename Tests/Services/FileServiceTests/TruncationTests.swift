@@ -48,6 +48,18 @@ import Testing
     try await fixture.expect(Self.new, in: "file")
   }
 
+  @Test("The late release of the former save does not commit it") func lateRelease() async throws {
+    let fixture = try FileServiceFixture()
+    try await fixture.crash { service in
+      let former = try await Emptied(service)
+      try await former.client.write(Self.new, to: former.handle, at: 0)
+      try await former.client.flush(former.handle)
+      _ = try await former.client.open(former.inode, [.write, .truncate], as: .root)
+      try await former.client.close(former.handle)
+    }
+    try await fixture.expect(Self.new, in: "file")
+  }
+
   enum Step: CaseIterable {
     case write, changeMode, periodicCheckpoint, twoPeriodicCheckpoints, checkpoint, flush, close, setTime
   }
