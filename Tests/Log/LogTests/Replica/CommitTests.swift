@@ -145,7 +145,8 @@ struct ReplicaCommitTests {
       try await old.copy(from: new)
       try await withLog(ReplicaNode(old.files.afterCrash(.nothing), time: old.time, pool: old.pool).log) {
         log in
-        #expect(try log.partition(ReplicaNode.events).progress.end == 1)
+        let end = try log.partition(ReplicaNode.events).progress.end
+        #expect(end == 1)
       }
       try await new.events.append(Record("b"))
       try await old.copy(from: new)

@@ -280,7 +280,7 @@ extension Partition {
   func end(_ kind: ControlRecord.Kind, by producer: Int64) async throws {
     let marker = try RecordBatch(
       ending: kind, producerID: producer, producerEpoch: 0, coordinatorEpoch: 0, timestamp: 1)
-    guard case .queued = enqueue(try admit(marker), completion: { _ in }) else { throw LogError.closed }
+    guard case .queued = enqueue(try await admit(marker), completion: { _ in }) else { throw LogError.closed }
     await settle()
   }
 

@@ -87,7 +87,7 @@ struct ReplicaToolsTests {
       try await leader.events.begin(Record("uncommitted"))
       let (directory, before) = (try leader.events.directory, try leader.events.progress)
       let id = leader.log.replica?.replica
-      try await leader.restart {
+      try await leader.restart { () async throws in
         #expect(try PartitionRepair(leader.directory.partition(Self.events)).run().isEmpty)
         #expect(
           try await TopicListRepair(leader.directory, hasLostRecords: false).run(pool: leader.pool) == [])
