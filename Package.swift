@@ -31,7 +31,7 @@ let testable: Set = [
   "Bangumi", "BangumiGateway", "BangumiWorkers", "Chunks", "Cluster", "Commands", "Crypto", "Database",
   "FileService",
   "FilesHTTP", "GRPC", "HTTPClient", "Images", "JSON", "KafkaGateway", "KafkaProtocol", "LibP2P", "Log",
-  "log-crash-probe", "LogReplication", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf",
+  "log-crash-probe", "MySQL", "MySQLCapture", "Needles", "Node", "Observability", "Projections", "Protobuf",
   "protoc-gen-varve", "Redis", "Runtime", "S3", "SyncGateway", "TLS", "VolumeGateway", "WebSocket",
   "websocket-probe",
 ]
@@ -445,7 +445,10 @@ let suites: [Target] = [
     ]),
   tests(
     "LogReplicationTests", in: "Log",
-    ["Core", "Crypto", "Disk", "LibP2P", "Log", "LogReplication", "Observability", "Protobuf", "Runtime", "TestKit"]),
+    [
+      "Core", "Crypto", "Disk", "LibP2P", "Log", "LogReplication", "Observability", "Protobuf", "Runtime",
+      "TestKit",
+    ]),
   tests(
     "LogTests", in: "Log",
     [
@@ -576,7 +579,8 @@ let suites: [Target] = [
   fuzzTargets([
     "AdminGateway", "Bangumi", "Capture", "CBOR", "Chunks", "CommandLine", "Configuration", "Core", "Crypto",
     "Disk", "FileService", "FilesHTTP", "FilesProtocol", "HTTP", "Identity", "Images", "JSON",
-    "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture", "Namespace", "Needles", "Node", "Observability",
+    "KafkaProtocol", "LibP2P", "Log", "LogGateway", "LogReplication", "MySQL", "MySQLCapture", "Namespace",
+    "Needles", "Node", "Observability",
     "Projections", "Protobuf", "Redis", "Runtime", "S3", "SimulatedDisk", "Sync", "SyncGateway",
     "SyncProtocol", "TestKit", "TLS", "VolumeGateway", "WebSocket", "XML",
   ]),

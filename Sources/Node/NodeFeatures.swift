@@ -47,6 +47,7 @@ extension Features {
     var features: [any Feature] = try enabled.map { try $0.init(configuration, context) }
     if configuration.isInCluster, let index = features.firstIndex(where: { $0 is ReplicationFeature }) {
       features.insert(LeaderFeature(), at: index + 1)
+      if features.contains(where: { $0 is RelayFeature }) { features.append(HandoverFeature()) }
     }
     self.init(features, in: context, configuration: configuration)
   }

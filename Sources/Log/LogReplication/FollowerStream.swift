@@ -52,13 +52,14 @@ extension Replicator {
   /// Enters the leader's epoch, and removes the records that it lacks.
   private func enter(_ epoch: Int32, on connection: PeerStream, _ log: EventLog) async throws {
     try await log.applyCommitted()
-    if let defect = log.defect { throw defect }
+    if let defect = log.defect() { throw defect }
     guard let record = log.replica else { preconditionFailure("the log is replicated") }
     let partitions = log.partitionsByKey
     try await connection.send(FollowMessage(record, partitions))
     guard
       let start = try await connection.receive(
-        StartMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum, until: now.advanced(by: timing.blockage * 2))
+        StartMessage.self, bytesMaximum: ReplicationProtocol.listBytesMaximum,
+        until: now.advanced(by: timing.blockage * 2))
     else { throw PeerError.streamReset }
     if start.needsNewID {
       var random = SystemRandomNumberGenerator()
@@ -67,10 +68,13 @@ extension Replicator {
       election.own = Leadership.Member(replica: replica, node: id)
       try await log.updateReplica { $0.replica = replica }
     }
-    guard start.refusal.isEmpty, !start.needsNewID else { throw ReplicationError(String(start.refusal.prefix(1000))) }
+    guard start.refusal.isEmpty, !start.needsNewID else {
+      throw ReplicationError(String(start.refusal.prefix(1000)))
+    }
     // A stored epoch that no election has given out would keep this node from following any later leader.
     guard start.epoch == epoch else {
-      throw ReplicationError("it leads epoch \(start.epoch), and this node knows of its election in epoch \(epoch)")
+      throw ReplicationError(
+        "it leads epoch \(start.epoch), and this node knows of its election in epoch \(epoch)")
     }
     guard start.epoch >= record.epoch else {
       throw ReplicationError("it leads the past epoch \(start.epoch)")
@@ -220,7 +224,8 @@ final class FollowerStream: @unchecked Sendable {
       }
     }
     if let gaps = part.update.gaps {
-      let own = try await connection.loop.pool.perform { [directory = partition.directory] in
+      let directory = partition.directory
+      let own = try await connection.loop.pool.perform(whenFull: .wait, refusal: { $0 as any Error }) {
         try KnownGaps.load(directory).gaps
       }
       guard own.union(gaps.ranges).ranges.count <= KnownGaps.rangesMaximum else {

@@ -201,10 +201,24 @@ final class LeaderStream: @unchecked Sendable {
       unacknowledged.append(ends)
       term.state.sent(to: replica, isComplete: isComplete, now: term.now)
       try await connection.send(append)
+      if !isComplete { try await limitRate(after: append) }
       if term.now < release { continue }
       release = term.now.advanced(by: Self.releaseInterval)
       for cursor in cursors.values { cursor.releaseReader() }
     }
+  }
+
+  /// Leaves the network and the disk to clients while the follower catches up, unless commits wait for it or for a replacement.
+  private func limitRate(after append: AppendMessage) async throws {
+    guard let rate = term.replicator.configuration.catchUpRate, term.log.acceptsAppends,
+      !term.state.counted.contains(replica), term.state.counted.allSatisfy(isLeaderOrFollows)
+    else { return }
+    let bytes = append.updates.reduce(0) { $0 + $1.batches.count }
+    try await connection.loop.sleep(for: .seconds(Double(bytes) / Double(rate)))
+  }
+
+  private func isLeaderOrFollows(_ replica: UUID) -> Bool {
+    replica == term.state.leadership.leader.replica || term.streams[replica] != nil
   }
 
   private var hasWork: Bool {

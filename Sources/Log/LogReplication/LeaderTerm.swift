@@ -114,15 +114,21 @@ final class LeaderTerm: @unchecked Sendable {
   private func noteProgress(of key: PartitionKey) {
     guard let partition = partitions[key] else { return }
     switch partition.status {
-    // The followers may have records that the failed write has not stored here.
-    case .stopped(let error): return stepDown("\(error)")
-    case .readOnly(.damaged(let damage)) where state.leadership.inSync.count > 1: return stepDown("\(damage)")
-    case .open, .readOnly: break
+    case .stopped(let error) where !canLead(with: .stopped(error)): return stepDown("\(error)")
+    case .readOnly(.damaged(let damage)) where !canLead(with: partition.status): return stepDown("\(damage)")
+    case .open, .stopped, .readOnly: break
     }
     let progress = partition.progress
     state.written(key, end: progress.end, highWatermark: progress.highWatermark)
     for stream in streams.values { stream.noteProgress(of: key) }
     if key == .topicList || !log.acceptsAppends { noteCommit() }
+  }
+
+  private func canLead(with status: Partition.Status) -> Bool {
+    // A request to etcd that adds a node may be applied at any time.
+    var requested = state.leadership
+    requested.roster = state.roster
+    return state.leadership.canLead(with: status) && requested.canLead(with: status)
   }
 
   private func noteCommit() {

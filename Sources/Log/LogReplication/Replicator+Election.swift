@@ -35,7 +35,9 @@ extension Replicator {
   private func defect(of log: EventLog) async -> String? {
     do {
       try await log.applyCommitted()
-      if let defect = log.defect { return "this node cannot lead: \(defect)" }
+      if let defect = log.defect(accepting: election.known.canLead) {
+        return "this node cannot lead: \(defect)"
+      }
       // A winner whose disk is full or hangs would only delay the others.
       try await log.updateReplica { _ in }
       return nil

@@ -20,6 +20,8 @@ public final class Replicator: @unchecked Sendable {
     public var leadership: Leadership
     public var address: SocketAddress
     public var timing = ReplicationTiming()
+    /// The bytes per second that a leader sends to a node that is catching up; nil for no limit.
+    public var catchUpRate: Int?
     /// Further protocols. Holders of invitations can open them too, so a handler checks its peer against the roster.
     public var handlers: [String: PeerHost.Handler] = [:]
 
@@ -45,8 +47,6 @@ public final class Replicator: @unchecked Sendable {
   }
 
   public let id: PeerID
-  /// The address at which the node was configured to listen.
-  public var address: SocketAddress { configuration.address }
   /// The connections to the other nodes.
   public var peers: PeerHost {
     guard let host else { preconditionFailure("the host is created with the replicator") }
@@ -265,8 +265,12 @@ public final class Replicator: @unchecked Sendable {
     defer { rosterChanges.unlock() }
     try await loop.run { [self] in
       guard let term else { throw LogError.notLeader }
-      var roster = term.state.roster
+      var (roster, changed) = (term.state.roster, term.state.leadership)
       try change(&roster)
+      changed.roster = roster
+      if let defect = term.log.defect(accepting: changed.canLead) {
+        throw ReplicationError("the leader's log cannot be copied: \(defect)")
+      }
       term.state.roster = roster
       term.update()
       let deadline = now.advanced(by: .seconds(15))
@@ -428,14 +432,17 @@ extension EventLog {
     return topic(id: key.topic).flatMap { key.index < $0.partitions.count ? $0.partitions[key.index] : nil }
   }
 
-  /// The error of a partition that takes no records.
-  var defect: LogError? {
-    for partition in partitions {
-      switch partition.status {
-      case .open: continue
-      case .stopped(let error), .readOnly(let error): return error
-      }
+  /// The error of a partition that takes no records, unless its state is acceptable.
+  func defect(accepting isAcceptable: (Partition.Status) -> Bool = { _ in false }) -> LogError? {
+    partitions.lazy.map(\.status).first { $0.error != nil && !isAcceptable($0) }?.error
+  }
+}
+
+extension Partition.Status {
+  var error: LogError? {
+    switch self {
+    case .open: nil
+    case .stopped(let error), .readOnly(let error): error
     }
-    return nil
   }
 }

@@ -41,6 +41,21 @@ extension CommandFailure {
   }
 }
 
+/// Stops first on a leader, and waits for its clients before any service stops that other nodes need. Otherwise one slow client
+/// would keep the whole cluster from writing.
+struct HandoverFeature: Feature {
+  static let name = "handover"
+  static let loggingModule = "replication"
+
+  func start(_ scope: FeatureScope) async throws {
+    guard let relay = try await scope.need(RelayFeature.self) else { return }
+    scope.onStop { _ in
+      let status = relay.replicator.status
+      if status.role == .leader && status.leadership.inSync.count > 1 { await relay.drainServers() }
+    }
+  }
+}
+
 /// Wakes the features on standby when the node's role in its cluster changes, and reports whether clients can be served here.
 struct LeaderFeature: Feature {
   static let name = "leader"

@@ -154,7 +154,7 @@ final class KafkaPeers: Sendable {
       let (status, now) = (replicator.status, peers.time.monotonic)
       let (addresses, lastConnected) = peers.state.withLock { ($0.addresses, $0.lastConnected) }
       let leadership = status.leadership
-      let all = leadership.roster.nodes.filter { !$0.isWitness }.map { node in
+      let all = leadership.roster.dataNodes.map { node in
         var broker = BrokerList.Broker(id: node.id.brokerID, address: addresses[node.id])
         broker.isConnected =
           node.id == replicator.id || status.connected.contains(node.id)

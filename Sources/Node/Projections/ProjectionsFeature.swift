@@ -44,7 +44,8 @@ package struct ProjectionsFeature: NodeFeature {
     }
     snapshots?.serve(engine)
     scope.onStop { _ in snapshots?.serve(nil) }
-    let projections = OpenProjections(engine, leader: configuration.follow.address, snapshots: snapshots, scope)
+    let projections = OpenProjections(
+      engine, leader: configuration.follow.address, snapshots: snapshots, scope)
     scope.logger.info("projections open", ["location": .string(engine.readModels.location)])
     guard scope.isServing else { return projections }
     // A rebuild may take long, and must not delay the health reports.
@@ -101,7 +102,9 @@ package final class OpenProjections: Sendable {
   /// The error of the last access to the read models or to a log outside this process.
   private let unavailability = LockedValue<(any Error)?>(nil)
 
-  fileprivate init(_ engine: ProjectionEngine, leader: NodeAddress?, snapshots: SnapshotTransfer?, _ scope: FeatureScope) {
+  fileprivate init(
+    _ engine: ProjectionEngine, leader: NodeAddress?, snapshots: SnapshotTransfer?, _ scope: FeatureScope
+  ) {
     self.engine = engine
     self.snapshots = snapshots
     self.leader = leader
@@ -131,7 +134,8 @@ package final class OpenProjections: Sendable {
   /// The `DomainService` or `ReplicaService` of a projection; nil if nobody has opened it.
   func opened(_ name: ProjectionName) -> (any Sendable)? { services.withLock { $0[name] } }
 
-  private func service<Opened: Sendable>(_ projection: some Projection, open: () async throws -> Opened) async throws
+  private func service<Opened: Sendable>(_ projection: some Projection, open: () async throws -> Opened)
+    async throws
     -> Opened
   {
     let name = projection.name

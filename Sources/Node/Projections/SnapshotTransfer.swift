@@ -3,6 +3,7 @@ import Core
 import Crypto
 import Disk
 import LibP2P
+import Log
 import LogReplication
 import Observability
 import Projections
@@ -75,15 +76,18 @@ final class SnapshotTransfer: Sendable {
   {
     guard try await engine.needsSnapshot(of: projection) else { return }
     let (name, status) = (projection.name, relay.replicator.status)
-    let others = status.leadership.roster.nodes.filter { $0.id != relay.replicator.id && !$0.isWitness }
+    let others = status.leadership.roster.dataNodes.filter { $0.id != relay.replicator.id }
     var request = Request()
     (request.projection, request.version) = (name.text, Int32(projection.version))
     var causes: [String] = []
     // The other followers are tried too, because the leader may be a new node itself.
-    for node in others.filter({ $0.id == status.activeLeader }) + others.filter({ $0.id != status.activeLeader }) {
+    for node in others.filter({ $0.id == status.activeLeader })
+      + others.filter({ $0.id != status.activeLeader })
+    {
       let logger = logger.with(["projection": .string(name.text), "node": .string(node.name)])
       do {
-        try await directory.addSnapshot(of: name, version: projection.version, at: context.time.wall) { path in
+        try await directory.addSnapshot(of: name, version: projection.version, at: context.time.wall) {
+          path in
           try await relay.withStream(to: node.id, protocol: Self.protocolName) { [self, request] stream in
             try await stream.send(request, until: stream.loop.deadline(in: Self.partTimeout))
             try await receive(from: stream, into: path, logger)
@@ -118,7 +122,8 @@ final class SnapshotTransfer: Sendable {
       hash.update(part.data)
       received += part.data.count
       if stream.loop.now >= nextReport {
-        logger.info("fetching snapshot", ["bytes": .int(received), "total_bytes": .int(Int(part.totalBytes))])
+        logger.info(
+          "fetching snapshot", ["bytes": .int(received), "total_bytes": .int(Int(part.totalBytes))])
         nextReport = stream.loop.deadline(in: Self.progressInterval)
       }
       if received >= part.totalBytes { break }

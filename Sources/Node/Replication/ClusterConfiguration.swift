@@ -6,6 +6,7 @@ import Runtime
 /// The settings of a node in a cluster. Its name and address are not among them: `init` and `join` store those.
 package struct ClusterConfiguration: ConfigurationSection {
   var listen: String?
+  var catchUpRate = 0
   var etcd = EtcdConfiguration()
 
   package init() {}
@@ -14,6 +15,10 @@ package struct ClusterConfiguration: ConfigurationSection {
     section.key(
       "listen", \.listen, .string(bytes: 1...64).placeholder("IP"),
       "IP address of the ports for other nodes, such as 0.0.0.0 behind NAT; default: that of the advertised host."
+    )
+    section.key(
+      "catch_up_rate", \.catchUpRate, .bytes(0...1 << 40),
+      "Bytes per second that a leader sends to a node outside the in-sync set; at least 1 MiB, or 0 for no limit. It must exceed the rate of writes."
     )
     section.section("etcd", \.etcd, "The etcd in which the cluster elects its leader.")
   }

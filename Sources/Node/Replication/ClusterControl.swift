@@ -64,7 +64,7 @@ final class ClusterControl: Sendable {
     let key = try Ed25519.PrivateKey()
     let response = try await askLeader(.invite(PeerID(key.publicKey).description))
     let leadership = try replicator.status.leadership
-    let (leader, nodes) = (leadership.leader.node, leadership.roster.nodes.filter { !$0.isWitness })
+    let (leader, nodes) = (leadership.leader.node, leadership.roster.dataNodes)
     return JoinToken(
       cluster: cluster, key: key, expires: Timestamp(seconds: response.expires, nanoseconds: 0) ?? time.wall,
       nodes: Array(

@@ -35,7 +35,6 @@ struct JoinToken: Sendable {
   let expires: Timestamp
   let nodes: [Roster.Node]
 
-  /// The prefix, the message in Base64, and its checksum, which tells a typing error from a refusal.
   func text() throws -> String {
     var message = Varve_Membership_V1_Token()
     (message.cluster, message.expires) = (cluster.description, expires.seconds)
@@ -43,8 +42,12 @@ struct JoinToken: Sendable {
     var seed = ByteBuffer()
     seed.append(key.seed)
     message.seed = seed
-    let bytes: ByteBuffer = try message.serializedBytes()
-    return "\(Self.prefix).\(Base64.url.encode(bytes.readable)).\(Self.checksum(of: bytes))"
+    return Self.text(of: try message.serializedBytes())
+  }
+
+  /// The prefix, the message in Base64, and its checksum, which tells a typing error from a refusal.
+  static func text(of message: ByteBuffer) -> String {
+    "\(prefix).\(Base64.url.encode(message.readable)).\(checksum(of: message))"
   }
 
   private static func checksum(of bytes: ByteBuffer) -> String {
@@ -75,8 +78,6 @@ extension JoinToken {
 extension Roster.Node {
   static let defaultPort: UInt16 = 4001
 
-  var etcdEndpoint: HostPort { HostPort(host: address.host, port: address.port + 2) }
-  var etcdPeerPort: UInt16 { address.port + 3 }
   var etcdPeerURL: String { EtcdServerSettings.url(host: address.host, port: etcdPeerPort) }
 
   /// The address as the `cluster` domain has it.
@@ -125,7 +126,8 @@ extension ControlRequest {
   /// A change of a newer release looks like a request for the report, and its sender would take that for a success.
   var refusalAsUnknown: Refusal? {
     guard change == nil, !unknownFields.isEmpty else { return nil }
-    return Refusal(CommandFailure(.data, "the leader's release of Varve does not know this request; upgrade it first"))
+    return Refusal(
+      CommandFailure(.data, "the leader's release of Varve does not know this request; upgrade it first"))
   }
 }
 

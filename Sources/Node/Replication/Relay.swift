@@ -3,6 +3,7 @@ import HTTPServer
 import LibP2P
 import LogReplication
 import Observability
+import Projections
 import Protobuf
 import Runtime
 
@@ -41,9 +42,8 @@ struct PeerProtocol: Sendable {
 /// Both sides of the relay. It has connections of its own to the other nodes, so that clients never delay commits.
 final class Relay: Sendable {
   private static let protocolName = "/varve/relay/1"
-  /// A connection waits this long for a leader. That covers a failover.
-  private static let waitMaximum = Duration.seconds(5)
-  private static let retryInterval = Duration.milliseconds(20)
+  /// Shorter than the time for which other nodes let a connection wait.
+  private static let drainMaximum = Duration.seconds(3)
   /// The limit on the connections that one node relays.
   private static let connectionsMaximum = 16_384
 
@@ -56,6 +56,7 @@ final class Relay: Sendable {
   }
 
   let replicator: Replicator
+  private let address: SocketAddress
   private let loops: EventLoopGroup
   private let logger: Logger
   private let state = LockedValue(State())
@@ -64,6 +65,7 @@ final class Relay: Sendable {
 
   fileprivate init(_ replication: Replication, _ scope: FeatureScope) throws {
     (replicator, loops, logger) = (replication.replicator, scope.loops, scope.logger)
+    address = .ip(replication.listenAddress, port: replication.node.relayAddress.port)
     relayed = scope.metrics.gauge(
       "varve_relay_connections", help: "Connections that the node relays to the leader.")
     failures = scope.metrics.counter(
@@ -88,10 +90,7 @@ final class Relay: Sendable {
   }
 
   fileprivate func start(ports: [RelayedPort], _ scope: FeatureScope) throws {
-    guard case .ip(let ip, let port) = replicator.address else {
-      preconditionFailure("nodes have IP addresses")
-    }
-    _ = try state.withLock { $0.host }?.start(listeningAt: .ip(ip, port: port + 1))
+    _ = try state.withLock { $0.host }?.start(listeningAt: address)
     for port in ports {
       var options = ListeningSocket.Options()
       options.mode = port.server.socketMode
@@ -109,8 +108,8 @@ final class Relay: Sendable {
   fileprivate func followRoster() async {
     var known: [KnownPeer] = []
     for await status in replicator.statuses {
-      let peers = status.leadership.roster.nodes.filter { $0.id != replicator.id && !$0.isWitness }.map {
-        KnownPeer($0.id, addresses: [HostPort(host: $0.address.host, port: $0.address.port &+ 1)])
+      let peers = status.leadership.roster.dataNodes.filter { $0.id != replicator.id }.map {
+        KnownPeer($0.id, addresses: [$0.relayAddress])
       }
       if exchange(&known, with: peers) != peers { state.withLock { $0.host }?.setPeers(peers) }
     }
@@ -134,7 +133,7 @@ final class Relay: Sendable {
     let port = state.withLock { $0.ports.removeValue(forKey: name) }
     // Draining closes the listening sockets first, and then waits for the connections.
     if let port { loops.next().spawn { await port.drain(within: .seconds(365 * 86_400)) } }
-    let deadline = SystemTime().monotonic.advanced(by: Self.waitMaximum)
+    let deadline = SystemTime().monotonic.advanced(by: Failover.waitMaximum)
     while true {
       do {
         let server = try open(port?.addresses)
@@ -143,6 +142,15 @@ final class Relay: Sendable {
       } catch NetworkError.addressInUse where port != nil && SystemTime().monotonic < deadline {
         try await SystemTime().sleep(for: .milliseconds(1))
       }
+    }
+  }
+
+  /// Drains all servers of a leader together. Meanwhile it still executes the requests of other nodes, and they keep new
+  /// connections for its successor.
+  func drainServers() async {
+    let servers = state.withLock { exchange(&$0.servers, with: [:]) }
+    await withDiscardingTaskGroup { group in
+      for server in servers.values { group.addTask { await server.drain(within: Self.drainMaximum) } }
     }
   }
 
@@ -161,7 +169,7 @@ final class Relay: Sendable {
   }
 
   private func forward(_ request: Varve_Replication_V1_Relay, _ pipe: RelayPipe, on loop: EventLoop) async {
-    let deadline = loop.deadline(in: Self.waitMaximum)
+    let deadline = loop.deadline(in: Failover.waitMaximum)
     // Until a leader has taken the connection, none of its bytes are sent, so another may get it instead.
     let isTaken = LockedValue(false)
     var cause = "the cluster has no leader"
@@ -186,7 +194,7 @@ final class Relay: Sendable {
         if isTaken.withLock({ $0 }) { return pipe.abort() }
         cause = "\(error)"
       }
-      do { try await loop.sleep(for: Self.retryInterval) } catch { break }
+      do { try await loop.sleep(for: Failover.retryInterval) } catch { break }
     }
     pipe.abort()
     if Task.isCancelled { return }
@@ -197,7 +205,7 @@ final class Relay: Sendable {
   // MARK: On the leader
 
   private func accept(_ stream: PeerStream) async throws {
-    let deadline = stream.loop.deadline(in: Self.waitMaximum)
+    let deadline = stream.loop.deadline(in: Failover.waitMaximum)
     // The follower repeats its request while the server has not started.
     guard
       let request = try await stream.receive(

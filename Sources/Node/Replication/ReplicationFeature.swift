@@ -66,6 +66,7 @@ package struct ReplicationFeature: NodeFeature {
     var options = Replicator.Configuration(
       key: key, cluster: cluster, leadership: leadership, address: .ip(address, port: own.address.port))
     options.handlers = control.handlers
+    if configuration.catchUpRate > 0 { options.catchUpRate = max(configuration.catchUpRate, 1 << 20) }
     let replicator = try Replicator(
       options, log: log, store: store, logger: scope.logger, registry: scope.metrics
     ) { _ in restart.restart() }
@@ -125,7 +126,7 @@ package struct ReplicationFeature: NodeFeature {
 
   private static func health(_ status: ReplicationStatus, etcdFailure: String?) -> HealthState {
     let (roster, inSync) = (status.leadership.roster, status.leadership.inSync.map(\.node))
-    let dataNodes = roster.nodes.filter { !$0.isWitness }
+    let dataNodes = roster.dataNodes
     var reasons = [etcdFailure, status.storeFailure.map { "etcd is unavailable: \($0)" }].compactMap(\.self)
     if inSync.count < min(dataNodes.count, Leadership.inSyncMaximum) {
       let behind = dataNodes.filter { !inSync.contains($0.id) }.map(\.name)

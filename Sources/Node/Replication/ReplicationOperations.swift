@@ -208,7 +208,7 @@ extension ClusterControl {
       etcdFailure: etcd?.failure ?? status.storeFailure,
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
       survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name),
-      differences: roster.nodes.filter { !$0.isWitness }.flatMap { node -> [String] in
+      differences: roster.dataNodes.flatMap { node -> [String] in
         guard let report, let other = reports[node.name] else { return [] }
         return Self.differences(of: other.setup, from: report.setup).map { "\(node.name) \($0)" }
       }, unsettled: unsettled)

@@ -43,7 +43,7 @@ final class PresenceExchange: Sendable {
     scope.spawn { [self] in
       await withDiscardingTaskGroup { group in
         for await status in relay.replicator.statuses {
-          for node in status.leadership.roster.nodes where node.id != relay.replicator.id && !node.isWitness {
+          for node in status.leadership.roster.dataNodes where node.id != relay.replicator.id {
             guard state.withLock({ $0.nodes.insert(node.id).inserted }) else { continue }
             group.addTask { [id = node.id] in await self.keepStream(to: id, relay) }
           }

@@ -36,7 +36,8 @@ import Testing
       return bytes
     }
     let (old, stored) = (Leadership(nodes: 3), try withNewField(Leadership(nodes: 3)))
-    var election = Election(own: member(1), known: try Leadership(encoded: stored), timing: ReplicationTiming(), now: at(0))
+    var election = Election(
+      own: member(1), known: try Leadership(encoded: stored), timing: ReplicationTiming(), now: at(0))
     guard case .swap(let swap) = election.takeOver() else { throw TestFailure("a member campaigns") }
     #expect(try swap.old.encoded() == stored)
     #expect(try swap.new.encoded() == withNewField(old.changed { ($0.epoch, $0.leader) = (2, member(1)) }))

@@ -114,8 +114,8 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
 
     def connections(condition="true"):
         """The server's processes that work for a leader."""
-        query = f"SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND objsubid = 2 AND {condition}"
-        return set(postgres.query(query).split())
+        query = "SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND objsubid = 2"
+        return set(postgres.query(f"{query} AND {condition}").split())
 
     with Postgres(folder / "postgres") as postgres:
         settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
@@ -135,7 +135,9 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
                 pool.submit(postgres.run, "psql", "--no-psqlrc", f"--command={';'.join(blocker)}", code=None)
                 sleeping = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
                 wait("the lock", lambda: postgres.query(f"SELECT pid {sleeping}"))
-                command = Process([former.program, "cluster", "policy", "set", "/lost"], folder / "command.log", cwd=former.folder)
+                command = Process(
+                    [former.program, "cluster", "policy", "set", "/lost"], folder / "command.log", cwd=former.folder
+                )
                 wait("the transaction", lambda: connections("wait_event_type = 'Lock'"))
                 earlier = connections()
                 os.killpg(former.process.pid, signal.SIGSTOP)
@@ -153,7 +155,9 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
                 assert "/before" in listed and "/after" in listed and "/lost" not in listed
                 assert "cluster." in succeed(node, "replay", "--verify").stdout
                 assert not (node.data / "projections").exists()
-            assert len(set(postgres.query("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2").split())) == 1
+            assert (
+                len(set(postgres.query("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2").split())) == 1
+            )
 
 
 @pytest.mark.long

@@ -202,14 +202,16 @@ extension Leadership {
     guard try encoded() == bytes else { throw ReplicationError.newerRelease }
   }
 
-  init(_ message: Varve_Replication_V1_Leadership) throws {
+  public init(_ message: Varve_Replication_V1_Leadership) throws {
     func member(_ message: Varve_Replication_V1_Member) throws -> Member {
       Member(replica: try UUID(field: message.replica), node: try PeerID(parsing: message.node))
     }
     guard message.format == 0 else { throw ReplicationError.newerRelease }
     var roster = Roster(name: message.name, nodes: [])
     for node in message.nodes {
-      guard let port = UInt16(exactly: node.port), Roster.Node.firstPorts.contains(port) else { throw ReplicationError.malformed("port") }
+      guard let port = UInt16(exactly: node.port), Roster.Node.firstPorts.contains(port) else {
+        throw ReplicationError.malformed("port")
+      }
       roster.nodes.append(
         Roster.Node(
           id: try PeerID(parsing: node.id), name: node.name, address: HostPort(host: node.host, port: port),

@@ -1,5 +1,6 @@
 public import Core
 public import LibP2P
+import Log
 import Protobuf
 public import Runtime
 
@@ -38,6 +39,18 @@ public struct Leadership: Hashable, Sendable {
   /// Further nodes follow too, but commits do not wait for them.
   public static let inSyncMaximum = 5
 
+  /// True if the leader may go on with a partition in this state, because no node would do better.
+  ///
+  /// A stopped partition resumes at its last durable record, and gives the offsets after that to other records. Only a node without
+  /// followers may do so within its epoch.
+  func canLead(with status: Partition.Status) -> Bool {
+    switch status {
+    case .open: true
+    case .readOnly(.damaged): inSync.count == 1
+    case .readOnly, .stopped: roster.dataNodes.count == 1
+    }
+  }
+
   /// The value of a new or recovered cluster, whose first node then campaigns.
   public init(founder: Member, generation: UUID, epoch: Int32 = 0, roster: Roster) {
     (self.generation, self.epoch, self.roster) = (generation, epoch, roster)
@@ -59,6 +72,10 @@ public struct Roster: Hashable, Sendable {
     public static let portCount: UInt16 = 4
     /// The ports at which a node's ports can begin.
     public static let firstPorts = 1...UInt16.max - portCount
+
+    public var relayAddress: HostPort { HostPort(host: address.host, port: address.port + 1) }
+    public var etcdEndpoint: HostPort { HostPort(host: address.host, port: address.port + 2) }
+    public var etcdPeerPort: UInt16 { address.port + 3 }
 
     public init(id: PeerID, name: String, address: HostPort, isWitness: Bool = false) {
       (self.id, self.name, self.address, self.isWitness) = (id, name, address, isWitness)
@@ -89,6 +106,9 @@ public struct Roster: Hashable, Sendable {
   }
 
   public subscript(id: PeerID) -> Node? { nodes.first { $0.id == id } }
+
+  /// The nodes that keep the log.
+  public var dataNodes: [Node] { nodes.filter { !$0.isWitness } }
 
   /// The size below which the in-sync set never shrinks. One of two nodes must be able to go on alone.
   public var inSyncMinimum: Int { nodes.count { !$0.isWitness } >= 3 ? 2 : 1 }

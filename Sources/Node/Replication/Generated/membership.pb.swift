@@ -301,3 +301,50 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .map(6, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.setup)),
   ])
 }
+
+/// A request for the newest snapshot of a projection's tables that contains the events which the log lacks. A node without one
+/// closes the stream.
+struct Varve_Membership_V1_SnapshotRequest: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var projection: String = ""
+
+  /// The version of the projection that must have built the tables.
+  var version: Int32 = 0
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.membership.v1.SnapshotRequest", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.projection)),
+    .plain(2, .int32, MemoryLayout<Self>.offset(of: \.version)),
+  ])
+}
+
+/// The next bytes of the snapshot's file. The response is a sequence of these.
+struct Varve_Membership_V1_SnapshotPart: Protobuf.Message {
+  var unknownFields = Protobuf.UnknownStorage()
+
+  var totalBytes: Int64 = 0
+
+  var data: ByteBuffer {
+    get { self._data ?? ByteBuffer() }
+    set { self._data = newValue.isEmpty ? nil : newValue }
+  }
+
+  /// The digest of the whole file, in the last part.
+  var sha256: ByteBuffer {
+    get { self._sha256 ?? ByteBuffer() }
+    set { self._sha256 = newValue.isEmpty ? nil : newValue }
+  }
+
+  private var _data: ByteBuffer?
+  private var _sha256: ByteBuffer?
+
+  init() {}
+
+  static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.membership.v1.SnapshotPart", [
+    .plain(1, .int64, MemoryLayout<Self>.offset(of: \.totalBytes)),
+    .plain(2, .bytes, MemoryLayout<Self>.offset(of: \._data)),
+    .plain(3, .bytes, MemoryLayout<Self>.offset(of: \._sha256)),
+  ])
+}

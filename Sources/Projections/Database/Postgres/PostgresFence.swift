@@ -1,4 +1,4 @@
-import Runtime
+public import Runtime
 
 /// A fence that leaves a database to the newest leader of a cluster.
 ///
@@ -50,7 +50,8 @@ public struct PostgresFence: Hashable, Sendable {
   }
 
   /// Returns their number. They end shortly afterwards.
-  private func terminateEarlierConnections(_ connection: PostgresConnection) async throws(DatabaseError) -> Int
+  private func terminateEarlierConnections(_ connection: PostgresConnection) async throws(DatabaseError)
+    -> Int
   {
     try await connection.query(
       """

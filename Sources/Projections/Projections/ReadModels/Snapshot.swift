@@ -229,7 +229,8 @@ extension ProjectionEngine {
     let name = LoggingValue.string(service.name.text)
     do {
       let ends = try await gapEnds(in: service.tables.partitions)
-      guard !ends.isEmpty, try snapshot(of: service.name, version: service.version, reaching: ends) == nil else {
+      guard !ends.isEmpty, try snapshot(of: service.name, version: service.version, reaching: ends) == nil
+      else {
         return
       }
       let snapshot = try await takeSnapshot(of: service.name)

@@ -273,7 +273,9 @@ final class SimulatedProcess {
     guard !isStoring, !appends.isEmpty, let stream else { return }
     let append = appends.removeFirst()
     noteLeader()
-    if known.inSync.contains(node.own), append.parts.contains(where: { $0.reset != nil && node.partitions[$0.partition].end > 0 }) {
+    if known.inSync.contains(node.own),
+      append.parts.contains(where: { $0.reset != nil && node.partitions[$0.partition].end > 0 })
+    {
       return stream.close(by: self)
     }
     var ends: [PartitionKey: Int64] = [:]
