@@ -1,24 +1,30 @@
-"""A cluster of three nodes on this machine beside a single node: failover, durable writes, and the cost of idling.
+"""A cluster of three nodes on this machine beside a single node: failover, durable writes, catching up, and the cost of idling.
 
-`make bench-cluster` runs it. The load comes from kafka.c.
+`make bench-cluster` runs it. The load comes from kafka.c, and for etcd from h2load.
 """
 
 import argparse
+import contextlib
+import itertools
 import os
 import pathlib
+import re
+import shutil
 import signal
 import statistics
 import subprocess
 import tempfile
+import threading
 import time
 
 import grpc
 
 from System.cluster.history import TOPIC, LogClient
-from System.harness import Node, free_port, wait
-from System.harness.cluster import Cluster
+from System.harness import Node, Process, free_port, run, wait
+from System.harness.cluster import ETCD, Cluster
 
 HERE = pathlib.Path(__file__).parent
+RECORD_BYTES = 100
 
 
 def settings(node):
@@ -28,26 +34,31 @@ def settings(node):
 
 
 def seconds_without_writes(cluster, fault):
-    """The time from a fault of the leader to the next write that another node acknowledges."""
+    """The longest pause between two writes that a follower acknowledges, around a fault of the leader."""
     leader, follower = cluster.leader(), cluster.followers()[0]
-    client = LogClient(follower.grpc)
-    client.append("before")
-    began = time.monotonic()
+    times, is_over = [], threading.Event()
+
+    def write():
+        with contextlib.closing(LogClient(follower.grpc)) as client:
+            while not is_over.wait(0.005):
+                with contextlib.suppress(grpc.RpcError):
+                    client.append("value")
+                    times.append(time.monotonic())
+
+    def wait_for_writes():
+        target = len(times) + 5
+        wait("writes", lambda: len(times) >= target)
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    wait_for_writes()
     undo = fault(leader, follower)
-    # A connection through a paused leader stays open for seconds, so each attempt has a new one, as behind a load balancer.
-    while True:
-        client.close()
-        client.channel = grpc.insecure_channel(follower.grpc, [("grpc.use_local_subchannel_pool", 1)])
-        try:
-            client.append("after", seconds=0.25)
-            break
-        except grpc.RpcError:
-            assert time.monotonic() < began + 60, "no write for a minute"
-    seconds = time.monotonic() - began
-    client.close()
+    wait_for_writes()
+    is_over.set()
+    writer.join()
     undo()
     cluster.settle()
-    return seconds
+    return max(later - earlier for earlier, later in itertools.pairwise(times))
 
 
 def kill(leader, follower):
@@ -79,6 +90,59 @@ def usage(node):
     return seconds, pages * os.sysconf("SC_PAGESIZE") / (1 << 20)
 
 
+@contextlib.contextmanager
+def etcd_cluster(folder):
+    """Three members of their own, without TLS. Yields the address of the first."""
+    peers, clients = ([f"http://127.0.0.1:{free_port()}" for _ in range(3)] for _ in range(2))
+    members = []
+    for number, (peer, client) in enumerate(zip(peers, clients)):
+        options = [f"--name=m{number}", f"--data-dir={folder}/etcd-{number}"]
+        options += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
+        options += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
+        options += ["--initial-cluster=" + ",".join(f"m{index}={url}" for index, url in enumerate(peers))]
+        members.append(Process([ETCD, *options], pathlib.Path(folder) / f"etcd-{number}.log"))
+    try:
+        leader = wait("a leader", lambda: [url for url, member in zip(clients, members) if "became leader" in member.output()])
+        yield leader[0]
+    finally:
+        for member in members:
+            member.kill()
+
+
+def put_rate(folder, address, connections):
+    request = b"\x0a\x01k\x12" + bytes([RECORD_BYTES]) + os.urandom(RECORD_BYTES)
+    pathlib.Path(f"{folder}/put").write_bytes(b"\0" + len(request).to_bytes(4, "big") + request)
+    load = [
+        "h2load",
+        "--duration=2",
+        f"--clients={connections}",
+        f"--data={folder}/put",
+        "--header=content-type: application/grpc",
+    ]
+    return float(re.search(r"([\d.]+) req/s", run([*load, f"{address}/etcdserverpb.KV/Put"]).stdout)[1])
+
+
+def seconds_to_catch_up(cluster):
+    """The time from the start of a follower without a log until it is in sync, and that for copying its files durably."""
+    leader, node = cluster.leader(), cluster.followers()[0]
+    node.stop()
+    os.sync()
+    began = time.monotonic()
+    shutil.copytree(node.data / "log", node.folder / "copy")
+    os.sync()
+    copying = time.monotonic() - began
+    for folder in (node.data / "log", node.folder / "copy"):
+        shutil.rmtree(folder)
+    os.sync()
+    changes = len(leader.lines("in-sync set changed", nodes=node.name))
+    began = time.monotonic()
+    node.launch()
+    leader.wait_for_lines("in-sync set changed", changes + 1, nodes=node.name)
+    seconds = time.monotonic() - began
+    cluster.settle()
+    return seconds, copying
+
+
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--faults", type=int, default=20, help="the number of each kind")
@@ -96,21 +160,20 @@ def main():
                 flush=True,
             )
 
-        with Node(f"{folder}/single") as single:
+        def rate(node, connections, size=RECORD_BYTES, seconds=2):
+            return float(run([f"{folder}/load", "produce", node.kafka, TOPIC, size, connections, seconds]).stdout.split()[0])
+
+        with Node(f"{folder}/single") as single, etcd_cluster(folder) as etcd:
             single.settings = settings(single)
             wait("the single node", single.start().is_ready)
             for connections in (1, 64):
-
-                def rate(node, connections=connections):
-                    command = [f"{folder}/load", "produce", node.kafka, TOPIC, "100", str(connections), "2"]
-                    return float(subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.split()[0])
-
-                rates = [(rate(cluster.leader()), rate(single)) for _ in range(options.turns)]
-                three, one = (statistics.median(side) for side in zip(*rates))
-                print(
-                    f"durable produce, {connections} connections: {three:,.0f}/s, one node {one:,.0f}/s: {three / one:.2f}x",
-                    flush=True,
-                )
+                rates = [
+                    (rate(cluster.leader(), connections), rate(single, connections), put_rate(folder, etcd, connections))
+                    for _ in range(options.turns)
+                ]
+                three, one, puts = (statistics.median(side) for side in zip(*rates))
+                print(f"durable produce, {connections} connections: {three:,.0f}/s", end="; ")
+                print(f"one node {one:,.0f}/s: {three / one:.2f}x; etcd {puts:,.0f}/s: {three / puts:.1f}x", flush=True)
 
         for fault in (kill, pause, transfer):
             seconds = [seconds_without_writes(cluster, fault) for _ in range(options.faults)]
@@ -118,6 +181,15 @@ def main():
                 f"{fault.__name__} of the leader: median {statistics.median(seconds):.2f} s, at most {max(seconds):.2f} s",
                 flush=True,
             )
+
+        def log_bytes():
+            return sum(path.stat().st_size for path in (cluster.leader().data / "log").rglob("*.log"))
+
+        while log_bytes() < 1 << 30:
+            rate(cluster.leader(), 4, size=500_000)
+        cluster.settle()
+        ours, copying = (statistics.median(side) for side in zip(*(seconds_to_catch_up(cluster) for _ in range(options.turns))))
+        print(f"catching up with {log_bytes() >> 20} MiB: {ours:.1f} s; copying the files {copying:.1f} s: {copying / ours:.2f}x")
 
 
 main()

@@ -142,7 +142,8 @@ def test_health_is_on_the_port_of_the_api_and_metrics_are_on_another(folder, dat
 def test_no_request_fails_while_two_servers_behind_nginx_are_killed_in_turn(folder, database):
     database.fill().sql(*ADD_USERS)
     servers = [APIServer(folder / f"{name}.log", database).start() for name in ("first", "second")]
-    with writing(start_load_balancer(folder / "nginx", [server.port for server in servers]), [7, 8]) as writers:
+    balancer = start_load_balancer(folder / "nginx", [f"127.0.0.1:{server.port}" for server in servers])
+    with writing(balancer, [7, 8]) as writers:
         for server in servers:
             wait_for_changes(writers)
             server.kill()

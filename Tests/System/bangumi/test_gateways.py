@@ -22,7 +22,8 @@ def test_no_change_is_lost_while_the_nodes_are_killed_in_turn(folder):
         leader.import_dumps(ROOT / "docs/examples/catalogue.sql", folder / "users.sql")
         leader.start()
         follower.start()
-        with writing(start_load_balancer(folder / "nginx", [leader.port, follower.port]), SUBJECTS, retries=True) as writers:
+        balancer = start_load_balancer(folder / "nginx", [f"127.0.0.1:{node.port}" for node in (leader, follower)])
+        with writing(balancer, SUBJECTS, retries=True) as writers:
             wait_for_changes(writers)
             follower.kill()
             wait_for_changes(writers)

@@ -27,9 +27,9 @@ ADD_USERS = [
 class Writer:
     """A user who reads each change back. With `retries`, the client repeats a request after an error of the server."""
 
-    def __init__(self, user, port, subjects, retries):
+    def __init__(self, user, port, subjects, retries, pause=0):
         self.user, self.client, self.subjects, self.retries = user, Client(port), subjects, retries
-        self.collections, self.changes, self.future = {}, 0, None
+        self.collections, self.changes, self.future, self.pause = {}, 0, None, pause
 
     def request(self, expected, method, path, body=None):
         deadline = time.monotonic() + PATIENCE
@@ -45,7 +45,7 @@ class Writer:
 
     def run(self, is_over):
         rng = random.Random(self.user)
-        while not is_over.is_set():
+        while not is_over.wait(self.pause):
             subject, tags = rng.choice(self.subjects), rng.sample(["aa", "bb", "cc", "dd"], 2)
             change = {"type": rng.randint(2, 5), "rate": rng.randint(1, 10), "tags": tags}
             self.request(202, "POST", f"/v0/users/-/collections/{subject}", change)

@@ -11,6 +11,11 @@ from ..kafka.history_clients import PARTITIONS, SOURCE, TARGET, Journal
 TOPICS = {topic: {"partitions": PARTITIONS} for topic in (SOURCE, TARGET)}
 
 
+def java_copier(protocol):
+    """The command for a `Pipeline` with Java's clients, in a group of the protocol `classic` or `consumer`."""
+    return ["java", "-cp", f"{ROOT}/.jars/*", ROOT / "Tests/System/clients/KafkaCopier.java", SOURCE, TARGET, protocol]
+
+
 class Pipeline:
     """Starts an idempotent producer, a member of a group that copies its records, and a reader of the committed copies.
 

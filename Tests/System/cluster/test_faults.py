@@ -1,5 +1,6 @@
-"""Nodes in network namespaces are killed, paused, cut off and emptied, while clients write and read through all of them."""
+"""Nodes in network namespaces are killed, paused, cut off, filled and replaced, while clients use all of them."""
 
+import contextlib
 import itertools
 import json
 import os
@@ -10,13 +11,15 @@ import time
 
 import pytest
 
-from ..harness import wait
+from ..harness import run, wait
 from ..harness.cluster import Cluster
+from ..harness.disks import LoopDisk
 from ..harness.network import Network
+from .applications import Applications
 from .history import TOPIC, History
-from .pipeline import TOPICS, Pipeline
+from .pipeline import TOPICS, Pipeline, java_copier
 
-pytestmark = pytest.mark.needs("root")
+pytestmark = pytest.mark.needs("root", "loop")
 
 GRPC_PORT, KAFKA_PORT = 7411, 9092
 
@@ -30,7 +33,8 @@ class Hosts(Cluster):
 
     def new_node(self):
         node = super().new_node()
-        node.machine = self.network.new_host()
+        node.machine, node.disk = self.network.new_host(), LoopDisk(node.data, 1 << 30)
+        node.data.chmod(0o700)
         node.host, node.launcher = node.machine.address, node.machine.prefix
         node.admin_host, node.address = node.host, f"{node.host}:4001"
         node.settings |= {"grpc.listen": f"{node.host}:{GRPC_PORT}", "access.anonymous": "manage"}
@@ -93,6 +97,58 @@ def empty_leader(cluster, history, leader, followers):
     shutil.rmtree(leader.data / "log")
 
 
+def fill_disk(node, history):
+    with open(node.data / "ballast", "wb") as ballast:
+        for size in (64 << 20, 1 << 20, 4096):
+            with contextlib.suppress(OSError):
+                while True:
+                    os.posix_fallocate(ballast.fileno(), os.fstat(ballast.fileno()).st_size, size)
+    # This is more than a segment of the topic holds.
+    history.wait_for_writes(100)
+    os.unlink(ballast.name)
+
+
+def fill_leader(cluster, history, leader, followers):
+    fill_disk(leader, history)
+
+
+def fill_follower(cluster, history, leader, followers):
+    fill_disk(followers[0], history)
+
+
+def pause_etcd(cluster, history, leader, followers):
+    members = run(["pgrep", "--exact", "etcd", "--pgroup", ",".join(str(node.process.pid) for node in followers)]).stdout.split()
+    run(["kill", "-STOP", *members])
+    wait("the loss of the quorum", lambda: cluster.status(leader).get("etcd_failure"))
+    # Without etcd a follower that is late cannot be removed, and the leader steps down.
+    target = len(history.writes) + 20
+    wait("further writes", lambda: len(history.writes) >= target or cluster.status(leader).get("role") != "leader")
+    run(["kill", "-CONT", *members])
+
+
+def replace_follower(cluster, history, leader, followers):
+    node = followers[0]
+    node.kill()
+    for entry in node.data.iterdir():
+        shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+
+    def is_removed():
+        cluster.leader().run("cluster", "node", "remove", node.name, code=None)
+        return node.name not in [other["name"] for other in cluster.status(cluster.leader()).get("nodes", [{"name": node.name}])]
+
+    def has_joined():
+        token = cluster.leader().run("cluster", "token", code=None).stdout.strip()
+        return token and cluster.join(node, token=token, code=None).returncode == 0
+
+    wait("the removal", is_removed)
+    wait("the join", has_joined)
+
+
+def restart_leader(cluster, history, leader, followers):
+    leader.stop()
+    leader.launch()
+
+
 def transfer(cluster, history, leader, followers):
     # On a busy machine the follower may have left the in-sync set by now, and is refused.
     leader.run("cluster", "transfer", followers[0].name, code=None)
@@ -100,20 +156,25 @@ def transfer(cluster, history, leader, followers):
 
 FAULTS = [pause_leader, cut_off_leader, empty_leader, kill_all]
 FAULTS += [kill_leader, kill_follower, cut_off_follower, lose_packets_to_leader, transfer]
+FAULTS += [fill_leader, fill_follower, pause_etcd, replace_follower, restart_leader]
 
 
-@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.long)])
-def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, count, seed, duration):
+@pytest.mark.parametrize(
+    ("count", "copier"), [pytest.param(3, None, id="3"), pytest.param(5, java_copier("classic"), id="5", marks=pytest.mark.long)]
+)
+def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, count, copier, seed, duration):
     choices = random.Random(seed)
     with Hosts(folder, count) as cluster:
+        applications = Applications(folder, cluster)
         cluster.start()
-        pipeline = Pipeline(folder, [f"{node.host}:{KAFKA_PORT}" for node in cluster.nodes])
-        with History([f"{node.host}:{GRPC_PORT}" for node in cluster.nodes]) as history:
-            end = time.monotonic() + duration(0, 600)
+        pipeline = Pipeline(folder, [f"{node.host}:{KAFKA_PORT}" for node in cluster.nodes], copier)
+        with History([f"{node.host}:{GRPC_PORT}" for node in cluster.nodes]) as history, applications:
+            end = time.monotonic() + duration(0, 1800)
             # The shortest run has the first faults of the list.
             for number in itertools.takewhile(lambda number: number < 4 or time.monotonic() < end, itertools.count()):
                 history.wait_for_writes()
                 pipeline.wait_for_records()
+                applications.wait_for_changes()
                 leader = cluster.leader()
                 fault = FAULTS[number] if number < len(FAULTS) else choices.choice(FAULTS)
                 print(f"{time.strftime('%T')} {fault.__name__}, led by {leader.name}, after {len(history.writes)} writes")
@@ -126,6 +187,7 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
                 cluster.settle()
             history.wait_for_writes()
         pipeline.check()
+        applications.check()
 
         def equal_records():
             found = [node.run("log", "cat", TOPIC, "--json", code=None).stdout for node in cluster.nodes]

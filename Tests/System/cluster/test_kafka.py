@@ -6,9 +6,9 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from ..harness import PATIENCE, ROOT, Cluster, free_port, wait
+from ..harness import PATIENCE, Cluster, free_port, wait
 from ..kafka.history_clients import SOURCE, TARGET
-from .pipeline import TOPICS, Pipeline
+from .pipeline import TOPICS, Pipeline, java_copier
 
 ORDERS = "shop.orders"
 
@@ -111,10 +111,9 @@ def test_clients_keep_their_records_rights_and_guarantees_when_the_leader_is_kil
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_java_copies_each_record_once_while_leaders_are_killed_and_stopped(folder, protocol):
-    copier = ["java", "-cp", f"{ROOT}/.jars/*", ROOT / "Tests/System/clients/KafkaCopier.java", SOURCE, TARGET, protocol]
     with Cluster(folder, 3, settings) as cluster:
         cluster.start()
-        pipeline = Pipeline(folder, [node.kafka for node in cluster.nodes], copier)
+        pipeline = Pipeline(folder, [node.kafka for node in cluster.nodes], java_copier(protocol))
         pipeline.wait_for_records()
         for end in ["kill", "stop", "kill"]:
             leader = cluster.leader()

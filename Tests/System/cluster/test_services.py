@@ -16,7 +16,6 @@ from ..bangumi.test_workers import post
 from ..faults.test_flipped_bits import RECORD, flip_batch, segment
 from ..harness import PATIENCE, Process, wait
 from ..harness.cluster import Cluster
-from ..harness.mysql import MARIADB, MySQL
 from ..harness.postgres import Postgres
 from ..kafka.broker import Broker
 
@@ -43,64 +42,42 @@ def values(node, topic):
     return [json.loads(line) for line in node.run("log", "cat", topic, "--json", code=None).stdout.splitlines()]
 
 
-def test_capture_worker_and_bridge_go_on_after_the_leader_is_killed(folder):
-    mysql = MySQL(folder / "mysql", MARIADB).start()
-    mysql.sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id int PRIMARY KEY, changes int)")
+def test_worker_and_bridge_go_on_after_the_leader_is_killed(folder):
     source = Broker(folder / "source").start()
     source.create("timeline", {})
-    settings = {
-        "canal.mysql.address": f"127.0.0.1:{mysql.port}",
-        "canal.mysql.user": "root",
-        "canal.tables": ["shop.*"],
-        "canal.separate": True,
-        # The worker gets its messages from the bridge.
-        "bridges": {"posts": {"direction": "in", "brokers": [source.address], "topics": ["timeline"]}},
-        "bangumi.timeline": True,
-    }
+    # The worker gets its messages from the bridge.
+    settings = {"bridges": {"posts": {"direction": "in", "brokers": [source.address], "topics": ["timeline"]}}}
     stopped, sent = threading.Event(), []
 
-    def change():
+    def send_posts():
         # The pause leaves the processor to the nodes.
         while not stopped.wait(0.05):
-            number = len(sent)
-            mysql.sql(
-                f"INSERT INTO shop.orders VALUES ({number}, 0)",
-                f"UPDATE shop.orders SET changes = changes + 1 WHERE id = {number // 2}",
-            )
-            assert source.produce("timeline", "key", post(f"post {number}")) is None
-            sent.append(number)
+            assert source.produce("timeline", "key", post(f"post {len(sent)}")) is None
+            sent.append((f"post {len(sent)}",))
 
-    def wait_for_changes(node, count):
+    def posts(node, count):
         def has_them():
-            orders = rows(node, "canal_separate", "SELECT sum(changes) FROM orders")[0][0] or 0
-            return orders >= count and len(rows(node, "timeline", "SELECT 1 FROM chii_timeline")) >= count
+            found = rows(node, "timeline", "SELECT tml_memo FROM chii_timeline")
+            return len(found) >= count and found
 
-        node.wait_until(f"{count} changes on {node.name}", has_them, ignoring=sqlite3.Error)
+        return node.wait_until(f"{count} posts on {node.name}", has_them, ignoring=sqlite3.Error)
 
-    with Cluster(folder, 3, settings) as cluster, ThreadPoolExecutor(1) as pool:
+    with Cluster(folder, 3, settings | {"bangumi.timeline": True}) as cluster, ThreadPoolExecutor(1) as pool:
         cluster.start()
-        changing = pool.submit(change)
+        sending = pool.submit(send_posts)
         try:
-            for node in cluster.nodes:
-                wait_for_changes(node, 10)
             former = cluster.leader()
+            posts(former, 10)
             former.kill()
-            wait_for_changes(cluster.leader(), len(sent) + 10)
+            posts(cluster.leader(), len(sent) + 10)
             former.launch()
         finally:
             stopped.set()
-        changing.result()
-        query = "SELECT id, changes FROM orders ORDER BY id"
+        sending.result()
         for node in cluster.nodes:
-            wait_for_changes(node, len(sent))
-            assert rows(node, "canal_separate", query) == [(int(a), int(b)) for a, b in mysql.sql(query, database="shop")]
-            assert sorted(rows(node, "timeline", "SELECT tml_memo FROM chii_timeline")) == sorted((f"post {n}",) for n in sent)
-            verified = succeed(node, "replay", "--verify").stdout
-            assert "canal_separate." in verified and "timeline." in verified
-        leader = cluster.leader()
-        events = succeed(leader, "log", "cat", "canal_separate", "--json").stdout
-        assert events.count("RowChanged") == 2 * len(sent)
-        assert len(values(leader, "timeline")) == len(sent)
+            assert sorted(posts(node, len(sent))) == sorted(sent)
+            assert "timeline." in succeed(node, "replay", "--verify").stdout
+        assert len(values(cluster.leader(), "timeline")) == len(sent)
 
 
 def policies(node):

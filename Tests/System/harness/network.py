@@ -1,7 +1,12 @@
 """Hosts in network namespaces of their own, between which a test can drop packets. Tests declare `needs("root")`."""
 
+import contextlib
+import ctypes
 import ipaddress
 import os
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from .ports import free_port
 from .process import Process, run
@@ -9,6 +14,20 @@ from .process import Process, run
 # The range for benchmarks (RFC 2544), which no real network uses.
 ADDRESSES = ipaddress.ip_network("198.18.0.0/15")
 NOBODY = "02:00:00:00:00:00"
+CLONE_NEWNET = 0x40000000
+
+
+def in_background(function, *arguments):
+    threading.Thread(target=function, args=arguments, daemon=True).start()
+
+
+def copy_bytes(source, target):
+    # Either side may be killed at any moment.
+    with source, contextlib.suppress(OSError):
+        while data := source.recv(1 << 16):
+            target.sendall(data)
+    with contextlib.suppress(OSError):
+        target.shutdown(socket.SHUT_RDWR)
 
 
 class Host:
@@ -17,13 +36,34 @@ class Host:
     def __init__(self, folder, address=None):
         self.address = address
         self.process = Process(["unshare", "--net", "sleep", "infinity"], folder / "namespaces.log")
-        namespace = f"/proc/{self.process.pid}/ns/net"
+        self.namespace = namespace = f"/proc/{self.process.pid}/ns/net"
         self.process.wait_until("its namespace", lambda: os.readlink(namespace) != os.readlink("/proc/self/ns/net"))
         # The words before a command that is to run on this host.
         self.prefix = ["nsenter", f"--net={namespace}"]
 
     def ip(self, *commands):
         run([*self.prefix, "ip", "-batch", "-"], input="\n".join(commands))
+
+    def forward(self, *ports):
+        """Makes servers on the test's loopback address appear on the host's."""
+
+        def listen(port):
+            with open(self.namespace) as namespace:
+                assert ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) == 0
+            return socket.create_server(("127.0.0.1", port))
+
+        def accept(listener, port):
+            while True:
+                client, _ = listener.accept()
+                with contextlib.suppress(OSError):
+                    server = socket.create_connection(("127.0.0.1", port))
+                    in_background(copy_bytes, client, server)
+                    in_background(copy_bytes, server, client)
+
+        # Only this thread enters the namespace, and its sockets stay there.
+        with ThreadPoolExecutor(1) as thread:
+            for listener, port in zip(list(thread.map(listen, ports)), ports):
+                in_background(accept, listener, port)
 
 
 class Network:

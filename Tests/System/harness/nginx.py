@@ -22,16 +22,19 @@ def start_nginx(folder, port, configuration):
     return process
 
 
-def start_load_balancer(folder, ports):
+def start_load_balancer(folder, addresses):
     """Starts nginx in front of HTTP servers, and returns its port. A request that one server fails goes to the next."""
     folder, port = Path(folder), free_port()
     folder.mkdir(parents=True)
     # With `max_fails=0` it does not avoid a server that is back, which matters when the other one is killed next.
-    servers = " ".join(f"server 127.0.0.1:{upstream} max_fails=0;" for upstream in ports)
+    servers = " ".join(f"server {address} max_fails=0;" for address in addresses)
     configuration = f"""
         upstream servers {{ {servers} }}
         server {{
             listen 127.0.0.1:{port};
+            proxy_http_version 1.1;
+            proxy_set_header Upgrade $http_upgrade;
+            proxy_set_header Connection $http_connection;
             location / {{ proxy_pass http://servers; proxy_next_upstream error timeout non_idempotent; }}
         }}
     """

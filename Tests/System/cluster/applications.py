@@ -1,0 +1,147 @@
+"""A sync client and a user of Bangumi behind nginx, and a captured database, each with the check of what it was told."""
+
+import asyncio
+import contextlib
+import os
+import sqlite3
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from websockets.exceptions import WebSocketException
+
+from ..bangumi.servers import MANY_REQUESTS
+from ..bangumi.writers import ADD_USERS, USERS, Writer
+from ..clients import sync_client_peer as sync
+from ..harness import ROOT, wait
+from ..harness.mysql import MARIADB, MySQL
+from ..harness.nginx import start_load_balancer
+from ..sync.accounts import IdentityProvider
+
+BANGUMI_PORT, SYNC_PORT = 3000, 5379
+# It leaves the processor to the nodes.
+PAUSE_SECONDS = 0.1
+ORDERS = "SELECT id, changes FROM orders ORDER BY id"
+
+
+class Pusher:
+    """Repeats each push under its id until it is confirmed, and pulls it through a new connection, which gets to another node."""
+
+    def __init__(self, port, issuer):
+        self.port, self.user, self.records = port, sync.User(issuer, "pusher"), []
+
+    @property
+    def changes(self):
+        return len(self.records)
+
+    def call(self, method, is_done, **params):
+        async def attempt():
+            connection = await sync.Connection.open(self.port, self.user.token())
+            try:
+                result = await connection.call(method, **params)
+            finally:
+                connection.socket.transport.abort()
+            return is_done(result) and (result, connection.chunks)
+
+        return wait(f"a {method}", lambda: asyncio.run(attempt()), ignoring=(OSError, WebSocketException))
+
+    def pull(self, since):
+        _, chunks = self.call(
+            "pull", lambda result: not isinstance(result, tuple), spaces=[{"id": self.user.space, "since": since}]
+        )
+        return [(data["cursor"], data["id"]) for name, data in chunks if name == "pull.record"]
+
+    def run(self, is_over):
+        def is_decided(result):
+            return not isinstance(result, tuple) and result.get("error") != "internal"
+
+        while not is_over.wait(PAUSE_SECONDS):
+            record, cursor = sync.change(0, os.urandom(100)), len(self.records) + 1
+            result, _ = self.call("push", is_decided, space=self.user.space, changes=[record], op_id=os.urandom(16))
+            assert result == {"ok": True, "cursor": cursor}, "a push was lost or doubled"
+            assert self.pull(cursor - 1) == [(cursor, record["id"])], "a pull is stale"
+            self.records.append((cursor, record["id"]))
+
+
+class Shop:
+    """Changes a table that the cluster captures."""
+
+    def __init__(self, folder):
+        self.mysql, self.changes = MySQL(folder, MARIADB).start(), 0
+        self.mysql.sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id int PRIMARY KEY, changes int)")
+        self.settings = {"canal.mysql.address": f"127.0.0.1:{self.mysql.port}", "canal.mysql.user": "root"}
+        self.settings |= {"canal.tables": ["shop.*"], "canal.separate": True}
+
+    def run(self, is_over):
+        while not is_over.wait(PAUSE_SECONDS):
+            self.mysql.sql(
+                f"INSERT INTO shop.orders VALUES ({self.changes}, 0)",
+                f"UPDATE shop.orders SET changes = changes + 1 WHERE id = {self.changes // 2}",
+            )
+            self.changes += 1
+
+    def check(self, node):
+        """Call it when the changes have ended."""
+        expected = [(int(key), int(changes)) for key, changes in self.mysql.sql(ORDERS, database="shop")]
+
+        def has_them():
+            with contextlib.closing(node.tables("canal_separate")) as tables:
+                return tables.execute(ORDERS).fetchall() == expected
+
+        node.wait_until(f"the orders on {node.name}", has_them, ignoring=sqlite3.Error)
+        assert node.run("log", "cat", "canal_separate", "--json").stdout.count("RowChanged") == 2 * self.changes
+
+
+class Applications:
+    """Configures the nodes of `Hosts` before their start. As a context, it keeps its clients at work."""
+
+    def __init__(self, folder, cluster):
+        self.cluster, self.provider, self.shop = cluster, IdentityProvider(), Shop(folder / "mysql")
+        self.provider.open()
+        for node in cluster.nodes:
+            node.machine.forward(self.provider.port, self.shop.mysql.port)
+            node.settings |= self.shop.settings | {"sync.files.store": "none", "sync.issuers": [self.provider.url]}
+            node.settings |= {"sync.http.listen": f"{node.host}:{SYNC_PORT}", "bangumi.requests.maximum": MANY_REQUESTS}
+            node.settings |= {"bangumi.http.listen": f"{node.host}:{BANGUMI_PORT}"}
+        first, users = cluster.nodes[0], folder / "users.sql"
+        users.write_text("".join(f"{statement};\n" for statement in ADD_USERS))
+        first.run("bangumi", "import", ROOT / "docs/examples/catalogue.sql", users, *first.arguments())
+
+        def balance(port):
+            return start_load_balancer(folder / f"nginx-{port}", [f"{node.host}:{port}" for node in cluster.nodes])
+
+        self.collector = Writer(USERS[0], balance(BANGUMI_PORT), [1, 2, 3, 4], retries=True, pause=PAUSE_SECONDS)
+        self.pusher = Pusher(balance(SYNC_PORT), self.provider.url)
+        self.clients, self.is_over = [self.collector, self.pusher, self.shop], threading.Event()
+
+    def __enter__(self):
+        self.pool = ThreadPoolExecutor(len(self.clients))
+        self.futures = [self.pool.submit(client.run, self.is_over) for client in self.clients]
+        return self
+
+    def __exit__(self, *error):
+        self.is_over.set()
+        self.pool.shutdown()
+
+    def wait_for_changes(self, count=3):
+        """Raises the error of a client that has failed."""
+        goals = [client.changes + count for client in self.clients]
+
+        def is_reached():
+            for future in self.futures:
+                if future.done():
+                    future.result()
+            return all(client.changes >= goal for client, goal in zip(self.clients, goals))
+
+        wait("further changes", is_reached)
+
+    def check(self):
+        for future in self.futures:
+            future.result()
+        assert self.pusher.pull(0) == self.pusher.records
+        found = self.collector.request(200, "GET", f"/v0/users/u{USERS[0]}/collections")["data"]
+        assert {item["subject_id"]: item["rate"] for item in found} == {
+            subject: change["rate"] for subject, change in self.collector.collections.items()
+        }
+        for node in self.cluster.nodes:
+            self.shop.check(node)
+        self.provider.close()
