@@ -20,6 +20,7 @@ class LogClient(Service):
         backoff = [(f"grpc.{kind}_reconnect_backoff_ms", 100) for kind in ("initial", "max")]
         options = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0), *backoff]
         super().__init__(grpc.insecure_channel(address, options), "varve.log.v1.Log")
+        self.address = address
 
     def append(self, value, seconds=CALL_SECONDS):
         return self.responses("Append", {"topic": TOPIC, "records": [{"value": value.encode()}]}, seconds, None)[0].first
@@ -56,7 +57,9 @@ class History:
         while not self.is_over.wait(0.02):
             try:
                 step(client)
-            except grpc.RpcError:
+            except grpc.RpcError as error:
+                # The report of a failed test shows this.
+                print(time.strftime("%T"), step.__name__, client.address, error.code().name, error.details()[:120])
                 self.is_over.wait(0.1)
         client.close()
 

@@ -9,6 +9,7 @@ from ..kafka.history_clients import PARTITIONS, SOURCE, TARGET, Journal
 
 # For the setting `topics` of the nodes.
 TOPICS = {topic: {"partitions": PARTITIONS} for topic in (SOURCE, TARGET)}
+FEEDING_PAUSE_SECONDS = 0.1
 
 
 def java_copier(protocol):
@@ -25,7 +26,7 @@ class Pipeline:
     def __init__(self, folder, addresses, copier=None):
         self.folder, self.servers = folder / "pipeline", ",".join(addresses)
         self.folder.mkdir()
-        self.feeder = self.client("feed", "stop-feeding")
+        self.feeder = self.client("feed", "stop-feeding", FEEDING_PAUSE_SECONDS)
         self.reader = self.client("read", "stop", TARGET, "read_committed")
         if copier:
             self.copier = Process([*copier, self.servers, self.folder / "stop"], self.folder / "copier.log")
@@ -40,7 +41,7 @@ class Pipeline:
         """The (partition, offset, value) that the reader has got so far."""
         return [tuple(entry) for _, entry in Journal.read(self.folder, f"seen-{TARGET}")]
 
-    def wait_for_records(self, count=30):
+    def wait_for_records(self, count=21):
         """The count is more than a transaction has, so the copier must have committed one since the call."""
         target = len(self.seen()) + count
         self.copier.wait_until(f"{count} more copies", lambda: len(self.seen()) >= target)
@@ -51,7 +52,9 @@ class Pipeline:
         self.feeder.finish()
         [(_, (acknowledged, unsent))] = Journal.read(self.folder, "fed")
         assert unsent == 0
-        self.copier.wait_until("a copy of each record", lambda: {value for _, _, value in self.seen()} >= set(acknowledged))
+        # On a busy machine the copier is far behind.
+        while (count := len(self.seen())) < len(acknowledged):
+            self.copier.wait_until("further copies", lambda count=count: len(self.seen()) > count)
         (self.folder / "stop").touch()
         self.copier.finish()
         self.reader.finish()

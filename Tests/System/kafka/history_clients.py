@@ -176,7 +176,7 @@ def transform(servers, folder, stop, number):
             consumer.close()
 
 
-def feed(servers, folder, stop):
+def feed(servers, folder, stop, pause=0.02):
     """Writes the input of `transform`."""
     producer = Producer({"bootstrap.servers": servers, "enable.idempotence": True, "log_level": 0})
     acknowledged = []
@@ -191,7 +191,7 @@ def feed(servers, folder, stop):
         )
         producer.poll(0)
         # Slower than workers that are killed all the time.
-        time.sleep(0.02)  # lint:allow-sleep
+        time.sleep(float(pause))  # lint:allow-sleep
     left = producer.flush(PATIENCE)
     Journal(folder, "fed").write(acknowledged, left)
 
