@@ -37,7 +37,7 @@ def cluster(module_folder):
         return {
             "grpc.listen": node.grpc,
             "access.anonymous": "manage",
-            f"topics.{TOPIC}.partitions": 1,
+            "topics": {TOPIC: {}},
             "bangumi.http.listen": f"127.0.0.1:{node.bangumi.port}",
             "bangumi.requests.maximum": MANY_REQUESTS,
             "sync.http.listen": f"127.0.0.1:{node.sync}",
