@@ -406,7 +406,12 @@ let suites: [Target] = [
       "FilesProtocol", "FilesTestKit", "GRPC", "Log", "Namespace", "Observability", "Runtime", "TestKit",
       "TLS",
     ]),
-  tests("FilesHTTPTests", in: "Gateways", ["Core", "FilesHTTP", "HTTP", "Runtime", "XML"]),
+  tests(
+    "FilesHTTPTests", in: "Gateways",
+    [
+      "Chunks", "Core", "Disk", "DomainTestKit", "FileInterface", "FileService", "FilesHTTP", "FilesProtocol",
+      "HTTP", "HTTPServer", "Namespace", "Observability", "Projections", "Runtime", "TestKit", "XML",
+    ]),
   tests("DiskTests", in: "Platform", ["Core", "Disk", "Runtime", "SimulatedDisk", "TestKit"]),
   tests(
     "GRPCTests", in: "Platform",

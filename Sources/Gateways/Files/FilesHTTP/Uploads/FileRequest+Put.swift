@@ -139,6 +139,7 @@ extension FileRequest {
         AccessControlList.Kind.access.attribute, to: access.acl?.encoded ?? ByteBuffer(), .createOrReplace,
         of: inode, as: .root)
     }
+    try server.checkNotRevoked(user)
     try await files.rename(
       staged.contentName, in: staged.directory, to: entry.path.name, in: entry.directory.inode,
       entry.existing == nil ? .keep : .replace, as: .root)

@@ -18,7 +18,9 @@ private struct Failures {
   mutating func add(_ error: any Error, at path: ResourcePath, isDirectory: Bool) throws {
     let status = HTTPError(mapping: error).status
     // These failures concern all members, and end the request.
-    if status.category == 5 || error as? FileOperationError == Replacement.renamed { throw error }
+    if status.category == 5 || status == 401 || error as? FileOperationError == Replacement.renamed {
+      throw error
+    }
     count += 1
     if count > Self.reportedMaximum { return }
     responses.append(.response(path.href(isDirectory: isDirectory), [.status(status)]))
@@ -104,6 +106,7 @@ extension FileRequest {
     if path.names.count > ResourcePath.depthMaximum { throw FileOperationError(.nameTooLong) }
     try Permissions.check([.read, .execute], of: directory, for: caller)
     try await files.forEachEntry(of: directory.inode, as: caller) { member in
+      try server.checkNotRevoked(user)
       do { try await body(member, &failures) } catch {
         try failures.add(error, at: path.appending(member.name), isDirectory: member.attributes.isDirectory)
       }
@@ -203,12 +206,17 @@ extension FileRequest {
         try await files.syncDirectory(target.directory.inode)
       } else {
         let file = try await files.open(source.inode, .read, as: caller)
-        let access = newAccess(of: NewNode(.file, mode: source.permissionsWithoutACL), in: target.directory)
+        let node = NewNode(.file, mode: source.permissionsWithoutACL)
         try await files.closing(file) {
-          try await stage(for: target, access) {
+          try await stage(for: target, newAccess(of: node, in: target.directory)) {
             try await copyContent(of: file, to: $0)
           } then: { staged, inode in
-            _ = try await publish(staged, inode, as: target, access, attributesOf: source.inode)
+            // Anything may have changed during the copy. A directory that it has removed took its lock tokens along.
+            if target.existing?.isDirectory != true { try await checkConditions(source) }
+            let current = try await replaceableEntry(at: destination)
+            _ = try await publish(
+              staged, inode, as: current, newAccess(of: node, in: current.directory),
+              attributesOf: source.inode)
           }
         }
       }
@@ -238,6 +246,7 @@ extension FileRequest {
       try await copyAttributes(of: source.inode, to: inode)
       if isShallow { return }
       try await forEachMember(of: source, at: path, &failures) { member, failures in
+        try checkLocks(path.appending(member.name), changesName: true)
         try await copy(member.attributes, to: path.appending(member.name), in: inode, &failures)
       }
     case .symbolicLink:
@@ -250,6 +259,7 @@ extension FileRequest {
   private func copyContent(of source: OpenedFile, to copy: OpenedFile) async throws {
     try await files.read(0..<Int64(source.attributes.size), of: source, into: contentMemory()) {
       bytes, offset in
+      try server.checkNotRevoked(user)
       try await files.write(bytes, to: copy.handle, at: offset)
     }
   }
