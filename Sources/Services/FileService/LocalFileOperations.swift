@@ -167,6 +167,7 @@ public final class LocalFileOperations: FileOperations {
     async throws(FileOperationError) -> FileAttributes
   {
     _ = try await existing(inode)
+    if let file = service.openFile(inode) { try await service.commit(file) }
     let attributes = try await service.change(.link(inode, name: name, in: directory, caller), by: id)
     publish(.name(name, in: directory), .inode(directory), .inode(inode))
     return service.current(attributes)
@@ -190,10 +191,23 @@ public final class LocalFileOperations: FileOperations {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
+    try await commitContent(of: name, in: directory)
+    if mode == .exchange { try await commitContent(of: newName, in: newDirectory) }
     let rename = Rename(name, in: directory, to: newName, in: newDirectory, mode.rule)
     publish(try await service.submit(.rename(rename, caller), by: id))
     publish(
       .name(name, in: directory), .name(newName, in: newDirectory), .inode(directory), .inode(newDirectory))
+  }
+
+  /// The log must have the content of a file before its new name, or a crash would leave an empty file in the place of a saved one.
+  /// This holds for free names too, since their files may just have been removed or moved away.
+  private func commitContent(of name: ByteBuffer, in directory: InodeNumber) async throws(FileOperationError)
+  {
+    if service.state.withLock({ $0.files.isEmpty }) { return }
+    let found = try await service.read { queries throws(DatabaseError) in
+      try await queries.lookUp(name, in: directory)
+    }
+    if let found, let file = service.openFile(found.attributes.inode) { try await service.commit(file) }
   }
 
   public func entries(

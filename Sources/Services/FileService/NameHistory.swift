@@ -69,7 +69,11 @@ struct NameHistory {
   }
 
   /// Takes back the names that files whose writes are undone have taken from others.
-  func reversal(for undone: Set<InodeNumber>, isKept: (Int64) -> Bool) -> Reversal {
+  ///
+  /// - Parameter isWrittenBefore: tells whether a file has unsynced writes before an offset.
+  func reversal(
+    for undone: Set<InodeNumber>, isKept: (Int64) -> Bool, isWrittenBefore: (InodeNumber, Int64) -> Bool
+  ) -> Reversal {
     // For each name the change from its present file to that of the last sync.
     var reversals: [Name: Change] = [:]
     var neighbours: [Name: [Name]] = [:]
@@ -93,6 +97,14 @@ struct NameHistory {
       while next < connected.count {
         connected += neighbours[connected[next], default: []].filter { visited.insert($0).inserted }
         next += 1
+      }
+      // A name in a removed directory cannot come back. The others do without it, unless that takes the name of a finished file.
+      let displaced = Set(connected.compactMap { reversals[$0]?.from })
+      connected.removeAll { name in
+        guard removedDirectories.contains(name.directory), let change = reversals[name], change.from == nil,
+          let file = change.to, let left = firstChanges[name]
+        else { return false }
+        return !displaced.contains(file) || (undone.contains(file) && isWrittenBefore(file, left))
       }
       let changes = connected.compactMap { reversals[$0] }.filter { $0.from != $0.to }
       guard changes.allSatisfy(isPossible) else { continue }

@@ -106,7 +106,10 @@ struct RollbackPlan: Equatable {
         if decision.isUndone { undone.insert(inode) }
         if decision.isUndecided { undecided.insert(inode) }
       }
-      let reversal = events.names.reversal(for: undone) { $0 < sync || events.isKept($0) }
+      let isKept: (Int64) -> Bool = { $0 < sync || events.isKept($0) }
+      let reversal = events.names.reversal(for: undone, isKept: isKept) { inode, offset in
+        events.files[inode]?.isWritten(before: offset, isKept: isKept) ?? false
+      }
       names = reversal.changes
       pending = events.files.filter { inode, history in
         guard !affected.contains(inode), let lost = reversal.returning[inode] else { return false }
@@ -166,6 +169,10 @@ struct ContentHistory {
   }
 
   func isWritten(after offset: Int64) -> Bool { writes.last.map { $0.offset > offset } ?? false }
+
+  func isWritten(before offset: Int64, isKept: (Int64) -> Bool) -> Bool {
+    writes.contains { $0.offset < offset && !isKept($0.offset) }
+  }
 
   /// Returns the offset of the last write with a torn stripe; nil if there is nothing to undo. If the power has failed again during
   /// a rollback, it is the last write before that.

@@ -5,7 +5,7 @@ import Testing
 
 @testable import FileService
 
-/// Events in one directory, as the decider makes them. Stripes have ten bytes; versions are numbered across all files.
+/// Events in the root and its directory `T`, as the decider makes them. Stripes have ten bytes; versions are numbered across all files.
 private struct Script {
   enum Step {
     /// Writes stripes of a file, which is created if it is missing.
@@ -16,6 +16,8 @@ private struct Script {
     case exchange(String, String)
     case link(String, String)
     case unlink(String)
+    /// Removes `T`.
+    case removeDirectory
     /// Removes the deleted files for good.
     case purge
     /// A sync that moves the offset.
@@ -97,7 +99,7 @@ private struct Script {
       var event = Varve_Files_V1_Renamed()
       (event.inode, event.replaced) = (names[name] ?? 0, names[new] ?? 0)
       (event.directory, event.name, event.newDirectory, event.newName) = (
-        1, ByteBuffer(name), 1, ByteBuffer(new)
+        directory(of: name), ByteBuffer(name), directory(of: new), ByteBuffer(new)
       )
       log.append(.renamed(event))
       (names[name], names[new]) = (nil, event.inode)
@@ -116,6 +118,11 @@ private struct Script {
       var event = Varve_Files_V1_Unlinked()
       (event.inode, event.directory, event.name) = (names.removeValue(forKey: name) ?? 0, 1, ByteBuffer(name))
       log.append(.unlinked(event))
+    case .removeDirectory:
+      var event = Varve_Files_V1_Unlinked()
+      (event.inode, event.directory, event.name) = (directory(of: "T/"), 1, ByteBuffer("T"))
+      event.isDirectory = true
+      log.append(.unlinked(event))
     case .purge:
       var event = Varve_Files_V1_InodesRemoved()
       event.inodes = files.keys.filter { !names.values.contains($0) }
@@ -129,9 +136,13 @@ private struct Script {
     }
   }
 
+  private func directory(of name: String) -> UInt64 { name.hasPrefix("T/") ? 1000 : 1 }
+
   private mutating func create(_ name: String) -> UInt64 {
     var event = Varve_Files_V1_InodeCreated()
-    (event.inode, event.directory, event.name, event.kind) = (nextInode, 1, ByteBuffer(name), .file)
+    (event.inode, event.directory, event.name, event.kind) = (
+      nextInode, directory(of: name), ByteBuffer(name), .file
+    )
     log.append(.created(event))
     (names[name], nextInode) = (nextInode, nextInode + 1)
     return event.inode
@@ -276,6 +287,19 @@ private struct RandomHistory {
     Case(
       "a rename of a partly synced file", [.write("t", [0]), .sync, .write("t", [1]), .rename("t", "f")],
       torn: [4], ["f": [1, 2], "t": [3]]),
+    Case(
+      "a partly synced file from a removed directory",
+      [.write("T/t", [0]), .sync, .write("T/t", [1]), .rename("T/t", "f"), .removeDirectory], torn: [4]),
+    Case(
+      "a finished file from a removed directory",
+      [.write("T/t", [0]), .sync, .rename("T/t", "f"), .removeDirectory, .write("f", [1])], torn: [4],
+      ["f": [3]]),
+    Case(
+      "a file from a removed directory is replaced",
+      [
+        .write("T/t", [0]), .sync, .rename("T/t", "f"), .removeDirectory, .write("t", [0]), .rename("t", "f"),
+      ],
+      torn: [4]),
     Case(
       "two renames", [.write("t", [0]), .rename("t", "f"), .write("t", [0]), .rename("t", "f")], torn: [3, 4]),
     Case(
