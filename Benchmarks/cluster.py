@@ -41,9 +41,11 @@ def seconds_without_writes(cluster, fault):
     def write():
         with contextlib.closing(LogClient(follower.grpc)) as client:
             while not is_over.wait(0.005):
-                with contextlib.suppress(grpc.RpcError):
+                try:
                     client.append("value")
                     times.append(time.monotonic())
+                except grpc.RpcError:
+                    client.reconnect()
 
     def wait_for_writes():
         target = len(times) + 5

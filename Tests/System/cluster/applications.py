@@ -88,7 +88,8 @@ class Shop:
                 return tables.execute(ORDERS).fetchall() == expected
 
         node.wait_until(f"the orders on {node.name}", has_them, ignoring=sqlite3.Error)
-        assert node.run("log", "cat", "canal_separate", "--json").stdout.count("RowChanged") == 2 * self.changes
+        events = node.run("log", "cat", "canal_separate", "--json").stdout.splitlines()
+        assert sum("RowChanged" in event for event in events) == 2 * self.changes
 
 
 class Applications:

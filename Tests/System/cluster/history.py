@@ -16,11 +16,16 @@ CALL_SECONDS = 8
 
 class LogClient(Service):
     def __init__(self, address):
-        # By default a channel waits up to two minutes before it connects again.
-        backoff = [(f"grpc.{kind}_reconnect_backoff_ms", 100) for kind in ("initial", "max")]
-        options = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0), *backoff]
-        super().__init__(grpc.insecure_channel(address, options), "varve.log.v1.Log")
         self.address = address
+        super().__init__(self.connect(), "varve.log.v1.Log")
+
+    def connect(self):
+        return grpc.insecure_channel(self.address, [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)])
+
+    def reconnect(self):
+        """A channel that has failed may take most of a minute to connect again by itself."""
+        self.close()
+        self.channel = self.connect()
 
     def append(self, value, seconds=CALL_SECONDS):
         return self.responses("Append", {"topic": TOPIC, "records": [{"value": value.encode()}]}, seconds, None)[0].first
@@ -57,10 +62,9 @@ class History:
         while not self.is_over.wait(0.02):
             try:
                 step(client)
-            except grpc.RpcError as error:
-                # The report of a failed test shows this.
-                print(time.strftime("%T"), step.__name__, client.address, error.code().name, error.details()[:120])
+            except grpc.RpcError:
                 self.is_over.wait(0.1)
+                client.reconnect()
         client.close()
 
     def write(self, client):

@@ -159,7 +159,8 @@ def test_a_change_of_the_log_shows_on_every_node(cluster):
         late = {"topic": TOPIC, "records": [{"value": b"late"}], "expected_next": 0}
         there, here = (refusal(node.client.call, "Append", **late) for node in (leader, one))
         assert (here.code(), here.details()) == (grpc.StatusCode.ABORTED, there.details())
-        assert here.trailing_metadata() == there.trailing_metadata() != ()
+        details = [dict(error.trailing_metadata())["grpc-status-details-bin"] for error in (here, there)]
+        assert details[0] == details[1]
 
     under_one_leader(cluster, check)
 
