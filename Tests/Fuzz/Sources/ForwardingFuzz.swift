@@ -13,13 +13,15 @@ let forwardedMessageFuzz = FuzzTarget(name: "forwarded-message") { bytes in
     ForwardedResponse<ForwardedCall.Outcome>.self, HubMessage.self,
   ]
   guard let first = bytes.first else { return }
-  checkRoundTrip(
-    of: types[Int(first) % types.count], ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: bytes[1...])))
+  let message = ByteBuffer(copying: UnsafeRawBufferPointer(rebasing: bytes[1...]))
+  types[Int(first) % types.count].checkRoundTrip(message)
 }
 
-private func checkRoundTrip<Value: Codable>(of type: Value.Type, _ message: ByteBuffer) {
-  guard let value = try? ForwardedMessage.decode(type, from: message) else { return }
-  let encoded = try? ForwardedMessage.encode(value)
-  let again = encoded.flatMap { try? ForwardedMessage.encode(ForwardedMessage.decode(type, from: $0)) }
-  law(encoded != nil && again == encoded, "sent again, it is another message")
+extension Decodable where Self: Encodable {
+  fileprivate static func checkRoundTrip(_ message: ByteBuffer) {
+    guard let value = try? ForwardedMessage.decode(Self.self, from: message) else { return }
+    let encoded = try? ForwardedMessage.encode(value)
+    let again = encoded.flatMap { try? ForwardedMessage.encode(ForwardedMessage.decode(Self.self, from: $0)) }
+    law(encoded != nil && again == encoded, "sent again, it is another message")
+  }
 }

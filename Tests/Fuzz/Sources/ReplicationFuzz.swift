@@ -1,5 +1,6 @@
 import Core
 import Crypto
+import Disk
 import LibP2P
 import Log
 import LogReplication
