@@ -21,7 +21,7 @@ import grpc
 
 from System.cluster.history import TOPIC, LogClient
 from System.harness import Node, Process, free_port, run, wait
-from System.harness.cluster import ETCD, Cluster
+from System.harness.cluster import ETCD, Cluster, etcd_of, signal_with_etcd
 
 HERE = pathlib.Path(__file__).parent
 RECORD_BYTES = 100
@@ -69,8 +69,8 @@ def kill(leader, follower):
 
 
 def pause(leader, follower):
-    os.killpg(leader.process.pid, signal.SIGSTOP)
-    return lambda: os.killpg(leader.process.pid, signal.SIGCONT)
+    signal_with_etcd(leader, signal.SIGSTOP)
+    return lambda: signal_with_etcd(leader, signal.SIGCONT)
 
 
 def transfer(leader, follower):
@@ -81,14 +81,10 @@ def transfer(leader, follower):
 def usage(node):
     """The CPU seconds and the resident MiB of a node with its etcd."""
     seconds = pages = 0
-    for path in pathlib.Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = path.read_text().rpartition(")")[2].split()
-        except OSError:
-            continue
-        if int(fields[2]) == node.process.pid:
-            seconds += (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-            pages += int(fields[21])
+    for process in [node.process.pid, *etcd_of(node)]:
+        fields = pathlib.Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
+        seconds += (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        pages += int(fields[21])
     return seconds, pages * os.sysconf("SC_PAGESIZE") / (1 << 20)
 
 

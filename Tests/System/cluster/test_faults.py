@@ -11,8 +11,8 @@ import time
 
 import pytest
 
-from ..harness import run, wait
-from ..harness.cluster import Cluster
+from ..harness import wait
+from ..harness.cluster import Cluster, etcd_of, signal_with_etcd
 from ..harness.disks import LoopDisk
 from ..harness.network import Network
 from .applications import Applications
@@ -65,11 +65,10 @@ def kill_all(cluster, history, leader, followers):
 
 
 def pause_leader(cluster, history, leader, followers):
-    # The group has its etcd too.
-    os.killpg(leader.process.pid, signal.SIGSTOP)
+    signal_with_etcd(leader, signal.SIGSTOP)
     cluster.leader(among=followers)
     history.wait_for_writes()
-    os.killpg(leader.process.pid, signal.SIGCONT)
+    signal_with_etcd(leader, signal.SIGCONT)
 
 
 def cut_off_leader(cluster, history, leader, followers):
@@ -117,13 +116,15 @@ def fill_follower(cluster, history, leader, followers):
 
 
 def pause_etcd(cluster, history, leader, followers):
-    members = run(["pgrep", "--exact", "etcd", "--pgroup", ",".join(str(node.process.pid) for node in followers)]).stdout.split()
-    run(["kill", "-STOP", *members])
+    members = [member for node in followers for member in etcd_of(node)]
+    for member in members:
+        os.kill(member, signal.SIGSTOP)
     wait("the loss of the quorum", lambda: cluster.status(leader).get("etcd_failure"))
     # Without etcd a follower that is late cannot be removed, and the leader steps down.
     target = len(history.writes) + 20
     wait("further writes", lambda: len(history.writes) >= target or cluster.status(leader).get("role") != "leader")
-    run(["kill", "-CONT", *members])
+    for member in members:
+        os.kill(member, signal.SIGCONT)
 
 
 def replace_follower(cluster, history, leader, followers):

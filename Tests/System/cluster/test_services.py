@@ -1,7 +1,6 @@
 """The services that only the leader runs, and the tables of all nodes, through changes of the leader."""
 
 import json
-import os
 import shutil
 import signal
 import sqlite3
@@ -15,7 +14,7 @@ from ..admin.api import PREFIX, send
 from ..bangumi.test_workers import post
 from ..faults.test_flipped_bits import RECORD, flip_batch, segment
 from ..harness import PATIENCE, Process, wait
-from ..harness.cluster import Cluster
+from ..harness.cluster import Cluster, signal_with_etcd
 from ..harness.postgres import Postgres
 from ..kafka.broker import Broker
 
@@ -117,13 +116,13 @@ def test_a_leader_that_hangs_is_locked_out_of_postgresql(folder):
                 )
                 wait("the transaction", lambda: connections("wait_event_type = 'Lock'"))
                 earlier = connections()
-                os.killpg(former.process.pid, signal.SIGSTOP)
+                signal_with_etcd(former, signal.SIGSTOP)
                 postgres.query(f"SELECT pg_cancel_backend(pid) {sleeping}")
             on_leader(cluster, "cluster", "policy", "set", "/after", among=followers)
             assert not earlier & connections()
             on_leader(cluster, "access", "revoke", "operator", among=followers)
 
-            os.killpg(former.process.pid, signal.SIGCONT)
+            signal_with_etcd(former, signal.SIGCONT)
             assert command.wait(PATIENCE) != 0
             cluster.settle()
             for node in cluster.nodes:

@@ -1,6 +1,8 @@
 """Several nodes that replicate one log."""
 
+import contextlib
 import json
+import os
 from pathlib import Path
 
 from .node import Node
@@ -10,6 +12,23 @@ from .waiting import wait
 
 ETCD = ROOT / ".peers/etcd/etcd"
 PORTS_OF_A_NODE = 4
+
+
+def etcd_of(node):
+    """The IDs of a node's child processes, which are not in its process group. It has none while its etcd restarts."""
+    found = []
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        # A process may end at any moment.
+        with contextlib.suppress(OSError):
+            if int(path.read_text().rpartition(")")[2].split()[1]) == node.process.pid:
+                found.append(int(path.parent.name))
+    return found
+
+
+def signal_with_etcd(node, number):
+    for process in [node.process.pid, *etcd_of(node)]:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process, number)
 
 
 class Cluster:
