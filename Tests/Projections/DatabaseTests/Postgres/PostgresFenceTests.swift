@@ -8,25 +8,33 @@ import Testing
   @Test func laterEpochEndsAndRefusesConnectionsOfItsCluster() async throws {
     try await withConnection("CREATE TABLE t (k BIGINT PRIMARY KEY)") { plain, schema in
       let loop = plain.loop
-      func lead(_ cluster: String, epoch: Int32) async throws -> PostgresConnection {
-        var settings = schema.settings
-        settings.fence = PostgresFence(schema: schema.name, cluster: cluster, epoch: epoch)
-        try await settings.fence?.raise(in: settings, on: loop)
-        return try await PostgresConnection.connect(settings, on: loop)
-      }
-      let (former, foreign) = (try await lead("a", epoch: 1), try await lead("b", epoch: 1))
+      let former = try await PostgresConnection.connect(schema.fenced("a", epoch: 1, on: loop), on: loop)
+      let foreign = try await PostgresConnection.connect(schema.fenced("b", epoch: 1, on: loop), on: loop)
       try former.begin(.write(.readCommitted))
       _ = try await former.query("INSERT INTO t VALUES (1)", [])
 
-      let (current, again) = (try await lead("a", epoch: 2), try await lead("a", epoch: 2))
+      let current = try await PostgresConnection.connect(schema.fenced("a", epoch: 2, on: loop), on: loop)
+      // Raising the same fence again ends nothing.
+      _ = try await schema.fenced("a", epoch: 2, on: loop)
       _ = try await current.query("INSERT INTO t VALUES (1)", [])
       #expect(await failure { try await former.commit() } != nil)
-      let refusal = await failure { try await lead("a", epoch: 1).close() }
+      let outdated = try await schema.fenced("a", epoch: 1, on: loop)
+      let refusal = await failure { try await PostgresConnection.connect(outdated, on: loop).close() }
       #expect(refusal?.description.contains("the leader of epoch 2 has taken over") == true)
-      for connection in [current, again, foreign] {
-        #expect(try await connection.query("SELECT count(*) FROM t", []) == [[.integer(1)]])
-        connection.close()
-      }
+      #expect(try await current.query("SELECT count(*) FROM t", []) == [[.integer(1)]])
+      #expect(try await foreign.query("SELECT count(*) FROM t", []) == [[.integer(1)]])
+      current.close()
+      foreign.close()
     }
+  }
+}
+
+extension TestSchema {
+  /// The settings of a leader that has raised its fence.
+  fileprivate func fenced(_ cluster: String, epoch: Int32, on loop: EventLoop) async throws -> PostgresSettings {
+    var settings = settings
+    settings.fence = PostgresFence(schema: name, cluster: cluster, epoch: epoch)
+    try await settings.fence?.raise(in: settings, on: loop)
+    return settings
   }
 }
