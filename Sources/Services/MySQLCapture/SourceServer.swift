@@ -84,6 +84,8 @@ struct SourceServer {
     do {
       // Reading a table may take longer than a server's usual patience with a slow client.
       try await connection.execute("SET time_zone = '+00:00', sql_mode = '', net_write_timeout = 86400")
+      // A global limit would cut every snapshot short, without an error.
+      try await connection.execute("SET sql_select_limit = \(UInt64.max)")
     } catch {
       throw .mysql(error)
     }

@@ -163,6 +163,17 @@ def test_tables_with_unusual_names_and_shapes_are_mirrored(shop):
     shop.verify()
 
 
+def test_a_limit_on_the_rows_of_queries_does_not_cut_a_snapshot_short(shop):
+    shop.sql("CREATE TABLE many (id int PRIMARY KEY)", "INSERT INTO many VALUES (1), (2), (3)")
+    shop.sql("SET GLOBAL sql_select_limit = 2")
+    try:
+        shop.node.start_streaming()
+    finally:
+        shop.sql("SET GLOBAL sql_select_limit = DEFAULT")
+    shop.catch_up()
+    assert shop.query("SELECT count(*) FROM many") == "3"
+
+
 def test_the_binlog_and_the_catalogue_agree_on_a_table(shop):
     """Otherwise each change would make the node read the whole table again."""
     shop.sql(

@@ -26,7 +26,9 @@ import Testing
     let outdated = try await schema.fenced("a", epoch: 1, on: loop)
     let refusal = await failure { try await PostgresConnection.connect(outdated, on: loop).close() }
     #expect(refusal?.description.contains("the leader of epoch 2 has taken over") == true)
-    let rows = [try await current.query("SELECT k FROM t", []), try await foreign.query("SELECT k FROM t", [])]
+    let rows = [
+      try await current.query("SELECT k FROM t", []), try await foreign.query("SELECT k FROM t", []),
+    ]
     #expect(rows == [[[.integer(1)]], [[.integer(1)]]])
     current.close()
     foreign.close()
@@ -35,7 +37,9 @@ import Testing
 
 extension TestSchema {
   /// The settings of a leader that has raised its fence.
-  fileprivate func fenced(_ cluster: String, epoch: Int32, on loop: EventLoop) async throws -> PostgresSettings {
+  fileprivate func fenced(_ cluster: String, epoch: Int32, on loop: EventLoop) async throws
+    -> PostgresSettings
+  {
     var settings = settings
     settings.fence = PostgresFence(schema: name, cluster: cluster, epoch: epoch)
     try await settings.fence?.raise(in: settings, on: loop)
