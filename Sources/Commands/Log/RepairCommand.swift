@@ -52,6 +52,11 @@ struct RepairCommand: DataCommand {
 
   func execute(_ console: Console) async throws {
     let topic = try selection.topic.map { try TopicName(readable: $0) }
+    if !isDryRun {
+      try CommandFailure.requireOnlyCopy(
+        ofLog: try selection.partitionDirectory.map { FilePath($0).parent }
+          ?? selection.location.directories(console).log)
+    }
     if topic == .metadata && !isDryRun { try createMissingTopicList(console) }
     let log = try topic.map { _ in try selection.location.directories(console).openForReading() }
     if let log, let topic, try !createMissing(of: topic, in: log, console) {

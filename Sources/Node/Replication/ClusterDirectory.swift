@@ -1,7 +1,7 @@
-import CommandLine
+package import CommandLine
 import Core
 import Crypto
-import Disk
+package import Disk
 import Etcd
 import LibP2P
 import Log
@@ -163,6 +163,23 @@ struct ClusterDirectory: Sendable {
       try files.renameDurably(data / name, to: aside / name)
     }
     return aside
+  }
+}
+
+extension CommandFailure {
+  /// Throws if other nodes have copies of a log. A repair would leave a gap that no leader fills, in a node that counts as in sync.
+  package static func requireOnlyCopy(ofLog path: FilePath) throws {
+    let directory = ClusterDirectory(in: path.parent)
+    guard path.name == directory.log.name, try directory.exists,
+      try directory.leadership().roster.dataNodes.count > 1
+    else {
+      return
+    }
+    throw CommandFailure(
+      .data, "other nodes of the cluster have copies of this log, so the repair has not been made",
+      hint:
+        "if the cluster has a leader, delete \(path / ReplicaRecord.fileName) and start this node, which copies the log again; "
+        + "if no intact copy is left, run `varve cluster recover` here before and after the repair")
   }
 }
 

@@ -6,6 +6,7 @@ import signal
 
 import pytest
 
+from ..faults.test_flipped_bits import RECORD, flip, segment
 from ..harness import Cluster, Process, free_port, wait
 from ..harness.cluster import ETCD
 
@@ -123,6 +124,7 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     cluster.settle()
 
     other.stop()
+    assert "delete data/log/replica" in other.run("log", "repair", "jobs", "--yes", code=65).stderr
     (other.data / "log/replica").unlink()
     shutil.rmtree(other.data / "etcd")
     append(cluster, "one")
@@ -166,6 +168,38 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     stopped.launch()
     assert cluster.settle()["epoch"] > 1000
     expect_records([survivor, stopped], ["old", "one", "two"])
+
+
+def test_cluster_of_one_goes_on_beside_a_damaged_topic_and_repairs_it(folder):
+    cluster = with_data(Cluster(folder, 1))
+    (node,) = cluster.nodes
+    node.run("log", "topic", "create", "damaged")
+    cluster.start()
+    for value in ("lost", "kept"):
+        node.run("log", "append", "damaged", value)
+    # Only the start after a crash reads the batches.
+    node.kill()
+    flip(segment(node, "damaged"), RECORD)
+    node.launch()
+    append(cluster, "one")
+    node.run("log", "append", "damaged", "refused", code=65)
+    node.stop()
+    node.run("log", "repair", "damaged", "--yes")
+    node.run("cluster", "recover", *node.arguments())
+    node.launch()
+    append(cluster, "two")
+    assert node.run("log", "cat", "damaged", "--value-only").stdout.split() == ["kept"]
+
+
+@pytest.mark.long
+def test_new_node_copies_at_a_limited_rate_and_reports_its_progress(folder):
+    cluster = with_data(Cluster(folder, 2, {"cluster.catch_up_rate": "1MiB"}))
+    first, second = cluster.nodes
+    first.run("log", "topic", "create", "large")
+    first.run("log", "append", "large", "--batch=10", input=("x" * 10_000 + "\n") * 1500)
+    cluster.start()
+    assert second.lines("copying the log")
+    expect_records([second], ["old"])
 
 
 @pytest.mark.long
