@@ -73,7 +73,12 @@ struct SourceServer {
   private static func connect(
     _ settings: MySQLSettings, on loop: EventLoop
   ) async throws(CaptureError) -> MySQLConnection {
-    do { return try await MySQLConnection(settings, on: loop) } catch {
+    do {
+      var connection = try await MySQLConnection(settings, on: loop)
+      // A global limit would cut every result short, without an error.
+      try await connection.execute("SET sql_select_limit = \(UInt64.max)")
+      return connection
+    } catch {
       throw .mysql(error)
     }
   }
@@ -84,8 +89,6 @@ struct SourceServer {
     do {
       // Reading a table may take longer than a server's usual patience with a slow client.
       try await connection.execute("SET time_zone = '+00:00', sql_mode = '', net_write_timeout = 86400")
-      // A global limit would cut every snapshot short, without an error.
-      try await connection.execute("SET sql_select_limit = \(UInt64.max)")
     } catch {
       throw .mysql(error)
     }
