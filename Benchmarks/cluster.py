@@ -51,7 +51,7 @@ def seconds_without_writes(cluster, fault):
         target = len(times) + 5
         wait("writes", lambda: len(times) >= target)
 
-    writer = threading.Thread(target=write)
+    writer = threading.Thread(target=write, daemon=True)
     writer.start()
     wait_for_writes()
     undo = fault(leader, follower)
@@ -74,7 +74,8 @@ def pause(leader, follower):
 
 
 def transfer(leader, follower):
-    leader.run("cluster", "transfer", follower.name)
+    # The pause counts even if another node wins.
+    leader.run("cluster", "transfer", follower.name, code=None)
     return lambda: None
 
 
