@@ -30,12 +30,21 @@ def announce_more(connection):
         connection.sendall(packets(2, *[b"\1\3"] * 256))
 
 
+def queries(connection):
+    """Accepts the login and the session's settings, and yields each other statement."""
+    connection.sendall(packets(2, OK))
+    while statement := connection.recv(65536):
+        if statement[5:].startswith(b"SET "):
+            connection.sendall(packets(1, OK))
+        else:
+            yield statement
+
+
 def respond(*payloads, repeating=None):
-    """A server that accepts the login, and responds to the first query with these packets."""
+    """A server that responds to the first query with these packets."""
 
     def serve(connection):
-        connection.sendall(packets(2, OK))
-        connection.recv(65536)
+        next(queries(connection), None)
         connection.sendall(packets(1, *payloads))
         while repeating is not None:
             connection.sendall(packets(len(payloads) + 1, *[repeating] * 2560))
@@ -45,8 +54,7 @@ def respond(*payloads, repeating=None):
 
 
 def too_few_columns(connection):
-    connection.sendall(packets(2, OK))
-    while connection.recv(65536):
+    for _ in queries(connection):
         connection.sendall(packets(1, b"\1", COLUMN, END, b"\0011", END))
 
 
