@@ -39,6 +39,8 @@ let testable: Set = [
 /// The compiler settings of a target.
 func settings(_ name: String, _ optimization: Optimization) -> [SwiftSetting] {
   var flags = [optimization.rawValue]
+  // Otherwise a second compiler process checks the module's types again, to emit its interface a little sooner.
+  if optimization == .off { flags.append("-no-emit-module-separately-wmo") }
   if testable.contains(name) { flags.append("-enable-testing") }
   // Testing keeps the compiler from proving those checks unnecessary, and here they would run for each value of each row.
   // Debug builds still have them.
@@ -70,11 +72,12 @@ func system(_ name: String, pkgConfig: String, debian: String) -> Target {
     providers: [.apt([debian])])
 }
 
-/// A test target in `Tests/<layer>/<name>`.
+/// A test target in `Tests/<layer>/<name>`. Its failures name their lines without debug information, which is slow to produce.
 func tests(_ name: String, in layer: String, _ dependencies: [Target.Dependency]) -> Target {
   .testTarget(
     name: name, dependencies: dependencies, path: "Tests/\(layer)/\(name)",
-    swiftSettings: settings(name, .off), linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
+    swiftSettings: settings(name, .off) + [.unsafeFlags(["-gnone"], .when(configuration: .release))],
+    linkerSettings: [.unsafeFlags(["-use-ld=lld"])])
 }
 
 /// Code that several test targets share, in `Tests/Support/<name>`. It is optimized if benchmarks measure it, or if tests spend
