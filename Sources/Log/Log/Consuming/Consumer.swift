@@ -156,7 +156,9 @@ public final class Consumer<Element: Sendable>: Sendable {
     @discardableResult
     public func commit(atMostEvery interval: Duration = .zero) async throws -> Bool {
       let (now, pending) = (consumer.time.monotonic, progress.withLock { $0 })
-      guard let store = pending.store, now.since(pending.storedAt) >= interval else { return false }
+      // Only a stored position ends a failure, and there may be no later call.
+      let isDue = now.since(pending.storedAt) >= interval || consumer.state.withLock { $0.failure != nil }
+      guard let store = pending.store, isDue else { return false }
       try await store()
       progress.withLock { $0 = Progress(storedAt: now) }
       consumer.processed.increment(by: UInt64(pending.count))

@@ -273,6 +273,25 @@ private struct Refusal: ConsumerError, CustomStringConvertible {
     }
   }
 
+  @Test func thePositionAfterAFailureIsStoredAtOnce() async throws {
+    try await withJobs { jobs in
+      let (consumer, attempts) = (jobs.consumer(), Counter())
+      try await jobs.append("a")
+      let task = Task {
+        await consumer.runAttempts { attempt in
+          attempts.increment()
+          if attempts.value == 1 { throw TestFailure("the disk is full") }
+          defer { consumer.stop() }
+          _ = try await attempt.next()
+          #expect(try await attempt.commit(atMostEvery: .seconds(1 << 30)))
+        }
+      }
+      try await jobs.wait { attempts.value == 2 }
+      await task.value
+      #expect(jobs.position == 1 && jobs.health.state == .ready)
+    }
+  }
+
   @Test(arguments: [
     (512 << 10, 512 << 10, ["varve_error"]), (1 << 20, 256 << 10, ["varve_truncated", "varve_error"]),
   ])
