@@ -181,9 +181,9 @@ extension SyncService {
     while let page = await pages.receive() {
       switch page {
       case .failed(let error):
-        // Without a `PullCommit` clients discard the chunks, and pull again.
+        // A result without an error would tell the client that it has everything.
         logger.warning("sync pull failed", ["cause": .string("\(error)")])
-        return
+        throw RPCError(.internal, "the space cannot be read at the moment")
       case .began(let state):
         var begin = PullBegin()
         (begin.space, begin.previous, begin.cursor) = (name, since, state.cursor)
