@@ -90,8 +90,8 @@ extension CommandFailure {
   private static func code(of error: LogError) -> ExitCode {
     switch error {
     case .invalidTopicName, .invalidSetting, .invalidConsumerName, .internalTopic, .noRecords: .usage
-    case .topicExists, .unknownTopic, .unknownPartition, .unknownConsumer, .recordTooLarge, .batchTooLarge,
-      .conflict, .producerFenced, .sequenceGap, .sequenceTooOld, .offsetOutOfRange, .damaged,
+    case .topicExists, .unknownTopic, .unknownPartition, .unknownConsumer, .recordTooLarge, .tooManyHeaders,
+      .batchTooLarge, .conflict, .producerFenced, .sequenceGap, .sequenceTooOld, .offsetOutOfRange, .damaged,
       .record, .malformedFile, .keyRequired:
       .data
     case .remote, .notLeader: .unavailable

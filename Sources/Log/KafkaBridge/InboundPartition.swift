@@ -92,7 +92,7 @@ struct InboundPartition: Sendable {
         case .sequenceGap(_, expected: 0, _): return false
         // The batch was appended by a run whose position was lost, in part or as a whole; or one of its records is
         // refused, and the others are not.
-        case .sequenceTooOld, .batchTooLarge, .recordTooLarge, .keyRequired:
+        case .sequenceTooOld, .batchTooLarge, .recordTooLarge, .tooManyHeaders, .keyRequired:
           receipt = try await appendSingly(batch)
         default: throw .log(error)
         }
@@ -117,7 +117,7 @@ struct InboundPartition: Sendable {
       } catch {
         switch error {
         case .sequenceTooOld: continue
-        case .batchTooLarge, .recordTooLarge, .keyRequired:
+        case .batchTooLarge, .recordTooLarge, .tooManyHeaders, .keyRequired:
           throw .refused(
             topic: key.topic, partition: key.partition, offset: batch.sources[index],
             reason: error.description)

@@ -19,6 +19,7 @@ public enum LogError: FileErrorWrapper, Equatable, Sendable {
   /// A compacted topic requires a key on every record.
   case keyRequired(PartitionID)
   case recordTooLarge(bytes: Int, bytesMaximum: Int)
+  case tooManyHeaders(count: Int)
   /// The records of one append share a batch, which exceeds the topic's maximum.
   case batchTooLarge(bytes: Int, bytesMaximum: Int)
   /// The partition's queue is full, and the caller chose `OverflowPolicy.refuse`.
@@ -104,7 +105,8 @@ extension LogError: CustomStringConvertible {
     case .invalidTopicName, .invalidSetting, .topicExists, .unknownTopic, .unknownPartition, .internalTopic,
       .unknownConsumer, .invalidConsumerName:
       nameDescription
-    case .noRecords, .keyRequired, .recordTooLarge, .batchTooLarge, .overloaded, .cancelled, .conflict,
+    case .noRecords, .keyRequired, .recordTooLarge, .tooManyHeaders, .batchTooLarge, .overloaded, .cancelled,
+      .conflict,
       .producerFenced, .sequenceGap, .sequenceTooOld:
       appendDescription
     case .stopped(let partition, let cause):
@@ -147,6 +149,8 @@ extension LogError: CustomStringConvertible {
       "\(partition) is compacted, so every record needs a key"
     case .recordTooLarge(let bytes, let maximum):
       "a record of \(bytes) bytes exceeds the topic's maximum of \(maximum)"
+    case .tooManyHeaders(let count):
+      "a record has \(count) headers, and the maximum is \(AdmittedBatch.headersMaximum)"
     case .batchTooLarge(let bytes, let maximum):
       "an append of \(bytes) bytes exceeds the topic's maximum batch size of \(maximum)"
     case .overloaded(let partition, let maximum):

@@ -252,7 +252,7 @@ extension GRPCStatus {
   private static func code(of error: LogError) -> GRPCCode {
     switch error {
     case .invalidTopicName, .invalidSetting, .invalidConsumerName, .noRecords, .keyRequired, .recordTooLarge,
-      .batchTooLarge:
+      .tooManyHeaders, .batchTooLarge:
       .invalidArgument
     case .internalTopic, .notAllowed: .permissionDenied
     case .topicExists: .alreadyExists

@@ -255,6 +255,9 @@ struct AppendQueue: ~Copyable {
     if placement.batchBytes > settings.batchBytesMaximum {
       return .batchTooLarge(bytes: placement.batchBytes, bytesMaximum: settings.batchBytesMaximum)
     }
+    for record in records where record.headers.count > AdmittedBatch.headersMaximum {
+      return .tooManyHeaders(count: record.headers.count)
+    }
     // Sizes of single records matter only if their sum exceeds the limit.
     if placement.recordBytes > settings.recordBytesMaximum {
       for record in records {

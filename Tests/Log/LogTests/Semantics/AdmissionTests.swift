@@ -73,6 +73,9 @@ import Testing
     let batch = try makeBatch([Record(value: nil, headers: headers)])
     try await withPartition { partition in
       await #expect(throws: LogError.self) { try await partition.append(batch) }
+      await #expect(throws: LogError.tooManyHeaders(count: headers.count)) {
+        try await partition.append([Record(value: nil, headers: headers)])
+      }
     }
   }
 

@@ -204,7 +204,7 @@ extension KafkaError {
       case .topicExists: .topicAlreadyExists
       case .unknownTopic, .unknownPartition: .unknownTopicOrPartition
       case .noRecords, .keyRequired: .invalidRecord
-      case .recordTooLarge, .batchTooLarge: .messageTooLarge
+      case .recordTooLarge, .tooManyHeaders, .batchTooLarge: .messageTooLarge
       case .overloaded, .cancelled: .requestTimedOut
       case .producerFenced: .invalidProducerEpoch
       case .sequenceGap: .outOfOrderSequenceNumber
