@@ -110,11 +110,12 @@ private struct Exposure {
 
 extension NodeConfiguration {
   /// Throws if no client could use a port. A node whose log has had principals passes, so that it starts after the last is revoked.
+  /// So does a node of a cluster, which may not have copied them yet.
   func requireClients(of port: String, anonymous: LogAccess.Permission, key: String) throws {
     let topic = PartitionID(try AccessDomain().topic, 0).directoryName
     var rules = try access.access()
     rules.anonymous = anonymous
-    guard rules.isClosed,
+    guard rules.isClosed, !isInCluster,
       try !LocalFileSystem().exists(LogDirectories(anyEngineIn: dataPath).log / topic)
     else { return }
     throw CommandFailure(

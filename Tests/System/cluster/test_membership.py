@@ -39,8 +39,10 @@ def with_data(cluster):
 
 
 def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
-    cluster = with_data(Cluster(folder))
+    cluster = with_data(Cluster(folder, settings=lambda node: {"grpc.listen": f"{node.host}:{free_port()}"}))
     first, second, third = cluster.nodes
+    # The only client of that port is in the log, which the others do not have when they start.
+    first.run("access", "add", "reader")
     (first.data / "identities").mkdir()
     (first.data / "identities/anna.key").write_text("key")
     status = cluster.start().settle()
