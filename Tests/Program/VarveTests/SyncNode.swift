@@ -9,6 +9,8 @@ import Testing
 struct SyncNode {
   let process: NodeProcess
   let port: UInt16
+  /// Its folder is deleted with the last reference.
+  private var bench: PostgresFixture?
 
   /// Starts a node, and waits until it is ready.
   init(_ arguments: [String], environment: [String: String] = [:]) throws {
@@ -30,6 +32,7 @@ struct SyncNode {
       "sync.issuers=http://127.0.0.1:\(client.issuerPort)",
     ]
     try self.init(["serve"] + (all + settings).flatMap { ["--set", $0] } + bench.place)
+    self.bench = bench
   }
 
   func port(of module: String) throws -> UInt16 { try Self.port(of: module, process) }

@@ -539,7 +539,8 @@ async def everywhere(ports, issuer):
     user, ports = User(f"http://127.0.0.1:{issuer}", "everywhere"), ports.split(",")
     listening = [await Connection.open(port, user.token()) for port in ports]
     for connection in listening:
-        await connection.call("subscribe", spaces=[{"id": user.space, "since": 0}])
+        subscribed = await connection.call("subscribe", spaces=[{"id": user.space, "since": 0}])
+        assert subscribed["spaces"], subscribed
     # One more connection each would be more than a mailbox may have at one server; these have another name there.
     pushing = [await Connection.open(port, user.token(mailbox_id="f" * 64)) for port in ports]
     confirmed = {}
