@@ -8,7 +8,7 @@ import VolumeProtocol
 
 /// Copying files and volumes between servers.
 @Suite struct CopyScenarios {
-  @Test(arguments: Implementation.allCases) func statusCallsAgree(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func statusCallsAgree(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -25,7 +25,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func missingVolumeIsNotCopied(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func missingVolumeIsNotCopied(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -40,7 +40,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func incrementalCopyStartsAtTimestamp(
+  @Test(arguments: Implementation.tested) func incrementalCopyStartsAtTimestamp(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -63,7 +63,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func copiesFileUpToOffset(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func copiesFileUpToOffset(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -96,7 +96,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func receivesFile(_ implementation: Implementation) async throws {
+  @Test(arguments: Implementation.tested) func receivesFile(_ implementation: Implementation) async throws {
     try await Scenario.with(implementation) { scenario in
       try await scenario.allocate(1)
       #expect(
@@ -166,7 +166,7 @@ import VolumeProtocol
 
   /// Callers must not make the server connect to this machine or the metadata service of its cloud. Addresses
   /// of private networks are those of clusters.
-  @Test(arguments: Implementation.allCases) func refusesLocalSources(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func refusesLocalSources(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation, flags: checkingEndpoints) { scenario in
@@ -216,7 +216,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func tailEndsAfterIdleTime(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func tailEndsAfterIdleTime(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in

@@ -27,7 +27,7 @@ import VolumeProtocol
     return request
   }
 
-  @Test(arguments: Implementation.allCases) func reportsErrors(_ implementation: Implementation) async throws
+  @Test(arguments: Implementation.tested) func reportsErrors(_ implementation: Implementation) async throws
   {
     try await Scenario.with(implementation) { scenario in
       await expectFailure("not found volume id 9") {
@@ -46,7 +46,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases, ObjectService.Maker.allCases) func fetchesRangesOfObjects(
+  @Test(arguments: Implementation.tested, ObjectService.Maker.allCases) func fetchesRangesOfObjects(
     _ implementation: Implementation, _ kind: ObjectService.Maker
   ) async throws {
     let service = try ObjectService(kind)
@@ -76,7 +76,7 @@ import VolumeProtocol
   }
 
   /// Services with an S3 interface have types, and fields, of their own.
-  @Test(arguments: Implementation.allCases) func fetchesFromOtherServices(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func fetchesFromOtherServices(_ implementation: Implementation)
     async throws
   {
     let service = try ObjectService(.moto)

@@ -7,7 +7,7 @@ import VolumeProtocol
 
 /// Creation, mounting, configuration and deletion of volumes.
 @Suite struct LifecycleScenarios {
-  @Test(arguments: Implementation.allCases) func createsMountsUnmountsAndDeletesVolume(
+  @Test(arguments: Implementation.tested) func createsMountsUnmountsAndDeletesVolume(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -27,7 +27,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func deletesEmptyVolumesOnlyOnRequest(
+  @Test(arguments: Implementation.tested) func deletesEmptyVolumesOnlyOnRequest(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -73,7 +73,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func allocationReportsErrors(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func allocationReportsErrors(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation, flags: ["-max=2"]) { scenario in
@@ -100,7 +100,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func marksVolumeReadOnlyAndReportsItToMaster(
+  @Test(arguments: Implementation.tested) func marksVolumeReadOnlyAndReportsItToMaster(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -122,7 +122,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func deletesCollection(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func deletesCollection(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -136,7 +136,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func configuresReplication(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func configuresReplication(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -160,7 +160,7 @@ import VolumeProtocol
 
 /// Vacuuming with the calls of a master.
 @Suite struct VacuumScenarios {
-  @Test(arguments: Implementation.allCases) func removesGarbageAndKeepsConcurrentChanges(
+  @Test(arguments: Implementation.tested) func removesGarbageAndKeepsConcurrentChanges(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -188,7 +188,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func reportsMissingVolume(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func reportsMissingVolume(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in

@@ -31,7 +31,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func countsShardsAndRebuilds(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func countsShardsAndRebuilds(_ implementation: Implementation)
     async throws
   {
     let port = try freePort()

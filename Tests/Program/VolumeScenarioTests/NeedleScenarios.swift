@@ -6,7 +6,7 @@ import VolumeProtocol
 
 /// Reading and writing single needles by gRPC.
 @Suite struct NeedleScenarios {
-  @Test(arguments: Implementation.allCases) func readsAndWritesRecords(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func readsAndWritesRecords(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -45,7 +45,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func reportsMissingNeedlesAndVolumes(
+  @Test(arguments: Implementation.tested) func reportsMissingNeedlesAndVolumes(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -60,7 +60,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func readsLiveNeedlesInFileOrder(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func readsLiveNeedlesInFileOrder(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -78,7 +78,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func deletionWritesTombstone(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func deletionWritesTombstone(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -97,7 +97,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func batchDeleteContinuesAfterErrors(
+  @Test(arguments: Implementation.tested) func batchDeleteContinuesAfterErrors(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in

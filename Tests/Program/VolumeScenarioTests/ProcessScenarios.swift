@@ -118,7 +118,7 @@ import VolumeProtocol
     return folder
   }
 
-  @Test(arguments: Implementation.allCases) func authenticatesServersByCertificate(
+  @Test(arguments: Implementation.tested) func authenticatesServersByCertificate(
     _ implementation: Implementation
   ) async throws {
     try await ScenarioEnvironment.run { loop in

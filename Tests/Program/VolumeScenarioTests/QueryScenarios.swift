@@ -23,7 +23,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func filtersJSONLines(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func filtersJSONLines(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -46,7 +46,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func reportsMissingNeedlesAndVolumes(
+  @Test(arguments: Implementation.tested) func reportsMissingNeedlesAndVolumes(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in

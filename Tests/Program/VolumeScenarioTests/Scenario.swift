@@ -15,6 +15,9 @@ import VolumeProtocol
 enum Implementation: CaseIterable, Sendable, CustomTestStringConvertible {
   case varve, seaweed
 
+  /// Those that the scenarios run with. SeaweedFS's turn tests the scenarios themselves, so only long runs have it.
+  static let tested = TestLength.isLong ? allCases : [.varve]
+
   var testDescription: String { self == .varve ? "Varve" : "SeaweedFS" }
 
   /// Starts a server with five-byte offsets, which SeaweedFS's release has.

@@ -7,7 +7,7 @@ import VolumeProtocol
 
 /// Scrubbing of volumes whose files are changed on disk.
 @Suite struct ScrubScenarios {
-  @Test(arguments: Implementation.allCases) func validVolumesHaveNoErrors(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func validVolumesHaveNoErrors(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -26,7 +26,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func reportsDamageLikeSeaweedFS(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func reportsDamageLikeSeaweedFS(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -47,7 +47,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func marksBrokenVolumesReadOnlyOnRequest(
+  @Test(arguments: Implementation.tested) func marksBrokenVolumesReadOnlyOnRequest(
     _ implementation: Implementation
   )
     async throws
@@ -67,7 +67,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func rejectsUnsupportedModes(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func rejectsUnsupportedModes(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -83,7 +83,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func shellScrubsVolumes(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func shellScrubsVolumes(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in

@@ -6,7 +6,7 @@ import VolumeProtocol
 
 /// Status of the server, and maintenance mode.
 @Suite struct StateScenarios {
-  @Test(arguments: Implementation.allCases) func reportsStatus(_ implementation: Implementation) async throws
+  @Test(arguments: Implementation.tested) func reportsStatus(_ implementation: Implementation) async throws
   {
     try await Scenario.with(implementation) { scenario in
       let status = try await scenario.calls.volumeServerStatus(.init())
@@ -18,7 +18,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func stateChangesRequireCurrentVersion(
+  @Test(arguments: Implementation.tested) func stateChangesRequireCurrentVersion(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -39,7 +39,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func maintenanceRejectsChanges(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func maintenanceRejectsChanges(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -65,7 +65,7 @@ import VolumeProtocol
   }
 
   /// Maintenance mode keeps new data away, so that a server can be evacuated.
-  @Test(arguments: Implementation.allCases) func maintenanceAllowsEvacuation(
+  @Test(arguments: Implementation.tested) func maintenanceAllowsEvacuation(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation, implementation) { scenario in
@@ -85,7 +85,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func pingsItsMasterOnly(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func pingsItsMasterOnly(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -105,7 +105,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func leavesMasterPermanently(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func leavesMasterPermanently(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in

@@ -9,7 +9,7 @@ import VolumeProtocol
 @Suite struct TierScenarios {
   private static let names = ["1,0112345678", "1,0212345678", "1,0312345678"]
 
-  @Test(arguments: Implementation.allCases) func reportsErrors(_ implementation: Implementation) async throws
+  @Test(arguments: Implementation.tested) func reportsErrors(_ implementation: Implementation) async throws
   {
     try await Scenario.with(implementation) { scenario in
       try await scenario.allocate(1, collection: "c")
@@ -44,7 +44,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func servesTieredVolumeAndMovesItBack(
+  @Test(arguments: Implementation.tested) func servesTieredVolumeAndMovesItBack(
     _ implementation: Implementation
   )
     async throws
@@ -90,7 +90,7 @@ import VolumeProtocol
   }
 
   /// Without a key in the master's configuration, servers use the one of AWS's tools.
-  @Test(arguments: Implementation.allCases, [false, true]) func findsAccessKeyOfAWSTools(
+  @Test(arguments: Implementation.tested, [false, true]) func findsAccessKeyOfAWSTools(
     _ implementation: Implementation, isInFile: Bool
   ) async throws {
     let tier = try TierEnvironment(hasKey: false)
@@ -160,7 +160,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func deletingVolumeRemovesObjectUnlessKept(
+  @Test(arguments: Implementation.tested) func deletingVolumeRemovesObjectUnlessKept(
     _ implementation: Implementation
   ) async throws {
     let tier = try TierEnvironment()
@@ -177,7 +177,7 @@ import VolumeProtocol
   }
 
   /// Shells do this when they balance servers.
-  @Test(arguments: Implementation.allCases) func otherServerCopiesVolumeWithoutData(
+  @Test(arguments: Implementation.tested) func otherServerCopiesVolumeWithoutData(
     _ implementation: Implementation
   )
     async throws
@@ -201,7 +201,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func shellMovesVolumes(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func shellMovesVolumes(_ implementation: Implementation)
     async throws
   {
     // The remote storage is another SeaweedFS cluster.

@@ -88,16 +88,16 @@ def test_first_entry_of_a_new_file_system_is_listed_once(mounts):
 
 
 @pytest.mark.needs("ext4")
-def test_calls_have_the_results_that_they_have_on_ext4(mounts):
+@pytest.mark.parametrize("is_remote", [pytest.param(False, id="own"), pytest.param(True, id="remote", marks=pytest.mark.long)])
+def test_calls_have_the_results_that_they_have_on_ext4(mounts, is_remote):
     def results(directory):
         os.mkdir(directory)
         # Tens of thousands of calls take minutes on a busy machine, so the limit is that of the test.
         return run([sys.executable, ROOT / "Tests/System/mount/posix.py", directory], seconds=None).stdout.splitlines()
 
-    expected = results(f"{mounts.folder}/ext4")
-    for directory in (f"{mounts.own}/own", f"{mounts.remote[0]}/remote"):
-        pairs = zip(expected, results(directory), strict=True)
-        assert [pair for pair in pairs if pair[0] != pair[1]] == [], directory
+    mount = mounts.remote[0] if is_remote else mounts.own
+    pairs = zip(results(f"{mounts.folder}/ext4"), results(f"{mount}/calls"), strict=True)
+    assert [pair for pair in pairs if pair[0] != pair[1]] == []
 
 
 def test_mount_sees_what_another_has_closed(mounts):
@@ -225,7 +225,12 @@ def test_mounts_end_although_another_namespace_has_copies_of_them(mounts):
 # Programs
 
 
-@pytest.mark.parametrize("name", PROGRAMS)
+SHORT_PROGRAMS = ["git", "rsync", "random", "sqlite-wal"]
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[] if name in SHORT_PROGRAMS else pytest.mark.long) for name in PROGRAMS]
+)
 def test_program_works_in_a_mount(mounts, name, long, duration, seed):
     options = ["--keep", f"--seed={seed}", f"--seconds={duration(3, 20)}", *([] if long else ["--short"])]
     # The limit is that of the test.

@@ -44,7 +44,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func findsShardsMovedToOtherDisk(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func findsShardsMovedToOtherDisk(_ implementation: Implementation)
     async throws
   {
     try await with(implementation, disks: 2) { scenario, disks in
@@ -79,7 +79,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func removesFewShardsBesideWholeVolume(
+  @Test(arguments: Implementation.tested) func removesFewShardsBesideWholeVolume(
     _ implementation: Implementation
   ) async throws {
     try await with(implementation, disks: 2) { scenario, disks in
@@ -103,7 +103,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func storesShardOnRequestedDisk(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func storesShardOnRequestedDisk(_ implementation: Implementation)
     async throws
   {
     try await with(implementation, disks: 3) { scenario, disks in
@@ -123,7 +123,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func rejectsOverwritingMountedShard(
+  @Test(arguments: Implementation.tested) func rejectsOverwritingMountedShard(
     _ implementation: Implementation
   ) async throws {
     try await with(implementation, disks: 1) { scenario, disks in

@@ -35,7 +35,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func copiesIndexFromOtherServer(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func copiesIndexFromOtherServer(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation, .seaweed) { scenario in
@@ -64,7 +64,7 @@ import VolumeProtocol
   }
 
   /// SeaweedFS writes this into a volume's info file when its operator configures other counts.
-  @Test(arguments: Implementation.allCases) func usesShardCountsOfVolumeInfo(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func usesShardCountsOfVolumeInfo(_ implementation: Implementation)
     async throws
   {
     let folder = try TemporaryFolder()
@@ -88,7 +88,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func opensReceivedVolumeWhenComplete(
+  @Test(arguments: Implementation.tested) func opensReceivedVolumeWhenComplete(
     _ implementation: Implementation
   )
     async throws

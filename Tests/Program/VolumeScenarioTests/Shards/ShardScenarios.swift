@@ -33,7 +33,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func maintenanceRejectsChangesOfShards(
+  @Test(arguments: Implementation.tested) func maintenanceRejectsChangesOfShards(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -47,7 +47,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func reportsMissingShards(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func reportsMissingShards(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -78,7 +78,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func readsFilesFromShards(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func readsFilesFromShards(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -112,7 +112,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func servesShardRangesAndDeletionsToOtherServers(
+  @Test(arguments: Implementation.tested) func servesShardRangesAndDeletionsToOtherServers(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -145,7 +145,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func rebuildsMissingAndCorruptShards(
+  @Test(arguments: Implementation.tested) func rebuildsMissingAndCorruptShards(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -165,7 +165,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func decodesVolume(_ implementation: Implementation) async throws
+  @Test(arguments: Implementation.tested) func decodesVolume(_ implementation: Implementation) async throws
   {
     try await Scenario.with(implementation) { scenario in
       let calls = scenario.calls
@@ -179,7 +179,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func decodedVolumeOmitsDeletedFiles(
+  @Test(arguments: Implementation.tested) func decodedVolumeOmitsDeletedFiles(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -201,7 +201,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func decodingRequiresLiveFiles(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func decodingRequiresLiveFiles(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -218,7 +218,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func deletingLastShardRemovesIndex(
+  @Test(arguments: Implementation.tested) func deletingLastShardRemovesIndex(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -272,7 +272,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func bothImplementationsDecodeSameVolume(_ source: Implementation)
+  @Test(arguments: Implementation.tested) func bothImplementationsDecodeSameVolume(_ source: Implementation)
     async throws
   {
     try await Scenario.with(source, source == .varve ? .seaweed : .varve) { scenario in
@@ -297,7 +297,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func copiesDeletionsFromOtherServers(
+  @Test(arguments: Implementation.tested) func copiesDeletionsFromOtherServers(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation, implementation) { scenario in

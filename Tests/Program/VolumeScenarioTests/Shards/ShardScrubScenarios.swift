@@ -17,7 +17,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func validShardsHaveNoErrors(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func validShardsHaveNoErrors(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -35,7 +35,7 @@ import VolumeProtocol
   }
 
   /// The modes that detect damage in each file, and the reported shards.
-  @Test(arguments: Implementation.allCases) func reportsDamageByMode(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func reportsDamageByMode(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -61,7 +61,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func opensAndReportsInvalidIndex(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func opensAndReportsInvalidIndex(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -74,7 +74,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func rejectsUnsupportedModes(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func rejectsUnsupportedModes(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in

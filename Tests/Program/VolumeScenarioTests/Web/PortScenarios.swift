@@ -7,7 +7,7 @@ import Testing
 
 /// Ports, status pages, methods and authorization.
 @Suite struct PortScenarios {
-  @Test(arguments: Implementation.allCases) func reportsStatus(_ implementation: Implementation) async throws
+  @Test(arguments: Implementation.tested) func reportsStatus(_ implementation: Implementation) async throws
   {
     try await Scenario.with(implementation) { scenario in
       let server = scenario.server
@@ -33,7 +33,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func publicPortIsReadOnly(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func publicPortIsReadOnly(_ implementation: Implementation)
     async throws
   {
     let port = try freePort()
@@ -74,7 +74,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func tokensAuthorizeReadsAndWrites(
+  @Test(arguments: Implementation.tested) func tokensAuthorizeReadsAndWrites(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in

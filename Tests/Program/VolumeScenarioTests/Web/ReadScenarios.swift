@@ -4,7 +4,7 @@ import Testing
 
 /// Reading files by HTTP.
 @Suite struct ReadScenarios {
-  @Test(arguments: Implementation.allCases, [100, 2 << 20])
+  @Test(arguments: Implementation.tested, [100, 2 << 20])
   func corruptFileIsNotServed(_ implementation: Implementation, _ bytes: Int) async throws {
     try await Scenario.with(implementation) { scenario in
       let server = scenario.server
@@ -19,7 +19,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func uploadsReadsAndDeletesFiles(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func uploadsReadsAndDeletesFiles(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -47,7 +47,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func supportsPathFormsAndConditionalRequests(
+  @Test(arguments: Implementation.tested) func supportsPathFormsAndConditionalRequests(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -76,7 +76,7 @@ import Testing
   }
 
   /// Different code may serve the first and later requests of a connection.
-  @Test(arguments: Implementation.allCases) func repeatedReadsHaveSameResponse(
+  @Test(arguments: Implementation.tested) func repeatedReadsHaveSameResponse(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -118,7 +118,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func supportsMultipleRanges(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func supportsMultipleRanges(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -132,7 +132,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func queryOverridesResponseFields(
+  @Test(arguments: Implementation.tested) func queryOverridesResponseFields(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -155,7 +155,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func servesCompressedFilesByAcceptEncoding(
+  @Test(arguments: Implementation.tested) func servesCompressedFilesByAcceptEncoding(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -173,7 +173,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func resizesAndCropsImages(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func resizesAndCropsImages(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -198,7 +198,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func readsAndDeletesChunkedFiles(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func readsAndDeletesChunkedFiles(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -253,7 +253,7 @@ extension SeaweedServer {
     }
   }
 
-  @Test(arguments: Implementation.allCases) func proxiesReads(_ implementation: Implementation) async throws {
+  @Test(arguments: Implementation.tested) func proxiesReads(_ implementation: Implementation) async throws {
     try await with(implementation, "proxy") { (first, second) async throws in
       #expect(try second.sendRequest("GET", "/1,01637037d6").text == "far away")
       #expect(try second.sendRequest("HEAD", "/1,01637037d6")["content-length"] == "8")
@@ -281,7 +281,7 @@ extension SeaweedServer {
     }
   }
 
-  @Test(arguments: Implementation.allCases) func redirectsReads(_ implementation: Implementation) async throws
+  @Test(arguments: Implementation.tested) func redirectsReads(_ implementation: Implementation) async throws
   {
     try await with(implementation, "redirect", collection: "redirect-collection") {
       (first, second) async throws in
@@ -302,7 +302,7 @@ extension SeaweedServer {
     }
   }
 
-  @Test(arguments: Implementation.allCases) func localModeDoesNotUseOtherServers(
+  @Test(arguments: Implementation.tested) func localModeDoesNotUseOtherServers(
     _ implementation: Implementation
   ) async throws {
     try await with(implementation, "local") { (_, second) async throws in

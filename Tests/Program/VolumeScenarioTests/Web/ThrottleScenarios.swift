@@ -33,7 +33,7 @@ import Testing
     throw TestFailure("the waiting request was refused five times")
   }
 
-  @Test(arguments: Implementation.allCases) func limitsUploadsInFlight(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func limitsUploadsInFlight(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation, flags: Self.flags) { scenario in
@@ -58,7 +58,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func limitsDownloadsInFlight(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func limitsDownloadsInFlight(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation, flags: Self.flags) { scenario in
@@ -80,7 +80,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func readsFromReplicaWhenLimitIsReached(
+  @Test(arguments: Implementation.tested) func readsFromReplicaWhenLimitIsReached(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation, implementation, flags: Self.flags) { scenario in
@@ -98,7 +98,7 @@ import Testing
     }
   }
 
-  @Test(arguments: Implementation.allCases) func serverWithoutLimitsNeverWaits(
+  @Test(arguments: Implementation.tested) func serverWithoutLimitsNeverWaits(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in

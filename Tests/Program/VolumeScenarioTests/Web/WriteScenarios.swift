@@ -7,7 +7,7 @@ import VolumeProtocol
 
 /// Writing and deleting files by HTTP.
 @Suite struct WriteScenarios {
-  @Test(arguments: Implementation.allCases) func skipsUnchangedUploads(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func skipsUnchangedUploads(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -22,7 +22,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func keepsModificationTimeAndMediaType(
+  @Test(arguments: Implementation.tested) func keepsModificationTimeAndMediaType(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -64,7 +64,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func rejectsInvalidUploads(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func rejectsInvalidUploads(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -107,7 +107,7 @@ import VolumeProtocol
   enum ReplicaState: CaseIterable, Sendable { case readOnly, readOnlyWithDeletions, stopped }
 
   /// A change that a replica would reject is refused before it is made here: the copies stay equal.
-  @Test(arguments: Implementation.allCases, ReplicaState.allCases)
+  @Test(arguments: Implementation.tested, ReplicaState.allCases)
   func refusedChangesLeaveNothing(_ implementation: Implementation, _ state: ReplicaState) async throws {
     try await Scenario.with(implementation, implementation) { scenario in
       let server = scenario.server
@@ -177,7 +177,7 @@ import VolumeProtocol
     return String(decoding: output, as: UTF8.self)
   }
 
-  @Test(arguments: Implementation.allCases) func uploadKeepsTTLAndModificationTime(
+  @Test(arguments: Implementation.tested) func uploadKeepsTTLAndModificationTime(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
@@ -190,7 +190,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func readsCopiedRecord(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func readsCopiedRecord(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -207,7 +207,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func deletedFilesAreNotFound(_ implementation: Implementation)
+  @Test(arguments: Implementation.tested) func deletedFilesAreNotFound(_ implementation: Implementation)
     async throws
   {
     try await Scenario.with(implementation) { scenario in
@@ -221,7 +221,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.allCases) func serverWithoutMasterIsUnhealthy(
+  @Test(arguments: Implementation.tested) func serverWithoutMasterIsUnhealthy(
     _ implementation: Implementation
   ) async throws {
     try await Scenario.with(implementation) { scenario in
