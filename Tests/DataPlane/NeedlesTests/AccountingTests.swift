@@ -121,8 +121,13 @@ import Testing
       try truncate(.index, rows: isRebuilt ? 0 : 1, fixture)
       let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
       try await volume.markWritable()
-      let error = await #expect(throws: NeedleError.self, comment) { try await volume.read(id) }
-      if isRebuilt { #expect(error != .notFound(id), comment) }
+      if damaged == 1 && !isRebuilt && byte < NeedleVersion.headerBytes {
+        // Its row is left, and has the size.
+        #expect(try await volume.read(id).data == needle(damaged, 20).data, comment)
+      } else {
+        let error = await #expect(throws: NeedleError.self, comment) { try await volume.read(id) }
+        if isRebuilt { #expect(error != .notFound(id), comment) }
+      }
       _ = try await volume.delete(id)
       #expect(try await volume.compact()?.copied == 3, comment)
       try await volume.commitCompaction()
@@ -130,6 +135,15 @@ import Testing
         #expect(try await volume.read(needle(other, 20).id).data == needle(other, 20).data, comment)
       }
     }
+  }
+
+  @Test(arguments: [(12, 128), (14, 1), (15, 1), (15, 16)] as [(Int, UInt8)])
+  func lastRecordOutlivesItsDamagedSize(byte: Int, mask: UInt8) async throws {
+    let fixture = try await prepare()
+    try await damage(5, fixture) { try flip(mask, at: $0 + byte, of: .data, fixture) }
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    try await volume.markWritable()
+    try await expectNeedles(volume)
   }
 
   @Test func recordsWithinTornUploadAreNotIndexed() async throws {

@@ -100,7 +100,7 @@ struct VolumeCheck {
     let candidates = try lastRows(indexBytes)
     var lastValid: IndexEntry?
     for row in candidates where end(of: row) <= dataBytes {
-      if try timeOfRecord(row) == nil { continue }
+      if try timeOfRecord(row) == nil, try !restoreSize(of: row) { continue }
       lastValid = row
       break
     }
@@ -124,6 +124,25 @@ struct VolumeCheck {
     try content.index.write(rows, at: indexBytes)
     try content.data.truncate(to: recordsEnd)
     return try VolumeCheck(content, dataBytes: recordsEnd, parts).run()
+  }
+
+  /// Writes the row's size into the header of its record, if nothing else is wrong with the record. No crash
+  /// damages only that field, so the record must not be cut off as a torn one.
+  private func restoreSize(of row: IndexEntry) throws(FileError) -> Bool {
+    var stored = ByteBuffer()
+    try content.data.read(into: &stored, count: end(of: row) - row.offset, at: row.offset)
+    // A record without data has no checksum that could confirm its size.
+    guard row.size > 0, NeedleHeader(stored.readable)?.id == row.id else { return false }
+    var size = ByteBuffer()
+    size.append(bigEndian: row.size)
+    let sizeOffset = NeedleVersion.headerBytes - size.count
+    var record = stored.split(sizeOffset)
+    record.append(size)
+    stored.consume(size.count)
+    record.append(stored)
+    do { _ = try Needle(record: record, version: version) } catch { return false }
+    try content.data.write(size, at: row.offset + sizeOffset)
+    return true
   }
 
   /// The rows with the highest record offsets, in descending order.
