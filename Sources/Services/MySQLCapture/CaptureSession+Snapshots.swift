@@ -30,6 +30,10 @@ extension CaptureSession {
     while let next = snapshots.first(where: {
       lockedTable == nil || Name($0.database, $0.name) == lockedTable
     }) {
+      if let cause = try await server.refusal(toRead: Name(next.database, next.name)) {
+        fail(Name(next.database, next.name), cause: cause)
+        continue
+      }
       do {
         guard let table = try await server.table(next.database, next.name) else {
           // It was dropped, and the binlog will say so.

@@ -126,6 +126,25 @@ struct SourceServer {
     }
   }
 
+  /// The cause, if the account may not read all columns of a table. The catalogue omits such tables and columns without an error.
+  func refusal(toRead name: CapturedTables.Name) async throws(CaptureError) -> String? {
+    let table = "\(MySQLConnection.quoted(name.database)).\(MySQLConnection.quoted(name.table))"
+    do {
+      _ = try await withConnection { connection throws(MySQLError) in
+        try await connection.query("SELECT * FROM \(table) LIMIT 0")
+      }
+      return nil
+    } catch {
+      guard case .mysql(let cause) = error, let code = cause.serverCode, !cause.isTransient else {
+        throw error
+      }
+      // Other errors, such as that of a dropped table, are left to the caller's next step.
+      guard [1044, 1142, 1143].contains(code) else { return nil }
+      return CaptureError.privilege(cause, remedy: "GRANT SELECT ON \(table) TO '\(settings.user)'@'%'")
+        .description
+    }
+  }
+
   /// The foreign keys with actions, of all selected tables or of one.
   func foreignKeys(
     _ selection: TableSelection, in database: String? = nil, named name: String? = nil

@@ -174,6 +174,33 @@ def test_a_limit_on_the_rows_of_queries_does_not_cut_a_snapshot_short(shop):
     assert shop.query("SELECT count(*) FROM many") == "3"
 
 
+def test_a_table_that_the_account_cannot_read_completely_fails_alone(shop):
+    shop.sql(
+        "CREATE TABLE partly (id int PRIMARY KEY, secret int)",
+        "CREATE TABLE hidden (id int PRIMARY KEY)",
+        "INSERT INTO partly VALUES (1, 2)",
+        "INSERT INTO hidden VALUES (1)",
+        "DROP USER IF EXISTS narrow",
+        "CREATE USER narrow",
+        "GRANT RELOAD, LOCK TABLES, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO narrow",
+        "GRANT SELECT ON shop.good TO narrow",
+        "GRANT SELECT (id) ON shop.partly TO narrow",
+    )
+    shop.node.settings["canal.mysql.user"] = "narrow"
+    shop.node.start_streaming()
+    shop.expect_failure("shop.partly", "source", "GRANT SELECT ON")
+    shop.sql("INSERT INTO hidden VALUES (2)", "UPDATE partly SET secret = 3")
+    shop.catch_up()
+    assert shop.failures() == {"shop.partly": "source", "shop.hidden": "source"}
+
+    shop.sql("GRANT SELECT ON shop.* TO narrow")
+    shop.command("canal", "snapshot", "shop.partly", "shop.hidden")
+    shop.expect_recovery()
+    shop.expect("SELECT * FROM partly", "1|3")
+    shop.expect("SELECT id FROM hidden", "1\n2")
+    shop.verify()
+
+
 def test_the_binlog_and_the_catalogue_agree_on_a_table(shop):
     """Otherwise each change would make the node read the whole table again."""
     shop.sql(
