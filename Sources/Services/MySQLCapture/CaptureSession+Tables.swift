@@ -172,6 +172,11 @@ extension CaptureSession {
       return "the server's binlog-do-db or binlog-ignore-db keeps its database out of the binlog"
     }
     if table.isVersioned { return "system versioning is not supported" }
+    if table.hasShortYears { return "the type YEAR(2) is not supported: change it to YEAR" }
+    // Events have the text of such values, which is also empty for an invalid value and for the empty set.
+    if let column = table.key.first(where: { $0.labels.contains("") }) {
+      return "the key column \(column.name) has '' among its values, so different keys can have the same text"
+    }
     return table.columns.isEmpty ? "the account sees none of its columns" : nil
   }
 

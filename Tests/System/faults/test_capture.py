@@ -315,6 +315,18 @@ def test_a_table_whose_keys_could_be_confused_fails_alone(shop):
     shop.node.wait_for_lines("table failed", 3, cause="key column id")
 
 
+def test_a_table_whose_values_a_query_cannot_tell_apart_fails_alone(shop, server):
+    shop.sql("CREATE TABLE blank (id enum('', 'a') PRIMARY KEY)", "CREATE TABLE fine (id int PRIMARY KEY, e enum('', 'a'))")
+    failed = {"shop.blank": "source"}
+    if server.release == MARIADB:
+        shop.sql("CREATE TABLE short (id int PRIMARY KEY, y year(2))")
+        failed["shop.short"] = "source"
+    shop.node.start_streaming()
+    shop.sql("INSERT INTO blank VALUES ('a')")
+    shop.catch_up()
+    assert shop.failures() == failed
+
+
 def test_the_servers_options_for_names_and_databases_are_respected(folder):
     server = MySQL(folder / "server", MARIADB, ["--lower-case-table-names=1", "--binlog-ignore-db=ignored"]).start()
     shop = Shop(folder, server, None)

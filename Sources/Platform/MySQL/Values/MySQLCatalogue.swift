@@ -9,6 +9,8 @@ public struct MySQLTable: Hashable, Sendable {
   public let isTransactional: Bool
   /// True for a table of MariaDB that keeps former versions of its rows.
   public let isVersioned: Bool
+  /// True if a column has MariaDB's type YEAR(2), of whose values a query shows only the last two digits.
+  public fileprivate(set) var hasShortYears = false
   /// An estimate of the server.
   public let rows: Int
 
@@ -176,6 +178,7 @@ extension MySQLTable {
     for row in columnRows {
       let column = try MySQLColumn(catalogue: Array(row.dropFirst(4)))
       columns.append(column)
+      if row[6]?.hasPrefix("year(2)") == true { hasShortYears = true }
       lengths[column.name] = row[3].flatMap { Int($0) } ?? 0
       if row[2] == "PRI" { keyColumns.insert(column.name) }
     }
