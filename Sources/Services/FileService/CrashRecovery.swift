@@ -44,7 +44,7 @@ struct CrashRecovery {
     if isLogCurrent { checkpointer.earlierLeaks = events.leaksFrom.map { min($0, end)..<end } }
     try await skipLostNumbers(hasCrashed: events.leaksFrom != nil, isRecovery: isRecovery)
 
-    if !events.files.isEmpty || !moved.isEmpty { try await writeCachedChunks() }
+    if !events.files.isEmpty || !moved.isEmpty { try await service.writeCachedChunks() }
     var conditions = try await examine(events, firstWrites: firstWrites)
     // The sync of a repair may have gone around a disk too.
     for id in moved {
@@ -103,15 +103,6 @@ struct CrashRecovery {
   }
 
   // MARK: Examining
-
-  /// Has the kernel write what the last run has left in its cache, so that the examination can read from the disks themselves.
-  private func writeCachedChunks() async throws(FileOperationError) {
-    let chunks = service.chunks
-    for disk in chunks.disks where disk.state == .online { chunks.includeInNextSync(disk: disk.number) }
-    do { try await chunks.sync() } catch { throw FileOperationError(error) }
-    // A disk that has only reported an old error can take the chunks that are repaired.
-    if chunks.disks.contains(where: { $0.state == .suspect && !$0.isStalled }) { await chunks.checkDisks() }
-  }
 
   /// Examines the stripes that the events have left in their files.
   ///
@@ -257,6 +248,14 @@ struct CrashRecovery {
 }
 
 extension FileService {
+  /// Has the kernel write what the last run has left in its cache, so that an examination can read from the disks themselves.
+  func writeCachedChunks() async throws(FileOperationError) {
+    for disk in chunks.disks where disk.state == .online { chunks.includeInNextSync(disk: disk.number) }
+    do { try await chunks.sync() } catch { throw FileOperationError(error) }
+    // A disk that has only reported an old error can take the chunks that are repaired.
+    if chunks.disks.contains(where: { $0.state == .suspect && !$0.isStalled }) { await chunks.checkDisks() }
+  }
+
   /// Reads events of the log.
   ///
   /// - Parameter offsets: the log has an event at their end, or behind it.

@@ -17,6 +17,8 @@ struct NameHistory {
     var name: Name
     var from: InodeNumber?
     var to: InodeNumber?
+
+    fileprivate var inodes: [InodeNumber] { [from, to].compactMap(\.self) }
   }
 
   struct Reversal {
@@ -78,10 +80,12 @@ struct NameHistory {
     var reversals: [Name: Change] = [:]
     var neighbours: [Name: [Name]] = [:]
     var firstChanges: [Name: Int64] = [:]
+    var lastNamed: [InodeNumber: Int64] = [:]
     var taken: [Name] = []
     for (offset, changes) in undoable(isKept: isKept) {
       for change in changes {
         if firstChanges[change.name] == nil { firstChanges[change.name] = offset }
+        if let file = change.to { lastNamed[file] = offset }
         let original = reversals[change.name].map(\.to) ?? change.from
         reversals[change.name] = Change(name: change.name, from: change.to, to: original)
         neighbours[change.name, default: []] += changes.map(\.name).filter { $0 != change.name }
@@ -98,19 +102,18 @@ struct NameHistory {
         connected += neighbours[connected[next], default: []].filter { visited.insert($0).inserted }
         next += 1
       }
-      // A name in a removed directory cannot come back. The others do without it, unless that takes the name of a finished file.
-      let displaced = Set(connected.compactMap { reversals[$0]?.from })
-      connected.removeAll { name in
-        guard removedDirectories.contains(name.directory), let change = reversals[name], change.from == nil,
-          let file = change.to, let left = firstChanges[name]
-        else { return false }
-        return !displaced.contains(file) || (undone.contains(file) && isWrittenBefore(file, left))
-      }
-      let changes = connected.compactMap { reversals[$0] }.filter { $0.from != $0.to }
-      guard changes.allSatisfy(isPossible) else { continue }
-      result.changes += changes
+      var changes = connected.compactMap { reversals[$0] }.filter { $0.from != $0.to }
+      // A file that was written in order to take another name can do without its former one.
+      let forgone = Set(
+        changes.filter { change in
+          guard !isPossible(change), let file = change.to, let named = lastNamed[file] else { return false }
+          return undone.contains(file) && isWrittenBefore(file, named)
+        }.map(\.name))
+      changes.removeAll { forgone.contains($0.name) }
+      let staying = forgone.union(blocked(among: changes))
+      result.changes += changes.filter { !staying.contains($0.name) }
       // This includes names that have their files already, since an interrupted rollback may have given them back.
-      for name in connected {
+      for name in connected where !staying.contains(name) {
         guard let file = reversals[name]?.to, let offset = firstChanges[name] else { continue }
         result.returning[file] = min(offset, result.returning[file] ?? offset)
       }
@@ -131,9 +134,21 @@ struct NameHistory {
     return undoable.reversed()
   }
 
+  /// The names that cannot be changed back, and those that depend on them: a file must not lose its present name without getting
+  /// its former one, nor end up with both.
+  private func blocked(among changes: [Change]) -> Set<Name> {
+    var changesOfFiles: [InodeNumber: [Change]] = [:]
+    for change in changes { for file in change.inodes { changesOfFiles[file, default: []].append(change) } }
+    var (pending, blocked) = (changes.filter { !isPossible($0) }, Set<Name>())
+    while let change = pending.popLast() {
+      blocked.insert(change.name)
+      for file in change.inodes { pending += changesOfFiles.removeValue(forKey: file) ?? [] }
+    }
+    return blocked
+  }
+
   private func isPossible(_ change: Change) -> Bool {
-    let inodes = [change.from, change.to].compactMap(\.self)
-    return !removedDirectories.contains(change.name.directory)
-      && !inodes.contains { fixed.contains($0) || removedDirectories.contains($0) }
+    !removedDirectories.contains(change.name.directory)
+      && !change.inodes.contains { fixed.contains($0) || removedDirectories.contains($0) }
   }
 }

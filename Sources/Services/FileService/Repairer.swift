@@ -46,6 +46,12 @@ struct Repairer: Sendable {
     }
     guard service.checkpointer.hasStripesInDoubt, canCheck() else { return }
     let doubtful = chunks.doubtfulStripes
+    if !service.checkpointer.uncheckedStripes.isEmpty {
+      // The start has not synced the disks that were away.
+      do { try await service.writeCachedChunks() } catch {
+        return service.logger.error("syncing the disks failed", ["cause": .error(error)])
+      }
+    }
     // Until a disk that has stalled is synced, its chunks may be in the page cache only.
     if chunks.hasUnsyncedChunks { await service.checkpointer.run() }
     if chunks.hasUnsyncedChunks { return }

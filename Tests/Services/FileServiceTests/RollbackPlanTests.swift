@@ -16,6 +16,7 @@ private struct Script {
     case exchange(String, String)
     case link(String, String)
     case unlink(String)
+    case makeDirectory(String)
     /// Removes `T`.
     case removeDirectory
     /// Removes the deleted files for good.
@@ -118,6 +119,7 @@ private struct Script {
       var event = Varve_Files_V1_Unlinked()
       (event.inode, event.directory, event.name) = (names.removeValue(forKey: name) ?? 0, 1, ByteBuffer(name))
       log.append(.unlinked(event))
+    case .makeDirectory(let name): _ = create(name, .directory)
     case .removeDirectory:
       var event = Varve_Files_V1_Unlinked()
       (event.inode, event.directory, event.name) = (directory(of: "T/"), 1, ByteBuffer("T"))
@@ -138,10 +140,10 @@ private struct Script {
 
   private func directory(of name: String) -> UInt64 { name.hasPrefix("T/") ? 1000 : 1 }
 
-  private mutating func create(_ name: String) -> UInt64 {
+  private mutating func create(_ name: String, _ kind: Varve_Files_V1_Kind = .file) -> UInt64 {
     var event = Varve_Files_V1_InodeCreated()
     (event.inode, event.directory, event.name, event.kind) = (
-      nextInode, directory(of: name), ByteBuffer(name), .file
+      nextInode, directory(of: name), ByteBuffer(name), kind
     )
     log.append(.created(event))
     (names[name], nextInode) = (nextInode, nextInode + 1)
@@ -300,6 +302,25 @@ private struct RandomHistory {
         .write("T/t", [0]), .sync, .rename("T/t", "f"), .removeDirectory, .write("t", [0]), .rename("t", "f"),
       ],
       torn: [4]),
+    Case(
+      "a file from a removed directory is written under a temporary name",
+      [
+        .write("T/t", [0]), .sync, .rename("T/t", "t"), .write("t", [0]), .rename("t", "f"), .removeDirectory,
+      ],
+      torn: [4]),
+    Case(
+      "a directory takes the temporary name", [.write("t", [0]), .rename("t", "f"), .makeDirectory("t")],
+      torn: [3]),
+    Case(
+      "a directory takes the name of another saved file",
+      [
+        .write("g", [0]), .sync, .write("t", [0]), .rename("t", "f"), .write("t", [0]), .rename("t", "g"),
+        .unlink("g"), .makeDirectory("g"),
+      ], torn: [4, 5]),
+    Case(
+      "a directory takes the name of a finished file",
+      [.write("g", [0]), .sync, .rename("g", "f"), .makeDirectory("g"), .write("f", [1])], torn: [4],
+      ["f": [3]]),
     Case(
       "two renames", [.write("t", [0]), .rename("t", "f"), .write("t", [0]), .rename("t", "f")], torn: [3, 4]),
     Case(

@@ -296,6 +296,25 @@ def test_chunks_that_a_sync_went_around_are_repaired_after_a_restart(folder, cou
 
 
 @pytest.mark.needs("loop")
+def test_a_disk_that_a_start_has_lacked_is_synced_when_it_returns(folder):
+    machine = Machine(folder)
+    node, late, content = machine.node.start(), machine.disks[0], randbytes(3 * STRIPE)
+    sync_directory(machine.mount)
+    write(machine.mount / "file", content)
+    node.kill()
+    watchdog.abort_mounts(machine.mount)
+    # Hidden, because unmounting would sync it.
+    run(["mount", "-t", "tmpfs", "tmpfs", late.path])
+    node.start()
+    run(["umount", late.path])
+    node.files("disk", "list")
+    node.wait_until("the repair", lambda: node.run("files", "health-check", code=None).returncode == 0)
+    machine.cut()
+    machine.disks[1].unmount()
+    assert node.start().retrieve("/file") == content
+
+
+@pytest.mark.needs("loop")
 def test_a_start_does_not_take_cached_chunks_for_stored_ones(folder):
     machine = Machine(folder)
     node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * STRIPE)
