@@ -73,6 +73,10 @@ extension CaptureSession {
     do { reader = try TextRowReader(matchingBinlog: table.columns) } catch {
       return fail(name, cause: error.description)
     }
+    for index in prepared.indices
+    where prepared[index].tables.contains(where: { captured.name(of: $0) == name }) {
+      prepared[index].precedesSnapshot = true
+    }
     var query =
       "SELECT \(reader.selection) FROM \(MySQLConnection.quoted(name.database)).\(MySQLConnection.quoted(name.table))"
     var state = pending

@@ -29,12 +29,16 @@ extension CaptureSession {
         try drop(name, because: "it has failed, and canal.tables does not select it")
       }
     }
+    let wasExcluded = Set(captured.position?.excludedTables ?? [])
+    excludedTables = captured.tables.filter { !isCaptured($0.key) }.map(\.value.table).sorted()
     for table in selected {
       let name = Name(table.database, table.name)
       let known = captured.tables[name]
       if let cause = obstacle(to: table) {
         fail(name, cause: cause)
       } else if position == nil || known == nil && !hasFailed(name) || requested.contains("\(name)") {
+        requestSnapshot(of: name)
+      } else if let known, wasExcluded.contains(known.table) {
         requestSnapshot(of: name)
       } else if known?.keepsRows(with: table.columns.map { Varve_Canal_V1_Column($0) }) == true {
         // The configuration, or an earlier version of this program, may have given the mirror another layout.
@@ -213,8 +217,9 @@ extension CaptureSession {
     guard configuration.tables.contains(database: new.database, table: new.table) else {
       return try drop(old, because: "its new name \(new) is not selected")
     }
-    // A table that was waiting to be read still has to be.
-    let isIncomplete = isPending(old) || hasFailed(old)
+    // A table that was waiting to be read still has to be, and so does one that has missed changes.
+    let hasMissedChanges = captured.tables[old].map { excludedTables.contains($0.table) } ?? false
+    let isIncomplete = isPending(old) || hasFailed(old) || hasMissedChanges
     forget(old)
     if let columns = captured.tables[old]?.columns {
       try drop(new, because: "\(old) has got its name")

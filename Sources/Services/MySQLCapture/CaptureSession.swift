@@ -39,6 +39,10 @@ final class CaptureSession {
   var failures: [Varve_Canal_V1_FailedTable] {
     didSet { reportFailures() }
   }
+  /// The numbers of the tables that were captured before, and are no longer selected.
+  var excludedTables: [UInt32] = []
+  /// The XA transactions that may still be rolled back.
+  var prepared: [Varve_Canal_V1_PreparedTransaction] = []
   /// The foreign keys of which this session has warned.
   var foreignKeys: Set<MySQLForeignKey> = []
   private var stored: MonotonicInstant
@@ -52,8 +56,6 @@ final class CaptureSession {
   private var transaction = Transaction()
   /// The checksum of the event that is being handled.
   private var eventChecksum: UInt32 = 0
-  /// Tables with changes of prepared XA transactions, which may still be rolled back.
-  private var preparedTables: Set<Name> = []
 
   /// The transaction that is being read.
   private struct Transaction {
@@ -69,6 +71,7 @@ final class CaptureSession {
     /// True once `TransactionBegan` was appended.
     var isAnnounced = false
     var tables: Set<Name> = []
+    var xaID = ""
   }
 
   init(
@@ -92,6 +95,7 @@ final class CaptureSession {
     if let last = captured.position, !captured.areAllRequested {
       position = try Self.position(last, on: server)
       skippedRows = Int(clamping: last.rows)
+      prepared = last.prepared
     }
   }
 
@@ -118,6 +122,14 @@ final class CaptureSession {
         "binlog omits statements such as TRUNCATE from sessions that have not selected a logged database",
         ["remedy": "remove binlog-do-db and binlog-ignore-db from the server's configuration"])
     }
+    if server.omitsReplicatedChanges {
+      logger.warning(
+        "the server is a replica, and its binlog omits the changes that it replicates",
+        [
+          "remedy":
+            "set log_slave_updates in its configuration file, restart it, and run `varve canal snapshot`"
+        ])
+    }
     try await compareTables()
     try await warnOfForeignKeys()
     while true {
@@ -142,6 +154,8 @@ final class CaptureSession {
     event.rows = UInt64(max(transactionRows, skippedRows))
     event.snapshots = snapshots
     event.failures = failures
+    event.excludedTables = excludedTables
+    event.prepared = prepared
     event.requestsOffset = requestsOffset
     try await writer.flush(event, at: time.wall.milliseconds)
     captured.apply(.positionReached(event))
@@ -275,7 +289,10 @@ final class CaptureSession {
     case .unreadableRows(let table, let error): leaveOut(Name(table.database, table.name), .mysql(error))
     case .committed: end(decoder)
     case .prepared:
-      preparedTables.formUnion(transaction.tables)
+      var entry = Varve_Canal_V1_PreparedTransaction()
+      entry.id = transaction.xaID
+      entry.tables = transaction.tables.compactMap { captured.tables[$0]?.table }.sorted()
+      prepared.append(entry)
       end(decoder)
     case .incident(let message):
       logger.warning("binlog has a gap, all tables will be read again", ["cause": .string(message)])
@@ -360,20 +377,44 @@ final class CaptureSession {
       // Rows of tables without transactions remain, others do not, and the binlog does not tell them apart.
       for name in transaction.tables { requestSnapshot(of: name) }
       if effect == .rollback { return end(decoder) }
+    case .endXA: transaction.xaID = Self.xaID(in: statement)
     case .finishXA(let isCommitted):
-      if !isCommitted { for name in preparedTables { requestSnapshot(of: name) } }
-      preparedTables = []
-    default: try await apply(effect, in: statement.database)
+      try await finishPrepared(Self.xaID(in: statement), isCommitted: isCommitted)
+    default: try await apply(effect, in: statement.database, mayBeTemporary: statement.isSessionSpecific)
     }
     if !transaction.isOpen { end(decoder) }
   }
 
-  private func apply(_ statement: TableStatement, in database: String) async throws(CaptureError) {
+  /// The server writes these statements itself, as `XA`, a verb and the id.
+  private static func xaID(in statement: QueryEvent) -> String {
+    String(statement.sql.split(separator: " ", maxSplits: 2).last ?? "")
+  }
+
+  private func finishPrepared(_ id: String, isCommitted: Bool) async throws(CaptureError) {
+    guard let index = prepared.firstIndex(where: { $0.id == id }) else {
+      logger.warning(
+        "an XA transaction was prepared before the capture began, all tables will be read again",
+        ["position": .describing(transaction.start)])
+      return try await readAgain()
+    }
+    let entry = prepared.remove(at: index)
+    if isCommitted && !entry.precedesSnapshot { return }
+    for name in entry.tables.compactMap({ captured.name(of: $0) }) { requestSnapshot(of: name) }
+  }
+
+  private func apply(_ statement: TableStatement, in database: String, mayBeTemporary: Bool)
+    async throws(CaptureError)
+  {
     func name(_ table: TableReference) -> Name {
       server.name(Name(table.database ?? database, table.name), among: knownTables)
     }
     // Later rows may use other columns under the same table.
     defer { tables = [:] }
+    // A temporary table hides the table of the same name, and only the server knows which of them was meant.
+    if mayBeTemporary, !statement.emptiedOrRenamed.isEmpty {
+      for table in statement.emptiedOrRenamed { try await readAgain(only: name(table)) }
+      return
+    }
     switch statement {
     case .create(let table):
       // With OR REPLACE, the new table has other rows.
@@ -421,7 +462,7 @@ final class CaptureSession {
         "binlog has a statement with unknown effects, all tables will be read again",
         ["position": .describing(transaction.start)])
       try await readAgain()
-    case .beginTransaction, .commit, .rollback, .rollbackToSavepoint, .finishXA, .harmless: break
+    case .beginTransaction, .commit, .rollback, .rollbackToSavepoint, .endXA, .finishXA, .harmless: break
     }
   }
 

@@ -15,6 +15,8 @@ struct SourceServer {
   /// True if the server also stores these names in lower case.
   private let lowersCase: Bool
   let filter: BinlogFilter
+  /// True for a replica whose binlog lacks the changes that it gets from its own source.
+  let omitsReplicatedChanges: Bool
   /// The character set of each collation, by its number.
   let characterSets: [Int: String]
 
@@ -28,7 +30,9 @@ struct SourceServer {
     do {
       characterSets = try await connection.characterSets()
       variables = try await connection.variables(
-        Self.required.map(\.name) + ["server_uuid", "server_id", "lower_case_table_names"])
+        Self.required.map(\.name) + [
+          "server_uuid", "server_id", "lower_case_table_names", "log_slave_updates",
+        ])
     } catch {
       throw .mysql(error)
     }
@@ -36,6 +40,8 @@ struct SourceServer {
     do {
       let status = try await Self.status(&connection)
       filter = BinlogFilter(logged: status[2] ?? "", ignored: status[3] ?? "")
+      omitsReplicatedChanges =
+        variables["log_slave_updates"] == "OFF" ? try await Self.isReplica(&connection) : false
     } catch {
       guard error.serverCode == 1227 else { throw .mysql(error) }
       throw .privilege(error, remedy: "GRANT REPLICATION CLIENT ON *.* TO '\(settings.user)'@'%'")
@@ -343,6 +349,20 @@ struct SourceServer {
       let gtids = GTIDSet(row.count >= 5 ? row[4] ?? "" : "")
     else { throw .malformed("no position of the binlog") }
     return Position(server: identity, binlog: BinlogPosition(file: file, offset: offset), gtids: gtids)
+  }
+
+  private static func isReplica(_ connection: inout MySQLConnection) async throws(MySQLError) -> Bool {
+    // In MariaDB, SHOW REPLICA STATUS needs a further privilege.
+    if connection.isMariaDB {
+      return try await connection.query("SHOW STATUS LIKE 'Slaves_running'", columns: 2).contains {
+        $0[1] != "0"
+      }
+    }
+    do { return try await !connection.query("SHOW REPLICA STATUS").isEmpty } catch {
+      // Before MySQL 8.0.22.
+      guard error.serverCode == 1064 else { throw error }
+      return try await !connection.query("SHOW SLAVE STATUS").isEmpty
+    }
   }
 
   /// The binlog's file and offset, the databases that it has and omits, and in MySQL the ids of its transactions.

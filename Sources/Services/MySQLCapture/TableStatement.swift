@@ -27,6 +27,8 @@ package enum TableStatement: Equatable {
   case rollback
   /// The transaction goes on after it.
   case rollbackToSavepoint
+  /// Follows the last change of an XA transaction.
+  case endXA
   /// Ends an XA transaction that was prepared before.
   case finishXA(isCommitted: Bool)
   case harmless
@@ -36,6 +38,16 @@ package enum TableStatement: Equatable {
   package struct Renaming: Equatable {
     let old: TableReference
     let new: TableReference
+  }
+
+  /// The tables that the statement empties or renames, with their new names.
+  var emptiedOrRenamed: [TableReference] {
+    switch self {
+    case .truncate(let table): [table]
+    case .rename(let renamings): renamings.flatMap { [$0.old, $0.new] }
+    case .alter(let table, let renamed?, _, _): [table, renamed]
+    default: []
+    }
   }
 
   /// - Parameter isUTF8: false if the text was converted. Then only names in ASCII are certain to be the server's.
@@ -238,6 +250,7 @@ private struct StatementParser {
       return accept("TO") ? .rollbackToSavepoint : .rollback
     case "XA":
       if accept("START", "BEGIN") { return .beginTransaction }
+      if accept("END") { return .endXA }
       if accept("COMMIT") { return .finishXA(isCommitted: true) }
       return accept("ROLLBACK") ? .finishXA(isCommitted: false) : .harmless
     case "CREATE": return create()

@@ -47,6 +47,7 @@ import Testing
     ("-- a\r\n--\n#\r\n/*!50000 TRUNCATE */ `\u{301}`", .truncate(table("\u{301}"))),
     ("BEGIN", .beginTransaction), ("COMMIT", .commit), ("ROLLBACK", .rollback),
     ("ROLLBACK TO `s`", .rollbackToSavepoint), ("rollback work to savepoint s", .rollbackToSavepoint),
+    ("XA END X'31',X'',1", .endXA),
     ("XA COMMIT X'31',X'',1", .finishXA(isCommitted: true)),
     ("XA ROLLBACK X'31',X'',1", .finishXA(isCommitted: false)),
   ]
@@ -57,7 +58,7 @@ import Testing
   }
 
   @Test(arguments: [
-    "", "# Dummy event", "SAVEPOINT a", "XA END X'31',X'',1", "ANALYZE TABLE t", "OPTIMIZE TABLE t",
+    "", "# Dummy event", "SAVEPOINT a", "ANALYZE TABLE t", "OPTIMIZE TABLE t",
     "FLUSH TABLES",
     "GRANT SELECT ON *.* TO u", "REVOKE ALL ON *.* FROM u", "CREATE USER u", "RENAME USER u TO v",
     "DROP ROLE r",

@@ -301,6 +301,62 @@ def test_statements_that_change_rows_without_events_make_the_node_read_tables_ag
         shop.expect("SELECT v FROM t ORDER BY v", values.replace(" ", "\n"))
 
 
+def test_prepared_transactions_outlast_snapshots_and_restarts(shop):
+    def prepare(name, statement):
+        shop.sql(f"XA START '{name}'", statement, f"XA END '{name}'", f"XA PREPARE '{name}'")
+
+    def finish(statement, rows):
+        shop.sql(statement)
+        shop.catch_up()
+        assert shop.query("SELECT id FROM t ORDER BY id").split() == rows.split()
+
+    shop.sql("CREATE TABLE t (id int PRIMARY KEY)")
+    prepare("first", "INSERT INTO t VALUES (1)")
+    shop.node.start_streaming()
+    finish("XA COMMIT 'first'", "1")
+
+    prepare("kept", "INSERT INTO t VALUES (2)")
+    prepare("undone", "INSERT INTO t VALUES (3)")
+    finish("DO 0", "1 2 3")
+    shop.node.stop()
+    shop.node.start_streaming()
+    # The snapshot that follows the rollback does not see the other transaction either.
+    finish("XA ROLLBACK 'undone'", "1")
+    finish("XA COMMIT 'kept'", "1 2")
+
+    snapshots = len(shop.node.lines("reading tables"))
+    prepare("usual", "INSERT INTO t VALUES (4)")
+    finish("XA COMMIT 'usual'", "1 2 4")
+    assert len(shop.node.lines("reading tables")) == snapshots
+    shop.verify()
+
+
+def test_a_temporary_table_is_not_taken_for_the_table_that_it_hides(shop):
+    shop.sql("CREATE TABLE t (id int PRIMARY KEY) SELECT 1 id")
+    shop.node.start_streaming()
+    for statement in ["TRUNCATE t", "ALTER TABLE t RENAME TO u"]:
+        shop.sql("SET binlog_format = STATEMENT", "CREATE TEMPORARY TABLE t (id int)", statement)
+        shop.catch_up()
+        assert shop.query("SELECT id FROM t") == "1"
+    shop.verify()
+
+
+def test_a_table_that_is_selected_again_gets_the_changes_that_it_has_missed(shop):
+    shop.sql("CREATE TABLE t (id int PRIMARY KEY) SELECT 1 id", "CREATE TABLE u (id int PRIMARY KEY)")
+    shop.node.start_streaming()
+    shop.node.stop()
+    shop.node.settings["canal.tables"] = ["shop.*", "!shop.t", "!shop.u"]
+    shop.node.start_streaming()
+    shop.sql("UPDATE t SET id = 2", "INSERT INTO u VALUES (3)", "RENAME TABLE u TO v")
+    shop.catch_up()
+    assert shop.query("SELECT t.id, v.id FROM t, v") == "1|3"
+    shop.node.stop()
+    shop.node.settings["canal.tables"] = ["shop.*"]
+    shop.node.start_streaming()
+    shop.expect("SELECT id FROM t", "2")
+    shop.verify()
+
+
 def test_a_table_whose_keys_could_be_confused_fails_alone(shop):
     table = "CREATE TABLE {} (id varchar(9) COLLATE {}_bin PRIMARY KEY, v int)"
     sets = {"zero": "utf8mb4", "twins": "cp932", "unassigned": "gbk", "dashes": "gbk"}
@@ -325,6 +381,14 @@ def test_a_table_whose_values_a_query_cannot_tell_apart_fails_alone(shop, server
     shop.sql("INSERT INTO blank VALUES ('a')")
     shop.catch_up()
     assert shop.failures() == failed
+
+
+def test_a_replica_that_does_not_log_what_it_replicates_is_warned_of(folder):
+    server = MySQL(folder / "server", MARIADB, ["--log-slave-updates=0"]).start()
+    server.sql(f"CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {free_port()}", "START SLAVE")
+    with CaptureNode(folder / "node", server, ["shop.*"]) as node:
+        node.start_streaming()
+        node.wait_for_lines("the server is a replica", remedy="log_slave_updates")
 
 
 def test_the_servers_options_for_names_and_databases_are_respected(folder):

@@ -181,10 +181,11 @@ public final class BinlogDecoder {
     case let type? where [.query, .queryCompressed, .executeLoadQuery].contains(type):
       return .statement(
         try body.withReadableBytes { bytes throws(MySQLError) in
-          try QueryEvent(bytes, type, characterSets: characterSets)
+          try QueryEvent(bytes, type, flags: header.flags, characterSets: characterSets)
         })
     case .xid: return .committed
-    case .xaPrepare: return .prepared
+    // MySQL also ends a transaction with it that is committed in one phase.
+    case .xaPrepare: return body.withReadableBytes { $0.first == 1 } ? .committed : .prepared
     case .tableMap:
       try describeTable(body)
       return nil

@@ -93,11 +93,14 @@ public struct QueryEvent: Sendable {
   public let isUTF8: Bool
   /// False with the SQL mode `NO_BACKSLASH_ESCAPES`.
   public let hasBackslashEscapes: Bool
+  /// True if the statement depends on its session, as one does that uses a temporary table.
+  public let isSessionSpecific: Bool
 
   /// - Parameter characterSets: those of the collations, by number.
-  init(_ body: UnsafeRawBufferPointer, _ type: BinlogEventType, characterSets: [Int: String])
+  init(_ body: UnsafeRawBufferPointer, _ type: BinlogEventType, flags: UInt16, characterSets: [Int: String])
     throws(MySQLError)
   {
+    isSessionSpecific = flags & 0x4 != 0
     var reader = WireReader(body)
     threadID = try reader.read()
     try reader.skip(4)  // duration

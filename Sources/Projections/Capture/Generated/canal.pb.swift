@@ -341,6 +341,11 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
   /// The CRC-32C of that event.
   public var eventChecksum: UInt32 = 0
 
+  /// The numbers of the described tables that the configuration does not select, so that they miss changes.
+  public var excludedTables: [UInt32] = []
+
+  public var prepared: [Varve_Canal_V1_PreparedTransaction] = []
+
   public init() {}
 
   public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.PositionReached", [
@@ -357,6 +362,30 @@ public struct Varve_Canal_V1_PositionReached: Protobuf.Message {
     .plain(11, .fixed64, MemoryLayout<Self>.offset(of: \.fileID)),
     .plain(12, .uint64, MemoryLayout<Self>.offset(of: \.eventOffset)),
     .plain(13, .fixed32, MemoryLayout<Self>.offset(of: \.eventChecksum)),
+    .packed(14, .uint32, MemoryLayout<Self>.offset(of: \.excludedTables)),
+    .repeated(15, Varve_Canal_V1_PreparedTransaction.self, MemoryLayout<Self>.offset(of: \.prepared)),
+  ])
+}
+
+/// An XA transaction whose rows were appended when it was prepared, and that is neither committed nor rolled back yet.
+public struct Varve_Canal_V1_PreparedTransaction: Protobuf.Message {
+  public var unknownFields = Protobuf.UnknownStorage()
+
+  /// Its id, as the statements in the binlog have it.
+  public var id: String = ""
+
+  /// The numbers of the tables that it changes.
+  public var tables: [UInt32] = []
+
+  /// True if one of these was read since. A snapshot does not see the transaction, and so has undone its rows.
+  public var precedesSnapshot: Bool = false
+
+  public init() {}
+
+  public static let layout = Protobuf.ProtobufMessageLayout(Self.self, "varve.canal.v1.PreparedTransaction", [
+    .plain(1, .string, MemoryLayout<Self>.offset(of: \.id)),
+    .packed(2, .uint32, MemoryLayout<Self>.offset(of: \.tables)),
+    .plain(3, .bool, MemoryLayout<Self>.offset(of: \.precedesSnapshot)),
   ])
 }
 
