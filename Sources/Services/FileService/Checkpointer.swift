@@ -31,6 +31,8 @@ final class Checkpointer: Sendable {
     var hasUndecidedWrites = false
     var hasLoggedLoss = false
     var uncheckedStripes: [StripeID] = []
+    /// The files whose former content a power failure would bring back, with `begun` at their last write.
+    var overwritten: [InodeNumber: Int] = [:]
     var earlierLeaks: Range<Int64>?
     /// The ends of the log at the last checkpoints, the oldest first.
     var recentEnds: [Int64] = [0]
@@ -134,7 +136,20 @@ final class Checkpointer: Sendable {
     await logCopies?.append()
     try await syncChunks()
     try await record(syncedUpTo: end)
-    state.withLock { $0.succeeded = $0.begun }
+    state.withLock { state in
+      state.succeeded = state.begun
+      state.overwritten = state.overwritten.filter { $0.value == state.begun }
+    }
+  }
+
+  /// Call it after the commit of a write that has replaced or removed stripes.
+  func noteOverwrite(of inode: InodeNumber) { state.withLock { $0.overwritten[inode] = $0.begun } }
+
+  var hasOverwrites: Bool { state.withLock { !$0.overwritten.isEmpty } }
+
+  /// Makes sure that no rollback brings back content that was removed from a file.
+  func syncOverwrites(of inode: InodeNumber) async throws(FileOperationError) {
+    if state.withLock({ $0.overwritten[inode] != nil }) { try await sync() }
   }
 
   private func syncChunks() async throws(FileOperationError) {

@@ -317,7 +317,7 @@ extension FileService {
     try await (EventLoop.current ?? group.next()).runUncancelled { () throws(FileOperationError) in
       do throws(FileOperationError) { try await self.storeDirty(of: file) } catch {
         // The new content may only fit in the place of the old one.
-        guard error.number == .noSpace, !self.lacksDisks(for: file.coding),
+        guard error.number == .noSpace, self.lacksOnlySpace(for: file.coding),
           let truncation = file.withBuffer({ $0.beginCommitOfTruncation() })
         else { throw error }
         try await self.commit(truncation, of: file)
@@ -340,7 +340,15 @@ extension FileService {
       file.withBuffer { $0.commitFailed(change, replaced: replaced, error) }
       throw error
     }
+    if !replaced.isEmpty { checkpointer.noteOverwrite(of: file.inode) }
     apply(to: file) { $0.commitSucceeded(change, replaced: replaced, result: result) }
+  }
+
+  /// Call it before a change that may open a file to other users, or give it their rights. A rollback leaves such changes in place,
+  /// so they would apply to content that was removed before.
+  func settleContent(of inode: InodeNumber) async throws(FileOperationError) {
+    if let file = openFile(inode) { try await commit(file) }
+    try await checkpointer.syncOverwrites(of: inode)
   }
 
   /// Commits what was written to files that stay open, and returns the first error.

@@ -47,10 +47,19 @@ extension FileService {
 
   /// True if so many disks are away that no stripe can be stored, however much space there is.
   func lacksDisks(for coding: StripeCoding) -> Bool {
+    chunks.disks.count { $0.state != .offline && !$0.isDraining } < disksMinimum(for: coding)
+  }
+
+  /// True if enough disks work, and some of them are full.
+  func lacksOnlySpace(for coding: StripeCoding) -> Bool {
+    let working = chunks.disks.filter(\.takesWrites)
+    return working.count >= disksMinimum(for: coding)
+      && working.contains { $0.isFull(for: coding.stripeBytes) }
+  }
+
+  private func disksMinimum(for coding: StripeCoding) -> Int {
     let placement = chunks.placement
-    let parity = min(coding.parityChunks, placement.parityChunksMinimum ?? .max)
-    return chunks.disks.count { $0.state != .offline && !$0.isDraining }
-      <= (placement.allowsDegraded ? 0 : parity)
+    return placement.allowsDegraded ? 1 : 1 + min(coding.parityChunks, placement.parityChunksMinimum ?? .max)
   }
 
   /// Refuses to empty a file that could not get new content.

@@ -94,6 +94,7 @@ public final class LocalFileOperations: FileOperations {
     rest.size = nil
     var attributes = service.current(try await existing(inode))
     if rest != AttributeChange() {
+      if rest.widensAccess(to: attributes) { try await service.settleContent(of: inode) }
       // Times of uncommitted writes must not replace what is set now.
       if let file = service.openFile(inode),
         rest.modified != nil || !file.withBuffer({ $0.holdsOnlyTruncation })
@@ -167,7 +168,7 @@ public final class LocalFileOperations: FileOperations {
     async throws(FileOperationError) -> FileAttributes
   {
     _ = try await existing(inode)
-    if let file = service.openFile(inode) { try await service.commit(file) }
+    try await service.settleContent(of: inode)
     let attributes = try await service.change(.link(inode, name: name, in: directory, caller), by: id)
     publish(.name(name, in: directory), .inode(directory), .inode(inode))
     return service.current(attributes)
@@ -191,8 +192,9 @@ public final class LocalFileOperations: FileOperations {
     _ name: ByteBuffer, in directory: InodeNumber, to newName: ByteBuffer, in newDirectory: InodeNumber,
     _ mode: RenameMode, as caller: Caller
   ) async throws(FileOperationError) {
-    try await commitContent(of: name, in: directory)
-    if mode == .exchange { try await commitContent(of: newName, in: newDirectory) }
+    let moves = directory != newDirectory
+    try await commitContent(of: name, in: directory, moves: moves)
+    if mode == .exchange { try await commitContent(of: newName, in: newDirectory, moves: moves) }
     let rename = Rename(name, in: directory, to: newName, in: newDirectory, mode.rule)
     publish(try await service.submit(.rename(rename, caller), by: id))
     publish(
@@ -201,13 +203,20 @@ public final class LocalFileOperations: FileOperations {
 
   /// The log must have the content of a file before its new name, or a crash would leave an empty file in the place of a saved one.
   /// This holds for free names too, since their files may just have been removed or moved away.
-  private func commitContent(of name: ByteBuffer, in directory: InodeNumber) async throws(FileOperationError)
+  ///
+  /// - Parameter moves: true if the file gets into another directory, which other users may be able to enter.
+  private func commitContent(of name: ByteBuffer, in directory: InodeNumber, moves: Bool)
+    async throws(FileOperationError)
   {
-    if service.state.withLock({ $0.files.isEmpty }) { return }
+    if service.state.withLock({ $0.files.isEmpty }) && !(moves && service.checkpointer.hasOverwrites) {
+      return
+    }
     let found = try await service.read { queries throws(DatabaseError) in
       try await queries.lookUp(name, in: directory)
     }
-    if let found, let file = service.openFile(found.attributes.inode) { try await service.commit(file) }
+    guard let inode = found?.attributes.inode else { return }
+    if moves { return try await service.settleContent(of: inode) }
+    if let file = service.openFile(inode) { try await service.commit(file) }
   }
 
   public func entries(
@@ -458,10 +467,7 @@ public final class LocalFileOperations: FileOperations {
       // The log may still have the stripes from before a truncation.
       if let file = service.openFile(inode) { try await service.commit(file) }
     }
-    // Capabilities are meant for the new content, and a crash must not leave them with the old one.
-    if name == ExtendedAttributeName.capabilities, let file = service.openFile(inode) {
-      try await service.commit(file)
-    }
+    if try await widensAccess(name, value, of: inode) { try await service.settleContent(of: inode) }
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
     _ = try await existing(inode)
     try await service.changeExtendedAttribute(command, by: id)
@@ -469,6 +475,15 @@ public final class LocalFileOperations: FileOperations {
       service.openFile(inode)?.withBuffer { $0.adopt(coding) }
     }
     publish(.inode(inode))
+  }
+
+  /// True if a new value of an attribute, or its removal, may give users further rights.
+  private func widensAccess(_ name: ByteBuffer, _ value: ByteBuffer?, of inode: InodeNumber)
+    async throws(FileOperationError) -> Bool
+  {
+    if name == ExtendedAttributeName.capabilities { return value != nil }
+    guard AccessControlList.Kind(attribute: name) == .access else { return false }
+    return try await existing(inode).acl(.access)?.encoded != value
   }
 
   /// Returns false if the inode is no directory.
@@ -488,6 +503,7 @@ public final class LocalFileOperations: FileOperations {
   {
     if name == StripeCoding.attribute, try await setPolicy(nil, ofDirectory: inode, as: caller) { return }
     _ = try await existing(inode)
+    if try await widensAccess(name, nil, of: inode) { try await service.settleContent(of: inode) }
     try await service.changeExtendedAttribute(.removeExtendedAttribute(name: name, inode, caller), by: id)
     publish(.inode(inode))
   }
@@ -547,6 +563,13 @@ public final class LocalFileOperations: FileOperations {
 
   func publish(_ changes: FileSystemChange...) {
     if service.changes.isWatched(except: id) { service.changes.publish(changes, from: id) }
+  }
+}
+
+extension AttributeChange {
+  fileprivate func widensAccess(to file: FileAttributes) -> Bool {
+    (mode ?? 0) & 0o7777 & ~file.mode != 0 || user ?? file.user != file.user
+      || group ?? file.group != file.group
   }
 }
 

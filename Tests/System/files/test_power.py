@@ -296,6 +296,35 @@ def test_chunks_that_a_sync_went_around_are_repaired_after_a_restart(folder, cou
 
 
 @pytest.mark.needs("loop")
+@pytest.mark.parametrize(
+    "command", ["chmod 644 private/file", "chown 1000 private/file", "setfacl -m u:1000:r private/file", "mv private/file ."]
+)
+def test_a_rollback_does_not_show_old_content_to_new_readers(folder, command):
+    machine = Machine(folder)
+    machine.node.start()
+    (machine.mount / "private").mkdir(0o700)
+    with_fsync(f"{machine.mount}/private/file", b"secret")
+    (machine.mount / "private/file").chmod(0o600)
+    by_truncation(f"{machine.mount}/private/file", b"public")
+    run(command.split(), cwd=machine.mount)
+    machine.cut(ahead=[machine.data])
+    machine.node.start()
+    assert [read(path) for path in machine.mount.rglob("file")] == [b"public"]
+
+
+@pytest.mark.needs("loop")
+def test_a_save_that_finds_the_disks_failed_leaves_the_old_file(folder):
+    machine = Machine(folder)
+    node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * STRIPE)
+    with_fsync(path, old)
+    cut_power(machine.disks[:2])
+    with pytest.raises(OSError):
+        by_truncation(path, randbytes(STRIPE))
+    machine.cut(ahead=[machine.data])
+    assert node.start().retrieve("/file") == old
+
+
+@pytest.mark.needs("loop")
 def test_a_disk_that_a_start_has_lacked_is_synced_when_it_returns(folder):
     machine = Machine(folder)
     node, late, content = machine.node.start(), machine.disks[0], randbytes(3 * STRIPE)
