@@ -188,8 +188,17 @@ struct CatalogueFeature: NodeFeature {
     // A table that is read again keeps its rows meanwhile.
     if wasReady { return .ready }
     do {
-      let unread = try await domain.read { tables throws(DatabaseError) in
-        try await BangumiDomain.unreadTables(reading: tables)
+      let (unread, failed) = try await domain.read { tables throws(DatabaseError) in
+        (
+          try await BangumiDomain.unreadTables(reading: tables),
+          try await BangumiDomain.failedTables(reading: tables)
+        )
+      }
+      if !isCaptured, let table = failed.first {
+        return .notReady(
+          reason:
+            "\(table) lacks rows, because its capture has failed: capture it again before the API moves to the log"
+        )
       }
       return unread.first.map { .notReady(reason: "the rows of \($0) are being read") } ?? .ready
     } catch {

@@ -21,7 +21,7 @@ public final class DumpImport {
   private let writer: ChangeWriter
   private let time: any TimeSource
   private var captured: CapturedTables
-  private var targets: [CapturedTables.Name: Target] = [:]
+  private var targets: [String: Target] = [:]
   private let check = DumpCheck()
   private var hasChangedColumns = false
   private var isFinishing = false
@@ -72,19 +72,21 @@ public final class DumpImport {
     switch item {
     case .table(let table): try begin(table)
     case .row(_, let table):
-      let name = CapturedTables.Name(table.database, table.name)
-      guard let target = targets[name] else { preconditionFailure("rows follow their table") }
+      guard let target = targets[table.name] else { preconditionFailure("rows follow their table") }
       let place = ChangeWriter.Row(
         table: target.id, offset: 0, index: UInt32(truncatingIfNeeded: target.rows), destination: .snapshot)
       try writer.append(place, image: check.image.bytes, at: time.wall.milliseconds)
-      targets[name]?.rows += 1
+      targets[table.name]?.rows += 1
       summary.rows += 1
       if writer.isFull { try await flush() }
     }
   }
 
   private func begin(_ table: DumpedTable) throws {
-    let name = CapturedTables.Name(table.database, table.name)
+    // A table is replaced whatever its database is called now. Otherwise the old one would keep the name of the mirror.
+    let name =
+      captured.tables.first { $0.value.mirror == table.name && $0.key.table == table.name }?.key
+      ?? CapturedTables.Name(table.database, table.name)
     let columns = table.columns.map { Varve_Canal_V1_Column($0) }
     if let event = captured.describing(name, columns: columns, mirror: table.name) {
       try writer.append(event, at: time.wall.milliseconds)
@@ -94,8 +96,8 @@ public final class DumpImport {
     var event = Varve_Canal_V1_TableSnapshotBegan()
     event.table = captured.tables[name]?.table ?? 0
     try writer.append(event, at: time.wall.milliseconds)
-    if targets[name] == nil { summary.tables += 1 }
-    targets[name] = Target(id: event.table)
+    if targets[table.name] == nil { summary.tables += 1 }
+    targets[table.name] = Target(id: event.table)
   }
 
   private func flush() async throws {
@@ -156,6 +158,11 @@ public final class DumpCheck {
     let names = columns.map(\.name)
     if (names + [table.database, table.name]).contains("") {
       throw Mistake(description: "the name of a database, table or column is empty")
+    }
+    if let other = tables.keys.first(where: { $0.table == table.name && $0.database != table.database }) {
+      throw Mistake(
+        description:
+          "both \(other.database) and \(table.database) have a table \(table.name): dump only one database")
     }
     if Set(names.map { $0.lowercased() }).count < names.count {
       throw Mistake(description: "the table \(table.name) has two columns of the same name")

@@ -70,6 +70,16 @@ def test_a_dump_that_the_tables_could_not_take_is_refused(folder):
     assert "'old'" in node.run("bangumi", "export").stdout
 
 
+def test_a_dump_has_one_database_of_any_name_and_is_in_utf8(folder):
+    node = BangumiNode(folder)
+    load(node, "USE before;\n" + TABLE + rows("old"))
+    both = "USE archive;\n" + TABLE + rows("archived") + "USE bangumi;\n" + TABLE + rows("new")
+    assert "dump only one database" in load(node, both, code=65).stderr
+    assert "character set gbk" in load(node, "/*!50503 SET NAMES gbk */;\n" + TABLE + rows("new"), code=65).stderr
+    load(node, "SET NAMES utf8mb4;\nUSE after;\n" + TABLE + rows("new"))
+    assert "'new'" in node.run("bangumi", "export").stdout
+
+
 def test_stray_text_before_rows_does_not_empty_their_table(folder):
     node = BangumiNode(folder)
     load(node, TABLE + rows("old"))

@@ -50,3 +50,21 @@ def test_the_api_moves_from_mysql_to_the_log_and_back(folder, database):
     node.wait_until("the node to be ready", node.is_ready)
     assert rates() == [(7, 1), (8, 9)], "the collections after capturing again"
     node.stop()
+
+
+def test_the_api_is_not_ready_on_the_log_with_a_table_whose_capture_has_failed(folder, database):
+    node = CaptureNode(folder, database.mysql, ["bangumi.*"], {"bangumi.http.listen": f"127.0.0.1:{free_port()}"})
+    database.fill()
+    node.start_streaming()
+    database.sql("ALTER TABLE chii_subject_interests ADD odd varchar(3) CHARACTER SET dec8 DEFAULT 'a'")
+    try:
+        node.wait_until("the failure", lambda: "chii_subject_interests" in node.run("canal", "status", "--json").stdout)
+        node.wait_for_lines("table failed")
+        node.stop()
+    finally:
+        database.sql("ALTER TABLE chii_subject_interests DROP odd")
+    node.settings = {name: value for name, value in node.settings.items() if not name.startswith("canal.")}
+    node.launch()
+    node.wait_until("the reason", lambda: "its capture has failed" in node.run("status", code=None).stdout)
+    assert not node.is_ready()
+    node.stop()

@@ -38,7 +38,7 @@ public struct DumpReader {
   private static let valueBytesMaximum = 64 << 20
   private static let skippedKeywords: Set = [
     "ALTER", "ANALYZE", "BEGIN", "CALL", "CHANGE", "COMMIT", "DEALLOCATE", "DELETE", "DO", "DROP", "EXECUTE",
-    "FLUSH", "GRANT", "INSTALL", "LOCK", "PREPARE", "RESET", "SELECT", "SET", "START", "STOP", "TRUNCATE",
+    "FLUSH", "GRANT", "INSTALL", "LOCK", "PREPARE", "RESET", "SELECT", "START", "STOP", "TRUNCATE",
     "UNLOCK", "UPDATE",
   ]
 
@@ -113,10 +113,23 @@ public struct DumpReader {
       case "USE":
         if let name = try identifier() { database = name }
         try skipStatement()
+      case "SET":
+        if try accept("NAMES") { try checkCharacterSet() }
+        try skipStatement()
       case "DELIMITER": try skipRoutines()
       case let keyword where Self.skippedKeywords.contains(keyword): try skipStatement()
       default: throw unknownStatement
       }
+    }
+  }
+
+  private mutating func checkCharacterSet() throws {
+    switch try token() {
+    case .word(let name)?, .name(let name)?, .text(let name)?:
+      // With `binary`, text is dumped as it is stored.
+      if ["utf8", "utf8mb3", "utf8mb4", "ascii", "binary"].contains(name.lowercased()) { return }
+      throw failure("a dump in the character set \(name): make it with --default-character-set=utf8mb4")
+    default: throw unknownStatement
     }
   }
 

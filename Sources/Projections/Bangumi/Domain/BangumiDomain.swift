@@ -85,6 +85,13 @@ public struct BangumiDomain: Domain {
     return pending.map(\.name).filter { BangumiTable(rawValue: $0) != nil }
   }
 
+  /// The tables of the API that a capture has left incomplete, as long as the log has no changes of its own.
+  public static func failedTables(reading tables: TableReader) async throws(DatabaseError) -> [String] {
+    let captured = try await CapturedTables(reading: tables)
+    return captured.hasOwnRows
+      ? [] : captured.failures.map(\.table.table).filter { BangumiTable(rawValue: $0) != nil }
+  }
+
   /// The indexes that queries need, besides the primary keys.
   private static let indexes: [BangumiTable: [IndexedTables.Index]] = [
     // Lists are counted and sorted on indexes alone, because the rows have long texts.
