@@ -32,6 +32,8 @@ struct SyncFeature: NodeFeature {
   private let configuration: SyncConfiguration
   private let http: HTTPServer.Configuration
   private let isShared: Bool
+  /// True if the node has ports for other clients.
+  private let hasNeighbors: Bool
   /// Nil unless the followers of a cluster serve their clients themselves.
   private let cluster: (proposals: Proposals<SyncDomain>, presence: PresenceExchange)?
 
@@ -40,6 +42,9 @@ struct SyncFeature: NodeFeature {
     http = try context.server(
       configuration.http, key: "sync.http", name: "sync", reportsHealth: true, relayedAs: Self.listener)
     isShared = node.mayHaveFollowers
+    hasNeighbors = Features.all.contains {
+      $0.listener != nil && ![Self.name, AdminFeature.name].contains($0.name) && $0.isEnabled(in: node)
+    }
     // The logins of trial accounts, and the subscriptions and limits of other servers, are in the memory of one node.
     let needsOneNode = configuration.hasTrialAccounts || !configuration.federation.trusted.isEmpty
     cluster =
@@ -51,6 +56,7 @@ struct SyncFeature: NodeFeature {
     if cluster == nil { try scope.requireLeadership() }
     // This reads the tables, so it comes before anything that could not be repeated after their failure.
     let signer = try await openSigner(spaces, scope)
+    let accounts = try await openTrialAccounts(scope)
     try await cluster?.proposals.connect(spaces, scope)
     let (logger, time, fileSystem) = (scope.logger, scope.time, scope.context.fileSystem)
     var limits = ConnectionHub.Configuration()
@@ -67,7 +73,6 @@ struct SyncFeature: NodeFeature {
     }
     let hub = ConnectionHub(limits, on: scope.loops, metrics: scope.metrics, logger: logger)
     try await cluster?.presence.start(for: hub, scope)
-    let accounts = try await openTrialAccounts(scope)
     let authenticator = try await openAuthenticator(accounts, scope)
     let homes = try openHomes(hub, signer, scope)
     let service = SyncService(
@@ -119,7 +124,9 @@ struct SyncFeature: NodeFeature {
   {
     let federation = configuration.federation
     let file = KEKFile(federation, data: scope.data)
-    let (known, pool) = (try file.load(), scope.loops.pool)
+    let pool = scope.loops.pool
+    let known: KeyEncryptionKey?
+    do { known = try file.load() } catch { throw keyFailure(error, scope) }
     let signer = FederationSigner(of: spaces, time: scope.time) {
       if let known { return known }
       // The file appears with the first signing key, which may be generated while the node runs.
@@ -135,12 +142,18 @@ struct SyncFeature: NodeFeature {
         scope.logger.info("federation signing key loaded", ["key": .string(id.text)])
       }
     } catch {
-      throw CommandFailure(
-        .configuration, "\(error)",
-        hint:
-          "sync.federation.key_encryption_key_file must be the key that was used to generate the signing key; `varve sync federation-keygen` generates another signing key"
-      )
+      throw keyFailure(
+        CommandFailure(
+          .configuration, "\(error)",
+          hint:
+            "sync.federation.key_encryption_key_file must be the key that was used to generate the signing key; `varve sync federation-keygen` generates another signing key"
+        ), scope)
     }
+  }
+
+  /// A damaged file with keys must not keep the node from serving its other clients.
+  private func keyFailure(_ error: any Error, _ scope: FeatureScope) -> any Error {
+    hasNeighbors && scope.obstacle == nil ? Postponement(reason: "\(error)", cause: error) : error
   }
 
   /// Creates the client for other sync servers.
@@ -160,10 +173,12 @@ struct SyncFeature: NodeFeature {
 
   private func openTrialAccounts(_ scope: FeatureScope) async throws -> TrialAccountsHandler? {
     guard configuration.hasTrialAccounts else { return nil }
-    return try await TrialAccountsHandler.open(
-      scope.data / Self.trialAccountsFileName,
-      files: scope.context.fileSystem,
-      configuration.trialAccounts)
+    do {
+      return try await TrialAccountsHandler.open(
+        scope.data / Self.trialAccountsFileName, files: scope.context.fileSystem, configuration.trialAccounts)
+    } catch {
+      throw keyFailure(error, scope)
+    }
   }
 
   private func openFiles(_ scope: FeatureScope) async throws -> (any BlobStore)? {

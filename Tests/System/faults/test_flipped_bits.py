@@ -431,3 +431,20 @@ def test_a_topic_that_does_not_fit_on_the_disk_leaves_nothing(folder):
         node.kill()
         node.start()
         assert sorted(path.name for path in node.data.glob("log/big-*")) == ["big-0", "big-1"]
+
+
+@pytest.mark.parametrize("name", ["federation.seal", "trial-accounts.json"])
+def test_damaged_keys_of_the_sync_server_stop_only_that_server(folder, name):
+    port = free_port()
+    settings = {"kafka.listen": f"127.0.0.1:{port}", "sync.http.listen": f"127.0.0.1:{free_port()}", "sync.trial_accounts": True}
+    with Node(folder, settings) as node:
+        node.start().stop()
+        node.run("sync", "federation-keygen", "--domain", "a.example.com")
+        intact = (node.data / name).read_bytes()
+        (node.data / name).write_bytes(b"z" + intact[1:])
+        node.start()
+        with closing(Client(port)) as client:
+            assert not client.create("orders")
+        assert not node.is_ready()
+        (node.data / name).write_bytes(intact)
+        node.wait_until("the sync server", node.is_ready)
