@@ -58,6 +58,14 @@ import Testing
     }
   }
 
+  @Test func scrubNoticesDeletionOfAnotherNeedle() async throws {
+    let fixture = try await prepare()
+    try flip(1, at: 4 * Self.rowBytes + 7, of: .index, fixture)
+    let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
+    var limiter = BackgroundRateLimiter(bytesPerSecond: nil, volume.parts.time)
+    #expect(try await volume.scrub(.records, &limiter).faults.listed == [.otherNeedle(7, 3, found: 2)])
+  }
+
   @Test func damagedVolumeIsVacuumedAndEncodedOnlyAfterRepair() async throws {
     let fixture = try await prepare()
     try truncate(.index, rows: 2, fixture)

@@ -24,7 +24,11 @@ struct RecordCheck: Sendable {
     var bytes = 0
     while bytes < Self.sliceBytes {
       guard let row = try rows.next() else { return bytes == 0 ? nil : bytes }
-      guard row.isLive else { continue }
+      guard row.isLive else {
+        if let fault = fault(ofDeletion: row, &window) { faults.add(fault) }
+        bytes += NeedleVersion.headerBytes
+        continue
+      }
       let location = NeedleLocation(
         id: row.id, offset: row.offset, size: row.size, isDeleted: false, content: content)
       if let fault = fault(of: location, &window) { faults.add(fault) }
@@ -40,6 +44,19 @@ struct RecordCheck: Sendable {
     } catch {
       return .needle(volume.id, location.id, error)
     }
+  }
+
+  /// Not every deletion has a tombstone, but none has that of another needle.
+  private func fault(ofDeletion row: IndexEntry, _ window: inout RecordWindow) -> VolumeIssue? {
+    guard row.size == IndexEntry.tombstoneSize, row.offset != 0 else { return nil }
+    let bytes: ByteBuffer
+    do { bytes = try window.read(row.offset, NeedleVersion.headerBytes) } catch {
+      if case .file(.unexpectedEnd) = error { return nil }
+      return .needle(volume.id, row.id, error)
+    }
+    guard let header = NeedleHeader(bytes.readable), header.size == 0, header.id != 0, header.id != row.id
+    else { return nil }
+    return .otherNeedle(volume.id, row.id, found: header.id)
   }
 
   private func read(_ location: NeedleLocation, _ window: inout RecordWindow) throws(NeedleError) -> NeedleID

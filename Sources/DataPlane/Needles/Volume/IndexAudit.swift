@@ -117,7 +117,8 @@ struct IndexAudit {
 
   // MARK: Advice
 
-  private static let rebuild = "rebuild the index: unmount the volume, remove the .idx and mount it"
+  private static let rebuild =
+    "rebuild the index: unmount the volume, remove the .idx and mount it (empty needles are lost)"
 
   /// Only the owner of the files can tell which of two IDs is the damaged one.
   private func dispute(at offset: Int, _ indexed: NeedleID, _ recorded: NeedleID) -> NeedleError {
