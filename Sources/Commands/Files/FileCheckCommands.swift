@@ -93,6 +93,11 @@ struct FileRecoverCommand: DataCommand {
       try console.note("\(path) is as the log has it; a later change is incomplete, or could not be copied")
     }
     try judge(report, after: restored)
+    if !report.offlineDisks.isEmpty {
+      try console.note(
+        "the disks \(report.offlineDisks.joined(separator: ", ")) are offline: "
+          + "`varve files verify --quick` checks that all files can be read without them")
+    }
   }
 
   /// Throws unless all files are back.

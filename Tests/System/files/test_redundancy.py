@@ -119,6 +119,17 @@ def test_unequal_disks_take_what_df_offers_and_any_of_them_may_be_lost(folder):
         finish(node)
 
 
+def test_nothing_gives_way_for_a_write_that_lacks_a_disk(folder):
+    with start(folder, ["size=2m", "size=12m", "size=12m"]) as node:
+        store(node, 12)
+        files, deleted = store(node, 1, prefix="kept"), store(node, 1, prefix="deleted")
+        os.unlink(folder / "mnt/deleted0")
+        with away(node, "d1"), pytest.raises(OSError, match="No space"):
+            write(folder / "mnt/kept0", randbytes(STRIPE))
+        node.files("restore", "/deleted0")
+        assert unreadable(node, files | deleted) == []
+
+
 def test_directories_of_one_file_system_are_counted_once(folder):
     mount_disk(folder / "all", "size=30m")
     os.mkdir(folder / "mnt")
