@@ -64,7 +64,13 @@ final class KafkaPeers: Sendable {
     scope.onStop { _ in self.state.withLock { $0 = State() } }
     scope.every(Self.exchangeInterval, "kafka-addresses", after: .zero) {
       let (status, now) = (replicator.status, self.time.monotonic)
-      self.state.withLock { for node in status.connected { $0.lastConnected[node] = now } }
+      self.state.withLock { state in
+        for node in status.connected { state.lastConnected[node] = now }
+        // The successor of a removed node may have its address.
+        state.addresses = state.addresses.filter {
+          $0.key == replicator.id || status.leadership.roster[$0.key] != nil
+        }
+      }
       await withDiscardingTaskGroup { group in
         for node in status.leadership.roster.nodes where !node.isWitness && status.connected.contains(node.id)
         {

@@ -3,10 +3,12 @@
 Usage: python -m System.kafka.history_clients FUNCTION SERVERS FOLDER STOP [ARGUMENT...]
 """
 
+import contextlib
 import json
 import os
 import random
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -136,6 +138,17 @@ def read(servers, folder, stop, topic, isolation):
     consumer.close()
 
 
+@contextlib.contextmanager
+def restarting_after(seconds):
+    """Starts this process again if a call outlasts its own timeout, as librdkafka's can after a failover (its issue 5456)."""
+    timer = threading.Timer(seconds, os.execv, [sys.executable, sys.orig_argv])
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
 def transform(servers, folder, stop, number):
     """Copies records from one topic to another, exactly once."""
     journal, errors = Journal(folder, "positions"), Journal(folder, "errors")
@@ -165,7 +178,8 @@ def transform(servers, folder, stop, number):
                 for message in messages:
                     producer.produce(TARGET, message.value(), partition=message.partition())
                 positions = consumer.position(consumer.assignment())
-                producer.send_offsets_to_transaction(positions, consumer.consumer_group_metadata(), 20)
+                with restarting_after(30):
+                    producer.send_offsets_to_transaction(positions, consumer.consumer_group_metadata(), 20)
                 producer.commit_transaction(20)
                 journal.write([[place.partition, place.offset] for place in positions if place.offset >= 0])
         except KafkaException as error:
