@@ -62,7 +62,7 @@ import Testing
     let fixture = try await prepare()
     try flip(1, at: 4 * Self.rowBytes + 7, of: .index, fixture)
     let volume = try NeedleVolume.open(fixture.paths, fixture.parts)
-    var limiter = BackgroundRateLimiter(bytesPerSecond: nil, volume.parts.time)
+    var limiter = BackgroundRateLimiter(bytesPerSecond: nil, fixture.parts.time)
     #expect(try await volume.scrub(.records, &limiter).faults.listed == [.otherNeedle(7, 3, found: 2)])
   }
 

@@ -1,5 +1,7 @@
 """Moves Bangumi's API from a MySQL database to the log, and back: reads and changes work at each step."""
 
+import json
+
 from ..capture.node import CaptureNode
 from ..harness import free_port, wait
 from .servers import Client
@@ -56,13 +58,15 @@ def test_the_api_is_not_ready_on_the_log_with_a_table_whose_capture_has_failed(f
     node = CaptureNode(folder, database.mysql, ["bangumi.*"], {"bangumi.http.listen": f"127.0.0.1:{free_port()}"})
     database.fill()
     node.start_streaming()
-    database.sql("ALTER TABLE chii_subject_interests ADD odd varchar(3) CHARACTER SET dec8 DEFAULT 'a'")
+    database.sql("ALTER TABLE chii_subjects ADD odd varchar(3) CHARACTER SET dec8 DEFAULT 'a'")
     try:
-        node.wait_until("the failure", lambda: "chii_subject_interests" in node.run("canal", "status", "--json").stdout)
-        node.wait_for_lines("table failed")
+        # Only the binlog has the text in that character set.
+        node.wait_for_lines("table read", 2, table="chii_subjects")
+        database.sql("UPDATE chii_subjects SET odd = 'b'")
+        node.wait_until("the failure", lambda: json.loads(node.run("canal", "status", "--json").stdout)["failed_tables"])
         node.stop()
     finally:
-        database.sql("ALTER TABLE chii_subject_interests DROP odd")
+        database.sql("ALTER TABLE chii_subjects DROP odd")
     node.settings = {name: value for name, value in node.settings.items() if not name.startswith("canal.")}
     node.launch()
     node.wait_until("the reason", lambda: "its capture has failed" in node.run("status", code=None).stdout)
