@@ -106,6 +106,15 @@ public struct DiskMarker: Hashable, Sendable {
       throw .file(error)
     }
   }
+
+  /// Moves `emptyAt` back if it lies in the future, because the clock is or was wrong. The disk would seem newer than the writes
+  /// that follow, and so excuse their missing chunks.
+  public func correctTime(in root: FilePath, now: Timestamp, _ files: any FileSystem) throws(FileError) {
+    guard let emptyAt, emptyAt > now.milliseconds else { return }
+    var marker = self
+    marker.emptyAt = now.milliseconds
+    try files.replace(atomically: root / Self.fileName, with: marker.encoded())
+  }
 }
 
 /// The reason why a directory is not used as a disk.

@@ -64,6 +64,7 @@ struct CrashRecovery {
     for (inode, rollback) in plan.files.sorted(by: { $0.key < $1.key }) {
       try await apply(rollback, to: inode, removesChunks: isLogCurrent)
     }
+    await correctMarkers()
     // Once the sync is recorded, nothing remembers that these stripes lack chunks.
     await Repairer(service).repairQueued()
     await checkpointer.run()
@@ -137,6 +138,20 @@ struct CrashRecovery {
     // A time in the future comes from a wrong clock, and would excuse every tear until then.
     let now = service.time.wall.milliseconds
     return times.filter { $0.value <= now }
+  }
+
+  private func correctMarkers() async {
+    let now = service.time.wall
+    for disk in service.chunks.disks where disk.state == .online && !disk.isStalled {
+      let (root, files) = (disk.configuration.path, LocalFileSystem())
+      let outcome = try? await readUnlessStalled {
+        Result { try DiskMarker(at: root, in: files).correctTime(in: root, now: now, files) }
+      }
+      // The checks of the disks report one that stalls.
+      guard case .failure(let error) = outcome else { continue }
+      service.logger.warning(
+        "correcting a disk's marker failed", ["disk": .string(disk.id), "cause": .error(error)])
+    }
   }
 
   private func plan(for events: UnsyncedEvents, _ known: Conditions) async throws(FileOperationError)

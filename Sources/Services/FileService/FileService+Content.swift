@@ -300,6 +300,16 @@ extension FileService {
 
 // MARK: Committing
 
+extension AttributeChange {
+  /// True if the change may give users further rights to a file, or give a program further rights.
+  func widensAccess(to file: FileAttributes) -> Bool {
+    let changedBits = ((mode ?? file.mode) ^ file.mode) & 0o7777
+    // Without permissions for the group, an ACL no longer excludes anybody.
+    let wider = file.accessACL == nil ? changedBits & ~file.mode : changedBits
+    return wider != 0 || user ?? file.user != file.user || group ?? file.group != file.group
+  }
+}
+
 extension FileService {
   /// Makes all that was written the content of the file. After an error it is kept for the next commit.
   func commit(_ file: OpenFile) async throws(FileOperationError) {
@@ -346,8 +356,13 @@ extension FileService {
 
   /// Call it before a change that may open a file to other users, or give it their rights. A rollback leaves such changes in place,
   /// so they would apply to content that was removed before.
-  func settleContent(of inode: InodeNumber) async throws(FileOperationError) {
-    if let file = openFile(inode) { try await commit(file) }
+  ///
+  /// - Parameter sparesTruncation: true to keep the old content of a file that is about to be written.
+  func settleContent(of inode: InodeNumber, sparesTruncation: Bool = false) async throws(FileOperationError) {
+    // Programs that copy a file may set its mode between the truncation and the first write.
+    if let file = openFile(inode), !(sparesTruncation && file.withBuffer({ $0.holdsOnlyTruncation })) {
+      try await commit(file)
+    }
     try await checkpointer.syncOverwrites(of: inode)
   }
 

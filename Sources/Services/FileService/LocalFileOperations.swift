@@ -94,7 +94,9 @@ public final class LocalFileOperations: FileOperations {
     rest.size = nil
     var attributes = service.current(try await existing(inode))
     if rest != AttributeChange() {
-      if rest.widensAccess(to: attributes) { try await service.settleContent(of: inode) }
+      if rest.widensAccess(to: attributes) {
+        try await service.settleContent(of: inode, sparesTruncation: true)
+      }
       // Times of uncommitted writes must not replace what is set now.
       if let file = service.openFile(inode),
         rest.modified != nil || !file.withBuffer({ $0.holdsOnlyTruncation })
@@ -467,7 +469,9 @@ public final class LocalFileOperations: FileOperations {
       // The log may still have the stripes from before a truncation.
       if let file = service.openFile(inode) { try await service.commit(file) }
     }
-    if try await widensAccess(name, value, of: inode) { try await service.settleContent(of: inode) }
+    if try await widensAccess(name, value, of: inode) {
+      try await service.settleContent(of: inode, sparesTruncation: name != ExtendedAttributeName.capabilities)
+    }
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
     _ = try await existing(inode)
     try await service.changeExtendedAttribute(command, by: id)
@@ -563,13 +567,6 @@ public final class LocalFileOperations: FileOperations {
 
   func publish(_ changes: FileSystemChange...) {
     if service.changes.isWatched(except: id) { service.changes.publish(changes, from: id) }
-  }
-}
-
-extension AttributeChange {
-  fileprivate func widensAccess(to file: FileAttributes) -> Bool {
-    (mode ?? 0) & 0o7777 & ~file.mode != 0 || user ?? file.user != file.user
-      || group ?? file.group != file.group
   }
 }
 

@@ -9,6 +9,7 @@ import os
 import random
 import shutil
 import threading
+import time
 from random import randbytes
 
 import pytest
@@ -310,6 +311,33 @@ def test_a_rollback_does_not_show_old_content_to_new_readers(folder, command):
     machine.cut(ahead=[machine.data])
     machine.node.start()
     assert [read(path) for path in machine.mount.rglob("file")] == [b"public"]
+
+
+@pytest.mark.needs("loop")
+def test_a_copy_that_sets_the_mode_first_leaves_the_old_or_the_new_file(folder):
+    machine = Machine(folder)
+    node, path = machine.node.start(), f"{machine.mount}/file"
+    with_fsync(path, b"old")
+    with open(path, "wb") as file:
+        os.fchmod(file.fileno(), 0o777)
+        file.write(b"new")
+    machine.cut(ahead=[machine.data])
+    assert node.start().retrieve("/file") in (b"old", b"new")
+
+
+@pytest.mark.needs("loop")
+def test_a_start_corrects_markers_from_the_future_which_would_excuse_torn_writes(folder):
+    machine = Machine(folder)
+    node, path = machine.node.start(), f"{machine.mount}/file"
+    with_fsync(path, b"old")
+    node.stop()
+    markers = list(folder.glob("d*/**/.wormfs_disk.json"))
+    assert len(markers) == 3
+    for marker in markers:
+        fields = json.loads(marker.read_text())
+        marker.write_text(json.dumps(fields | {"empty_at_ms": fields["empty_at_ms"] + 86_400_000}))
+    node.start()
+    assert all(json.loads(marker.read_text())["empty_at_ms"] <= time.time() * 1000 for marker in markers)
 
 
 @pytest.mark.needs("loop")
