@@ -139,6 +139,23 @@ def test_a_node_starts_without_postgresql_and_opens_its_domains_when_it_is_there
             node.stop()
 
 
+def test_tables_are_rebuilt_when_postgresql_goes_back_in_time(folder):
+    postgres, backup = Postgres(folder / "postgres"), folder / "backup"
+    settings = {"projections.store": "postgres", "projections.postgres.connection": postgres.address}
+    with postgres, Node(folder / "node", settings) as node:
+        node.start().run("access", "add", "revoked")
+        postgres.stop()
+        run(["cp", "-a", postgres.data, backup])
+        postgres.start()
+        node.wait_until("the revocation", lambda: node.run("access", "revoke", "revoked", code=None).returncode == 0)
+        postgres.stop()
+        run(["rsync", "-a", "--checksum", "--delete", f"{backup}/", postgres.data])
+        postgres.start()
+        node.wait_for_lines("switched to rebuilt read model", tables="access")
+        assert "revoked" not in node.run("access", "list").stdout
+        node.run("access", "add", "later")
+
+
 # Readiness
 
 

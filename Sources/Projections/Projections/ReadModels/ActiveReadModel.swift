@@ -179,6 +179,27 @@ final class ActiveReadModel: Sendable {
     }
   }
 
+  /// Notes it as damage if a database server has lost commits, as by a restore or a failover. Queries would miss changes that were
+  /// acknowledged, revocations among them.
+  func checkPositions() async {
+    let (store, committed) = (store, positions)
+    guard store.isShared else { return }
+    let stored: [PartitionID: LogOffset]
+    do {
+      stored = try await store.read(isBrief: false) { [partitions] tables throws(DatabaseError) in
+        try await EngineTables.positions(of: partitions, tables)
+      }
+    } catch {
+      if store === self.store { damage.note(.database(error)) }
+      return
+    }
+    guard store === self.store, committed.contains(where: { stored[$0.key] ?? .zero < $0.value }) else {
+      return
+    }
+    let finding = "the database has lost commits, as after a restore"
+    damage.note(.database(.damaged(target: "\(storage.generation)", findings: [finding])))
+  }
+
   // MARK: Swapping
 
   /// The read-model swap: replaces the tables with those of another generation, once these have caught up.

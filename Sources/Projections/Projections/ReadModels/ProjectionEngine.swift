@@ -351,6 +351,7 @@ public final class ProjectionEngine: Sendable {
       {
         continue
       }
+      if current == inUse { await service.tables.checkPositions() }
       let damage = service.tables.damage.withLock { $0 }
       // If it only lacks space or descriptors, the log retries the events later.
       let isStalled =
