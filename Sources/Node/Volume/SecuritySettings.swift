@@ -112,12 +112,15 @@ extension SeaweedSettings {
     configuration.applicationProtocols = ["h2"]
     configuration.clientCertificates = .required(authoritiesFile: authority)
     if let minimum = try minimumVersion() { configuration.minimumVersion = minimum }
-    let names = Set((text("grpc.volume.allowed_commonnames") ?? "").split(separator: ",").map { String($0) })
+    let names = Set(
+      (text("grpc.volume.allowed_commonnames") ?? "").split(separator: ",").map { Array($0.utf8) })
     let domain = text("grpc.allowed_wildcard_domain")
     if !names.isEmpty || domain != nil {
       configuration.admitsClient = { certificate in
-        guard let name = certificate.commonName else { return false }
-        return names.contains(name) || domain.map { name.hasSuffix($0) } == true
+        // As bytes, because different names can be equal strings.
+        guard let name = certificate.commonName.map({ Array($0.utf8) }) else { return false }
+        return names.contains(name)
+          || domain.map { name.suffix($0.utf8.count).elementsEqual($0.utf8) } == true
       }
     }
     return try context("grpc.volume.cert") { try TLSServerContext(configuration) }

@@ -83,7 +83,13 @@ package struct VolumeNode: Sendable {
     node.onReload("access") {
       let security = try Self.security(options, environment, files)
       let server = try await features.running(VolumesFeature.self)
-      server.access = try Self.access(options, security, context.logger("volume"))
+      let (old, new) = (server.access, try Self.access(options, security, context.logger("volume")))
+      // The file may be empty because it is being written.
+      if (old.writeKey != nil && new.writeKey == nil) || (old.readKey != nil && new.readKey == nil) {
+        context.logger("volume").warning(
+          "security.toml has lost a signing key, so requests no longer need its tokens")
+      }
+      server.access = new
     }
     if let api {
       node.onReload("admin-token") { try await context.loops.pool.perform { try api.loadToken() } }

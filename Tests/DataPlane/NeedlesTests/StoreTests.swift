@@ -153,6 +153,13 @@ import Testing
     #expect(fixture.changes.take() == ["-3@0", "+4@0", "-4@0"])
   }
 
+  @Test func collectionsDifferByTheirBytes() async throws {
+    let store = try await Fixture([DiskLocationSettings(path: "/a")]).open()
+    try await store.allocate(1, collection: "Kate")
+    try await store.deleteCollection("\u{212a}ate")
+    #expect(store.volumes.map(\.id) == [1])
+  }
+
   @Test func deletesVolumesOfCollectionOnly() async throws {
     let fixture = Fixture([DiskLocationSettings(path: "/a"), DiskLocationSettings(path: "/b")])
     let store = try await fixture.open()

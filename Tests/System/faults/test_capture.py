@@ -275,7 +275,7 @@ def test_a_table_in_an_unknown_character_set_fails_alone_until_it_is_converted(s
 
 # Statements of a session, and the values of `v` that they leave in `t`, which had 1 and 2.
 CHANGES_WITHOUT_ROWS = [
-    (["ALTER TABLE t DROP v, ADD v int DEFAULT 7"], "7 7"),
+    (["ALTER TABLE t DROP v, ADD v int DEFAULT 7, ALGORITHM = COPY"], "7 7"),
     (["ALTER TABLE parts EXCHANGE PARTITION p0 WITH TABLE t"], "9"),
     (["SET binlog_format = 'STATEMENT'", "INSERT INTO triggering VALUES (1)"], "10"),
     (["SET binlog_format = 'STATEMENT'", "LOAD DATA INFILE '{file}' INTO TABLE t"], "10 11"),

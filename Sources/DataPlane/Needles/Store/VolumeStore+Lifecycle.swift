@@ -119,7 +119,8 @@ extension VolumeStore {
   public func deleteCollection(_ collection: String) async throws(NeedleError) {
     try await withLock { [self] () async throws(NeedleError) in
       for location in locations {
-        for volume in location.volumes where volume.collection == collection && !volume.isCompacting {
+        for volume in location.volumes
+        where volume.collection.utf8.elementsEqual(collection.utf8) && !volume.isCompacting {
           try await destroy(volume, in: location)
         }
       }

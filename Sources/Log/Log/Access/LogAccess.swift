@@ -69,12 +69,18 @@ public struct LogAccess: Sendable {
   /// The rights of a certificate with these names; nil if no principal has it.
   public func rights(ofCertificate names: [String]) -> Rights? {
     if names.isEmpty { return nil }
-    return principals.clients.first { $0.principal.certificate.map(names.contains) ?? false }.map(rights(of:))
+    return principals.clients.first { Self.isAmong(names, $0.principal.certificate) }.map(rights(of:))
   }
 
   /// The rights of a user of an identity provider; nil if no principal has this subject.
   public func rights(ofSubject subject: String) -> Rights? {
-    principals.clients.first { $0.principal.subject == subject }.map(rights(of:))
+    principals.clients.first { Self.isAmong([subject], $0.principal.subject) }.map(rights(of:))
+  }
+
+  /// Compares bytes, as the issuers of names do. For Swift, the Kelvin sign would equal the letter K.
+  private static func isAmong(_ names: [String], _ name: String?) -> Bool {
+    guard let name else { return false }
+    return names.contains { $0.utf8.elementsEqual(name.utf8) }
   }
 }
 

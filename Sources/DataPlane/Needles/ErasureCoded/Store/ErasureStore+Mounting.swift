@@ -188,7 +188,7 @@ extension ErasureStore {
         for location in locations {
           for entry in try parts.files.list(location.settings.path) {
             guard let (name, _) = ShardScan.parse(entry.name), let volume = VolumePaths.parse(name: name),
-              volume.collection == collection
+              volume.collection.utf8.elementsEqual(collection.utf8)
             else { continue }
             found.insert(volume.id)
           }
