@@ -144,7 +144,7 @@ struct CrashRecovery {
     let now = service.time.wall
     for disk in service.chunks.disks where disk.state == .online && !disk.isStalled {
       let (root, files) = (disk.configuration.path, LocalFileSystem())
-      let outcome = try? await readUnlessStalled {
+      let outcome = try? await writeUnlessStalled {
         Result { try DiskMarker(at: root, in: files).correctTime(in: root, now: now, files) }
       }
       // The checks of the disks report one that stalls.

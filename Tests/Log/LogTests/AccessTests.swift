@@ -33,6 +33,15 @@ import Testing
     return access
   }
 
+  @Test func namesOfIssuersDifferByTheirBytes() {
+    var (access, principal) = (LogAccess(), Principal(.read, name: "kate"))
+    (principal.subject, principal.certificate) = ("Kate", "CN=Kate")
+    access.add(principal)
+    #expect(access.rights(ofSubject: "Kate") != nil && access.rights(ofCertificate: ["CN=Kate"]) != nil)
+    #expect(access.rights(ofSubject: "\u{212a}ate") == nil)
+    #expect(access.rights(ofCertificate: ["CN=\u{212a}ate"]) == nil)
+  }
+
   private func rights(_ user: String, _ access: LogAccess) throws -> LogAccess.Rights {
     user.isEmpty ? access.anonymousRights : try #require(access.rights(ofToken: user))
   }
