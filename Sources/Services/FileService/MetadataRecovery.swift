@@ -60,6 +60,8 @@ public struct MetadataRecovery {
       }
       progress(number)
     }
+    // A rollback that waits for disks may need these names, and cannot undo a rename whose name was used again.
+    if service.checkpointer.hasUndecidedWrites { claims = [] }
     // Of several files with one path, the newest gets it.
     for claim in claims.sorted(by: { $0.modified > $1.modified }) {
       if try await lostAndFound.move("\(claim.fileID)", to: claim.path) { report.unnamedFiles -= 1 }

@@ -341,6 +341,36 @@ def test_a_start_corrects_markers_from_the_future_which_would_excuse_torn_writes
 
 
 @pytest.mark.needs("loop")
+def test_recover_takes_no_name_that_a_waiting_rollback_needs(folder):
+    @contextlib.contextmanager
+    def without_a_disk():
+        run(["mount", "-t", "tmpfs", "-o", "ro", "tmpfs", machine.disks[2].path])
+        yield
+        run(["umount", machine.disks[2].path])
+
+    def save_all(content, ahead):
+        for path in paths:
+            by_rename(path, content)
+        machine.cut(ahead)
+
+    machine = Machine(folder)
+    node, paths = machine.node.start(), [f"{machine.mount}/file{number}" for number in range(12)]
+    for path in paths:
+        with_fsync(path, b"old")
+    # This leaves chunks under the temporary names, which a start without all disks does not collect.
+    save_all(b"first", ahead=machine.disks)
+    with without_a_disk():
+        node.start().stop()
+    node.start()
+    save_all(b"second", ahead=[machine.data])
+    with without_a_disk():
+        node.run("files", "recover", *node.arguments(), code=None)
+    node.run("files", "recover", *node.arguments(), code=None)
+    node.start()
+    assert {read(path) for path in paths} <= {b"old", b"first", b"second"}
+
+
+@pytest.mark.needs("loop")
 def test_a_save_that_finds_the_disks_failed_leaves_the_old_file(folder):
     machine = Machine(folder)
     node, path, old = machine.node.start(), f"{machine.mount}/file", randbytes(2 * STRIPE)

@@ -182,11 +182,11 @@ final class ActiveReadModel: Sendable {
   /// Notes it as damage if a database server has lost commits, as by a restore or a failover. Queries would miss changes that were
   /// acknowledged, revocations among them.
   func checkPositions() async {
-    let (store, committed) = (store, positions)
+    let (store, committed, partitions) = (store, positions, partitions)
     guard store.isShared else { return }
     let stored: [PartitionID: LogOffset]
     do {
-      stored = try await store.read(isBrief: false) { [partitions] tables throws(DatabaseError) in
+      stored = try await store.read { tables throws(DatabaseError) in
         try await EngineTables.positions(of: partitions, tables)
       }
     } catch {
