@@ -585,15 +585,26 @@ def test_chunks_that_are_torn_on_one_disk_are_repaired_by_the_start(folder, is_a
 
 
 @contextlib.contextmanager
-def remote_mount(node):
+def remote_mount(node, *options):
     remote = node.folder / "remote"
     remote.mkdir()
-    client = Process([VARVE, "mount", node.address, remote], node.folder / "remote.log", cwd=node.folder)
+    client = Process([VARVE, "mount", node.address, remote, *options], node.folder / "remote.log", cwd=node.folder)
     try:
         client.wait_until("the mount", lambda: "node ready" in client.output() and os.path.ismount(remote))
         yield remote, client
     finally:
         client.stop()
+
+
+@pytest.mark.needs("loop")
+def test_a_synchronous_write_without_the_page_cache_outlasts_a_power_cut(folder):
+    machine = Machine(folder)
+    with machine.node as node, remote_mount(node.start(), "-o", "cache=off") as (remote, _):
+        descriptor = os.open(remote / "file", os.O_WRONLY | os.O_CREAT | os.O_DSYNC)
+        os.write(descriptor, b"synced")
+        os.close(descriptor)
+        machine.cut()
+        assert node.start().retrieve("/file") == b"synced"
 
 
 def fsync_fails(path):
