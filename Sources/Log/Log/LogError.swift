@@ -106,8 +106,7 @@ extension LogError: CustomStringConvertible {
       .unknownConsumer, .invalidConsumerName:
       nameDescription
     case .noRecords, .keyRequired, .recordTooLarge, .tooManyHeaders, .batchTooLarge, .overloaded, .cancelled,
-      .conflict,
-      .producerFenced, .sequenceGap, .sequenceTooOld:
+      .conflict, .producerFenced, .sequenceGap, .sequenceTooOld:
       appendDescription
     case .stopped(let partition, let cause):
       "\(partition) is stopped because a file operation failed: \(cause)"

@@ -27,8 +27,7 @@ import VolumeProtocol
     return request
   }
 
-  @Test(arguments: Implementation.tested) func reportsErrors(_ implementation: Implementation) async throws
-  {
+  @Test(arguments: Implementation.tested) func reportsErrors(_ implementation: Implementation) async throws {
     try await Scenario.with(implementation) { scenario in
       await expectFailure("not found volume id 9") {
         _ = try await scenario.calls.fetchAndWriteNeedle(Self.request(nil, "/a", 0..<1, volume: 9))

@@ -6,8 +6,7 @@ import VolumeProtocol
 
 /// Status of the server, and maintenance mode.
 @Suite struct StateScenarios {
-  @Test(arguments: Implementation.tested) func reportsStatus(_ implementation: Implementation) async throws
-  {
+  @Test(arguments: Implementation.tested) func reportsStatus(_ implementation: Implementation) async throws {
     try await Scenario.with(implementation) { scenario in
       let status = try await scenario.calls.volumeServerStatus(.init())
       #expect(!status.version.isEmpty && status.hasState && status.memoryStatus.goroutines > 0)

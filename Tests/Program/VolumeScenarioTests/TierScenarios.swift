@@ -9,8 +9,7 @@ import VolumeProtocol
 @Suite struct TierScenarios {
   private static let names = ["1,0112345678", "1,0212345678", "1,0312345678"]
 
-  @Test(arguments: Implementation.tested) func reportsErrors(_ implementation: Implementation) async throws
-  {
+  @Test(arguments: Implementation.tested) func reportsErrors(_ implementation: Implementation) async throws {
     try await Scenario.with(implementation) { scenario in
       try await scenario.allocate(1, collection: "c")
       var there = VolumeServerPb_VolumeTierMoveDatToRemoteRequest()

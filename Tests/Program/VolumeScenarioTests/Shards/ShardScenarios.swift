@@ -165,8 +165,7 @@ import VolumeProtocol
     }
   }
 
-  @Test(arguments: Implementation.tested) func decodesVolume(_ implementation: Implementation) async throws
-  {
+  @Test(arguments: Implementation.tested) func decodesVolume(_ implementation: Implementation) async throws {
     try await Scenario.with(implementation) { scenario in
       let calls = scenario.calls
       try await fill(scenario)

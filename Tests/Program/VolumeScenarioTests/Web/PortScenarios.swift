@@ -7,8 +7,7 @@ import Testing
 
 /// Ports, status pages, methods and authorization.
 @Suite struct PortScenarios {
-  @Test(arguments: Implementation.tested) func reportsStatus(_ implementation: Implementation) async throws
-  {
+  @Test(arguments: Implementation.tested) func reportsStatus(_ implementation: Implementation) async throws {
     try await Scenario.with(implementation) { scenario in
       let server = scenario.server
       try await scenario.allocate(1)

@@ -281,8 +281,7 @@ extension SeaweedServer {
     }
   }
 
-  @Test(arguments: Implementation.tested) func redirectsReads(_ implementation: Implementation) async throws
-  {
+  @Test(arguments: Implementation.tested) func redirectsReads(_ implementation: Implementation) async throws {
     try await with(implementation, "redirect", collection: "redirect-collection") {
       (first, second) async throws in
       func follow(_ path: String) throws -> (location: String, response: WebResponse) {
