@@ -1,6 +1,7 @@
 """A sync server with a clock that tests can move, and waiting for asynchronous tests."""
 
 import asyncio
+import contextlib
 import email.utils
 import time
 
@@ -35,9 +36,14 @@ class Server(Node):
         with WITHOUT_PROXIES.open(f"http://127.0.0.1:{self.admin_port}/healthz", timeout=PATIENCE) as response:
             return email.utils.parsedate_to_datetime(response.headers["Date"]).timestamp()
 
+    def has_followed_its_clock(self):
+        # A jump of the clock ends the connections that are waiting for their requests.
+        with contextlib.suppress(ConnectionResetError):
+            return self.now() > self.clock.now() - 600
+
     async def close(self):
         # A jump of the clock that the server notices only while it stops would use up its time for stopping.
-        await eventually("the server to follow its clock", lambda: self.now() > self.clock.now() - 600)
+        await eventually("the server to follow its clock", self.has_followed_its_clock)
         self.is_up.clear()
         self.process.terminate()
         # The server waits for the devices to answer its close frames.
