@@ -131,7 +131,7 @@ final class ClusterControl: Sendable {
   private func respond(to change: ControlRequest.OneOf_Change?) async throws -> ControlResponse {
     var response = ControlResponse()
     let status = try replicator.status
-    response.leads = status.role == .leader
+    (response.leads, response.version) = (status.role == .leader, status.leadership.version)
     response.lags = status.followers.map { follower in
       var lag = ControlResponse.Lag()
       (lag.node, lag.records) = (follower.node.description, follower.lag)

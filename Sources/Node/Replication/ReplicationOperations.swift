@@ -190,6 +190,9 @@ extension ClusterControl {
       unsettled = "\(node.name) is catching up"
     } else if etcd != nil, responding.count(where: { !$0.isLearner }) < voters {
       unsettled = "etcd lacks voters"
+    } else if report?.version ?? .max > status.leadership.version {
+      // A node may have joined, so that all of the above is outdated.
+      unsettled = "this node may not know the leader's last change"
     }
     return ReplicationAPI.Status(
       name: roster.name, id: cluster.description, node: own.name, role: status.role.rawValue,

@@ -79,6 +79,13 @@ def test_node_with_data_becomes_a_cluster_that_outlives_its_leader(folder):
         node.stop()
 
 
+def test_a_follower_does_not_report_the_cluster_complete_just_after_a_join(folder):
+    cluster = Cluster(folder, 2).start()
+    follower = cluster.followers()[0]
+    cluster.join(cluster.new_node())
+    assert cluster.status(follower)["unsettled"]
+
+
 def test_refusals_change_nothing(folder):
     cluster = with_data(Cluster(folder))
     first, second, third = cluster.nodes

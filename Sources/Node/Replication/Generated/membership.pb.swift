@@ -272,6 +272,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The keys and services that all data nodes should have alike: by name, a digest or nothing.
   var setup: [String: String] = [:]
 
+  /// The version of the newest value of etcd's that the node knows.
+  var version: UInt64 = 0
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -299,6 +302,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(4, .bool, MemoryLayout<Self>.offset(of: \.lacksEtcdData)),
     .plain(5, .int64, MemoryLayout<Self>.offset(of: \.expires)),
     .map(6, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.setup)),
+    .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.version)),
   ])
 }
 
