@@ -18,7 +18,7 @@ LONG_NAME = "用" * 21
 
 @pytest.fixture(scope="module", params=[MARIADB, pytest.param(MYSQL_RELEASES[0], marks=pytest.mark.long)])
 def server(request, module_folder):
-    server = MySQL(module_folder / request.param, request.param, ["--max-allowed-packet=256M"]).start()
+    server = MySQL(module_folder / request.param, request.param, ["--max-allowed-packet=256M", "--secure-file-priv="]).start()
     # The account of docs/guides/capture.md, which sees less of the catalogue than root.
     server.sql("CREATE USER varve", "GRANT SELECT, RELOAD, LOCK TABLES, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO varve")
     return server
