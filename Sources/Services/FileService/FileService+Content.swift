@@ -304,7 +304,7 @@ extension AttributeChange {
   /// True if the change may give users further rights to a file, or give a program further rights.
   func widensAccess(to file: FileAttributes) -> Bool {
     let changedBits = ((mode ?? file.mode) ^ file.mode) & 0o7777
-    // Without permissions for the group, an ACL no longer excludes anybody.
+    // Without permissions for the group, Linux ignores an ACL, and so the users that it excludes.
     let wider = file.accessACL == nil ? changedBits & ~file.mode : changedBits
     return wider != 0 || user ?? file.user != file.user || group ?? file.group != file.group
   }
