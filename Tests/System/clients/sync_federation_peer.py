@@ -243,11 +243,11 @@ async def home(entry):
             assert pushed == {"ok": True, "cursor": 901}, pushed
             pushes = [call for call in there.calls if call[0] == "push"]
             assert len(pushes) == 2 and pushes[0] == pushes[1], "the same push, by the same name"
-            # The subscription is made again with what the server gave for it; the home has gone on meanwhile.
-            while [call[0] for call in there.calls].count("subscribe") < 2:
+            # The subscription is made again with the UCAN, which may have been revoked meanwhile.
+            while [call[0] for call in there.calls].count("subscribe") < 3:
                 await asyncio.sleep(0.02)
-            restored = [call[2] for call in there.calls if call[0] == "subscribe"][1]
-            assert restored == {"spaces": [{"id": space, "since": 0, "token": "shown again"}]}, restored
+            restored = [call[2] for call in there.calls if call[0] == "subscribe"][2]
+            assert restored == {"spaces": [{"id": space, "since": 0, "ucan": ucan}]}, restored
             assert await a.call("pull", spaces=[{"id": space, "since": 0, "ucan": ucan}]) == {"_chunks": 3}
             assert a.chunks[1][1]["blob"] == b"there", a.chunks
             made = await a.call("invitation.create", mailbox_id=bob.mailbox, payload="come", server=here)

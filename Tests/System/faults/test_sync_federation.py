@@ -9,9 +9,9 @@ import pytest
 from websockets.exceptions import ConnectionClosed
 from websockets.sync.server import serve
 
-from ..clients.sync_client_peer import User, compressed
+from ..clients.sync_client_peer import User, change, compressed
 from ..sync.accounts import IdentityProvider
-from .sweep_sync import RESPONSE
+from .sweep_sync import NOTIFICATION, RESPONSE
 from .test_sync_server import MIB, Client, Server, deaf_connection
 
 CHUNK = 3
@@ -25,17 +25,36 @@ def changes(space, *blobs):
 
 
 class Home:
-    """Responds to every call with `chunks`."""
+    """Responds to every pull with `chunks`. Its space changes during each call that subscribes."""
 
-    chunks = ()
+    chunks = revoked = ()
+    cursor = 0
 
     def respond(self, socket):
+        self.socket = socket
         with contextlib.suppress(ConnectionClosed):
-            for message in socket:
-                call, chunks = cbor2.loads(message)["id"], self.chunks
-                for name, data in chunks:
-                    socket.send(cbor2.dumps({"type": CHUNK, "id": call, "name": name, "data": data}))
-                socket.send(cbor2.dumps({"type": RESPONSE, "id": call, "result": {"_chunks": len(chunks)}}))
+            for call in map(cbor2.loads, socket):
+                if "id" in call:
+                    result = getattr(self, call["method"])(call, socket)
+                    socket.send(cbor2.dumps({"type": RESPONSE, "id": call["id"], "result": result}))
+
+    def pull(self, call, socket):
+        for name, data in (chunks := self.chunks):
+            socket.send(cbor2.dumps({"type": CHUNK, "id": call["id"], "name": name, "data": data}))
+        return {"_chunks": len(chunks)}
+
+    def push(self, call, socket):
+        self.cursor += 1
+        return {"ok": True, "cursor": self.cursor}
+
+    def subscribe(self, call, socket):
+        self.cursor += 1
+        state = {"cursor": self.cursor, "key_generation": 1}
+        notice = state | {"space": SPACE, "prev": self.cursor - 1, "records": []}
+        socket.send(cbor2.dumps({"type": NOTIFICATION, "method": "sync", "params": notice}))
+        if call["params"]["spaces"][0].get("ucan") in self.revoked:
+            return {"spaces": [], "errors": [{"space": SPACE, "error": "forbidden"}]}
+        return {"spaces": [state | {"id": SPACE, "token": "for a day"}]}
 
 
 @pytest.fixture
@@ -61,8 +80,42 @@ def server(folder, home):
 
 
 def remote(user):
-    """The entry for the space of the home server in a pull."""
+    """The entry for the space of the home server in a pull or a subscription."""
     return {"id": SPACE, "since": 0, "ucan": User(user.issuer, "root").gives(user, "/space/read", SPACE)}
+
+
+def subscribe(client, home, entries):
+    """Returns when the client has the notifications up to now."""
+    for entry in entries:
+        assert client.call("subscribe", spaces=[entry])["spaces"]
+    while client.next_notification()["cursor"] < home.cursor:
+        pass
+
+
+def test_a_revoked_user_gets_no_notification_while_the_home_server_decides(server, home):
+    eve = Client(server, "eve")
+    entry = remote(eve)
+    home.revoked = [entry["ucan"]]
+    for _ in range(20):
+        assert eve.call("subscribe", spaces=[entry])["errors"] == [{"space": SPACE, "error": "forbidden"}]
+    assert eve.notifications == []
+
+
+@pytest.mark.parametrize(("ucans", "revoked", "goes_on"), [(3, 0, True), (3, 1, False), (200, 0, False)])
+def test_subscriptions_go_on_after_an_interruption_only_if_all_ucans_are_accepted_again(server, home, ucans, revoked, goes_on):
+    eve = Client(server, "eve")
+    entries = [remote(eve) for _ in range(ucans)]
+    subscribe(eve, home, entries)
+    home.revoked = [entry["ucan"] for entry in entries[:revoked]]
+    home.socket.close()
+    assert (eve.next_notification() is not None) == goes_on
+
+
+def test_a_forwarded_push_is_announced_to_the_other_users_of_this_server(server, home):
+    alice, bob = Client(server, "alice"), Client(server, "bob")
+    subscribe(bob, home, [remote(bob)])
+    ucan = User(alice.issuer, "root").gives(alice, "/space/write", SPACE)
+    assert alice.call("push", space=SPACE, ucan=ucan, changes=[change(0, b"x")])["cursor"] == bob.next_notification()["cursor"]
 
 
 def test_a_home_server_cannot_send_chunks_of_other_spaces(server, home):

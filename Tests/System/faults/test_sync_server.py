@@ -16,6 +16,7 @@ from websockets.sync.client import connect
 
 from ..clients.sync_client_peer import User, ask, change, compressed, url64
 from ..harness import PATIENCE, Node, free_port
+from ..harness.clock import Clock
 from ..sync.accounts import IdentityProvider
 from .sweep_sync import NOTIFICATION, REQUEST, RESPONSE, wrapped_key
 
@@ -43,6 +44,7 @@ class Client(User):
         options = {"subprotocols": ["betterbase-rpc-v1"], "max_size": 4 * MIB, "open_timeout": PATIENCE, "ping_interval": None}
         self.socket = connect(f"ws://127.0.0.1:{server.port}/api/v1/ws", sock=self.raw, **options)
         server.sockets.callback(self.disconnect)
+        self.notifications = []
         self.socket.send(cbor2.dumps({"type": NOTIFICATION, "method": "auth", "params": {"token": self.token()}}))
 
     def disconnect(self):
@@ -50,7 +52,7 @@ class Client(User):
             self.raw.shutdown(socket.SHUT_RDWR)
 
     def call(self, method, name="1", **params):
-        """Returns the result or the code of the error, and keeps the chunks."""
+        """Returns the result or the code of the error, and keeps the chunks and notifications."""
         self.socket.send(cbor2.dumps({"type": REQUEST, "id": name, "method": method, "params": params}))
         self.chunks = []
         while True:
@@ -59,6 +61,16 @@ class Client(User):
                 return frame["error"]["code"] if frame.get("error") else frame["result"]
             if frame and "data" in frame:
                 self.chunks.append(frame["data"])
+            if frame and frame["type"] == NOTIFICATION:
+                self.notifications.append(frame["params"])
+
+    def next_notification(self):
+        """Returns its parameters, or None if the server ends the connection instead."""
+        with contextlib.suppress(ConnectionClosed):
+            while not self.notifications:
+                if frame := cbor2.loads(self.socket.recv(PATIENCE)):
+                    return frame["params"]
+            return self.notifications.pop(0)
 
     def push(self, *blobs):
         return self.call("push", space=self.space, changes=[change(0, blob) for blob in blobs])
@@ -95,6 +107,21 @@ def test_a_ucan_is_revoked_with_both_of_its_signatures(server):
     assert errors() == [None] * 3
     alice.call("membership.revoke", space=space, ucan=own, ucan_cid=hashlib.sha256(given.encode()).hexdigest())
     assert errors() == ["forbidden"] * 3
+
+
+def test_a_subscription_ends_with_its_ucan(server):
+    server.stop()
+    clock = Clock(server.folder)
+    clock.control()
+    server.start(env=clock.environment | {"FAKETIME_DONT_FAKE_MONOTONIC": 1})
+    alice, eve, space = Client(server, "alice"), Client(server, "eve"), str(uuid.uuid4())
+    alice.call("space.create", id=space, root_public_key=compressed(alice.key))
+    spaces = [{"id": space, "since": 0, "ucan": alice.gives(eve, "/space/read", space, seconds=100)}]
+    assert eve.call("subscribe", spaces=spaces)["spaces"]
+    clock.advance(102)
+    server.wait_until("the expiry", lambda: eve.call("pull", spaces=spaces) == {"_chunks": 0})
+    assert alice.call("push", space=space, ucan=alice.gives(alice, "/space/write", space), changes=[change(0, b"x")])["ok"]
+    assert eve.next_notification() is None
 
 
 def test_only_an_administrator_revokes(server):

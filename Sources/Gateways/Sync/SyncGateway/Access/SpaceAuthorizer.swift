@@ -108,6 +108,14 @@ struct SpaceAuthorizer: Sendable {
     id == credentials.identity.personalSpace ? [] : Self.tokens(in: credentials.ucan ?? "")
   }
 
+  /// The last second since 1970 at which a UCAN is valid.
+  func expiry(of ucan: String, on loop: EventLoop) -> Int64 { parse(ucan, on: loop)?.expires ?? .min }
+
+  /// Returns nil for an invalid UCAN. Callers never learn why it is invalid.
+  private func parse(_ ucan: String, on loop: EventLoop) -> UCAN? {
+    caches[loop.index].withLock { try? UCAN(parsing: ucan, cache: &$0) }
+  }
+
   private static func tokens(in ucan: String) -> [UCANIdentifier] {
     do {
       return try UCANRevocations.identifiers(in: ucan)
@@ -122,15 +130,8 @@ struct SpaceAuthorizer: Sendable {
   func open(
     _ id: SpaceID, toPeer ucan: String, for permission: SpacePermission, on loop: EventLoop
   ) async throws(AuthorizationError) -> Int64? {
-    let audience: String?
-    do {
-      audience = try caches[loop.index].withLock { cache throws(UCANError) in
-        try UCAN(parsing: ucan, cache: &cache).audience
-      }
-    } catch {
-      throw .denied
-    }
-    return try await open(id, to: audience ?? "", by: ucan, for: permission, on: loop).end
+    guard let token = parse(ucan, on: loop) else { throw .denied }
+    return try await open(id, to: token.audience ?? "", by: ucan, for: permission, on: loop).end
   }
 
   private func find(_ id: SpaceID) async throws(AuthorizationError) -> StoredSpace? {

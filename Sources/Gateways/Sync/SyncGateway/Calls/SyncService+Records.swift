@@ -18,7 +18,9 @@ extension SyncService {
         caller = try await authorizer.open(
           space, toChange: credentials(connection, call.ucan), by: connection.id)
       } catch {
-        if case .otherServer(let server) = error { return try await push(call, at: server) }
+        if case .otherServer(let server) = error {
+          return try await push(call, to: space, at: server, connection)
+        }
         throw RPCError(error)
       }
       result.cursor = try await push(call, to: space, by: caller)

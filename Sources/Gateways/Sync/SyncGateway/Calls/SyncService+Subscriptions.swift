@@ -23,10 +23,20 @@ extension SyncService {
         refusals.append(SubscribeResult.Refusal(entry.id, error.code))
       }
     }
+    // Only a home server knows its revocations, and a subscriber gets notifications at once. So that server is consulted first.
+    let admitted = try await self.states(of: authorized.filter { $0.server != nil })
+    for space in authorized where space.server != nil && admitted.states[space.id] == nil {
+      granted.remove(space.id)
+      refusals.append(SubscribeResult.Refusal(space.entry.id, admitted.errors[space.id] ?? .forbidden))
+    }
+    authorized.removeAll { !granted.contains($0.id) }
     connection.workarounds.subscribeBegan()
     // Before the states are read, so that no change is missed in between.
     try connection.subscribe(to: authorized.map(\.id))
-    for space in authorized where !space.tokens.isEmpty { connection.setUCANs(space.tokens, for: space.id) }
+    for space in authorized where !space.tokens.isEmpty {
+      let expires = authorizer.expiry(of: space.entry.ucan ?? "", on: connection.loop)
+      connection.setGrant(SyncConnection.Grant(tokens: space.tokens, expires: expires), for: space.id)
+    }
     let (states, errors) = try await states(of: authorized)
     var result = SubscribeResult()
     let withPresence = authorized.filter { $0.entry.presence == true && states[$0.id] != nil }
@@ -75,7 +85,7 @@ extension SyncService {
   /// Reads the states of spaces, without those whose UCANs are revoked, and the errors of other servers.
   private func states(
     of authorized: [AuthorizedSpace]
-  ) async throws(RPCError) -> ([SpaceID: SubscribeResult.Space], [SpaceID: ErrorCode]) {
+  ) async throws(RPCError) -> (states: [SpaceID: SubscribeResult.Space], errors: [SpaceID: ErrorCode]) {
     let local = authorized.filter { $0.server == nil }
     var (states, errors): ([SpaceID: SubscribeResult.Space], [SpaceID: ErrorCode]) = ([:], [:])
     if !local.isEmpty {

@@ -14,13 +14,26 @@ public import TLS
 /// `@unchecked Sendable`: mutable state is used on `loop` only.
 public final class HomeServer: @unchecked Sendable {
   private struct Subscription {
-    /// The home server's token, which renews the subscription.
-    var token: String?
+    /// The UCANs that the home server has accepted; nil if there were too many to keep.
+    var ucans: Set<String>? = []
     /// The last change that was relayed.
     var cursor: SpaceCursor = 0
+    /// The last change that is known, which is a later one only during an interruption.
+    var latest: SpaceCursor = 0
     /// Set when the home server has confirmed the subscription.
     var isConfirmed = false
+    /// Set from the loss of the connection until the home server has accepted all UCANs again. One may have been revoked meanwhile,
+    /// so no notification is relayed.
+    var isInterrupted = false
+
+    mutating func add(_ ucan: String) {
+      ucans?.insert(ucan)
+      if ucans?.reduce(0, { $0 + $1.utf8.count }) ?? 0 > HomeServer.ucanBytesMaximum { ucans = nil }
+    }
   }
+
+  /// The limit for the UCANs of one space. Beyond it, the subscribers have to present them again after an interruption.
+  private static let ucanBytesMaximum = 64 << 10
 
   /// Delay before subscriptions are restored, doubled after each failure.
   private static let restoreBackoff = Backoff(.milliseconds(100), upTo: .seconds(60))
@@ -36,6 +49,7 @@ public final class HomeServer: @unchecked Sendable {
   private let live: PeerClient
   private let pulls: PeerClient
   private var subscriptions: [SpaceID: Subscription] = [:]
+  private var disconnections = 0
   private var isRestoring = false
   private var isClosed = false
 
@@ -60,19 +74,20 @@ public final class HomeServer: @unchecked Sendable {
   public func subscribe(to spaces: [SubscribeCall.Space]) async throws(PeerError) -> SubscribeResult {
     try await loop.run { [self] () async throws(PeerError) in
       // Before the call, because notifications may follow its response at once.
-      let added = spaces.compactMap { SpaceID(named: $0.id) }.filter { subscriptions[$0] == nil }
-      for space in added { subscriptions[space] = Subscription() }
-      do throws(PeerError) {
-        let result = try await send(SubscribeCall { $0.spaces = spaces }, over: live)
-        for refusal in result.errors ?? [] {
-          if let space = SpaceID(named: refusal.space), added.contains(space) { subscriptions[space] = nil }
-        }
-        for space in result.spaces { confirm(space) }
-        return result
-      } catch {
-        for space in added { subscriptions[space] = nil }
-        throw error
+      var ucans: [SpaceID: String] = [:]
+      for space in spaces {
+        guard let id = SpaceID(named: space.id) else { continue }
+        ucans[id] = space.ucan
+        if subscriptions[id] == nil { subscriptions[id] = Subscription() }
       }
+      let result = try await send(SubscribeCall { $0.spaces = spaces }, over: live)
+      for space in result.spaces {
+        guard let id = SpaceID(named: space.id), let ucan = ucans[id] else { continue }
+        subscriptions[id]?.add(ucan)
+        if subscriptions[id]?.isConfirmed == false { subscriptions[id]?.cursor = space.cursor }
+        subscriptions[id]?.isConfirmed = true
+      }
+      return result
     }
   }
 
@@ -149,21 +164,27 @@ public final class HomeServer: @unchecked Sendable {
   private func handleNotification(_ notification: PeerNotification) {
     guard let name = notification.space, let space = SpaceID(named: name), let known = subscriptions[space]
     else { return }
-    subscriptions[space]?.cursor = max(known.cursor, notification.cursor ?? 0)
-    hub.relay(notification, in: space)
-    // Only the home server can tell which subscribers depend on the revoked UCAN: they reconnect and are
-    // checked there.
-    if case .revocation = notification { hub.disconnectSubscribers(of: space) }
+    subscriptions[space]?.latest = max(known.latest, notification.cursor ?? 0)
+    if !known.isInterrupted {
+      subscriptions[space]?.cursor = max(known.cursor, notification.cursor ?? 0)
+      hub.relay(notification, in: space)
+    }
+    // Only the home server can tell which subscribers depend on the revoked UCAN.
+    if case .revocation = notification { disconnectSubscribers(of: space) }
   }
 
-  private func confirm(_ space: SubscribeResult.Space) {
-    guard let id = SpaceID(named: space.id), subscriptions[id] != nil else { return }
-    let token = space.token.flatMap { $0.isEmpty ? nil : $0 }
-    subscriptions[id] = Subscription(token: token, cursor: space.cursor, isConfirmed: true)
+  /// Has the subscribers of a space reconnect, so that the home server checks the UCAN of each.
+  private func disconnectSubscribers(of space: SpaceID) {
+    subscriptions[space] = Subscription()
+    hub.disconnectSubscribers(of: space)
   }
 
   private func scheduleRestore() {
-    if confirmed.isEmpty || isRestoring || isClosed { return }
+    disconnections += 1
+    for (space, subscription) in subscriptions where subscription.isConfirmed {
+      subscriptions[space]?.isInterrupted = true
+    }
+    if interrupted.isEmpty || isRestoring || isClosed { return }
     isRestoring = true
     loop.spawn { [self] in
       await restore()
@@ -171,19 +192,15 @@ public final class HomeServer: @unchecked Sendable {
     }
   }
 
-  private var confirmed: [SpaceID] { subscriptions.filter(\.value.isConfirmed).keys.sorted() }
+  private var interrupted: [SpaceID] { subscriptions.filter(\.value.isInterrupted).keys.sorted() }
 
   /// Subscribes again after the connection was lost.
   private func restore() async {
     var backoff = Self.restoreBackoff
-    while !confirmed.isEmpty, !isClosed {
+    while !interrupted.isEmpty, !isClosed {
       do { try await loop.sleep(for: backoff.next()) } catch { return }
       do {
-        let spaces = confirmed
-        for start in stride(from: 0, to: spaces.count, by: SyncLimits.subscribedSpacesMaximum) {
-          try await restore(Array(spaces[start...].prefix(SyncLimits.subscribedSpacesMaximum)))
-        }
-        return
+        for space in interrupted { try await restore(space) }
       } catch {
         logger.warning(
           "restoring subscriptions at another server failed",
@@ -192,31 +209,27 @@ public final class HomeServer: @unchecked Sendable {
     }
   }
 
-  private func restore(_ spaces: [SpaceID]) async throws(PeerError) {
-    let renewable = spaces.filter { subscriptions[$0]?.token != nil }
-    var renewed: Set<SpaceID> = []
-    if !renewable.isEmpty {
-      let call = SubscribeCall { call in
-        call.spaces = renewable.map { space in
-          SubscribeCall.Space { ($0.id, $0.token) = ("\(space)", subscriptions[space]?.token) }
-        }
-      }
-      for space in try await send(call, over: live).spaces {
-        guard let id = SpaceID(named: space.id), let known = subscriptions[id] else { continue }
-        renewed.insert(id)
-        if space.cursor > known.cursor {
-          var missed = RecordsNotification(missedIn: id, upTo: space.cursor)
-          (missed.keyGeneration, missed.rewrapEpoch) = (space.keyGeneration, space.rewrapEpoch)
-          hub.broadcast(missed, in: id)
-        }
-        confirm(space)
-      }
+  /// The home server's token would renew the subscription too, but it outlasts the revocation of a UCAN.
+  private func restore(_ space: SpaceID) async throws(PeerError) {
+    guard let known = subscriptions[space], known.isInterrupted else { return }
+    let connection = disconnections
+    var state: SubscribeResult.Space?
+    for ucan in known.ucans ?? [] {
+      let call = SubscribeCall { $0.spaces = [SubscribeCall.Space { ($0.id, $0.ucan) = ("\(space)", ucan) }] }
+      state = try await send(call, over: live).spaces.first
+      if state == nil { break }
     }
-    // The subscribers reconnect, and subscribe with their own UCANs.
-    for space in spaces where !renewed.contains(space) {
-      subscriptions[space] = nil
-      hub.disconnectSubscribers(of: space)
+    guard let state else { return disconnectSubscribers(of: space) }
+    guard connection == disconnections, let current = subscriptions[space], current.isInterrupted else {
+      return
     }
+    subscriptions[space]?.isInterrupted = false
+    let latest = max(state.cursor, current.latest)
+    guard latest > current.cursor else { return }
+    subscriptions[space]?.cursor = latest
+    var missed = RecordsNotification(missedIn: space, upTo: latest)
+    (missed.keyGeneration, missed.rewrapEpoch) = (state.keyGeneration, state.rewrapEpoch)
+    hub.broadcast(missed, in: space)
   }
 
   // MARK: Maintenance

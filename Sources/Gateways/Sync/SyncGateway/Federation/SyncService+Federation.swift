@@ -216,16 +216,25 @@ extension SyncService {
   }
 
   /// Pushes to a space of another server. The push gets an idempotency key, because it may be sent twice.
-  func push(_ call: PushCall, at name: String) async throws(RPCError) -> PushResult {
+  func push(_ call: PushCall, to space: SpaceID, at name: String, _ connection: SyncConnection)
+    async throws(RPCError) -> PushResult
+  {
     let server = try home(name)
     var identified = call
     if identified.operation == nil {
       var random = SystemRandomNumberGenerator()
       identified.operation = UUID(version4: &random)
     }
-    do { return try await server.push(identified) } catch {
+    let result: PushResult
+    do { result = try await server.push(identified) } catch {
       throw rpcError(for: error, name)
     }
+    // The home server does not notify the origin of a change, and all users of this server share that connection.
+    if result.isOK, !call.changes.isEmpty {
+      hub.broadcast(
+        RecordsNotification(missedIn: space, upTo: result.cursor), in: space, except: connection.id)
+    }
+    return result
   }
 
   /// Pulls a space of another server. One that cannot be read is skipped, as a local one is.

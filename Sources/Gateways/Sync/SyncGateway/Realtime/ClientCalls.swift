@@ -170,6 +170,7 @@ extension SyncConnection {
 
   /// Parses the id of a space; nil unless the connection is subscribed to it.
   private func subscribedSpace(_ text: String) -> SpaceID? {
-    SpaceID(named: text).flatMap { isSubscribed(to: $0) ? $0 : nil }
+    guard let space = SpaceID(named: text), isSubscribed(to: space) else { return nil }
+    return hasExpiredGrant(for: space, now: loop.time.wall.seconds) ? nil : space
   }
 }

@@ -64,8 +64,11 @@ final class LoopSubscribers: @unchecked Sendable {
   private func notify(_ broadcast: Broadcast) {
     var delivered: UInt64 = 0
     var closing: [SyncConnection] = []
+    var expired: [SyncConnection] = []
+    let now = loop.time.wall.seconds
     index.forEachMember(of: broadcast.space) { member in
       if member.id == broadcast.except { return }
+      if member.hasExpiredGrant(for: broadcast.space, now: now) { return expired.append(member) }
       guard let message = member.workarounds.message(for: broadcast) else { return }
       if member.socket.offer(message) {
         delivered += 1
@@ -76,6 +79,8 @@ final class LoopSubscribers: @unchecked Sendable {
     metrics.deliveries.increment(by: delivered)
     // The socket is closing, either because its queue was full or because the client has left.
     for member in closing { member.detach() }
+    // A client that has a newer UCAN by now presents it when it reconnects.
+    for member in expired { member.evict() }
     guard let token = broadcast.revoked else { return }
     for member in members(of: broadcast.space) where member.dependsOnUCAN(token, in: broadcast.space) {
       member.unsubscribe(from: broadcast.space)
@@ -94,6 +99,8 @@ final class LoopSubscribers: @unchecked Sendable {
   /// first.
   func enqueue(_ broadcast: Broadcast) {
     change { queue in
+      // The subscribers are about to be disconnected, perhaps because they may no longer read the space.
+      if queue.missed.contains(broadcast.space) { return }
       if queue.broadcasts.count < queueMaximum {
         queue.broadcasts.append(broadcast)
       } else {

@@ -23,6 +23,13 @@ public final class SyncConnection: @unchecked Sendable {
     }
   }
 
+  /// The chain of UCANs that a subscription depends on.
+  struct Grant {
+    let tokens: [UCANIdentifier]
+    /// The last second since 1970 at which it is valid.
+    let expires: Int64
+  }
+
   /// Random, and never sent to others.
   public let id: UUID
   public let loop: EventLoop
@@ -33,8 +40,9 @@ public final class SyncConnection: @unchecked Sendable {
   let handle: SubscriptionIndex<SyncConnection>.Handle
   var machine: ConnectionStateMachine
   var authenticatedIdentity: Identity?
-  /// The UCANs that the subscriptions depend on.
-  var ucans: [SpaceID: [UCANIdentifier]] = [:]
+  private var grants: [SpaceID: Grant] = [:]
+  /// No grant expires earlier. This spares a lookup for each notification.
+  private var firstExpiry = Int64.max
   /// Belongs to `workarounds`.
   var workaroundState = ClientWorkarounds.State()
   /// The mailbox that the connection is counted under.
@@ -351,7 +359,7 @@ extension SyncConnection {
   /// Ends a subscription, and the connection's presence in the space.
   public func unsubscribe(from space: SpaceID) {
     if isDetached { return }
-    ucans[space] = nil
+    grants[space] = nil
     hub.clearPresence(of: self, in: space)
     guard hub.broker.unsubscribe(self, from: space), case .peer(let domain, _) = remote else { return }
     hub.quotas.withLock { $0.unsubscribe(domain, spaces: 1) }
@@ -361,13 +369,20 @@ extension SyncConnection {
     !isDetached && hub.broker.isSubscribed(self, to: space)
   }
 
-  /// Sets the UCANs that a subscription depends on. It ends when one of them is revoked.
-  public func setUCANs(_ tokens: [UCANIdentifier], for space: SpaceID) {
-    if isSubscribed(to: space) { ucans[space] = tokens }
+  /// Sets the UCANs that a subscription depends on. It ends when one of them is revoked or expires.
+  func setGrant(_ grant: Grant, for space: SpaceID) {
+    guard isSubscribed(to: space) else { return }
+    grants[space] = grant
+    firstExpiry = min(firstExpiry, grant.expires)
+  }
+
+  /// - Parameter now: seconds since 1970.
+  func hasExpiredGrant(for space: SpaceID, now: Int64) -> Bool {
+    now > firstExpiry && now > grants[space]?.expires ?? .max
   }
 
   func dependsOnUCAN(_ token: UCANIdentifier, in space: SpaceID) -> Bool {
-    ucans[space]?.contains(token) == true
+    grants[space]?.tokens.contains(token) == true
   }
 
   /// The other peers in those of the spaces that have any, as far as they fit into a result.
