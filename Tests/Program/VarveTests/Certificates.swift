@@ -23,11 +23,12 @@ struct Certificates {
   func path(_ name: String) -> String { folder.path(name) }
 
   /// Signs a certificate for localhost, `NAME.pem` with its key in `NAME.key`, in the place of one that was there.
-  func sign(_ name: String, serial: Int, days: Int = 30) throws {
+  func sign(_ name: String, serial: Int, days: Int = 30, names: String = "DNS:localhost,IP:127.0.0.1") throws
+  {
     _ = try InteropProgram.run(
       "openssl",
       ["req", "-new"] + Self.key + [
-        "-subj", "/CN=\(name)", "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1", "-keyout",
+        "-subj", "/CN=\(name)", "-addext", "subjectAltName=\(names)", "-keyout",
         path("\(name).key"), "-out", path("\(name).csr"),
       ])
     _ = try InteropProgram.run(

@@ -33,9 +33,10 @@ import Testing
 
   @Test func certificatesNameAnEntry() throws {
     let certificates = try Certificates()
-    for (index, name) in ["server", "writer", "stranger"].enumerated() {
+    for (index, name) in ["server", "writer"].enumerated() {
       try certificates.sign(name, serial: index + 1)
     }
+    try certificates.sign("stranger", serial: 3, names: "URI:CN=writer,DNS:CN=writer")
     let settings = [
       "certificate_file=\(certificates.path("server.pem"))", "key_file=\(certificates.path("server.key"))",
       "client_certificates=required", "client_ca_file=\(certificates.path("authority.pem"))",

@@ -29,8 +29,7 @@ struct KafkaConnection {
       advertised: shared.configuration.advertised ?? HostPort(advertising: local),
       authentication: shared.broker.authenticator.begin(
         isPrivate: transport.security != nil || peer.ip?.isLoopback ?? true,
-        certificate: transport.security?.peerCertificate.map { [$0.subject] + $0.names + $0.identifiers }
-          ?? []))
+        certificate: transport.security?.peerCertificate?.principalNames ?? []))
     let connection = KafkaConnection(shared: shared, session: session, activity: transport.activity)
     let _: (Void, Void) = await transport.split(
       reading: { reader in
@@ -296,5 +295,14 @@ extension HostPort {
       return
     }
     self.init(host: "\(ip)", port: port)
+  }
+}
+
+extension TLSCertificate {
+  /// The subject, host names and URIs. An authority may check only the names of one kind, so a name that has the form of another kind
+  /// is left out.
+  fileprivate var principalNames: [String] {
+    func separator(_ name: String) -> Unicode.Scalar? { name.unicodeScalars.first { $0 == "=" || $0 == ":" } }
+    return [subject] + names.filter { separator($0) == nil } + identifiers.filter { separator($0) == ":" }
   }
 }
