@@ -201,6 +201,9 @@ struct HTTP1ServerStream: ~Copyable {
     let began = loop.now
     let allowed = context.configuration.timeouts.timeout(context.bodyNanoseconds, for: bodyBytesIn)
     let left = allowed > waitedNanoseconds ? allowed - waitedNanoseconds : 0
+    // Otherwise clients could occupy all connections of a port by announcing bodies. After the response, sending slowly does not help.
+    if hasResponded || bodyBytesIn == 0 { activity.markIdle() }
+    defer { if !hasResponded { activity.markBusy() } }
     let received: Int
     do throws(NetworkError) {
       received = try await transport.receive(until: began.advanced(nanoseconds: left))

@@ -144,16 +144,20 @@ def test_more_written_partitions_than_descriptors(folder, topics, each, limit):
         node.wait_until("idle files to be closed", lambda: not [path for path in node.open_files() if "/many" in path])
 
 
-@pytest.mark.parametrize("port", ["kafka", "bangumi.http", "admin"])
-def test_idle_connections_do_not_lock_clients_out(folder, port):
+@pytest.mark.parametrize(
+    ("port", "announces_body"), [("kafka", False), ("bangumi.http", False), ("admin", False), ("admin", True)]
+)
+def test_idle_connections_do_not_lock_clients_out(folder, port, announces_body):
     node = LimitedNode(folder, 512, 512)
     # Nothing but the eviction ends the connections.
-    node.settings |= {"bangumi.http.timeouts.idle": "1h", "admin.timeouts.idle": "1h"}
+    node.settings |= {"bangumi.http.timeouts.idle": "1h", "admin.timeouts.idle": "1h", "admin.timeouts.body": "1h"}
     with node.start():
         node.create_topics(["topic"], 1)
         address = ("127.0.0.1", node.admin_port if port == "admin" else node.ports[port])
         # The admin port has 16 descriptors, and the others have 224.
         flood = [socket.create_connection(address) for _ in range(40 if port == "admin" else 520)]
+        for connection in flood if announces_body else []:
+            connection.sendall(b"POST /api/v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n")
         node.produce([("topic", 0)], b"value")
         node.check_gateways()
         assert not node.lines("EMFILE")
