@@ -146,7 +146,9 @@ extension CaptureSession {
   }
 
   private func update(_ state: Varve_Canal_V1_PendingSnapshot, _ table: MySQLTable) {
-    if let index = snapshots.firstIndex(where: { $0.database == state.database && $0.name == state.name }) {
+    if let index = snapshots.firstIndex(where: {
+      Name($0.database, $0.name) == Name(state.database, state.name)
+    }) {
       snapshots[index] = state
     }
     progress.update {

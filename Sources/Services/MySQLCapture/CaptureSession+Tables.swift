@@ -176,6 +176,13 @@ extension CaptureSession {
       return "the server's binlog-do-db or binlog-ignore-db keeps its database out of the binlog"
     }
     if table.isVersioned { return "system versioning is not supported" }
+    if table.isMerged {
+      return
+        "MERGE tables are not supported, and the mirrors of their parts miss the changes that are made through them"
+    }
+    if Set(table.columns.map(\.name)).count < table.columns.count {
+      return "two of its columns have names that Unicode regards as equivalent: rename one"
+    }
     if table.hasShortYears { return "the type YEAR(2) is not supported: change it to YEAR" }
     // Events have the text of such values, which is also empty for an invalid value and for the empty set.
     if let column = table.key.first(where: { $0.labels.contains("") }) {

@@ -159,10 +159,12 @@ public final class DumpCheck {
     if (names + [table.database, table.name]).contains("") {
       throw Mistake(description: "the name of a database, table or column is empty")
     }
-    if let other = tables.keys.first(where: { $0.table == table.name && $0.database != table.database }) {
+    let name = CapturedTables.Name(table.database, table.name)
+    if let other = tables.keys.first(where: { $0.table == table.name && $0 != name }) {
       throw Mistake(
-        description:
-          "both \(other.database) and \(table.database) have a table \(table.name): dump only one database")
+        description: other.database == table.database
+          ? "two tables have names that Unicode regards as equivalent to \(name): rename one"
+          : "both \(other.database) and \(table.database) have a table \(table.name): dump only one database")
     }
     if Set(names.map { $0.lowercased() }).count < names.count {
       throw Mistake(description: "the table \(table.name) has two columns of the same name")
@@ -172,7 +174,7 @@ public final class DumpCheck {
     }
     let key = columns.indices.filter { columns[$0].keyPosition > 0 }
       .sorted { columns[$0].keyPosition < columns[$1].keyPosition }
-    tables[CapturedTables.Name(table.database, table.name)] = Table(reader: TextRowReader(columns), key: key)
+    tables[name] = Table(reader: TextRowReader(columns), key: key)
   }
 
   private func add(_ row: MySQLRow, of name: CapturedTables.Name) throws(Mistake) {

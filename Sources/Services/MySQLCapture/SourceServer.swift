@@ -128,7 +128,8 @@ struct SourceServer {
     try await withConnection { connection throws(MySQLError) in
       // The catalogue may ignore the case of names although the server does not.
       let tables = try await connection.tables(where: { _, _ in true }, in: database, named: name)
-      return tables.first { $0.database == database && $0.name == name } ?? (ignoresCase ? tables.first : nil)
+      return tables.first { CapturedTables.Name($0.database, $0.name) == .init(database, name) }
+        ?? (ignoresCase ? tables.first : nil)
     }
   }
 

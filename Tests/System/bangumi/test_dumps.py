@@ -75,6 +75,8 @@ def test_a_dump_has_one_database_of_any_name_and_is_in_utf8(folder):
     load(node, "USE before;\n" + TABLE + rows("old"))
     both = "USE archive;\n" + TABLE + rows("archived") + "USE bangumi;\n" + TABLE + rows("new")
     assert "dump only one database" in load(node, both, code=65).stderr
+    twins = "".join(f"CREATE TABLE `{name}` (x int);\n" for name in ("\u00e9", "e\u0301"))
+    assert "equivalent" in load(node, twins, code=65).stderr
     assert "character set gbk" in load(node, "/*!50503 SET NAMES gbk */;\n" + TABLE + rows("new"), code=65).stderr
     load(node, "SET NAMES utf8mb4;\nUSE after;\n" + TABLE + rows("new"))
     assert "'new'" in node.run("bangumi", "export").stdout

@@ -142,6 +142,10 @@ UNUSUAL_TABLES = [
         "SELECT c999 FROM wide",
         "14",
     ),
+    ("CREATE TABLE `\u00e9` (x int); INSERT INTO `\u00e9` VALUES (18)", 'SELECT x FROM "\u00e9"', "18"),
+    ("CREATE TABLE `e\u0301` (y int); INSERT INTO `e\u0301` VALUES (19)", 'SELECT y FROM "e\u0301_2"', "19"),
+    ("ALTER TABLE `e\u0301` ADD z int DEFAULT 20", 'SELECT y, z FROM "e\u0301_2"', "19|20"),
+    ("ALTER TABLE `\u00e9` ADD z int DEFAULT 21", 'SELECT x, z FROM "\u00e9"', "18|21"),
     ("CREATE TABLE renamed (a int); INSERT INTO renamed VALUES (15)", "SELECT a FROM renamed", "15"),
     ("ALTER TABLE renamed CHANGE a b int", "SELECT b FROM renamed", "15"),
     ("CREATE TABLE typed (a varchar(5)); INSERT INTO typed VALUES ('16')", "SELECT a FROM typed", "16"),
@@ -381,6 +385,14 @@ def test_a_table_whose_values_a_query_cannot_tell_apart_fails_alone(shop, server
     shop.sql("INSERT INTO blank VALUES ('a')")
     shop.catch_up()
     assert shop.failures() == failed
+
+
+def test_merge_tables_and_tables_with_equivalent_columns_fail_alone(shop):
+    shop.sql("CREATE TABLE part (x int) ENGINE=MyISAM", "CREATE TABLE whole (x int) ENGINE=MERGE UNION=(part)")
+    shop.node.start_streaming()
+    shop.sql("CREATE TABLE accents (`\u00e9` int, `e\u0301` int PRIMARY KEY)", "INSERT INTO accents VALUES (1, 2)")
+    shop.catch_up()
+    assert shop.failures() == {"shop.whole": "source", "shop.accents": "source"}
 
 
 def test_a_replica_that_does_not_log_what_it_replicates_is_warned_of(folder):

@@ -9,6 +9,8 @@ public struct MySQLTable: Hashable, Sendable {
   public let isTransactional: Bool
   /// True for a table of MariaDB that keeps former versions of its rows.
   public let isVersioned: Bool
+  /// True for a MERGE table, whose rows are those of other tables.
+  public let isMerged: Bool
   /// True if a column has MariaDB's type YEAR(2), of whose values a query shows only the last two digits.
   public fileprivate(set) var hasShortYears = false
   /// An estimate of the server.
@@ -81,7 +83,8 @@ extension MySQLConnection {
     return try tables.map { row throws(MySQLError) in
       var described = MySQLTable(
         database: row[0] ?? "", name: row[1] ?? "", isTransactional: row[2] == "InnoDB",
-        isVersioned: row[4] == "SYSTEM VERSIONED", rows: row[3].flatMap { Int($0) } ?? 0)
+        isVersioned: row[4] == "SYSTEM VERSIONED", isMerged: row[2]?.uppercased() == "MRG_MYISAM",
+        rows: row[3].flatMap { Int($0) } ?? 0)
       try described.add(columns: columns[table(row)] ?? [], indexes: indexes[table(row)] ?? [])
       return described
     }
