@@ -76,6 +76,23 @@ public struct CapturedChangeSource: ConsumerSource {
     return end
   }
 
+  /// Reads earlier changes, without their transactions. The topic must have an event at the end of `offsets`.
+  public func read(_ offsets: Range<Int64>, ofTable name: String, _ body: (CapturedChange) -> Void)
+    async throws
+  {
+    var events = try readModel.events(from: ConsistencyToken(partition, next: LogOffset(offsets.lowerBound)))
+    while true {
+      for event in try await events.next() {
+        if event.eventPosition.offset >= offsets.upperBound { return }
+        guard case .rowChanged(let changed) = event.event,
+          let table = projection.description(of: changed.table),
+          table.name == name
+        else { continue }
+        body(CapturedChange(changed, of: table, in: nil, at: event.eventPosition))
+      }
+    }
+  }
+
   public func read(_ send: (ConsumerBatch<CapturedChange>) async throws -> Void) async throws {
     var resumeOffset = try await start()
     var events = try readModel.events(from: ConsistencyToken(partition, next: resumeOffset))

@@ -79,8 +79,10 @@ public final class CanalWorker: BangumiWorker {
   }
 
   public func run() async {
+    var passwords: PasswordHistory?
     // A new worker takes its position first. Otherwise it would miss the changes that are made while it builds the indexes.
     if case .captured(let changes) = source {
+      passwords = PasswordHistory(in: changes)
       do { try await changes.start() } catch {
         logger.warning("storing the worker's position failed", ["cause": .error(error)])
       }
@@ -94,7 +96,12 @@ public final class CanalWorker: BangumiWorker {
         }
       }
     }
-    await consumer.run { try await process($0) }
+    await consumer.run { changes in
+      try await process(changes)
+      for row in try await passwords?.changedRows(in: changes) ?? [] {
+        try await consumer.retry("ending sessions") { try await members.revokeSessions(of: row.id) }
+      }
+    }
   }
 
   public func stop() { consumer.stop() }

@@ -13,14 +13,17 @@ enum MemberEffect: Equatable {
   /// The resized images of the old avatar have the same names as those of the new one.
   case removeImages(prefix: String)
 
+  static let table = "chii_members"
+  static let passwordColumn = "password_crypt"
+
   static func mayFollow(_ change: RowChange) -> Bool {
-    change.table == "chii_members" && change.operation == .update
+    change.table == table && change.operation == .update
   }
 
   static func all(of change: RowChange) throws -> [MemberEffect] {
     guard mayFollow(change) else { return [] }
     func isChanged(_ column: String) -> Bool { change.before[column] != change.after[column] }
-    var effects: [MemberEffect] = isChanged("password_crypt") ? [.revokeSessions] : []
+    var effects: [MemberEffect] = isChanged(passwordColumn) ? [.revokeSessions] : []
     if isChanged("new_notify") {
       guard let count = Int64(change.after["new_notify"] ?? "0") else {
         throw WorkerError.rejected("new_notify is not a number")
@@ -78,7 +81,7 @@ struct MemberUpdater: Sendable {
     }
   }
 
-  private func revokeSessions(of user: Int64) async throws {
+  func revokeSessions(of user: Int64) async throws {
     let now = time.wall.milliseconds / 1000
     let keys = try await database.perform { connection throws(MySQLError) in
       let rows = try await connection.query("SELECT `key` FROM chii_os_web_sessions WHERE user_id = \(user)")

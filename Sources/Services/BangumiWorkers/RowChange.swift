@@ -22,13 +22,15 @@ struct RowChange: Sendable {
   /// The rows of tables whose columns matter; otherwise empty.
   var before: NamedRow = [:]
   var after: NamedRow = [:]
+  /// The offset in the topic `canal`; nil for a message of Debezium.
+  var offset: Int64?
   /// The message, for the topic of those that cannot be processed.
   let record: Record
 }
 
 extension RowChange {
   /// Tables whose columns are compared.
-  private static let comparedTables: Set<String> = ["chii_members"]
+  private static let comparedTables: Set<String> = [MemberEffect.table]
 
   // MARK: Debezium
 
@@ -76,6 +78,7 @@ extension RowChange {
     else { return nil }
     table = change.table.name
     self.id = id
+    offset = change.position.offset
     operation =
       before == nil ? change.isRead ? .read : .create : after == nil ? .delete : .update
     record = Record(

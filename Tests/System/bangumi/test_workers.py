@@ -491,6 +491,27 @@ def test_no_change_is_skipped_after_canal_is_restored_from_an_older_copy(folder,
     node.stop()
 
 
+def test_a_password_that_arrives_by_a_snapshot_ends_the_sessions_of_its_user(folder, database):
+    site = Site(folder, database)
+    node = site.node
+    site.redis.start()
+    site.sql("INSERT INTO chii_members (uid, password_crypt) VALUES (1, 'kept'), (2, 'old')")
+    node.settings["bangumi.canal"] = True
+    del node.settings["bangumi.search_url"]
+    node.start_streaming()
+    site.subscribe()
+    site.sql("UPDATE chii_members SET password_crypt = 'changed earlier', new_notify = 1 WHERE uid = 1")
+    node.wait_until("the notification", site.notifications)
+    node.stop()
+    site.sql("INSERT INTO chii_os_web_sessions VALUES ('a', 1, 4000000000), ('b', 2, 4000000000)")
+    site.sql("UPDATE chii_members SET password_crypt = 'new' WHERE uid = 2")
+    node.run("canal", "snapshot", "--yes")
+    node.start_streaming()
+    query = "SELECT user_id FROM chii_os_web_sessions WHERE expired_at < 4000000000"
+    assert node.wait_until("the end of a session", lambda: node.tables("canal").execute(query).fetchall()) == [(2,)]
+    node.stop()
+
+
 def test_a_new_worker_misses_no_change_while_it_builds_the_search_index(folder, database):
     site = Site(folder, database)
     node = site.node
