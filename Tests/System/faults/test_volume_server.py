@@ -171,6 +171,48 @@ def test_received_files_cannot_destroy_an_open_volume(folder):
     assert server.ask("GET", THEIRS) == (200, b"safe")
 
 
+def test_a_damaged_state_leaves_the_files_readable(folder):
+    server = Server(folder)
+    server.put(MINE, b"safe")
+    server.process.stop()
+    (folder / "state.pb").write_bytes(b"\x10\x81")
+    server.start()
+    assert server.ask("GET", MINE) == (200, b"safe")
+    assert server.call("GetState", b"") == message((1, message((1, 1))))
+    server.process.wait_until("the error", lambda: "server state is damaged" in server.process.output())
+
+
+@pytest.mark.parametrize(("name", "offset"), [("1.ecj", 7), ("1.ecj.crc", 3)])
+def test_a_flipped_bit_among_the_deletions_of_shards_deletes_no_other_needle(folder, name, offset):
+    server = Server(folder)
+    for fid in (THEIRS, THIRD):
+        server.put(fid, b"safe")
+    server.call("VolumeEcShardsGenerate", message((1, 1)))
+    server.call("VolumeEcShardsMount", message((1, 1), (3, bytes(range(14)))))
+    server.call("VolumeDelete", message((1, 1)))
+    server.call("VolumeEcBlobDelete", message((1, 1), (3, 2), (4, 3)))
+    server.process.stop()
+    content = bytearray((folder / name).read_bytes())
+    content[offset] ^= 1
+    (folder / name).write_bytes(content)
+    server.start()
+    assert [server.ask("GET", fid)[0] for fid in (THEIRS, THIRD)] == [404, 200]
+    assert (folder / "1.ecj").read_bytes() == (2).to_bytes(8)
+
+
+def test_a_tail_has_empty_needles_and_deletions_and_fails_after_a_vacuum(folder):
+    source, target = Server(folder / "source"), Server(folder / "target", "-volume.allowUntrustedRemoteEndpoints")
+    tail = message((1, 1), (2, 1), (3, 1), (4, f"127.0.0.1:{source.port}"))
+    source.put(MINE, b"")
+    source.put(THEIRS, b"deleted")
+    source.ask("DELETE", THEIRS)
+    target.call("VolumeTailReceiver", tail)
+    assert [target.ask("GET", fid)[0] for fid in (MINE, THEIRS)] == [200, 404]
+    source.master.ask("/vol/vacuum?garbageThreshold=0.0001")
+    with pytest.raises(grpc.RpcError, match="copy it again"):
+        target.call("VolumeTailReceiver", tail)
+
+
 @pytest.mark.needs("loop")
 @pytest.mark.parametrize("method", ["VolumeTailReceiver", "WriteNeedleBlob"])
 def test_needles_from_another_server_survive_a_power_failure(folder, method):

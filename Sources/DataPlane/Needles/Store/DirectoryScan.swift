@@ -147,9 +147,9 @@ struct ShardPresence {
 
   /// Removes the shards, and their index first: shards without one count as incomplete.
   func remove() throws(FileError) {
-    for path in indexPaths(.shardIndex) + indexPaths(.shardJournal) + shardPaths {
-      try files.removeIfExists(path)
-    }
+    for path in indexPaths(.shardIndex) { try files.removeIfExists(path) }
+    for path in indexPaths(.shardJournal) { try ShardJournal.remove(files, at: path) }
+    for path in shardPaths { try files.removeIfExists(path) }
   }
 
   private var shardPaths: [FilePath] {

@@ -196,8 +196,10 @@ public struct VolumePaths: Hashable, Sendable {
     var isRemoved = false
     // The journal goes last, so that a crash in between does not restore deleted needles.
     for kind in [VolumeFile.shardIndex, .shardJournal] {
-      for directory in Set([directory, indexDirectory])
-      where try files.removeIfExists(directory / (name + kind.rawValue)) {
+      for directory in Set([directory, indexDirectory]) {
+        let path = directory / (name + kind.rawValue)
+        guard try kind == .shardJournal ? ShardJournal.remove(files, at: path) : files.removeIfExists(path)
+        else { continue }
         try files.syncDirectory(directory)
         isRemoved = true
       }

@@ -1,6 +1,7 @@
 import Core
 import Disk
 import Needles
+import Observability
 import Protobuf
 import Runtime
 import VolumeProtocol
@@ -25,17 +26,17 @@ final class ServerState: Sendable {
   }
 
   /// Reads the state of a server. Without a file it is empty.
-  static func load(_ store: VolumeStore) async throws(NeedleError) -> ServerState {
+  static func load(_ store: VolumeStore, logger: Logger) async throws(NeedleError) -> ServerState {
     let path = store.locations[0].indexPath / name
     let files = store.parts.files
     let state = try await store.parts.pool.perform(
       whenFull: .wait, refusal: { NeedleError.notRun($0) },
-      { () throws(NeedleError) in try read(path, files) })
+      { () throws(NeedleError) in try read(path, files, logger) })
     return ServerState(store, path, state)
   }
 
   private static func read(
-    _ path: FilePath, _ files: any FileSystem
+    _ path: FilePath, _ files: any FileSystem, _ logger: Logger
   ) throws(NeedleError) -> VolumeServerPb_VolumeServerState {
     let bytes: ByteBuffer
     do {
@@ -47,7 +48,16 @@ final class ServerState: Sendable {
     do {
       return try VolumeServerPb_VolumeServerState(serializedBytes: bytes)
     } catch {
-      throw .malformed("\(path): \(error)")
+      // The server may have been in maintenance mode, in which it still serves reads.
+      logger.error(
+        "server state is damaged, starting in maintenance mode",
+        [
+          "path": .string(path.string), "cause": .error(error),
+          "hint": "turn maintenance mode off, or delete this file and restart the server",
+        ])
+      var state = VolumeServerPb_VolumeServerState()
+      state.maintenance = true
+      return state
     }
   }
 

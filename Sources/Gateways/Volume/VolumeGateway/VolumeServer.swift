@@ -50,7 +50,7 @@ public final class VolumeServer: Sendable {
     }
     let shards = try await openShards(
       beside: store, configuration, lowPriorityPool, onShardChange, master, logger)
-    let state = try await ServerState.load(store)
+    let state = try await ServerState.load(store, logger: logger)
     let server = VolumeServer(
       configuration, access: access, store: store, shards: shards, state: state, master: master,
       logger: logger)

@@ -51,11 +51,9 @@ extension ErasureStore {
       let files = parts.files
       try await parts.pool.onShards { () throws(ErasureError) in
         try ErasureError.wrapFileErrors { () throws(FileError) in
-          let known = try ShardJournal.open(files, at: path).1
-          let all = known.union(deletions)
-          if all != known {
-            try files.replace(atomically: path, with: ShardJournal.entries(for: all.sorted()))
-          }
+          var (journal, known) = try ShardJournal.open(files, at: path)
+          let new = deletions.filter { known.insert($0).inserted }
+          if !new.isEmpty { try journal.append(new.sorted()) }
         }
       }
     }

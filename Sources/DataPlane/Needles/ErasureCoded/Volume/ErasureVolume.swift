@@ -296,7 +296,7 @@ extension VolumePaths {
         }
         try index.finish()
       }
-      if try parts.files.removeIfExists(journal) { try parts.files.syncDirectory(journal.parent) }
+      if try ShardJournal.remove(parts.files, at: journal) { try parts.files.syncDirectory(journal.parent) }
     }
   }
 }

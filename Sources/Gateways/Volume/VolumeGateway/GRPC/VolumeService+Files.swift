@@ -110,6 +110,7 @@ extension VolumeService {
     let files = server.store.parts.files
     let opened = try await onDisk { () throws(FileError) -> (File, FileStatus)? in
       do throws(FileError) {
+        if request.ext == VolumeFile.shardJournal.rawValue { _ = try ShardJournal.repair(files, at: path) }
         let file = try files.open(path, [.read])
         return (file, try file.status())
       } catch {

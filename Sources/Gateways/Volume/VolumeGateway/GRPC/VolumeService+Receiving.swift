@@ -46,6 +46,10 @@ extension VolumeService {
     if let incoming {
       do {
         try await checkDescription(incoming)
+        if let target = incoming.target, target.name.hasSuffix(VolumeFile.shardJournal.rawValue) {
+          let files = server.store.parts.files
+          try await onDisk { () throws(FileError) in try ShardJournal.removeChecksums(files, of: target) }
+        }
         try await incoming.finish()
         response.bytesWritten = UInt64(incoming.count)
       } catch {

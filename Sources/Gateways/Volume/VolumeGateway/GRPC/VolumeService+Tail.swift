@@ -127,6 +127,10 @@ extension VolumeService {
     senderRequest.idleTimeoutSeconds = request.idleTimeoutSeconds
     try await withPeer(request.sourceVolumeServer, errorPrefix, admits: fetching.volumeServerFilter) {
       peer throws(GRPCStatus) in
+      // From 0 on, the receiver gets all records and need not be a copy of the source.
+      let revision =
+        request.sinceNs == 0
+        ? try await peer.revision(of: volume.id) : UInt32(volume.statistics.compactionRevision)
       let records = try await peer.volumeTailSender(senderRequest, .betweenServers())
       var record = ByteBuffer()
       while let piece = try await records.next() {
@@ -134,9 +138,15 @@ extension VolumeService {
         if record.isEmpty { record.append(piece.needleHeader) }
         record.append(piece.needleBody)
         if piece.isLastChunk {
-          try await append(record, to: volume)
+          try await append(record, to: volume, from: peer)
           record = ByteBuffer()
         }
+      }
+      // A vacuum drops deletions, and leaves the records in another order than that of their times.
+      guard try await peer.revision(of: volume.id) == revision else {
+        throw GRPCStatus(
+          .failedPrecondition,
+          "volume \(volume.id) was vacuumed after it was copied, so changes may be missing: copy it again")
       }
     }
     // The caller of a move deletes the source next.
@@ -144,12 +154,16 @@ extension VolumeService {
     return VolumeServerPb_VolumeTailReceiverResponse()
   }
 
-  private func append(_ record: ByteBuffer, to volume: NeedleVolume) async throws(GRPCStatus) {
+  private func append(
+    _ record: ByteBuffer, to volume: NeedleVolume, from peer: VolumeServerPb_VolumeServerServiceClient
+  ) async throws(GRPCStatus) {
     guard let header = NeedleHeader(record.readable) else {
       throw GRPCStatus(.dataLoss, "the other server has sent a record shorter than a header")
     }
+    // An empty needle has the same record as a deletion. Only the index of the source tells them apart.
+    let isDeletion = header.size == 0 ? try await !peer.hasEmptyNeedle(header.id, in: volume.id) : false
     try await attempt { () async throws(NeedleError) in
-      if header.size == 0 {
+      if isDeletion {
         _ = try await volume.delete(header.id, cookie: header.cookie)
       } else {
         _ = try await volume.write(record: record, as: header.id, size: header.size)
@@ -188,6 +202,26 @@ extension VolumeService {
     } catch {
       await channel.close(within: .zero)
       throw error
+    }
+  }
+}
+
+extension VolumeServerPb_VolumeServerServiceClient {
+  fileprivate func revision(of volume: VolumeID) async throws(GRPCStatus) -> UInt32 {
+    var request = VolumeServerPb_VolumeSyncStatusRequest()
+    request.volumeID = volume.rawValue
+    return try await volumeSyncStatus(request, .betweenServers()).compactRevision
+  }
+
+  fileprivate func hasEmptyNeedle(_ needle: NeedleID, in volume: VolumeID) async throws(GRPCStatus) -> Bool {
+    var request = VolumeServerPb_VolumeNeedleStatusRequest()
+    (request.volumeID, request.needleID) = (volume.rawValue, needle.rawValue)
+    do {
+      return try await volumeNeedleStatus(request, .betweenServers()).size == 0
+    } catch {
+      // SeaweedFS reports a deleted needle without a code.
+      guard error.code == .notFound || error.code == .unknown else { throw error }
+      return false
     }
   }
 }
