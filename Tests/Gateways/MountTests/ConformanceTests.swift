@@ -10,20 +10,11 @@ import Testing
   private static func exceptions(_ option: String) -> [String] {
     // The model forgets a removed directory at once, attributes and all. On ext4 it has them until no process works in it.
     var exceptions = ["rmdir effects_of_rmdir, listing it"]
-    switch option {
-    case "cache=off":
+    if option == "cache=off" {
       exceptions += [
         "rmdir effects_of_rmdir, creating in a removed directory",
         "rmdir effects_of_rmdir, making a directory there",
       ]
-    case "writeback_cache":
-      exceptions += [
-        // The kernel reads a page before it changes a part of it.
-        "open reading_and_writing, times of writing",
-        // The kernel sets the times, and not for this.
-        "truncate effects_of_truncate, times of no change",
-      ]
-    default: break
     }
     return exceptions
   }
@@ -45,7 +36,7 @@ import Testing
   }()
 
   @Test(
-    .enabled(if: isExt4, "needs temporary files on ext4"), arguments: ["", "cache=off", "writeback_cache"])
+    .enabled(if: isExt4, "needs temporary files on ext4"), arguments: ["", "cache=off"])
   func behavesLikeExt4(_ option: String) async throws {
     let local = try TemporaryFolder()
     var options = MountOptions()

@@ -243,7 +243,7 @@ import Testing
 
   // MARK: Programs
 
-  @Test(arguments: ["", "cache=off", "writeback_cache"])
+  @Test(arguments: ["", "cache=off"])
   func keepsTheContentOfARandomlyChangedFile(_ option: String) async throws {
     var options = MountOptions()
     if !option.isEmpty { #expect(try options.apply(option[...])) }

@@ -607,6 +607,14 @@ def test_a_synchronous_write_without_the_page_cache_outlasts_a_power_cut(folder)
         assert node.start().retrieve("/file") == b"synced"
 
 
+def test_the_option_writeback_cache_loses_no_append_of_another_client(folder):
+    with start(folder) as node, remote_mount(node, "-o", "writeback_cache") as (remote, _):
+        for mount, line in ((remote, "1"), (folder / "mnt", "2"), (remote, "3")):
+            with open(mount / "file", "a") as file:
+                file.write(line)
+        assert node.retrieve("/file") == b"123"
+
+
 def fsync_fails(path):
     descriptor = os.open(path, os.O_RDONLY)
     try:

@@ -101,11 +101,6 @@ extension OpenMode {
     if flags & O_TRUNC != 0 { insert(.truncate) }
     if flags & O_APPEND != 0 { insert(.append) }
     if mount.keepsAccessTime(flags) { insert(.keepsAccessTime) }
-    if mount.delaysWrites {
-      // The kernel finds the end of the file itself, and reads pages that it changes in part.
-      remove(.append)
-      insert(.read)
-    }
   }
 }
 

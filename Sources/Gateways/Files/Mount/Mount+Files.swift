@@ -60,7 +60,7 @@ extension Mount {
       let appends = information.pointee.flags & O_APPEND != 0 && !isFromPageCache
       let isSynchronous = information.pointee.flags & O_DSYNC != 0 && !isFromPageCache
       request.execute { request, mount throws(FileOperationError) in
-        let handle = try await file.handle(appends: appends && !mount.delaysWrites, mount.operations)
+        let handle = try await file.handle(appends: appends, mount.operations)
         try await file.write(written, through: handle, at: UInt64(offset), mount.operations)
         // The kernel follows such a write with an fsync only if it has passed through the page cache.
         if isSynchronous && !mount.options.usesCache { try await mount.operations.sync(handle) }
@@ -169,8 +169,6 @@ extension Mount {
       logger.warning("closing a file failed", ["error": .error(error)])
     }
   }
-
-  var delaysWrites: Bool { options.delaysWrites && options.usesCache }
 
   /// - Parameter flags: those with which a file or directory was opened.
   func keepsAccessTime(_ flags: Int32) -> Bool {

@@ -29,7 +29,6 @@ extension Mount {
     var wanted = UInt32(FUSE_CAP_CACHE_SYMLINKS | FUSE_CAP_EXPORT_SUPPORT)
     // The kernel checks ACLs, and leaves the umask to the file system, since it does not apply under a default ACL.
     wanted |= UInt32(FUSE_CAP_POSIX_ACL | FUSE_CAP_DONT_MASK)
-    if options.delaysWrites && options.usesCache { wanted |= UInt32(FUSE_CAP_WRITEBACK_CACHE) }
     connection.want |= connection.capable & wanted
   }
 

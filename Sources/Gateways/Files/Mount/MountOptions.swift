@@ -21,9 +21,6 @@ public struct MountOptions: Hashable, Sendable {
   public var watchedTimeout = Duration.seconds(60)
   /// False to have each read and each attribute from the service: coherent with other clients, but slow.
   public var usesCache = true
-  /// Lets the kernel collect small writes and store them later. Only for files that no other client writes or reads at the
-  /// same time: their size and times are then what this kernel believes.
-  public var delaysWrites = false
   /// The kernel's read-ahead in a file that is read sequentially. Only root can change it.
   public var readAheadBytes = 1 << 20
 
@@ -54,7 +51,8 @@ extension MountOptions {
     case ("noatime", nil): recordsAccessTimes = false
     case ("cache", "on"): usesCache = true
     case ("cache", "off"): usesCache = false
-    case ("writeback_cache", nil): delaysWrites = true
+    // With it, the kernel would trust its own size of a file, and an append would overwrite what other clients have added.
+    case ("writeback_cache", nil): break
     case ("attr_timeout", let value?): attributeTimeout = try Self.seconds(value, option)
     case ("entry_timeout", let value?): entryTimeout = try Self.seconds(value, option)
     case ("suid", nil), ("nosuid", nil), ("dev", nil), ("nodev", nil), ("exec", nil), ("noexec", nil),
