@@ -371,8 +371,10 @@ final class LocalChunkDisk: ChunkDisk {
         attempts += 1
         guard attempts < Self.createAttemptsMaximum else { throw error }
         if error.number == .exists {
-          // A damaged chunk, or one that a crash or a failed write has left.
-          if case .success(let header)? = try files.readChunkHeader(path)?.header, header.fileID != fileID {
+          // A damaged chunk, or one that a crash or a failed write has left. Without a folder, the name has the file's ID.
+          if name.hasOwnFolder, case .success(let header)? = try files.readChunkHeader(path)?.header,
+            header.fileID != fileID
+          {
             return .taken(by: header.fileID)
           }
           _ = try FileError.nilIfNotFound { () throws(FileError) in try files.remove(path) }

@@ -66,6 +66,22 @@ extension PlacementPolicy {
       freeFiles: content(inodes, dataChunks: 1))
   }
 
+  /// Returns true if content would fit on the disks after the removal of some stripes.
+  public func fits(
+    _ bytes: Int, with coding: StripeCoding, on disks: [DiskInfo], without stripes: [StoredStripe]
+  ) -> Bool {
+    var freed = disks
+    for stripe in stripes {
+      for holder in stripe.disks.compactMap({ number in disks.first { $0.number == number } }) {
+        for index in freed.indices where freed[index].sharesFileSystem(with: holder) {
+          freed[index].availableBytes += UInt64(Self.fileBytes(ofChunkWith: stripe.shardBytes, 1))
+          freed[index].availableInodes = freed[index].availableInodes.map { min($0, .max - 1) + 1 }
+        }
+      }
+    }
+    return capacity(for: coding, on: freed).freeBytes >= bytes
+  }
+
   /// Fills disks with the widest stripes first, and returns their content.
   private static func content(of sizes: [Double], _ dataChunks: Int, _ parityChunks: Int) -> Double {
     var (sizes, content) = (sizes.sorted(by: >), 0.0)

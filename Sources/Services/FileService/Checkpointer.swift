@@ -33,6 +33,8 @@ final class Checkpointer: Sendable {
     var uncheckedStripes: [StripeID] = []
     /// The files whose former content a power failure would bring back, with `begun` at their last write.
     var overwritten: [InodeNumber: Int] = [:]
+    /// The files that a rollback could put back into another directory, with `begun` at their last move or link.
+    var moved: [InodeNumber: Int] = [:]
     var earlierLeaks: Range<Int64>?
     /// The ends of the log at the last checkpoints, the oldest first.
     var recentEnds: [Int64] = [0]
@@ -139,6 +141,7 @@ final class Checkpointer: Sendable {
     state.withLock { state in
       state.succeeded = state.begun
       state.overwritten = state.overwritten.filter { $0.value == state.begun }
+      state.moved = state.moved.filter { $0.value == state.begun }
     }
   }
 
@@ -150,6 +153,13 @@ final class Checkpointer: Sendable {
   /// Makes sure that no rollback brings back content that was removed from a file.
   func syncOverwrites(of inode: InodeNumber) async throws(FileOperationError) {
     if state.withLock({ $0.overwritten[inode] != nil }) { try await sync() }
+  }
+
+  /// Call it after a file has got a name in another directory.
+  func noteMove(of inode: InodeNumber) { state.withLock { $0.moved[inode] = $0.begun } }
+
+  func syncMoves(of inode: InodeNumber) async throws(FileOperationError) {
+    if state.withLock({ $0.moved[inode] != nil }) { try await sync() }
   }
 
   private func syncChunks() async throws(FileOperationError) {

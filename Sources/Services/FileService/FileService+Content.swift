@@ -328,13 +328,22 @@ extension FileService {
       do throws(FileOperationError) { try await self.storeDirty(of: file) } catch {
         // The new content may only fit in the place of the old one.
         guard error.number == .noSpace, self.lacksOnlySpace(for: file.coding),
-          let truncation = file.withBuffer({ $0.beginCommitOfTruncation() })
+          let truncation = file.withBuffer({ $0.beginCommitOfTruncation() }),
+          try await self.fitsInPlaceOfOldContent(file)
         else { throw error }
         try await self.commit(truncation, of: file)
         try await self.storeDirty(of: file)
       }
       try await self.commit(file.withBuffer { $0.beginCommit() }, of: file)
     }
+  }
+
+  private func fitsInPlaceOfOldContent(_ file: OpenFile) async throws(FileOperationError) -> Bool {
+    let old = try await stripes(of: file.inode, from: 0).map { file.location(of: $0) }
+    let bytes = file.withBuffer { buffer in
+      buffer.dirtyStripes(below: .max).reduce(0) { $0 + buffer.dirtyBytes(of: $1) }
+    }
+    return chunks.placement.fits(bytes, with: file.coding, on: chunks.disks, without: old)
   }
 
   private func commit(_ change: ContentChange, of file: OpenFile) async throws(FileOperationError) {
@@ -364,6 +373,15 @@ extension FileService {
       try await commit(file)
     }
     try await checkpointer.syncOverwrites(of: inode)
+  }
+
+  /// Call it before a file gets wider permissions or another owner. Besides its old content, a rollback could bring back its name
+  /// in a directory that more users can enter.
+  func settleBeforeWideningAccess(to inode: InodeNumber, sparesTruncation: Bool = false)
+    async throws(FileOperationError)
+  {
+    try await settleContent(of: inode, sparesTruncation: sparesTruncation)
+    try await checkpointer.syncMoves(of: inode)
   }
 
   /// Commits what was written to files that stay open, and returns the first error.

@@ -50,12 +50,13 @@ extension FileService {
     chunks.disks.count { $0.state != .offline && !$0.isDraining } < disksMinimum(for: coding)
   }
 
-  /// True if all disks work, and some of them are full. Content gives way only then: while a disk is away, that may not help, and
-  /// its return may.
+  /// True if all disks work. Content gives way only then: while a disk is away, that may not help, and its return may.
+  var hasAllDisks: Bool { chunks.disks.allSatisfy { $0.takesWrites || $0.isDraining } }
+
+  /// True if all disks work, and some of them are full.
   func lacksOnlySpace(for coding: StripeCoding) -> Bool {
     let working = chunks.disks.filter { !$0.isDraining }
-    guard working.allSatisfy(\.takesWrites) else { return false }
-    return working.count >= disksMinimum(for: coding)
+    return hasAllDisks && working.count >= disksMinimum(for: coding)
       && working.contains { $0.isFull(for: coding.stripeBytes) }
   }
 

@@ -95,7 +95,7 @@ public final class LocalFileOperations: FileOperations {
     var attributes = service.current(try await existing(inode))
     if rest != AttributeChange() {
       if rest.widensAccess(to: attributes) {
-        try await service.settleContent(of: inode, sparesTruncation: true)
+        try await service.settleBeforeWideningAccess(to: inode, sparesTruncation: true)
       }
       // Times of uncommitted writes must not replace what is set now.
       if let file = service.openFile(inode),
@@ -172,6 +172,7 @@ public final class LocalFileOperations: FileOperations {
     _ = try await existing(inode)
     try await service.settleContent(of: inode)
     let attributes = try await service.change(.link(inode, name: name, in: directory, caller), by: id)
+    service.checkpointer.noteMove(of: inode)
     publish(.name(name, in: directory), .inode(directory), .inode(inode))
     return service.current(attributes)
   }
@@ -198,7 +199,9 @@ public final class LocalFileOperations: FileOperations {
     try await commitContent(of: name, in: directory, moves: moves)
     if mode == .exchange { try await commitContent(of: newName, in: newDirectory, moves: moves) }
     let rename = Rename(name, in: directory, to: newName, in: newDirectory, mode.rule)
-    publish(try await service.submit(.rename(rename, caller), by: id))
+    let reply = try await service.submit(.rename(rename, caller), by: id)
+    if moves { for inode in reply.renamed { service.checkpointer.noteMove(of: InodeNumber(inode)) } }
+    publish(reply)
     publish(
       .name(name, in: directory), .name(newName, in: newDirectory), .inode(directory), .inode(newDirectory))
   }
@@ -470,7 +473,8 @@ public final class LocalFileOperations: FileOperations {
       if let file = service.openFile(inode) { try await service.commit(file) }
     }
     if try await widensAccess(name, value, of: inode) {
-      try await service.settleContent(of: inode, sparesTruncation: name != ExtendedAttributeName.capabilities)
+      try await service.settleBeforeWideningAccess(
+        to: inode, sparesTruncation: name != ExtendedAttributeName.capabilities)
     }
     let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
     _ = try await existing(inode)
@@ -507,7 +511,9 @@ public final class LocalFileOperations: FileOperations {
   {
     if name == StripeCoding.attribute, try await setPolicy(nil, ofDirectory: inode, as: caller) { return }
     _ = try await existing(inode)
-    if try await widensAccess(name, nil, of: inode) { try await service.settleContent(of: inode) }
+    if try await widensAccess(name, nil, of: inode) {
+      try await service.settleBeforeWideningAccess(to: inode)
+    }
     try await service.changeExtendedAttribute(.removeExtendedAttribute(name: name, inode, caller), by: id)
     publish(.inode(inode))
   }

@@ -68,9 +68,8 @@ public struct MetadataRecovery {
     }
     await service.checkpoint()
     try await service.checkpointer.sync()
-    let monitor = RedundancyMonitor(service)
-    try await monitor.refresh(isExact: true)
-    report.unreadableStripes = monitor.lostStripes
+    // The tables do not show that a disk was replaced by an empty one.
+    report.unreadableStripes = try await service.check(FileCheckOptions(.quick), found: { _ in }).lostStripes
     report.hasUndecidedWrites = service.checkpointer.hasUndecidedWrites
     report.offlineDisks = service.chunks.disks.filter { $0.state == .offline }.map(\.id).sorted()
     report.isEmpty =

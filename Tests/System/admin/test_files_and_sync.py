@@ -53,6 +53,7 @@ def test_files_commands_find_the_node_and_print_the_same_on_every_way(folder):
         assert "retired" in afar(node, "files", "disk", "retire", "d3").stdout
         ended = {entry["operation"] for entry in objects(node.run("audit", "--json")) if entry["outcome"] == "succeeded"}
         assert ended == {"files restore", "files disk retire"}
+        afar(node, "files", "disk", "retire", "d2", "--force", code=NO_PERMISSION)
         node.stop()
 
 

@@ -314,6 +314,21 @@ def test_a_rollback_does_not_show_old_content_to_new_readers(folder, command):
 
 
 @pytest.mark.needs("loop")
+@pytest.mark.parametrize("move", [os.rename, os.link])
+def test_a_rollback_does_not_bring_back_a_name_with_the_permissions_of_another_directory(folder, move):
+    machine = Machine(folder)
+    node, path, hidden = machine.node.start(), machine.mount / "file", machine.mount / "private/file"
+    hidden.parent.mkdir(0o700)
+    write(path, b"secret").chmod(0o600)
+    sync_directory(machine.mount)
+    move(path, hidden)
+    by_rename(path, b"public")
+    hidden.chmod(0o644)
+    machine.cut(ahead=[machine.data])
+    assert node.start().retrieve("/file") == b"public"
+
+
+@pytest.mark.needs("loop")
 def test_a_copy_that_sets_the_mode_first_leaves_the_old_or_the_new_file(folder):
     machine = Machine(folder)
     node, path = machine.node.start(), f"{machine.mount}/file"

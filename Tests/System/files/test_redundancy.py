@@ -11,7 +11,7 @@ from random import randbytes
 import pytest
 
 from ..harness import get, run, wait
-from .files_node import ISSUES_FOUND, FilesNode, read, write
+from .files_node import DATA_LOST, ISSUES_FOUND, FilesNode, read, write
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -128,6 +128,38 @@ def test_nothing_gives_way_for_a_write_that_lacks_a_disk(folder):
             write(folder / "mnt/kept0", randbytes(STRIPE))
         node.files("restore", "/deleted0")
         assert unreadable(node, files | deleted) == []
+
+
+def test_old_content_stays_if_its_space_would_not_hold_the_new(folder):
+    with start(folder, ["size=12m"] * 3) as node:
+        files = store(node, 1)
+        node.stop()
+        for disk in node.settings["files.disks"].values():
+            disk["min_free"] = 12 * MIB
+        node.start()
+        with pytest.raises(OSError, match="No space"):
+            write(folder / "mnt/f0", b"new")
+        # FUSE reports the last close after the call has returned.
+        node.wait_for_lines("closing a file failed")
+        assert unreadable(node, files) == []
+
+
+def test_a_chunk_that_has_the_content_of_another_files_chunk_is_repaired(folder):
+    with start(folder, [None] * 3) as node:
+        store(node, 2, STRIPE)
+        shutil.copy(*node.chunks("d0"))
+        node.files("repair")
+        node.verify_and_stop()
+
+
+def test_recover_reports_the_stripes_that_emptied_disks_lack(folder):
+    with start(folder, [None] * 3) as node:
+        store(node, 2)
+        node.stop()
+        for chunk in node.chunks("d[01]"):
+            os.unlink(chunk)
+        shutil.rmtree(node.data)
+        assert "4 stripes have too few chunks" in node.files("recover", code=DATA_LOST)
 
 
 def test_directories_of_one_file_system_are_counted_once(folder):
