@@ -64,6 +64,9 @@ struct CrashRecovery {
     for (inode, rollback) in plan.files.sorted(by: { $0.key < $1.key }) {
       try await apply(rollback, to: inode, removesChunks: isLogCurrent)
     }
+    for (inode, lost) in plan.displaced.sorted(by: { $0.key < $1.key }) {
+      try await rescue(inode, from: lost)
+    }
     await correctMarkers()
     // Once the sync is recorded, nothing remembers that these stripes lack chunks.
     await Repairer(service).repairQueued()
@@ -230,6 +233,28 @@ struct CrashRecovery {
         isDeleted
           ? .restore(inode, name: name, in: directory) : .link(inode, name: name, in: directory, .root))
     }
+  }
+
+  /// Gives a file that the rollback has left without a name the one that it has lost, or else one in `LostAndFound`.
+  private func rescue(_ inode: InodeNumber, from lost: RollbackPlan.LostName) async throws(FileOperationError)
+  {
+    let (file, name) = (try await service.inode(inode).attributes, lost.name)
+    guard file.links == 0, file.size > 0 else { return }
+    let parent = name.directory == .root ? "" : try await path(of: name.directory)
+    let holder = try await service.read { queries throws(DatabaseError) in
+      try await queries.lookUp(name.name, in: name.directory)
+    }
+    let former = (parent.map { "\($0)/" } ?? "") + String(decoding: [UInt8](name.name), as: UTF8.self)
+    if lost.isUnchanged && parent != nil && holder == nil {
+      try await submit(.restore(inode, name: name.name, in: name.directory))
+      return service.logger.warning("torn write rolled back", ["path": .string(former)])
+    }
+    let lostAndFound = try await LostAndFound(service)
+    try await submit(
+      .restore(inode, name: ByteBuffer("\(file.fileID)"), in: try await lostAndFound.directory()))
+    service.logger.warning(
+      "a file cannot get its name back after a rollback",
+      ["former_path": .string(former), "path": .string("\(lostAndFound.path)/\(file.fileID)")])
   }
 
   /// A name that cannot be changed is no reason to keep all other files from their users.

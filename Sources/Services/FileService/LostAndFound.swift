@@ -6,7 +6,7 @@ import FileInterface
 import Namespace
 import Runtime
 
-/// The directory in which a recovery puts files together. Only the node's user can enter it.
+/// The directory in which a recovery puts files together, and a rollback those that have no name. Only the node's user can enter it.
 ///
 /// Paths in chunks are the input of users, and the directories that they led through may be others than the log has at these
 /// paths. So nothing here follows a symbolic link, replaces a name, or lets others at a file that may have been private.
@@ -50,7 +50,7 @@ struct LostAndFound {
       .create(NewInode(.directory, mode: 0o700), name: name, in: directory, service.configuration.owner))
   }
 
-  private func directory() async throws(FileOperationError) -> InodeNumber {
+  func directory() async throws(FileOperationError) -> InodeNumber {
     let found = try await entry(ByteBuffer(name), in: .root)
     // Files would inherit these from the root directory, and take them along.
     if found.defaultACL != nil {

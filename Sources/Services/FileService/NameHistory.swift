@@ -33,6 +33,8 @@ struct NameHistory {
   /// Inodes whose names are never changed back: directories, and those that were removed for good.
   private var fixed: Set<InodeNumber> = []
   private var removedDirectories: Set<InodeNumber> = []
+  /// The offsets at which inodes were created.
+  private var creations: [InodeNumber: Int64] = [:]
 
   mutating func add(_ event: NamespaceEvent, at offset: Int64) {
     var changes: [Change] = []
@@ -46,6 +48,7 @@ struct NameHistory {
     switch event {
     case .created(let event):
       change(event.name, in: event.directory, to: event.inode)
+      creations[InodeNumber(event.inode)] = offset
       if event.kind == .directory { fixed.insert(InodeNumber(event.inode)) }
     case .linked(let event): change(event.name, in: event.directory, to: event.inode)
     case .restored(let event):
@@ -119,6 +122,23 @@ struct NameHistory {
       }
     }
     return result
+  }
+
+  /// Finds the files of the last sync after which a file whose writes are undone has had a name, each with that name. `reversal`
+  /// cannot always give them their former names: their directories may be gone, or they may have been moved by a link and an unlink.
+  func displaced(by undone: Set<InodeNumber>, isKept: (Int64) -> Bool) -> [InodeNumber: Name] {
+    var (holders, displaced) = ([Name: InodeNumber](), [InodeNumber: Name]())
+    for change in events.filter({ !isKept($0.offset) }).flatMap(\.changes) {
+      if let file = change.from, isSyncedFile(file, isKept: isKept) { holders[change.name] = file }
+      if let file = change.to, undone.contains(file), let former = holders[change.name], former != file {
+        displaced[former] = change.name
+      }
+    }
+    return displaced
+  }
+
+  func isSyncedFile(_ inode: InodeNumber, isKept: (Int64) -> Bool) -> Bool {
+    (creations[inode].map(isKept) ?? true) && !fixed.contains(inode) && !removedDirectories.contains(inode)
   }
 
   /// Returns the events that were not synced, and on whose names no synced event builds.

@@ -62,7 +62,16 @@ enum StripeCondition: Hashable {
 /// A plan is applied with ordinary events, the names first. If the power fails again, the next plan finds these events among
 /// the unsynced ones, and leads to the same state.
 struct RollbackPlan: Equatable {
+  /// A name that a synced file has lost to a torn one, or loses by the rollback.
+  struct LostName: Equatable {
+    let name: NameHistory.Name
+    /// False if the file's content may be one that it has never had under this name.
+    let isUnchanged: Bool
+  }
+
   var names: [NameHistory.Change] = []
+  /// The files that must not be left without any name, since deleted files expire.
+  var displaced: [InodeNumber: LostName] = [:]
   var files: [InodeNumber: ContentHistory.Rollback] = [:]
   /// Files that may be torn.
   var undecided: Set<InodeNumber> = []
@@ -95,6 +104,7 @@ struct RollbackPlan: Equatable {
     condition: (InodeNumber, FileStripe) -> StripeCondition
   ) {
     var (pending, undone) = (torn, Set<InodeNumber>())
+    let isKept: (Int64) -> Bool = { $0 < sync || events.isKept($0) }
     while !pending.isEmpty {
       for (inode, history) in pending {
         // Every sync has covered a file that is intact.
@@ -106,7 +116,6 @@ struct RollbackPlan: Equatable {
         if decision.isUndone { undone.insert(inode) }
         if decision.isUndecided { undecided.insert(inode) }
       }
-      let isKept: (Int64) -> Bool = { $0 < sync || events.isKept($0) }
       let reversal = events.names.reversal(for: undone, isKept: isKept) { inode, offset in
         events.files[inode]?.isWritten(before: offset, isKept: isKept) ?? false
       }
@@ -115,6 +124,15 @@ struct RollbackPlan: Equatable {
         guard !affected.contains(inode), let lost = reversal.returning[inode] else { return false }
         return history.isWritten(after: lost)
       }
+    }
+    var lost = events.names.displaced(by: undone, isKept: isKept)
+    for change in names {
+      if let file = change.from, lost[file] == nil, events.names.isSyncedFile(file, isKept: isKept) {
+        lost[file] = change.name
+      }
+    }
+    for (file, name) in lost {
+      displaced[file] = LostName(name: name, isUnchanged: events.files[file] == nil)
     }
   }
 }

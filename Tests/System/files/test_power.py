@@ -529,6 +529,36 @@ def test_a_save_that_is_torn_on_one_disk_while_another_is_away_waits_for_that_di
         assert contents(node.start()) == {save.__name__: new for save in WAYS} | {"with_backup~": old}
 
 
+def test_a_rollback_leaves_no_synced_file_without_a_name(folder):
+    courses = {
+        "mv in/doc doc; rmdir in; sed -i 1d doc": "doc",
+        "ln in/doc doc; rm in/doc; sed -i 1d doc; sed -i 1d doc": "doc",
+        "mv in/doc doc; sed -i 1d doc": "in/doc",
+        "sed -i 1d in/doc; mv in/doc .; rmdir in": None,
+        "mv in/doc doc; sed 1d doc > new; rm doc; mv new doc": None,
+        "mv in/doc other; rmdir in; sed -i 1d other": None,
+        "touch in/new; echo x >> in/doc; mv in/doc in/new; mkdir in/doc": None,
+    }
+    with start(folder) as node:
+        mount = folder / "mnt"
+        for number, course in enumerate(courses):
+            write(mount / f"{number}/in/doc", f"1\n2\n{course}")
+            write(mount / f"{number}/other", "other")
+        sync_directory(mount)
+        durable = set(node.chunks())
+        for number, course in enumerate(courses):
+            run(["sh", "-ec", course], cwd=mount / str(number))
+        node.kill()
+        for chunk in set(node.chunks()) - durable:
+            os.truncate(chunk, 0)
+        node.start()
+        rescued = [mount / line["path"][1:] for line in node.lines("a file cannot get its name back")]
+        for number, (course, name) in enumerate(courses.items()):
+            paths = [mount / f"{number}/{name}"] if name else rescued
+            assert f"1\n2\n{course}" in [path.read_text() for path in paths]
+        node.verify_and_stop()
+
+
 def tear(folder, node):
     """Returns the synced content of files whose later saves are torn on d0 and d1."""
     old, _, chunks = save_in_all_ways(node)
