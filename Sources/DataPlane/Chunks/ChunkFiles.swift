@@ -1,5 +1,6 @@
 import Core
 import Disk
+import Glibc
 
 /// Blocking operations on chunk files and their folders.
 extension FileSystem {
@@ -101,6 +102,13 @@ extension FileSystem {
     }
     guard let bytes else { return nil }
     do { return try ChunkIndex(parsing: bytes) } catch { return nil }
+  }
+}
+
+extension FileError {
+  /// True if the file system has found the metadata of this one file damaged, as ext4 and XFS report it.
+  var isCorruption: Bool {
+    number == ErrorNumber(rawValue: EUCLEAN) || number == ErrorNumber(rawValue: EBADMSG)
   }
 }
 

@@ -159,8 +159,8 @@ extension ChunkStore {
   func recordFailure(of disk: DiskNumber, _ error: FileError) {
     if error.isOutOfDescriptors { return }
     if error.isOutOfSpace { return state.withLock { $0.monitor.wasFull(disk) } }
-    guard error.isNotFound else { return recordFailure(of: disk, reason: "\(error)") }
-    // A chunk may be missing, or the whole disk. One check at a time is enough to tell.
+    guard error.isNotFound || error.isCorruption else { return recordFailure(of: disk, reason: "\(error)") }
+    // A chunk may be missing or damaged, or the whole disk. One check at a time is enough to tell.
     let isDue = state.withLock { $0.monitor[disk]?.state == .online && $0.checking.insert(disk).inserted }
     if isDue { requestCheck(of: disk) }
   }

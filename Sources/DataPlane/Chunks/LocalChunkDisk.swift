@@ -288,7 +288,9 @@ final class LocalChunkDisk: ChunkDisk {
   }
 
   func list(_ directory: String) async throws(ChunkError) -> (names: [ChunkFileName], folders: [String]) {
-    try await run(.read) { [self] _ throws(FileError) in try files.chunkNames(in: directory, root) }
+    try await run(.read) { [self] _ throws(FileError) in
+      try unlessDamaged { () throws(FileError) in try files.chunkNames(in: directory, root) } ?? ([], [])
+    }
   }
 
   func headers(of names: [ChunkFileName]) async throws(ChunkError) -> [FoundChunk] {
@@ -296,13 +298,27 @@ final class LocalChunkDisk: ChunkDisk {
       var chunks: [FoundChunk] = []
       for name in names {
         progress.record()
-        guard let found = try files.readChunkHeader(root / name.path) else { continue }
+        let found = try unlessDamaged { () throws(FileError) in try files.readChunkHeader(root / name.path) }
+        guard let found else { continue }
         chunks.append(
           FoundChunk(
             disk: number, folder: name.folder, name: name.name, fileBytes: found.status.bytes,
             dataBytes: found.dataBytes, modified: found.status.modified, header: found.header))
       }
       return chunks
+    }
+  }
+
+  /// Returns nil for a file or folder with a damaged inode or sector, so that a scan goes on. The check of its stripe reports it.
+  private func unlessDamaged<Output>(_ read: () throws(FileError) -> Output?) throws(FileError) -> Output? {
+    do { return try read() } catch {
+      guard error.isCorruption || error.number == .inputOutput else { throw error }
+      // This fails too if the whole disk has failed.
+      try files.open(root / DiskMarker.fileName, .read).close()
+      log.warning(
+        "scan skips what the disk cannot read",
+        ["cause": .error(error), "hint": "check its file system with fsck"])
+      return nil
     }
   }
 

@@ -329,6 +329,22 @@ def test_a_rollback_does_not_bring_back_a_name_with_the_permissions_of_another_d
 
 
 @pytest.mark.needs("loop")
+def test_a_chunk_with_a_damaged_inode_stops_neither_checks_nor_recovery(folder):
+    machine = Machine(folder)
+    node, disk, content = machine.node.start(), machine.disks[0], randbytes(STRIPE)
+    with_fsync(machine.mount / "file", content)
+    node.stop()
+    (chunk,) = node.chunks("d0/chunks")
+    disk.unmount()
+    run(["debugfs", "-w", "-R", f"clri {os.path.relpath(chunk, disk.path)}", disk.image])
+    disk.mount()
+    node.files("recover")
+    node.start().files("verify", "--deep", code=ISSUES_FOUND)
+    assert node.retrieve("/file") == content
+    assert not node.lines("disk suspect")
+
+
+@pytest.mark.needs("loop")
 def test_a_copy_that_sets_the_mode_first_leaves_the_old_or_the_new_file(folder):
     machine = Machine(folder)
     node, path = machine.node.start(), f"{machine.mount}/file"
