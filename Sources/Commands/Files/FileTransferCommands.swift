@@ -29,7 +29,8 @@ struct FileStoreCommand: DataCommand {
     arguments.formerName("-f", of: "--source")
     arguments.formerName("--file", of: "--source")
     arguments.formerName("-p", of: "--path")
-    arguments.flag("replace", \.replaces, "Replace a file that has the path.")
+    arguments.flag(
+      "replace", \.replaces, "Replace a file that has the path, and keep its owner and permissions.")
     arguments.flag("reject-empty", \.rejectsEmpty, "Refuse an empty file, as WormFS does.")
     arguments.rule("SOURCE and PATH must be given once") { $0.source.count == 1 && $0.path.count == 1 }
     arguments.rule("PATH must begin with /") { $0.path.value.beginsWithSlash }

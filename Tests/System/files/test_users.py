@@ -333,3 +333,16 @@ def test_mode_shows_that_a_direct_write_has_cleared_set_user_id(own):
     # Only the mode: the kernel would read all attributes again for the size.
     write_block = "dd if=/dev/zero of=program bs=4096 count=1 oflag=direct conv=notrunc"
     assert shell(f"stat -c %a program; {write_block}; stat -c %a program", own, ALICE).split() == ["4755", "755"]
+
+
+def test_a_stored_file_has_the_permissions_of_the_one_that_it_replaces(folder):
+    (folder / "mnt").mkdir()
+    with FilesNode.with_disks(folder, 6, {"files.mounts": ["mnt"]}).start() as node:
+        path = folder / "mnt/private"
+        path.touch(0o600)
+        os.chown(path, 1000, 1000)
+        run(["setfacl", "-m", "u:1001:r", path])
+        before = run(["getfacl", path]).stdout
+        node.store("/private", "new", "--replace")
+        node.wait_until("the new file", path.read_text)
+        assert run(["getfacl", path]).stdout == before

@@ -23,6 +23,8 @@ public struct Upload: Sendable {
   /// nil unless the file exists under its temporary name.
   private var inode: InodeNumber?
   private var handle: FileHandle?
+  /// The file whose owner and permissions the new one gets, since the request replaces it and names no mode.
+  private var predecessor: FileAttributes?
 
   public init(_ request: Wormfs_StoreFileRequest, to files: any FileOperations, as caller: Caller)
     throws(FileOperationError)
@@ -77,8 +79,6 @@ public struct Upload: Sendable {
   }
 
   private mutating func create() async throws(FileOperationError) -> OpenedFile {
-    var node = request.mode == 0 ? NewNode.standard(.file) : NewNode(.file, mode: request.mode)
-    (node.fileID, node.path) = (fileID, request.path)
     var attempts = 0
     while true {
       do {
@@ -87,7 +87,11 @@ public struct Upload: Sendable {
         entry = try await PathResolver(files: files, caller: caller).entry(
           at: request.path, createsDirectories: true
         ) { created.append($0) }
-        try await checkName()
+        let old = try await checkName()
+        predecessor = request.mode == 0 && old?.kind == .file ? old : nil
+        let mode = predecessor == nil ? request.mode : 0o600
+        var node = mode == 0 ? NewNode.standard(.file) : NewNode(.file, mode: mode)
+        (node.fileID, node.path) = (fileID, request.path)
         return try await files.createAndOpen(
           node, as: FileName.upload(of: fileID), in: entry.directory, [.write, .exclusive], as: caller)
       } catch {
@@ -98,17 +102,34 @@ public struct Upload: Sendable {
     }
   }
 
-  /// Refuses a name before the content is sent. The rename decides races.
-  private func checkName() async throws(FileOperationError) {
-    let kind: InodeKind
+  /// Refuses a name before the content is sent, and returns the file that has it. The rename decides races.
+  private func checkName() async throws(FileOperationError) -> FileAttributes? {
+    let old: FileAttributes
     do {
-      kind = try await files.lookUp(entry.name, in: entry.directory, as: caller).kind
+      old = try await files.lookUp(entry.name, in: entry.directory, as: caller)
     } catch {
-      if error.number == .notFound { return }
+      if error.number == .notFound { return nil }
       throw error
     }
     if request.exclusive { throw conflict }
-    if kind == .directory { throw FileOperationError(.isDirectory) }
+    if old.kind == .directory { throw FileOperationError(.isDirectory) }
+    return old
+  }
+
+  private func inheritAccess(of old: FileAttributes, by inode: InodeNumber) async throws(FileOperationError) {
+    // A user who could not have written the old file must not pass the new content off as its owner's.
+    guard old.user == caller.user || (try? Permissions.check(.write, of: old, for: caller)) != nil else {
+      return
+    }
+    let new = try await files.setAttributes(
+      AttributeChange(user: old.user, group: old.group), of: inode, through: nil, as: .root)
+    if new.acl(.access) != old.acl(.access) {
+      try await files.setExtendedAttribute(
+        AccessControlList.Kind.access.attribute, to: old.acl(.access)?.encoded ?? ByteBuffer(),
+        .createOrReplace, of: inode, as: .root)
+    }
+    _ = try await files.setAttributes(
+      AttributeChange(mode: old.mode & 0o777), of: inode, through: nil, as: .root)
   }
 
   private var conflict: FileOperationError { FileOperationError(.exists, "\(request.path) exists") }
@@ -123,6 +144,11 @@ public struct Upload: Sendable {
       var change = AttributeChange()
       change.modified = .at(modified)
       _ = try await files.setAttributes(change, of: inode, through: nil, as: caller)
+    }
+    // The permissions may have changed during the transfer.
+    if let predecessor {
+      let current = try await checkName().flatMap { $0.kind == .file ? $0 : nil }
+      try await inheritAccess(of: current ?? predecessor, by: inode)
     }
     do {
       try await files.rename(

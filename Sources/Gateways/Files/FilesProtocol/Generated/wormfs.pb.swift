@@ -2137,7 +2137,7 @@ public struct Wormfs_StoreFileRequest: Protobuf.Message {
 
   public var path: String = ""
 
-  /// 12 permission bits; 0: 0644.
+  /// 12 permission bits; 0: 0644, or the owner and permissions of the file that it replaces.
   public var mode: UInt32 = 0
 
   /// Applies to this file; without it, the policy of the directory does.
