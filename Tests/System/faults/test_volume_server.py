@@ -92,6 +92,11 @@ class Server:
             send = channel.stream_unary(f"/volume_server_pb.VolumeServer/{method}")
             return send(iter(requests), timeout=PATIENCE, wait_for_ready=True)
 
+    def replace_by_shards(self):
+        self.call("VolumeEcShardsGenerate", message((1, 1)))
+        self.call("VolumeEcShardsMount", message((1, 1), (3, bytes(range(14)))))
+        self.call("VolumeDelete", message((1, 1)))
+
     def receive(self, ending, content, is_shard=False):
         return self.call("ReceiveFile", message((1, message((1, 1), (2, ending), (4, int(is_shard))))), message((2, content)))
 
@@ -187,9 +192,7 @@ def test_a_flipped_bit_among_the_deletions_of_shards_deletes_no_other_needle(fol
     server = Server(folder)
     for fid in (THEIRS, THIRD):
         server.put(fid, b"safe")
-    server.call("VolumeEcShardsGenerate", message((1, 1)))
-    server.call("VolumeEcShardsMount", message((1, 1), (3, bytes(range(14)))))
-    server.call("VolumeDelete", message((1, 1)))
+    server.replace_by_shards()
     server.call("VolumeEcBlobDelete", message((1, 1), (3, 2), (4, 3)))
     server.process.stop()
     content = bytearray((folder / name).read_bytes())
@@ -198,6 +201,21 @@ def test_a_flipped_bit_among_the_deletions_of_shards_deletes_no_other_needle(fol
     server.start()
     assert [server.ask("GET", fid)[0] for fid in (THEIRS, THIRD)] == [404, 200]
     assert (folder / "1.ecj").read_bytes() == (2).to_bytes(8)
+
+
+def test_a_new_or_copied_volume_leaves_the_description_of_its_shards(folder):
+    source, target = Server(folder / "source"), Server(folder / "target", "-volume.allowUntrustedRemoteEndpoints")
+    for server in (source, target):
+        server.put(MINE, b"safe")
+    target.replace_by_shards()
+    description = (target.folder / "1.vif").read_text()
+    for _ in range(2):
+        with pytest.raises(grpc.RpcError, match="ALREADY_EXISTS"):
+            target.call("AllocateVolume", message((1, 1), (4, "000"), (8, 3)))
+        target.call("VolumeEcShardsUnmount", message((1, 1), (3, bytes(range(14)))))
+    target.call("VolumeCopy", message((1, 1), (5, f"127.0.0.1:{source.port}")))
+    target.call("VolumeDelete", message((1, 1)))
+    assert (target.folder / "1.vif").read_text() == description
 
 
 def test_a_tail_has_empty_needles_and_deletions_and_fails_after_a_vacuum(folder):

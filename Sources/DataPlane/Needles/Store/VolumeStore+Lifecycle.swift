@@ -33,7 +33,12 @@ extension VolumeStore {
       let superblock = Superblock(version: version, placement: placement, ttl: ttl)
       let parts = parts
       let volume = try await onPool { () throws(NeedleError) in
-        try NeedleVolume.create(paths, parts, superblock, preallocatedBytes: preallocatedBytes)
+        // The new volume would replace the description of the shards, and later pass for their successor.
+        if try NeedleError.wrapFileErrors({ () throws(FileError) in try paths.hasUsedShardIndex(parts.files) }
+        ) {
+          throw .volumeExists(id)
+        }
+        return try NeedleVolume.create(paths, parts, superblock, preallocatedBytes: preallocatedBytes)
       }
       add(volume, to: location, .created)
     }

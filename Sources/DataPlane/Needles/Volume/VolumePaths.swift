@@ -137,7 +137,7 @@ public struct VolumePaths: Hashable, Sendable {
   public var shardChecksumsPath: FilePath { path(ending: ".ecsum", isIndex: false) }
 
   /// True when there is a shard index that is not empty.
-  func hasUsedShardIndex(_ files: any FileSystem) throws(FileError) -> Bool {
+  public func hasUsedShardIndex(_ files: any FileSystem) throws(FileError) -> Bool {
     guard let indexed = try withShardIndex(files) else { return false }
     return try files.sizeIfExists(indexed.path(.shardIndex)) ?? 0 > 0
   }

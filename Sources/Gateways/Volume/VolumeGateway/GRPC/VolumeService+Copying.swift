@@ -62,7 +62,14 @@ private struct VolumeCopy {
 
   func run() async throws(GRPCStatus) {
     try VolumeFileName.check(collection: status.collection)
-    let paths = try await destination()
+    let (paths, files) = (try await destination(), server.store.parts.files)
+    // Shards share the description with their volume, and cannot be read without their layout in it.
+    let keepsInfo = try await service.onDisk { () throws(FileError) in try paths.hasUsedShardIndex(files) }
+    if keepsInfo && isTiered {
+      throw GRPCStatus(
+        .failedPrecondition,
+        "volume \(id) is on remote storage, and its .vif would replace that of the shards here")
+    }
     if let old = server.store.volume(id) {
       // Both may refer to the same object on remote storage, which the new volume needs.
       let keys = Set(status.volumeInfo.files.map(\.key))
@@ -72,9 +79,9 @@ private struct VolumeCopy {
       }
     }
     do {
-      try await fetch(paths)
+      try await fetch(paths, keepsInfo: keepsInfo)
     } catch {
-      await removeFiles(paths)
+      await removeFiles(paths, keepsInfo: keepsInfo)
       throw error
     }
     try await service.attempt("failed to mount volume \(id)") { () async throws(NeedleError) in
@@ -107,7 +114,7 @@ private struct VolumeCopy {
 
   // MARK: Files
 
-  private func fetch(_ paths: VolumePaths) async throws(GRPCStatus) {
+  private func fetch(_ paths: VolumePaths, keepsInfo: Bool) async throws(GRPCStatus) {
     // The marker tells the next start that the volume is incomplete.
     let marker = try await IncomingFile(service, at: paths.path(.incomplete))
     try await marker.finish()
@@ -125,7 +132,7 @@ private struct VolumeCopy {
       throw GRPCStatus(
         .dataLoss, "idx file size [\(count)] is not same as origin file size [\(status.idxFileSize)]")
     }
-    _ = try await fetch(.info, paths, upTo: Self.infoBytesMaximum, isOptional: true)
+    if !keepsInfo { _ = try await fetch(.info, paths, upTo: Self.infoBytesMaximum, isOptional: true) }
     let files = server.store.parts.files
     try await service.onDisk { () throws(FileError) in
       try files.removeDurably(paths.path(.incomplete))
@@ -177,13 +184,13 @@ private struct VolumeCopy {
   }
 
   /// Removes the files of an incomplete copy.
-  private func removeFiles(_ paths: VolumePaths) async {
+  private func removeFiles(_ paths: VolumePaths, keepsInfo: Bool) async {
     let files = server.store.parts.files
     do {
       try await service.onDisk { () throws(FileError) in
         // The marker goes last: the next start removes the files beside it.
-        for file in [VolumeFile.data, .index, .info, .incomplete] where try files.exists(paths.path(file)) {
-          try files.remove(paths.path(file))
+        for file in [VolumeFile.data, .index, .info, .incomplete] where file != .info || !keepsInfo {
+          try files.removeIfExists(paths.path(file))
         }
       }
     } catch {

@@ -18,7 +18,9 @@ extension VolumeService {
       throw GRPCStatus(.invalidArgument, "\(error)")
     }
     // Reported before an error in the requested version.
-    if server.store.volume(id) != nil { throw GRPCStatus(.volumeExists(id)) }
+    if server.store.volume(id) != nil || server.shards.volume(id) != nil {
+      throw GRPCStatus(.volumeExists(id))
+    }
     try await attempt { () async throws(NeedleError) in
       try await server.store.allocate(
         id, collection: request.collection, placement: placement, ttl: ttl, version: request.version,

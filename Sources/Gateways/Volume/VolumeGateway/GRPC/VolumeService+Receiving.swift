@@ -144,6 +144,8 @@ extension VolumeService {
         return "no .dat.copying found on a \(type.isEmpty ? "hdd" : type) disk"
       }
       guard try files.exists(paths.staged(.index)) else { return "missing .idx.copying" }
+      // Shards cannot be read without their layout in the description.
+      if try paths.hasUsedShardIndex(files) { try files.removeIfExists(paths.staged(.info)) }
       // The marker tells the next start that the volume is incomplete.
       try files.open(paths.path(.incomplete), [.write, .create]).close()
       try files.syncDirectory(paths.directory)
