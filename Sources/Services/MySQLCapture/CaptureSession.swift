@@ -432,9 +432,16 @@ final class CaptureSession {
     case .repair(let tables):
       for table in tables where isCaptured(name(table)) { requestSnapshot(of: name(table)) }
     case .rename(let renamings):
+      let before = renamings.map { name($0.old) }.filter(isCaptured)
       for renaming in renamings {
         try rename(name(renaming.old), to: name(renaming.new))
         try await refresh(name(renaming.new))
+      }
+      // MariaDB logs the renaming of a temporary table like that of the table that it hides, which then still exists.
+      for old in before where server.isMariaDB && !isCaptured(old) {
+        guard try await server.table(old.database, old.table) != nil else { continue }
+        for table in statement.emptiedOrRenamed { try await readAgain(only: name(table)) }
+        break
       }
     case .drop(let tables):
       for table in tables { try drop(name(table), because: "the source has dropped it") }

@@ -335,11 +335,18 @@ def test_prepared_transactions_outlast_snapshots_and_restarts(shop):
     shop.verify()
 
 
-def test_a_temporary_table_is_not_taken_for_the_table_that_it_hides(shop):
+def test_a_temporary_table_is_not_taken_for_the_table_that_it_hides(shop, server):
     shop.sql("CREATE TABLE t (id int PRIMARY KEY) SELECT 1 id")
     shop.node.start_streaming()
-    for statement in ["TRUNCATE t", "ALTER TABLE t RENAME TO u"]:
-        shop.sql("SET binlog_format = STATEMENT", "CREATE TEMPORARY TABLE t (id int)", statement)
+    for mode, statement in [
+        ("STATEMENT", "TRUNCATE t"),
+        ("STATEMENT", "ALTER TABLE t RENAME TO u"),
+        ("ROW", "RENAME TABLE t TO u"),
+    ]:
+        # MySQL would rename the real table.
+        if mode == "ROW" and server.release != MARIADB:
+            continue
+        shop.sql(f"SET binlog_format = {mode}", "CREATE TEMPORARY TABLE t (id int)", statement)
         shop.catch_up()
         assert shop.query("SELECT id FROM t") == "1"
     shop.verify()
@@ -385,6 +392,14 @@ def test_a_table_whose_values_a_query_cannot_tell_apart_fails_alone(shop, server
     shop.sql("INSERT INTO blank VALUES ('a')")
     shop.catch_up()
     assert shop.failures() == failed
+
+
+def test_a_snapshot_has_the_same_floating_point_numbers_as_the_binlog(shop):
+    shop.sql("CREATE TABLE t (d double(10,2), f float(10,2))", "INSERT INTO t VALUES (1.14, 1.14), (-0.07, -0.07)")
+    shop.node.start_streaming()
+    shop.sql("DELETE FROM t")
+    shop.catch_up()
+    assert shop.query("SELECT count(*) FROM t") == "0"
 
 
 def test_merge_tables_and_tables_with_equivalent_columns_fail_alone(shop):

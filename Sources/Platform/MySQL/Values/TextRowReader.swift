@@ -32,7 +32,10 @@ public final class TextRowReader {
         // As text, a single-precision number has six digits only.
         expression = "\(name) + 0e0"
         methods.append(.float)
-      case "double": methods.append(.double)
+      case "double":
+        // A DOUBLE(M,D) is shown with D decimals, which may be another number than the binlog has.
+        expression = "\(name) * 1e0"
+        methods.append(.double)
       case "decimal": methods.append(.decimal)
       case "bit": methods.append(.bits)
       case "binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob", "geometry", "vector":
