@@ -88,9 +88,13 @@ struct RepairCommand: DataCommand {
     throw CommandFailure(
       .data, "batches next to the damage may be bytes of a record, so the repair has not been made",
       hint:
-        "restore the partition from a backup, or repeat the command with --yes and check the records around the named offsets"
+        "repeat the command with --yes and check the records around the named offsets. \(Self.backupAdvice)"
     )
   }
+
+  private static let backupAdvice =
+    "A backup may have them, but it lacks all later records: never copy it over a partition, and read it with "
+    + "`varve log export --data BACKUP` instead"
 
   private static func belongsToFileSystem(_ partition: PartitionInspector) throws -> Bool {
     guard ["files", "cluster"].contains(partition.id.topic.text) else { return false }
@@ -102,7 +106,7 @@ struct RepairCommand: DataCommand {
     throw CommandFailure(
       .data, "records are lost, so the repair has not been made",
       hint:
-        "restore the partition from a backup, or repeat the command with --yes to go on without these records"
+        "repeat the command with --yes to go on without these records. \(Self.backupAdvice)"
     )
   }
 

@@ -1,3 +1,4 @@
+import Access
 package import AdminGateway
 import Capture
 import CommandLine
@@ -9,6 +10,7 @@ package import JSON
 import Log
 package import Projections
 import Runtime
+import Sync
 
 /// The operations on projections. They open log and tables themselves and take no lock, so they also work on a projection that
 /// the node has not opened, or could not open.
@@ -154,16 +156,25 @@ package enum ProjectionOperations {
         projection, from: stored.log, on: stored.loop,
         start: request.acceptLoss ? .beginningAcceptingLoss : .beginning,
         progress: progress)
-      if request.acceptLoss && projection is CaptureProjection {
-        call.warn(
-          "the tables may lack the lost changes; if they are captured from a MySQL server, `varve canal snapshot` reads them again"
-        )
-      }
+      if request.acceptLoss, let warning = consequenceOfLoss(in: projection) { call.warn(warning) }
       return rebuilt
     }
     return ProjectionAPI.Built(
       projection: request.projection, done: "rebuilt as generation \(rebuilt.generation.number)",
       offsets: rebuilt.positions.values.reduce(0) { $0 + $1.value }, replaced: rebuilt.replaced?.number)
+  }
+
+  private static func consequenceOfLoss(in projection: Any) -> String? {
+    switch projection {
+    case is CaptureProjection:
+      "the tables may lack the lost changes; if they are captured from a MySQL server, `varve canal snapshot` reads them again"
+    case is AccessDomain:
+      "a principal whose revocation was lost has access again, at the latest after a restart: "
+        + "check `varve access list` now, and revoke it again"
+    case is SyncDomain:
+      "a UCAN whose revocation was lost is valid again, and has to be revoked again; run `varve sync renew` before apps connect"
+    default: nil
+    }
   }
 
   package static let verify = NodeOperation(

@@ -322,7 +322,7 @@ def test_a_personal_space_keeps_its_records_when_its_creation_is_lost(server):
     data[data.index(uuid.UUID(alice.space).bytes)] ^= 1
     segment.write_bytes(data)
     server.run("log", "repair", "sync", "--yes")
-    server.run("replay", "--projection", "sync", "--accept-loss")
+    assert "revoked again" in server.run("replay", "--projection", "sync", "--accept-loss").stderr
     alice = Client(server.start(), "alice")
     assert alice.push(b"three")["cursor"] == 3
     assert alice.pull() == [b"one", b"two", b"three"]

@@ -111,8 +111,8 @@ public struct PartitionRepair: Sendable {
       "the lost records name owners: each group, transactional ID, position or producer ID among them goes to the next user "
       + "that uses it, unless a principal lists it",
     "varve.access":
-      "the lost records are changes of principals: a principal whose revocation is lost has access again, so check "
-      + "`varve access list` before the node serves clients",
+      "the lost records are changes of principals: a principal whose revocation is lost has access again once the tables are rebuilt. "
+      + "Before the node starts, run `varve replay --projection access --accept-loss`, and then check `varve access list`",
     "__transaction_state":
       "the lost records are states of transactions: the next start aborts each open transaction with records that it no longer "
       + "knows, and fences its producer",
