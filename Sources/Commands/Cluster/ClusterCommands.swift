@@ -137,7 +137,9 @@ struct ClusterStatusCommand: DataCommand {
       }
       try print(status, status.text)
       if let obstacle = status.obstacle {
-        throw CommandFailure(.unavailable, "there is no leader: \(obstacle)")
+        let state =
+          status.unfollowedLeader.map { "this node does not follow the leader \($0)" } ?? "there is no leader"
+        throw CommandFailure(.unavailable, "\(state): \(obstacle)")
       }
     }
   }

@@ -202,7 +202,8 @@ struct NodeRemoveCommand: DataCommand {
     purpose: """
       Its disks are retired, and its id is never used again. A node that was not drained needs --force; the \
       last node cannot be removed, nor the one whose disks hold the file system. A node that replicates the log \
-      needs no draining; it is refused if it leads, or if too few others are in sync.
+      needs no draining; it is refused if it leads, or if too few others are in sync. Its data directory keeps the \
+      cluster's data and keys, so wipe it afterwards.
       """,
     examples: [
       CommandExample("varve cluster node remove alpha", "Remove a drained node."),

@@ -147,14 +147,16 @@ extension ReplicationAPI.Status {
       ? "no loss of a node"
       : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
     let voters = etcdMembers.filter(\.voter)
+    var warnings = differences + nodes.compactMap { node in node.obstacle.map { "\(node.name): \($0)" } }
+    for name in removedVoters ?? [] { warnings.append("the removed node \(name) still votes in etcd") }
     let lines =
       [
         "cluster   \(name) (\(id))", "node      \(node), \(role)",
-        "leader    \(leader ?? "none"), epoch \(epoch)",
+        "leader    \(leader ?? unfollowedLeader ?? "none"), epoch \(epoch)",
         "in sync   \(inSync.joined(separator: ", ")); the minimum is \(inSyncMinimum)",
         "etcd      \(etcdFailure ?? "\(voters.count(where: \.responds)) of \(voters.count) voters respond")",
         "survives  \(survival)",
-      ] + differences.map { "warning   \($0)" }
+      ] + warnings.map { "warning   \($0)" }
     var table = TextTable(.text("NODE"), .text("ADDRESS"), .text("STATE"), .number("LAG"), .text("ETCD"))
     for node in nodes {
       let member = etcdMembers.first { $0.name == node.name }

@@ -53,7 +53,7 @@ extension Replicator {
       current().map { $0.role == .leader ? 1 : 0 }
     }
     registry.gauge("varve_cluster_has_leader", help: "1 if the node is the active leader, or follows it.") {
-      current().map { $0.activeLeader == nil ? 0 : 1 }
+      current().flatMap { $0.role == .witness ? nil : $0.activeLeader == nil ? 0 : 1 }
     }
     registry.gauge("varve_cluster_epoch", help: "The newest leader epoch that the node knows.") {
       current().map { Double($0.leadership.epoch) }

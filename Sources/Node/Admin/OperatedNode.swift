@@ -108,6 +108,18 @@ package final class OperatedNode: Sendable {
   /// Stops what a command has started, and releases the lock.
   package func close() async throws { try await locked.withLock { $0.take() }?.close() }
 
+  /// Throws if a principal may have been revoked without this node of a cluster knowing it, as when it has stopped copying the log.
+  /// Descriptions are exempt, because they are needed most while there is no leader.
+  func confirm(_ caller: AdminGateway.Caller, for route: OperationRoute) async throws {
+    guard let serving, serving.isInCluster, route.right != .describe, let rights = caller.rights,
+      rights.principal?.source == .log
+    else { return }
+    let log = try await log()
+    try await log.passBarrierWaitingForLeader(time: loop.time)
+    try await serving.running(AccessFeature.self).catchUp(with: log)
+    if rights.isRevoked { throw CommandFailure(.permission, "the access of \(caller.name) has been revoked") }
+  }
+
   // MARK: Audit
 
   /// Records an entry durably. In a command it waits until the work opens the log, which it does before it changes anything.
@@ -159,7 +171,8 @@ extension OperationCall where Host == OperatedNode {
 
 extension AdminAPI {
   package convenience init(for node: OperatedNode, logger: Logger, health: HealthComponent? = nil) {
-    self.init(on: node.loop, time: SystemTime(), logger: logger, health: health) { entry in
+    self.init(on: node.loop, time: SystemTime(), logger: logger, health: health, confirm: node.confirm) {
+      entry in
       try await node.audit(entry)
     } describe: { error in
       let failure = CommandFailure(describing: error)

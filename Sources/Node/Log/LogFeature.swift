@@ -39,9 +39,21 @@ package struct LogFeature: NodeFeature {
       try await scope.loops.pool.perform { try cluster.prepareLog(logger: logger) }
       configuration.isReplicated = true
     }
-    let log = try await EventLog.open(
-      configuration, files: LocalFileSystem(), pool: scope.loops.pool, time: scope.time, logger: logger,
-      registry: scope.metrics)
+    let log: EventLog
+    do {
+      log = try await EventLog.open(
+        configuration, files: LocalFileSystem(), pool: scope.loops.pool, time: scope.time, logger: logger,
+        registry: scope.metrics)
+    } catch {
+      // The advice for a single node, such as to restore a directory, would leave a replica that promises records which it lacks.
+      if cluster != nil, case .malformedFile(let path, _) = error {
+        try await scope.loops.pool.perform { [log = configuration.path] in
+          try CommandFailure.requireOnlyCopy(
+            ofLog: log, otherwise: "\(path) is missing, damaged or out of place")
+        }
+      }
+      throw error
+    }
     scope.onStop { deadline in
       do {
         try await log.close(by: deadline)

@@ -12,6 +12,8 @@ import Runtime
 /// Admits and removes nodes, and transfers the leadership. The leader does that, and any other node passes the requests on.
 final class ClusterControl: Sendable {
   private static let invitationSeconds: Int64 = 3600
+  /// Leaves time for the response within `MembershipProtocol.timeout`.
+  private static let memberRemovalTimeout = Duration.seconds(12)
   private static let reportTimeout = Duration.seconds(2)
 
   private struct Attachment {
@@ -140,6 +142,7 @@ final class ClusterControl: Sendable {
     guard let change else {
       response.lacksEtcdData = try await etcd?.hasData() == false
       response.setup = setup
+      response.obstacle = status.obstacle ?? ""
       return response
     }
     do {
@@ -175,6 +178,19 @@ final class ClusterControl: Sendable {
       try $0.remove(name, leader: replicator.id, inSync: replicator.status.leadership.inSync.map(\.node))
     }
     logger.info("node removed", ["node": .string(name)])
+    // The operator wipes the node next, and its member may be needed for the quorum until etcd has dropped it.
+    let deadline = time.monotonic.advanced(by: Self.memberRemovalTimeout)
+    // A failed request is repeated until the deadline.
+    while etcd != nil,
+      (try? await client.members(timeout: .seconds(1)))?.contains(where: { $0.name == name }) != false
+    {
+      guard time.monotonic < deadline else {
+        throw CommandFailure(
+          .temporary, "\(name) is removed, but etcd may still need its vote",
+          hint: "keep it running until `varve cluster status` no longer warns of that")
+      }
+      try await time.sleep(for: .milliseconds(100))
+    }
   }
 
   private func transfer(to name: String, _ status: ReplicationStatus) throws {

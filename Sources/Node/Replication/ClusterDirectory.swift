@@ -168,7 +168,9 @@ struct ClusterDirectory: Sendable {
 
 extension CommandFailure {
   /// Throws if other nodes have copies of a log. A repair would leave a gap that no leader fills, in a node that counts as in sync.
-  package static func requireOnlyCopy(ofLog path: FilePath) throws {
+  package static func requireOnlyCopy(
+    ofLog path: FilePath, otherwise problem: String = "the repair has not been made"
+  ) throws {
     let directory = ClusterDirectory(in: path.parent)
     guard path.name == directory.log.name, try directory.exists,
       try directory.leadership().roster.dataNodes.count > 1
@@ -176,10 +178,11 @@ extension CommandFailure {
       return
     }
     throw CommandFailure(
-      .data, "other nodes of the cluster have copies of this log, so the repair has not been made",
+      .data, "\(problem); other nodes of the cluster have copies of this log",
       hint:
         "if the cluster has a leader, delete \(path / ReplicaRecord.fileName) and start this node, which copies the log again; "
-        + "if no intact copy is left, run `varve cluster recover` here before and after the repair")
+        + "if no intact copy is left, run `varve cluster recover` here before and after `varve log repair`. "
+        + "Restore nothing from a backup: this node would count as in sync without the later records")
   }
 }
 

@@ -18,6 +18,8 @@ struct ClusterFounding: Sendable {
   private static let etcdPatience = Duration.seconds(30)
   /// Nodes that were left behind may have seen later epochs than the one that recovers.
   private static let recoveryEpochs: Int32 = 1000
+  /// The same holds for versions, by which an operator chooses the node for the next recovery.
+  private static let recoveryVersions: UInt64 = 1_000_000
 
   private let configuration: NodeConfiguration
   private let loop: EventLoop
@@ -61,7 +63,7 @@ struct ClusterFounding: Sendable {
       try unfinished.store(key.seed, as: .key)
       try unfinished.store(SecretBytes(randomCount: 32), as: .secret)
       try unfinished.store(node, of: cluster)
-      try await begin(record, roster: roster, epoch: 0, at: address, in: unfinished)
+      try await begin(record, roster: roster, epoch: 0, version: 1, at: address, in: unfinished)
       try JoinFiles(current).createKeys(for: configuration)
       // In the other order, a crash would leave a cluster whose only log is taken for one that has lost records.
       try record.store(in: current.log, files: files)
@@ -116,7 +118,9 @@ struct ClusterFounding: Sendable {
       let address = try await configuration.checkForCluster(as: node, on: loop)
       record.generation = Self.randomID()
       let roster = Roster(name: known.roster.name, nodes: [node])
-      try await begin(record, roster: roster, epoch: epoch + Self.recoveryEpochs, at: address, in: current)
+      try await begin(
+        record, roster: roster, epoch: epoch + Self.recoveryEpochs,
+        version: known.version + Self.recoveryVersions, at: address, in: current)
       try record.store(in: current.log, files: files)
       return report
     }
@@ -138,14 +142,15 @@ struct ClusterFounding: Sendable {
   /// Creates an etcd unless an existing one is used, and stores the first value of a generation. The new authority keeps the members
   /// of an earlier generation out.
   private func begin(
-    _ record: ReplicaRecord, roster: Roster, epoch: Int32, at address: IPAddress,
+    _ record: ReplicaRecord, roster: Roster, epoch: Int32, version: UInt64, at address: IPAddress,
     in directory: ClusterDirectory
   ) async throws {
     let (node, options) = (roster.nodes[0], configuration.cluster.etcd)
-    let value = Leadership(
+    var value = Leadership(
       founder: Leadership.Member(replica: record.replica, node: node.id), generation: record.generation,
       epoch: epoch,
       roster: roster)
+    value.version = version
     if try files.exists(directory.etcd) { _ = try directory.moveAside([directory.etcd.name]) }
     try directory.createAuthority(named: roster.name, for: node, now: loop.time.wall)
     let store = try EtcdLeadershipStore(

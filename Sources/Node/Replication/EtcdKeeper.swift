@@ -16,6 +16,8 @@ final class EtcdKeeper: Sendable {
   private let server = LockedValue<EtcdServer?>(nil)
   /// The member whose data is in the directory. A later member of this node has the same name and address, but another id.
   private let memberID = LockedValue<EtcdMember.ID?>(nil)
+  /// False while the last change of the members, which may be that of a former leader, is etcd's last entry.
+  private let isChangeRecorded = LockedValue(false)
   private let files = LocalFileSystem()
 
   init(_ settings: EtcdServerSettings, store: EtcdLeadershipStore, on loop: EventLoop, logger: Logger) {
@@ -108,9 +110,11 @@ final class EtcdKeeper: Sendable {
     let removed = members.filter { member in !nodes.contains { $0.name == member.name } }
     let alive = Set(reports.keys).union(await client.responding(of: removed).map(\.name))
     func name(_ id: EtcdMember.ID) -> LoggingValue { .string(members.first { $0.id == id }?.name ?? "") }
+    let step = EtcdMembership(nodes: nodes, members: members, alive: alive).nextStep
+    if step != .nothing { isChangeRecorded.withLock { $0 = false } }
     do throws(EtcdError) {
-      switch EtcdMembership(nodes: nodes, members: members, alive: alive).nextStep {
-      case .nothing: return
+      switch step {
+      case .nothing: break
       case .addLearner(let node):
         try await client.addLearner(peerURL: node.peerURL, timeout: Self.timeout)
         logger.info("etcd learner added", ["node": .string(node.name)])
@@ -129,6 +133,15 @@ final class EtcdKeeper: Sendable {
       guard error == .unhealthyCluster || error == .learnerNotInSync else { throw error }
       logger.debug("change of etcd's members postponed", ["cause": .error(error)])
     }
+    try await recordChange()
+  }
+
+  /// A member stores that an entry is committed only together with the next one. If all were killed before that, a promoted member
+  /// would restart as a learner, and a majority with it could elect no leader. Any swap makes an entry, whatever its outcome.
+  private func recordChange() async throws {
+    if isChangeRecorded.withLock({ $0 }) { return }
+    _ = try await client.swap("\(store.key)-members", from: nil, to: [0], timeout: Self.timeout)
+    isChangeRecorded.withLock { $0 = true }
   }
 }
 

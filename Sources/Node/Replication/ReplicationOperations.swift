@@ -130,6 +130,8 @@ package enum ReplicationAPI {
       package let witness, connected: Bool
       /// The number of records that it has not acknowledged; nil unless it follows the leader.
       package let lag: Int?
+      /// The reason that another node gives why it does not follow the leader.
+      package let obstacle: String?
     }
 
     package struct Member: Codable, Sendable {
@@ -147,8 +149,12 @@ package enum ReplicationAPI {
     package let nodes: [Node]
     package let etcdMembers: [Member]
     package let etcdFailure: String?
-    /// The reason why there is no leader.
+    /// The reason why this node has no leader.
     package let obstacle: String?
+    /// The node that leads although this one does not follow it.
+    package let unfollowedLeader: String?
+    /// The nodes that were removed, and still vote in the etcd that the nodes run; nil from an earlier release.
+    package let removedVoters: [String]?
     /// Writes would go on if any one of these nodes failed now.
     package let survivesLossOf: [String]
     /// The keys and services in which data nodes differ from the leader, so that a failover would change what clients see.
@@ -175,10 +181,13 @@ extension ClusterControl {
     func survivesLoss(of lost: Roster.Node) -> Bool {
       guard inSync.contains(lost.id) else { return true }
       let votes = responding.count { !$0.isLearner && (etcd == nil || $0.name != lost.name) }
-      let rest = up.filter { $0 != lost && !$0.isWitness }
-      return votes > members.count { !$0.isLearner } / 2 && rest.contains { inSync.contains($0.id) }
-        && rest.count >= roster.inSyncMinimum
+      // A node outside the set may never catch up, as when its disk is full.
+      let rest = up.count { $0 != lost && inSync.contains($0.id) }
+      return votes > members.count { !$0.isLearner } / 2 && rest >= roster.inSyncMinimum
     }
+    let removedVoters = members.filter { member in
+      etcd != nil && !member.isLearner && !roster.nodes.contains { $0.name == member.name }
+    }.map(\.name)
     var unsettled: String?
     // The largest odd number that the nodes allow.
     let voters = (min(roster.nodes.count, EtcdMembership.votersMaximum) - 1) | 1
@@ -190,6 +199,8 @@ extension ClusterControl {
       unsettled = "\(node.name) is catching up"
     } else if etcd != nil, responding.count(where: { !$0.isLearner }) < voters {
       unsettled = "etcd lacks voters"
+    } else if let name = removedVoters.first {
+      unsettled = "the removed node \(name) still votes in etcd"
     } else if report?.version ?? .max > status.leadership.version {
       // A node may have joined, so that all of the above is outdated.
       unsettled = "this node may not know the leader's last change"
@@ -203,13 +214,16 @@ extension ClusterControl {
         ReplicationAPI.Status.Node(
           name: node.name, address: node.address.description, witness: node.isWitness,
           connected: up.contains(node),
-          lag: report?.lags.first { $0.node == node.id.description }.map { Int($0.records) })
+          lag: report?.lags.first { $0.node == node.id.description }.map { Int($0.records) },
+          obstacle: reports[node.name].flatMap { leader == nil || $0.obstacle.isEmpty ? nil : $0.obstacle })
       },
       etcdMembers: members.sorted { $0.name < $1.name }.map {
         ReplicationAPI.Status.Member(name: $0.name, voter: !$0.isLearner, responds: responding.contains($0))
       },
       etcdFailure: etcd?.failure ?? status.storeFailure,
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
+      unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
+      removedVoters: removedVoters,
       survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name),
       differences: roster.dataNodes.flatMap { node -> [String] in
         guard let report, let other = reports[node.name] else { return [] }

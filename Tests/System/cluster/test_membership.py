@@ -1,6 +1,7 @@
 """Making a cluster, changing its nodes, and replacing its leader, with the commands of an operator."""
 
 import collections
+import json
 import shutil
 import signal
 
@@ -86,6 +87,37 @@ def test_a_follower_does_not_report_the_cluster_complete_just_after_a_join(folde
     assert cluster.status(follower)["unsettled"]
 
 
+def test_any_majority_of_a_new_cluster_resumes_after_all_nodes_were_killed(folder):
+    cluster = with_data(Cluster(folder)).start()
+    # The job that has promoted the last member has ended when it has run twice more.
+    leader, runs = cluster.leader(), 'varve_periodic_job_runs_total{name="etcd-members"}'
+    before = leader.metrics()[runs]
+    wait("the job", lambda: leader.metrics()[runs] >= before + 2)
+    for node in cluster.nodes:
+        node.kill()
+    for node in cluster.nodes[1:]:
+        node.launch()
+    append(cluster, "one")
+
+
+def test_a_follower_that_has_stopped_copying_is_reported_and_serves_no_revoked_principal(folder):
+    cluster = with_data(Cluster(folder))
+    secret = folder / "secret"
+    secret.write_text(cluster.nodes[0].run("access", "add", "eve", "--right", "manage").stdout)
+    stopped, other = cluster.start().followers()
+    as_eve = ["--node", f"http://127.0.0.1:{stopped.admin_port}", "--token-file", secret]
+    wait("the principal", lambda: "old" in stopped.run("log", "cat", "jobs", *as_eve, code=None).stdout)
+    # A file is in the way of the new topic's directory.
+    (stopped.data / "log/blocked-0").touch()
+    cluster.leader().run("log", "topic", "create", "blocked")
+    wait("the warning", lambda: f"warning   {stopped.name}: " in cluster.leader().run("cluster", "status", code=None).stdout)
+    cluster.leader().run("access", "revoke", "eve")
+    for command in (["cluster", "node", "remove", other.name], ["log", "cat", "jobs"]):
+        assert stopped.run(*command, *as_eve, code=None).returncode != 0
+    wait("the status", lambda: cluster.status(other).get("survives_loss_of") == [stopped.name])
+    wait("its own status", lambda: "does not follow the leader" in stopped.run("cluster", "status", code=None).stderr)
+
+
 def test_refusals_change_nothing(folder):
     cluster = with_data(Cluster(folder))
     first, second, third = cluster.nodes
@@ -134,6 +166,11 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
 
     other.stop()
     assert "delete data/log/replica" in other.run("log", "repair", "jobs", "--yes", code=65).stderr
+    (other.data / "log/jobs-0").rename(other.data / "jobs-0")
+    assert (
+        "Restore nothing from a backup" in other.run("serve", *other.arguments({"admin.listen": "127.0.0.1:0"}), code=69).stderr
+    )
+    (other.data / "jobs-0").rename(other.data / "log/jobs-0")
     (other.data / "log/replica").unlink()
     shutil.rmtree(other.data / "etcd")
     append(cluster, "one")
@@ -143,6 +180,7 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     assert (other.data / "aside-1/log/jobs-0").is_dir()
 
     cluster.leader().run("cluster", "node", "remove", other.name)
+    assert cluster.status(cluster.leader())["removed_voters"] == []
     other.wait_until("the removal", lambda: "removed" in (cluster.status(other).get("obstacle") or ""))
     other.stop()
     assert sorted(cluster.settle()["in_sync"]) == sorted([old.name, new.name])
@@ -156,6 +194,7 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     witness, stopped = cluster["n3"], cluster.leader()
     assert cluster.status(witness)["leader"] == stopped.name
     assert not any((witness.data / name).exists() for name in ["log", "projections", "federation.seal", "cluster/secret"])
+    assert "varve_cluster_has_leader" not in witness.metrics()
     stopped.stop()
     append(cluster, "one")
     survivor = cluster.leader()
@@ -171,6 +210,10 @@ def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folde
     assert "this log is among them" in report
     assert ["jobs-0", "2"] in [line.split() for line in report.splitlines()]
     survivor.run("cluster", "recover", *survivor.arguments())
+    versions = [
+        json.loads(node.run("cluster", "recover", "--dry-run", "--json").stdout)["version"] for node in (stopped, survivor)
+    ]
+    assert versions[0] < versions[1]
     survivor.launch()
     append(cluster, "two")
     assert "aside-1" in cluster.join(stopped).stdout

@@ -275,6 +275,9 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
   /// The version of the newest value of etcd's that the node knows.
   var version: UInt64 = 0
 
+  /// The reason why the node neither leads nor follows.
+  var obstacle: String = ""
+
   private var _refusal: Varve_Membership_V1_Refusal?
 
   init() {}
@@ -303,6 +306,7 @@ struct Varve_Membership_V1_ControlResponse: Protobuf.Message {
     .plain(5, .int64, MemoryLayout<Self>.offset(of: \.expires)),
     .map(6, Protobuf.ProtobufString.self, Protobuf.ProtobufString.self, MemoryLayout<Self>.offset(of: \.setup)),
     .plain(7, .uint64, MemoryLayout<Self>.offset(of: \.version)),
+    .plain(8, .string, MemoryLayout<Self>.offset(of: \.obstacle)),
   ])
 }
 

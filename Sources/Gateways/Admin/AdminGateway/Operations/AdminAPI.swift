@@ -53,16 +53,19 @@ public final class AdminAPI: Sendable {
   private let logger: Logger
   private let health: HealthComponent?
   private let audit: @Sendable (AuditEntry) async throws -> Void
+  private let confirm: @Sendable (Caller, OperationRoute) async throws -> Void
   private let describe: @Sendable (any Error) -> CommandFailure?
   private let state = LockedValue(State())
 
   /// - Parameters:
   ///   - loop: owns the tasks of the operations.
   ///   - health: is degraded from an entry that could not be recorded until the next one that could.
+  ///   - confirm: throws unless the caller's rights are known to be current.
   ///   - audit: records an entry durably.
   ///   - describe: gives the message and the exit code for an error of the work; nil if it is unexpected.
   public init(
     on loop: EventLoop, time: any TimeSource, logger: Logger, health: HealthComponent? = nil,
+    confirm: @escaping @Sendable (Caller, OperationRoute) async throws -> Void = { _, _ in },
     audit: @escaping @Sendable (AuditEntry) async throws -> Void,
     describe: @escaping @Sendable (any Error) -> CommandFailure?
   ) {
@@ -71,6 +74,7 @@ public final class AdminAPI: Sendable {
     self.time = time
     self.logger = logger
     self.health = health
+    self.confirm = confirm
     self.audit = audit
     self.describe = describe
   }
@@ -127,6 +131,7 @@ public final class AdminAPI: Sendable {
       operation.route, request, origin, jobs: jobs, memory: memory, places: places, time: time)
     do {
       try await authorize(call)
+      try await confirm(origin.caller, call.route)
       let work = try operation.prepare(request)
       if let first = try admit(call, work) { call.end(.success(first)) }
     } catch {
