@@ -176,6 +176,17 @@ def test_received_files_cannot_destroy_an_open_volume(folder):
     assert server.ask("GET", THEIRS) == (200, b"safe")
 
 
+def test_a_start_removes_temporary_files_but_no_collection_that_is_named_like_them(folder):
+    server, leftover = Server(folder), folder / ".tmp-1.vif.12-3"
+    server.call("AllocateVolume", message((1, 2), (2, ".tmp-x"), (4, "000"), (8, 3)))
+    server.put("2,0111111111", b"safe")
+    server.process.stop()
+    leftover.touch()
+    server.start()
+    assert server.ask("GET", "2,0111111111") == (200, b"safe")
+    assert not leftover.exists()
+
+
 def test_a_damaged_state_leaves_the_files_readable(folder):
     server = Server(folder)
     server.put(MINE, b"safe")

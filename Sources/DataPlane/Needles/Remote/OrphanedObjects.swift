@@ -87,7 +87,7 @@ public final class OrphanedObjects: Sendable {
       try scan.files.list(scan.location.settings.path)
     }.map(
       \.name)
-    for name in names where name.hasSuffix(ending) && !isTemporaryName(name) {
+    for name in names where name.hasSuffix(ending) {
       if let paths = scan.paths(name.dropLast(ending.count)) { try recover(paths, scan.files) }
     }
   }

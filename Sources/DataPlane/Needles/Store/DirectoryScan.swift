@@ -19,7 +19,7 @@ struct DirectoryScan {
         continue
       }
       let name = entry.name.dropLast(kind.rawValue.count)
-      guard let paths = paths(name), !isTemporaryName(entry.name), !seen.contains(String(name)) else {
+      guard let paths = paths(name), !seen.contains(String(name)) else {
         continue
       }
       if try isVolume(paths, foundBy: kind) {

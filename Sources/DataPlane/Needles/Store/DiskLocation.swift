@@ -33,7 +33,13 @@ public final class DiskLocation: Sendable {
     self.indexPath = indexPath
     try files.createDirectories(settings.path)
     try files.createDirectories(indexPath)
-    for directory in [settings.path, indexPath] { try files.removeTemporaryFiles(in: directory) }
+    for directory in [settings.path, indexPath] {
+      for entry in try files.list(directory) where entry.kind == .file && isTemporaryName(entry.name) {
+        // The name of a collection may begin like that of a temporary file. But no file of a volume has a hyphen in its ending.
+        let ending = entry.name.unicodeScalars.reversed().prefix { $0 != "." }
+        if ending.contains("-") { try files.remove(directory / entry.name) }
+      }
+    }
     uuid = try Self.identify(settings.path, files)
     refreshSpace(files)
   }

@@ -203,7 +203,7 @@ struct ShardScan {
     var found: [String: DiscoveredShards] = [:]
     let directory = location.settings.path
     for entry in try files.list(directory) {
-      guard !isTemporaryName(entry.name), let (name, shard) = Self.parse(entry.name),
+      guard let (name, shard) = Self.parse(entry.name),
         let volume = VolumePaths.parse(name: name)
       else { continue }
       let status = try files.status(of: directory / entry.name)

@@ -261,7 +261,7 @@ extension ErasureStore {
         var inventory: [ShardInventory] = []
         for location in locations {
           var present: [String: [Int]] = [:]
-          for entry in try parts.files.list(location.settings.path) where !isTemporaryName(entry.name) {
+          for entry in try parts.files.list(location.settings.path) {
             if let (name, shard) = ShardScan.parse(entry.name) {
               present[String(name), default: []].append(shard)
             }
