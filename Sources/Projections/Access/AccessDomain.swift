@@ -77,7 +77,10 @@ public struct AccessDomain: Domain {
   private static func revocation(of name: String, among existing: [Principal], by grantor: Grantor)
     throws(AccessError) -> NewEvent<AccessEvent>
   {
-    guard let principal = existing.first(where: { $0.name == name }) else { throw .unknown(name) }
+    // As bytes, like the tables: a name that is only equivalent would be acknowledged, and remove no row.
+    guard let principal = existing.first(where: { $0.name.utf8.elementsEqual(name.utf8) }) else {
+      throw .unknown(name)
+    }
     if let excess = grantor.excess(of: principal) { throw .exceedsGrantor(excess) }
     var event = Varve_Access_V1_PrincipalRevoked()
     (event.name, event.actor) = (name, grantor.name)

@@ -36,7 +36,7 @@ enum MirrorLayout {
         return current
       }
     }
-    var taken = Set(others.map(identity(ofTable:)))
+    var taken = Set(others.flatMap { spellings($0, bytes: tableBytesMaximum) })
     return take(name, from: &taken, bytes: tableBytesMaximum)
   }
 
@@ -57,7 +57,7 @@ enum MirrorLayout {
     }
     var taken = systemColumns
     for column in columns {
-      for name in kept[column.name] ?? [] { taken.insert(identity(name, bytes: columnBytesMaximum)) }
+      for name in kept[column.name] ?? [] { taken.formUnion(spellings(name, bytes: columnBytesMaximum)) }
     }
     var stored = columns.enumerated().map { index, column in
       let name = kept[column.name]?.first ?? take(column.name, from: &taken, bytes: columnBytesMaximum)
@@ -92,11 +92,18 @@ enum MirrorLayout {
   /// The name itself if it is free, otherwise with the lowest number that makes it so.
   private static func take(_ name: String, from taken: inout Set<String>, bytes: Int) -> String {
     var (candidate, number) = (name, 1)
-    while !taken.insert(identity(candidate, bytes: bytes)).inserted {
+    while !taken.isDisjoint(with: spellings(candidate, bytes: bytes)) {
       number += 1
       candidate = numbered(name, number, bytes: bytes)
     }
+    taken.formUnion(spellings(candidate, bytes: bytes))
     return candidate
+  }
+
+  /// The names that a name makes unavailable. It is among them itself, since Swift takes the Kelvin sign for `K`, which the
+  /// stores do not.
+  private static func spellings(_ name: String, bytes: Int) -> [String] {
+    [name, identity(name, bytes: bytes)]
   }
 
   private static func numbered(_ name: String, _ number: Int, bytes: Int) -> String {

@@ -12,13 +12,15 @@ import Testing
       ([], "shop.orders", true), ([], "mysql.user", false), (["*"], "SYS.config", false),
       (["shop.*"], "shop.orders", true), (["shop.*"], "shop2.orders", false),
       (["shop.orders"], "shop.orders2", false),
+      (["shop.*"], "shop.\u{301}c", true), (["!shop.*"], "shop.\u{301}c", false),
+      (["shop.K"], "shop.\u{212a}", false),
       (["*.orders"], "old.orders", true), (["shop.a*a"], "shop.a", false),
       (["shop.a*b*c"], "shop.a-b-c", true),
       (["shop.a*b*c"], "shop.a-c-b", false), (["!shop.tmp_*"], "shop.orders", true),
       (["shop.*", "!shop.tmp_*"], "shop.tmp_1", false), (["shop.a", "other.b"], "other.b", true),
     ] as [([String], String, Bool)])
   func patternsSelectTables(patterns: [String], name: String, isSelected: Bool) {
-    let parts = name.split(separator: ".").map(String.init)
+    let parts = name.unicodeScalars.split(separator: ".").map { String($0) }
     #expect(TableSelection(patterns).contains(database: parts[0], table: parts[1]) == isSelected)
   }
 

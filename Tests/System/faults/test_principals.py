@@ -266,3 +266,10 @@ def test_a_grant_opens_topics_that_become_reserved_only_if_its_grantor_had_them(
     assert readers() == {"reader"}
     assert api(node, secrets["spy"], path="/topics/jobs/records")[0] == 403
     node.run("replay", "--verify")
+
+
+def test_a_name_that_is_only_equivalent_to_a_principals_is_not_reported_as_revoked(folder):
+    node = Node(folder)
+    secret = access(node, "add", "Kim", "--right=manage")
+    with node.start():
+        assert api(node, secret, "DELETE", "/access/%E2%84%AAim")[0] == api(node, secret, "DELETE", "/access/nobody")[0] != 200

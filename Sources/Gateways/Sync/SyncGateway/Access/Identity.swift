@@ -46,7 +46,7 @@ public struct Identity: Equatable, Sendable {
 
   /// Returns true if a token for `other` may replace one for this identity.
   public func isSame(as other: Identity) -> Bool {
-    user == other.user && client == other.client
+    user.utf8.elementsEqual(other.user.utf8) && client.utf8.elementsEqual(other.client.utf8)
       && TrustedIssuer.normalize(issuer) == TrustedIssuer.normalize(other.issuer)
   }
 }
