@@ -147,8 +147,7 @@ extension ReplicationAPI.Status {
       ? "no loss of a node"
       : "the loss of any one node" + (fatal.isEmpty ? "" : " except \(fatal.joined(separator: ", "))")
     let voters = etcdMembers.filter(\.voter)
-    var warnings = differences + nodes.compactMap { node in node.obstacle.map { "\(node.name): \($0)" } }
-    for name in removedVoters ?? [] { warnings.append("the removed node \(name) still votes in etcd") }
+    let warnings = differences + nodes.compactMap { node in node.obstacle.map { "\(node.name): \($0)" } }
     let lines =
       [
         "cluster   \(name) (\(id))", "node      \(node), \(role)",

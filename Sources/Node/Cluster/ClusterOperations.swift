@@ -36,6 +36,15 @@ package enum ClusterOperations {
     let (id, roster) = try await ClusterFounding(call.node.configuration, on: call.node.loop).found(
       request.name, policy: policy, advertised: advertised, nodeName: request.nodeName)
     if roster.name != request.name { call.warn("the cluster keeps its name \(roster.name)") }
+    // The command may have been given only the data directory, and not the node's configuration.
+    let topics = try await call.node.blocking { [node = call.node] in
+      try node.logDirectory().topics().map(\.name.text)
+    }
+    if topics.contains("files") {
+      call.warn(
+        "this node has a file system, which a cluster does not serve; to make it a single node again, delete "
+          + "cluster, etcd and log/replica in its data directory before it starts")
+    }
     return ClusterAPI.Change(cluster: id.description)
   }
 

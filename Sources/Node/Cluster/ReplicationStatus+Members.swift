@@ -15,13 +15,19 @@ extension ReplicationStatus {
   /// - Parameter members: those of the domain, with the removed ones.
   func changes(to members: [ClusterNode], now: Timestamp) -> [ClusterCommand] {
     let (roster, leader) = (leadership.roster, leadership.leader.node)
-    func member(_ node: Roster.Node) -> ClusterNode? {
-      members.first { $0.id == node.id.memberID }
-        ?? members.first { $0.name == node.name && $0.standing != .removed && !$0.id.isDerived }
-    }
-    let gone = members.filter { member in
+    var gone = members.filter { member in
       member.id.isDerived && member.standing != .removed
         && !roster.nodes.contains { $0.id.memberID == member.id }
+    }
+    // A recovered node has a new key. Its former member keeps the name for as long as it is the last one, which cannot be removed.
+    if members.count(where: { $0.standing != .removed }) == gone.count {
+      gone.removeAll { $0.name == roster.name(of: leader) }
+    }
+    func member(_ node: Roster.Node) -> ClusterNode? {
+      members.first { $0.id == node.id.memberID }
+        ?? members.first { member in
+          member.name == node.name && member.standing != .removed && !gone.contains { $0.id == member.id }
+        }
     }
     let removals = gone.map {
       ClusterCommand.remove($0.id, reason: "it has left the cluster", isForced: true)

@@ -12,8 +12,6 @@ import Runtime
 /// Admits and removes nodes, and transfers the leadership. The leader does that, and any other node passes the requests on.
 final class ClusterControl: Sendable {
   private static let invitationSeconds: Int64 = 3600
-  /// Leaves time for the response within `MembershipProtocol.timeout`.
-  private static let memberRemovalTimeout = Duration.seconds(12)
   private static let reportTimeout = Duration.seconds(2)
 
   private struct Attachment {
@@ -31,6 +29,7 @@ final class ClusterControl: Sendable {
   private let pool: BlockingPool
   private let logger: Logger
   private let time = SystemTime()
+  private let removing = AsyncMutex()
   private let attachment = LockedValue(Attachment())
 
   init(
@@ -174,23 +173,18 @@ final class ClusterControl: Sendable {
 
   private func remove(_ name: String) async throws {
     let replicator = try replicator
-    try await replicator.changeRoster {
-      try $0.remove(name, leader: replicator.id, inSync: replicator.status.leadership.inSync.map(\.node))
+    @Sendable func removal(_ roster: inout Roster) throws {
+      try roster.remove(name, leader: replicator.id, inSync: replicator.status.leadership.inSync.map(\.node))
     }
+    await removing.lock()
+    defer { removing.unlock() }
+    var trial = replicator.status.leadership.roster
+    try removal(&trial)
+    // Its member goes first. It may be needed for the quorum, and nodes look for etcd only among the roster.
+    defer { etcd?.endDismissal() }
+    try await etcd?.dismissMember(of: name)
+    try await replicator.changeRoster(removal)
     logger.info("node removed", ["node": .string(name)])
-    // The operator wipes the node next, and its member may be needed for the quorum until etcd has dropped it.
-    let deadline = time.monotonic.advanced(by: Self.memberRemovalTimeout)
-    // A failed request is repeated until the deadline.
-    while etcd != nil,
-      (try? await client.members(timeout: .seconds(1)))?.contains(where: { $0.name == name }) != false
-    {
-      guard time.monotonic < deadline else {
-        throw CommandFailure(
-          .temporary, "\(name) is removed, but etcd may still need its vote",
-          hint: "keep it running until `varve cluster status` no longer warns of that")
-      }
-      try await time.sleep(for: .milliseconds(100))
-    }
   }
 
   private func transfer(to name: String, _ status: ReplicationStatus) throws {

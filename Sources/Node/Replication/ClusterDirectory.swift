@@ -139,10 +139,28 @@ struct ClusterDirectory: Sendable {
 
   // MARK: The log
 
+  /// True if, as far as this node knows, another one has all committed records.
+  func hasOtherCopy() throws -> Bool {
+    let own = try node().id
+    return try leadership().inSync.contains { $0.node != own }
+  }
+
+  func hasPartitions() throws -> Bool {
+    try files.exists(log) && files.list(log).contains { $0.kind == .directory }
+  }
+
   /// Gives a log without the file `replica` a fresh start: it may have lost records, so it takes a new id and is copied again.
   func prepareLog(logger: Logger) throws {
     if try files.exists(log / ReplicaRecord.fileName) { return }
-    if try files.exists(log), try files.list(log).contains(where: { $0.kind == .directory }) {
+    if try hasPartitions() {
+      guard try hasOtherCopy() else {
+        throw CommandFailure(
+          .data,
+          "\(log) lacks the file replica, but no other node was in sync, so it may be the only complete copy",
+          hint:
+            "run `varve log repair` if it is damaged, and `varve cluster recover`; only if another node leads, move it away instead"
+        )
+      }
       let aside = try moveAside([log.name])
       logger.warning(
         "log moved aside, because it lacks the file replica",
@@ -173,14 +191,14 @@ extension CommandFailure {
   ) throws {
     let directory = ClusterDirectory(in: path.parent)
     guard path.name == directory.log.name, try directory.exists,
-      try directory.leadership().roster.dataNodes.count > 1
+      try directory.hasOtherCopy()
     else {
       return
     }
     throw CommandFailure(
       .data, "\(problem); other nodes of the cluster have copies of this log",
       hint:
-        "if the cluster has a leader, delete \(path / ReplicaRecord.fileName) and start this node, which copies the log again; "
+        "if another node leads, delete \(path / ReplicaRecord.fileName) and start this node, which copies the log again; "
         + "if no intact copy is left, run `varve cluster recover` here before and after `varve log repair`. "
         + "Restore nothing from a backup: this node would count as in sync without the later records")
   }

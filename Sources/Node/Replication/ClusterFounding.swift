@@ -104,23 +104,34 @@ struct ClusterFounding: Sendable {
     guard try current.exists else { throw ReplicationOperations.noCluster }
     return try await DataDirectory.withLock(of: current.data) {
       let (node, known) = (try current.node(), try current.leadership())
-      guard var record = try ReplicaRecord.read(in: current.log, files: files) else {
+      let stored = try ReplicaRecord.read(in: current.log, files: files)
+      guard try stored != nil || current.hasPartitions() else {
         throw CommandFailure(
           .data, "\(node.name) has no copy of the log", hint: "run the command on a node that has one")
       }
-      let epoch = max(record.epoch, known.epoch)
+      let epoch = max(stored?.epoch ?? 0, known.epoch)
       let report = ReplicationAPI.Recovery(
         node: node.name, epoch: Int(epoch), version: Int(known.version),
         inSync: known.inSync.map { known.roster.name(of: $0.node) },
-        wasInSync: known.inSync.contains { $0.replica == record.replica }, ends: try ends(),
+        wasInSync: known.inSync.contains { $0.replica == stored?.replica }, ends: try ends(),
         recovered: !isDryRun)
       if isDryRun { return report }
       let address = try await configuration.checkForCluster(as: node, on: loop)
+      if stored == nil { try await closeLogCleanly() }
+      var record =
+        try stored
+        ?? ReplicaRecord(
+          adopting: current.log, cluster: current.clusterID(), generation: known.generation, files: files)
       record.generation = Self.randomID()
-      let roster = Roster(name: known.roster.name, nodes: [node])
+      // With the former key, any backup of this node would be a member of the recovered cluster.
+      let key = try Ed25519.PrivateKey()
+      let roster = Roster(
+        name: known.roster.name,
+        nodes: [Roster.Node(id: PeerID(key.publicKey), name: node.name, address: node.address)])
       try await begin(
         record, roster: roster, epoch: epoch + Self.recoveryEpochs,
         version: known.version + Self.recoveryVersions, at: address, in: current)
+      try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
       return report
     }

@@ -1,3 +1,4 @@
+import CommandLine
 import Core
 import Disk
 import Etcd
@@ -8,6 +9,8 @@ import Runtime
 /// Runs this node's member of etcd for as long as etcd lists it. On the leader it also adds and removes the members of all nodes.
 final class EtcdKeeper: Sendable {
   private static let timeout = Duration.seconds(2)
+  /// Leaves time for the response within `MembershipProtocol.timeout`.
+  private static let dismissalTimeout = Duration.seconds(15)
 
   private let settings: EtcdServerSettings
   private let store: EtcdLeadershipStore
@@ -18,6 +21,8 @@ final class EtcdKeeper: Sendable {
   private let memberID = LockedValue<EtcdMember.ID?>(nil)
   /// False while the last change of the members, which may be that of a former leader, is etcd's last entry.
   private let isChangeRecorded = LockedValue(false)
+  /// The node that is being removed.
+  private let leaving = LockedValue<String?>(nil)
   private let files = LocalFileSystem()
 
   init(_ settings: EtcdServerSettings, store: EtcdLeadershipStore, on loop: EventLoop, logger: Logger) {
@@ -30,7 +35,9 @@ final class EtcdKeeper: Sendable {
   /// The reason why the member does not run although it should.
   var failure: String? {
     guard let status = server.withLock({ $0 })?.status, status.processID == nil else { return nil }
-    return status.lastFailure
+    return status.lastFailure.map {
+      "\($0); if its data is damaged and the other members have a majority, stop this node and delete \(settings.directory)"
+    }
   }
 
   func hasData() async throws -> Bool {
@@ -98,12 +105,32 @@ final class EtcdKeeper: Sendable {
 
   // MARK: All members
 
+  /// Has `adjust` leave a node out until `endDismissal`, and waits until its member is gone.
+  func dismissMember(of name: String) async throws {
+    leaving.withLock { $0 = name }
+    let deadline = loop.time.monotonic.advanced(by: Self.dismissalTimeout)
+    // A failed request is repeated, since etcd may have to elect another leader.
+    while (try? await client.members(timeout: .milliseconds(500)))?.contains(where: { $0.name == name })
+      != false
+    {
+      guard loop.time.monotonic < deadline else {
+        throw CommandFailure(
+          .temporary, "\(name) was not removed, because etcd has not given up its vote in time",
+          hint: "start the nodes that are down, and repeat the command")
+      }
+      try await loop.time.sleep(for: .milliseconds(100))
+    }
+  }
+
+  func endDismissal() { leaving.withLock { $0 = nil } }
+
   /// Makes the next change that brings the members in line with the nodes.
   ///
   /// - Parameter reports: of the nodes that respond, by name. They must be newer than `members`, or a member that has just
   ///   started would seem to have lost its data.
   func adjust(_ members: [EtcdMember], to roster: Roster, reports: [String: ControlResponse]) async throws {
-    let nodes = roster.nodes.map {
+    let leaving = leaving.withLock { $0 }
+    let nodes = roster.nodes.filter { $0.name != leaving }.map {
       EtcdMembership.Node(
         name: $0.name, peerURL: $0.etcdPeerURL, lacksData: reports[$0.name]?.lacksEtcdData == true)
     }

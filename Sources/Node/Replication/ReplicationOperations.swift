@@ -55,6 +55,9 @@ package enum ReplicationOperations {
     example: ReplicationAPI.RecoveryRequest(dryRun: true), audit: .attempted
   ) { request, call in
     try call.node.requireStopped()
+    call.warn(
+      "a node knows the in-sync set only as of its last contact, so it may lack later records. If it does, repeat the "
+        + "last revocations after the recovery, and run `varve sync renew` before apps connect")
     return try await ClusterFounding(call.node.configuration, on: call.node.loop).recover(
       isDryRun: request.dryRun)
   }
@@ -153,8 +156,6 @@ package enum ReplicationAPI {
     package let obstacle: String?
     /// The node that leads although this one does not follow it.
     package let unfollowedLeader: String?
-    /// The nodes that were removed, and still vote in the etcd that the nodes run; nil from an earlier release.
-    package let removedVoters: [String]?
     /// Writes would go on if any one of these nodes failed now.
     package let survivesLossOf: [String]
     /// The keys and services in which data nodes differ from the leader, so that a failover would change what clients see.
@@ -185,9 +186,6 @@ extension ClusterControl {
       let rest = up.count { $0 != lost && inSync.contains($0.id) }
       return votes > members.count { !$0.isLearner } / 2 && rest >= roster.inSyncMinimum
     }
-    let removedVoters = members.filter { member in
-      etcd != nil && !member.isLearner && !roster.nodes.contains { $0.name == member.name }
-    }.map(\.name)
     var unsettled: String?
     // The largest odd number that the nodes allow.
     let voters = (min(roster.nodes.count, EtcdMembership.votersMaximum) - 1) | 1
@@ -199,8 +197,6 @@ extension ClusterControl {
       unsettled = "\(node.name) is catching up"
     } else if etcd != nil, responding.count(where: { !$0.isLearner }) < voters {
       unsettled = "etcd lacks voters"
-    } else if let name = removedVoters.first {
-      unsettled = "the removed node \(name) still votes in etcd"
     } else if report?.version ?? .max > status.leadership.version {
       // A node may have joined, so that all of the above is outdated.
       unsettled = "this node may not know the leader's last change"
@@ -223,7 +219,6 @@ extension ClusterControl {
       etcdFailure: etcd?.failure ?? status.storeFailure,
       obstacle: leader == nil ? status.obstacle ?? "\(roster.name(of: elected)) does not lead" : nil,
       unfollowedLeader: leader == nil && report?.leads == true ? roster.name(of: elected) : nil,
-      removedVoters: removedVoters,
       survivesLossOf: leader == nil ? [] : up.filter(survivesLoss).map(\.name),
       differences: roster.dataNodes.flatMap { node -> [String] in
         guard let report, let other = reports[node.name] else { return [] }

@@ -65,11 +65,13 @@ extension Roster {
     var rest = self
     rest.nodes.removeAll { $0.id == id }
     let copies = Set(inSync).count { rest[$0] != nil }
-    guard !inSync.contains(id) || copies >= rest.inSyncMinimum else {
+    // One of two nodes may go on alone after a failure, but no command should bring that about.
+    let needed = min(inSyncMinimum, rest.dataNodes.count)
+    guard !inSync.contains(id) || copies >= needed else {
       throw CommandFailure(
         .data,
-        "without \(name), only \(copies) of the \(rest.inSyncMinimum) nodes that a commit needs would be in sync",
-        hint: "wait until another node has caught up")
+        "without \(name), only \(copies) of the \(needed) nodes that a commit needs would be in sync",
+        hint: "wait until another node has caught up, or remove those that are not in sync first")
     }
     self = rest
   }

@@ -115,6 +115,7 @@ def test_a_follower_that_has_stopped_copying_is_reported_and_serves_no_revoked_p
     for command in (["cluster", "node", "remove", other.name], ["log", "cat", "jobs"]):
         assert stopped.run(*command, *as_eve, code=None).returncode != 0
     wait("the status", lambda: cluster.status(other).get("survives_loss_of") == [stopped.name])
+    assert "not in sync first" in cluster.leader().run("cluster", "node", "remove", other.name, code=65).stderr
     wait("its own status", lambda: "does not follow the leader" in stopped.run("cluster", "status", code=None).stderr)
 
 
@@ -180,13 +181,44 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     assert (other.data / "aside-1/log/jobs-0").is_dir()
 
     cluster.leader().run("cluster", "node", "remove", other.name)
-    assert cluster.status(cluster.leader())["removed_voters"] == []
+    assert other.name not in [member["name"] for member in cluster.status(cluster.leader())["etcd_members"]]
     other.wait_until("the removal", lambda: "removed" in (cluster.status(other).get("obstacle") or ""))
     other.stop()
     assert sorted(cluster.settle()["in_sync"]) == sorted([old.name, new.name])
     wait("the removal to be recorded", lambda: set(member_states(new)) == {old.name, new.name})
     append(cluster, "two")
     expect_records([old, new], ["old", "one", "two"])
+
+
+def test_a_cluster_moves_to_another_node(folder):
+    cluster = with_data(Cluster(folder, 2)).start()
+    old, new = cluster.nodes
+    wait("the transfer", lambda: new.run("cluster", "transfer", new.name, code=None).returncode == 0)
+    wait("the removal", lambda: new.run("cluster", "node", "remove", old.name, code=None).returncode == 0)
+    old.kill()
+    new.kill()
+    new.launch()
+    append(cluster, "one")
+    expect_records([new], ["old", "one"])
+
+
+def test_the_only_complete_log_is_not_moved_aside_and_can_be_repaired_and_recovered(folder):
+    cluster = with_data(Cluster(folder, 1)).start()
+    (node,) = cluster.nodes
+    append(cluster, "one")
+    cluster.join(cluster.new_node())
+    node.kill()
+    flip(segment(node, "jobs"), RECORD)
+    (node.data / "log/replica").unlink()
+    assert "only complete copy" in node.run("serve", *node.arguments({"admin.listen": "127.0.0.1:0"}), code=69).stderr
+    node.run("log", "repair", "jobs", "--yes")
+    key = (node.data / "cluster/key").read_text()
+    node.run("cluster", "recover", *node.arguments())
+    assert (node.data / "cluster/key").read_text() != key
+    node.launch()
+    append(cluster, "two")
+    expect_records([node], ["one", "two"])
+    wait("the members", lambda: member_states(node) == {"n1": "active"})
 
 
 def test_witness_lets_one_of_two_go_on_and_recovery_replaces_a_lost_quorum(folder):
