@@ -105,6 +105,7 @@ extension FileService {
     await file.awaitStoring()
     let now = clock.now()
     apply(to: file) { $0.truncate(to: 0, time: now) }
+    discarded.remove(file.inode)
     // If nothing is written, a later error would not reach the caller.
     if namespace.refusal != nil { try await commitLocked(file) }
   }
@@ -284,7 +285,7 @@ extension FileService {
   }
 
   /// The path that chunks record, for `recover`.
-  private func path(of file: OpenFile) async -> String? {
+  func path(of file: OpenFile) async -> String? {
     if let path = file.state.withLock({ $0.path }) { return path }
     let inode = file.inode
     do {

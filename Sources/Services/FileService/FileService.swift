@@ -74,6 +74,7 @@ public final class FileService: Sendable {
   let changes = ChangeBroadcaster()
   let content: ContentCache
   let garbage = GarbageQueue()
+  let discarded = DiscardedWrites()
   let checkpointer: Checkpointer
   let logCopies: LogCopies?
   let repairs = RepairState()
@@ -363,6 +364,7 @@ public final class FileService: Sendable {
         file.handles -= 1
         if file.handles > 0 { return WriteBuffer.Effects() }
         let attributes = file.buffer.attributes
+        if let failure { discarded.add(attributes.inode, cause: failure.number) }
         state.files[attributes.inode] = nil
         if file.buffer.commits > 0 && !file.buffer.isModified {
           if state.closed.new.count == Self.closedMaximum { state.closed = ([:], state.closed.new) }
@@ -372,7 +374,16 @@ public final class FileService: Sendable {
       }
     }
     perform(effects, of: file)
-    if let failure { throw failure }
+    guard let failure else { return }
+    if file.isClosed {
+      // The writer's own cache has the discarded size too, so no client is left out.
+      changes.publish([.inode(file.inode)], from: .zero)
+      let path = await path(of: file)
+      logger.error(
+        "written content discarded",
+        ["inode": .describing(file.inode), "path": .string(path ?? ""), "cause": .error(failure)])
+    }
+    throw failure
   }
 
   func openFile(_ inode: InodeNumber) -> OpenFile? { state.withLock { $0.files[inode] } }

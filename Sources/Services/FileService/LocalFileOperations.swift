@@ -24,6 +24,8 @@ public final class LocalFileOperations: FileOperations {
     /// The number of handles of each file.
     var counts: [InodeNumber: Int] = [:]
     var next: UInt64 = 1
+    /// The files whose flush has failed since the last sync of a directory, up to `handlesMaximum`.
+    var unflushed: Set<InodeNumber> = []
   }
 
   /// Open files of one client.
@@ -73,7 +75,7 @@ public final class LocalFileOperations: FileOperations {
   }
 
   /// Returns the stored attributes of an inode that has a name or is open.
-  private func existing(_ inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
+  func existing(_ inode: InodeNumber) async throws(FileOperationError) -> FileAttributes {
     let attributes = try await service.inode(inode).attributes
     if attributes.links == 0 && service.openFile(inode) == nil { throw FileOperationError(.stale) }
     return attributes
@@ -171,6 +173,7 @@ public final class LocalFileOperations: FileOperations {
   {
     _ = try await existing(inode)
     try await service.settleContent(of: inode)
+    try service.discarded.report(inode)
     let attributes = try await service.change(.link(inode, name: name, in: directory, caller), by: id)
     service.checkpointer.noteMove(of: inode)
     publish(.name(name, in: directory), .inode(directory), .inode(inode))
@@ -213,15 +216,21 @@ public final class LocalFileOperations: FileOperations {
   private func commitContent(of name: ByteBuffer, in directory: InodeNumber, moves: Bool)
     async throws(FileOperationError)
   {
-    if service.state.withLock({ $0.files.isEmpty }) && !(moves && service.checkpointer.hasOverwrites) {
+    if service.state.withLock({ $0.files.isEmpty }) && service.discarded.isEmpty
+      && !(moves && service.checkpointer.hasOverwrites)
+    {
       return
     }
     let found = try await service.read { queries throws(DatabaseError) in
       try await queries.lookUp(name, in: directory)
     }
     guard let inode = found?.attributes.inode else { return }
-    if moves { return try await service.settleContent(of: inode) }
-    if let file = service.openFile(inode) { try await service.commit(file) }
+    if moves {
+      try await service.settleContent(of: inode)
+    } else if let file = service.openFile(inode) {
+      try await service.commit(file)
+    }
+    try service.discarded.report(inode)
   }
 
   public func entries(
@@ -388,15 +397,21 @@ public final class LocalFileOperations: FileOperations {
   }
 
   public func flush(_ handle: FileHandle) async throws(FileOperationError) {
-    try await service.commit(try self.handle(handle).file)
+    let file = try self.handle(handle).file
+    do { try await service.commit(file) } catch {
+      state.withLock { if $0.unflushed.count < Self.handlesMaximum { $0.unflushed.insert(file.inode) } }
+      throw error
+    }
     state.withLock { $0.handles[handle]?.isFlushed = true }
   }
 
   public func sync(_ handle: FileHandle) async throws(FileOperationError) {
     let found = try self.handle(handle)
-    try await flush(handle)
+    try await service.commit(found.file)
+    state.withLock { $0.handles[handle]?.isFlushed = true }
     await service.writeIndex(of: found.file)
     try await service.checkpointer.sync()
+    try service.discarded.report(found.file.inode)
   }
 
   public func close(_ handle: FileHandle) async throws(FileOperationError) {
@@ -416,106 +431,18 @@ public final class LocalFileOperations: FileOperations {
   }
 
   public func syncDirectory(_ inode: InodeNumber) async throws(FileOperationError) {
+    // This stands in for `syncfs`, so it covers the files that the client has closed, even if it has ignored their errors.
+    var failure: FileOperationError?
+    for inode in state.withLock({ exchange(&$0.unflushed, with: []) }) {
+      // A file that is gone has nothing left to lose.
+      guard let attributes = try? await existing(inode), attributes.links > 0 else { continue }
+      do { if let file = service.openFile(inode) { try await service.commit(file) } } catch {
+        failure = error
+      }
+      failure = failure ?? service.discarded.error(of: inode)
+    }
     try await service.checkpointer.sync()
-  }
-
-  // MARK: Extended attributes
-
-  public func extendedAttribute(_ name: ByteBuffer, of inode: InodeNumber)
-    async throws(FileOperationError) -> ByteBuffer
-  {
-    // The kernel asks for this before writes.
-    if name == ExtendedAttributeName.capabilities,
-      service.openFile(inode)?.attributes.hasCapabilities == false
-    {
-      throw FileOperationError(.noData)
-    }
-    let attributes = try await existing(inode)
-    if let kind = AccessControlList.Kind(attribute: name) {
-      guard let list = attributes.acl(kind) else { throw FileOperationError(.noData) }
-      return list.encoded
-    }
-    try ExtendedAttributeName.check(name)
-    if name == StripeCoding.attribute {
-      return ByteBuffer("\(try await service.coding(of: try await service.inode(inode), isNew: false))")
-    }
-    let value = try await service.read { queries throws(DatabaseError) in
-      try await queries.extendedAttribute(name, of: inode)
-    }
-    guard let value else { throw FileOperationError(.noData) }
-    return value
-  }
-
-  public func extendedAttributes(of inode: InodeNumber) async throws(FileOperationError) -> [ByteBuffer] {
-    try await service.read { queries throws(DatabaseError) in
-      let attributes = try await queries.inode(inode)?.attributes
-      let lists = AccessControlList.Kind.allCases.filter { attributes?.acl($0) != nil }
-      return try await queries.extendedAttributes(of: inode) + lists.map(\.attribute)
-    }
-  }
-
-  public func setExtendedAttribute(
-    _ name: ByteBuffer, to value: ByteBuffer, _ mode: ExtendedAttributeMode, of inode: InodeNumber,
-    as caller: Caller
-  ) async throws(FileOperationError) {
-    if name == StripeCoding.attribute {
-      guard let coding = StripeCoding(parsing: value) else {
-        throw FileOperationError(
-          .invalid, "a policy has the form 4+2/1048576: data and parity chunks, bytes of a stripe")
-      }
-      try service.checkPolicy(coding, of: caller)
-      if try await setPolicy(coding, ofDirectory: inode, as: caller) { return }
-      // The policy of a file is fixed by its first stripe, since it says where the others begin.
-      if service.current(try await existing(inode)).size > 0 {
-        throw FileOperationError(.notEmpty, "the file has content")
-      }
-      // The log may still have the stripes from before a truncation.
-      if let file = service.openFile(inode) { try await service.commit(file) }
-    }
-    if try await widensAccess(name, value, of: inode) {
-      try await service.settleBeforeWideningAccess(
-        to: inode, sparesTruncation: name != ExtendedAttributeName.capabilities)
-    }
-    let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
-    _ = try await existing(inode)
-    try await service.changeExtendedAttribute(command, by: id)
-    if name == StripeCoding.attribute, let coding = StripeCoding(parsing: value) {
-      service.openFile(inode)?.withBuffer { $0.adopt(coding) }
-    }
-    publish(.inode(inode))
-  }
-
-  /// True if a new value of an attribute, or its removal, may give users further rights.
-  private func widensAccess(_ name: ByteBuffer, _ value: ByteBuffer?, of inode: InodeNumber)
-    async throws(FileOperationError) -> Bool
-  {
-    if name == ExtendedAttributeName.capabilities { return value != nil }
-    guard AccessControlList.Kind(attribute: name) == .access else { return false }
-    return try await existing(inode).acl(.access)?.encoded != value
-  }
-
-  /// Returns false if the inode is no directory.
-  private func setPolicy(
-    _ coding: StripeCoding?, ofDirectory inode: InodeNumber, as caller: Caller
-  ) async throws(FileOperationError) -> Bool {
-    guard try await existing(inode).kind == .directory else { return false }
-    if caller.user != 0 {
-      throw FileOperationError(.notPermitted, "only root sets the policies of directories")
-    }
-    try await service.setPolicy(coding, ofDirectory: inode)
-    return true
-  }
-
-  public func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
-    async throws(FileOperationError)
-  {
-    if name == StripeCoding.attribute, try await setPolicy(nil, ofDirectory: inode, as: caller) { return }
-    _ = try await existing(inode)
-    if try await widensAccess(name, nil, of: inode) {
-      try await service.settleBeforeWideningAccess(to: inode)
-    }
-    try await service.changeExtendedAttribute(.removeExtendedAttribute(name: name, inode, caller), by: id)
-    publish(.inode(inode))
+    if let failure { throw failure }
   }
 
   // MARK: Locks
@@ -586,16 +513,6 @@ extension RenameMode {
     case .replace: .replace
     case .keep: .keep
     case .exchange: .exchange
-    }
-  }
-}
-
-extension ExtendedAttributeMode {
-  var rule: ExistenceRule {
-    switch self {
-    case .createOrReplace: .any
-    case .create: .mustNotExist
-    case .replace: .mustExist
     }
   }
 }

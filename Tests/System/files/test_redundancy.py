@@ -12,6 +12,7 @@ import pytest
 
 from ..harness import get, run, wait
 from .files_node import DATA_LOST, ISSUES_FOUND, FilesNode, read, write
+from .test_power import remote_mount
 
 pytestmark = pytest.mark.needs("root", "fuse")
 
@@ -140,8 +141,26 @@ def test_old_content_stays_if_its_space_would_not_hold_the_new(folder):
         with pytest.raises(OSError, match="No space"):
             write(folder / "mnt/f0", b"new")
         # FUSE reports the last close after the call has returned.
-        node.wait_for_lines("closing a file failed")
+        node.wait_for_lines("written content discarded")
         assert unreadable(node, files) == []
+
+
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_writes_that_a_close_has_discarded_fail_the_next_sync_or_rename(folder, is_remote):
+    with start(folder, [None] * 3) as node, remote_mount(node) as (remote, _):
+        mount = remote if is_remote else folder / "mnt"
+        files = store(node, 2, STRIPE)
+        run(["sync", mount])
+        with away(node, "d0", "d1"):
+            with open(mount / "f0"):
+                run(["sh", "-ec", "echo lost >> f0; echo lost >> f1"], cwd=mount)
+                assert (mount / "f0").stat().st_size == STRIPE + 5
+            node.wait_for_lines("written content discarded", 2, path="/f")
+        wait("the stored size", lambda: (mount / "f0").stat().st_size == STRIPE)
+        assert unreadable(node, files) == []
+        for command in (["sync", "."], ["sync", "f0"], ["mv", "f1", "f0"]):
+            assert "No space" in run(command, cwd=mount, code=1).stderr
+            run(command, cwd=mount)
 
 
 def test_a_chunk_that_has_the_content_of_another_files_chunk_is_repaired(folder):

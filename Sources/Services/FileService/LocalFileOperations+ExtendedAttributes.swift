@@ -1,0 +1,118 @@
+import Chunks
+public import Core
+import Database
+import Disk
+public import FileInterface
+public import Namespace
+import Projections
+import Runtime
+
+/// Extended attributes, among them ACLs and storage policies.
+extension LocalFileOperations {
+  public func extendedAttribute(_ name: ByteBuffer, of inode: InodeNumber)
+    async throws(FileOperationError) -> ByteBuffer
+  {
+    // The kernel asks for this before writes.
+    if name == ExtendedAttributeName.capabilities,
+      service.openFile(inode)?.attributes.hasCapabilities == false
+    {
+      throw FileOperationError(.noData)
+    }
+    let attributes = try await existing(inode)
+    if let kind = AccessControlList.Kind(attribute: name) {
+      guard let list = attributes.acl(kind) else { throw FileOperationError(.noData) }
+      return list.encoded
+    }
+    try ExtendedAttributeName.check(name)
+    if name == StripeCoding.attribute {
+      return ByteBuffer("\(try await service.coding(of: try await service.inode(inode), isNew: false))")
+    }
+    let value = try await service.read { queries throws(DatabaseError) in
+      try await queries.extendedAttribute(name, of: inode)
+    }
+    guard let value else { throw FileOperationError(.noData) }
+    return value
+  }
+
+  public func extendedAttributes(of inode: InodeNumber) async throws(FileOperationError) -> [ByteBuffer] {
+    try await service.read { queries throws(DatabaseError) in
+      let attributes = try await queries.inode(inode)?.attributes
+      let lists = AccessControlList.Kind.allCases.filter { attributes?.acl($0) != nil }
+      return try await queries.extendedAttributes(of: inode) + lists.map(\.attribute)
+    }
+  }
+
+  public func setExtendedAttribute(
+    _ name: ByteBuffer, to value: ByteBuffer, _ mode: ExtendedAttributeMode, of inode: InodeNumber,
+    as caller: Caller
+  ) async throws(FileOperationError) {
+    if name == StripeCoding.attribute {
+      guard let coding = StripeCoding(parsing: value) else {
+        throw FileOperationError(
+          .invalid, "a policy has the form 4+2/1048576: data and parity chunks, bytes of a stripe")
+      }
+      try service.checkPolicy(coding, of: caller)
+      if try await setPolicy(coding, ofDirectory: inode, as: caller) { return }
+      // The policy of a file is fixed by its first stripe, since it says where the others begin.
+      if service.current(try await existing(inode)).size > 0 {
+        throw FileOperationError(.notEmpty, "the file has content")
+      }
+      // The log may still have the stripes from before a truncation.
+      if let file = service.openFile(inode) { try await service.commit(file) }
+    }
+    if try await widensAccess(name, value, of: inode) {
+      try await service.settleBeforeWideningAccess(
+        to: inode, sparesTruncation: name != ExtendedAttributeName.capabilities)
+    }
+    let command = NamespaceCommand.setExtendedAttribute(name: name, value: value, mode.rule, inode, caller)
+    _ = try await existing(inode)
+    try await service.changeExtendedAttribute(command, by: id)
+    if name == StripeCoding.attribute, let coding = StripeCoding(parsing: value) {
+      service.openFile(inode)?.withBuffer { $0.adopt(coding) }
+    }
+    publish(.inode(inode))
+  }
+
+  /// True if a new value of an attribute, or its removal, may give users further rights.
+  private func widensAccess(_ name: ByteBuffer, _ value: ByteBuffer?, of inode: InodeNumber)
+    async throws(FileOperationError) -> Bool
+  {
+    if name == ExtendedAttributeName.capabilities { return value != nil }
+    guard AccessControlList.Kind(attribute: name) == .access else { return false }
+    return try await existing(inode).acl(.access)?.encoded != value
+  }
+
+  /// Returns false if the inode is no directory.
+  private func setPolicy(
+    _ coding: StripeCoding?, ofDirectory inode: InodeNumber, as caller: Caller
+  ) async throws(FileOperationError) -> Bool {
+    guard try await existing(inode).kind == .directory else { return false }
+    if caller.user != 0 {
+      throw FileOperationError(.notPermitted, "only root sets the policies of directories")
+    }
+    try await service.setPolicy(coding, ofDirectory: inode)
+    return true
+  }
+
+  public func removeExtendedAttribute(_ name: ByteBuffer, of inode: InodeNumber, as caller: Caller)
+    async throws(FileOperationError)
+  {
+    if name == StripeCoding.attribute, try await setPolicy(nil, ofDirectory: inode, as: caller) { return }
+    _ = try await existing(inode)
+    if try await widensAccess(name, nil, of: inode) {
+      try await service.settleBeforeWideningAccess(to: inode)
+    }
+    try await service.changeExtendedAttribute(.removeExtendedAttribute(name: name, inode, caller), by: id)
+    publish(.inode(inode))
+  }
+}
+
+extension ExtendedAttributeMode {
+  var rule: ExistenceRule {
+    switch self {
+    case .createOrReplace: .any
+    case .create: .mustNotExist
+    case .replace: .mustExist
+    }
+  }
+}
