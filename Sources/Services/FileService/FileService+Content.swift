@@ -360,6 +360,7 @@ extension FileService {
       file.withBuffer { $0.commitFailed(change, replaced: replaced, error) }
       throw error
     }
+    file.state.withLock { $0.formerAccess = nil }
     if !replaced.isEmpty { checkpointer.noteOverwrite(of: file.inode) }
     apply(to: file) { $0.commitSucceeded(change, replaced: replaced, result: result) }
   }
@@ -383,6 +384,12 @@ extension FileService {
   {
     try await settleContent(of: inode, sparesTruncation: sparesTruncation)
     try await checkpointer.syncMoves(of: inode)
+    openFile(inode)?.state.withLock { state in
+      guard state.buffer.replacesContent, state.formerAccess == nil else { return }
+      // Without permissions for the group, an ACL that is set meanwhile has no effect either.
+      let old = state.buffer.attributes
+      state.formerAccess = AttributeChange(mode: old.mode & 0o700, user: old.user, group: old.group)
+    }
   }
 
   /// Commits what was written to files that stay open, and returns the first error.

@@ -158,12 +158,12 @@ extension FileService {
         defer { needed -= file.size }
         return needed > 0
       }
-      guard let last = files.last else { return false }
+      guard let last = files.last, try await purgeCanHelp() else { return false }
       try await checkpointer.sync()
       // This lets `restore` report the directories from which a part of a deletion is gone.
       try await expireNames(until: last.deleted)
       try await removeDeleted(files.map(\.inode))
-      logger.info("deleted files removed for lack of space", ["files": .int(files.count)])
+      logger.warning("deleted files removed for lack of space", ["files": .int(files.count)])
     } catch {
       if !Task.isCancelled { logger.error("removing deleted files failed", ["cause": .describing(error)]) }
       return false
@@ -172,6 +172,22 @@ extension FileService {
     await chunks.checkDisks()
     state.withLock { $0.purges += 1 }
     return true
+  }
+
+  /// False if the full disks would stay below their `min_free` without any deleted file, as when other programs have filled them.
+  private func purgeCanHelp() async throws(FileOperationError) -> Bool {
+    let disks = chunks.disks.filter(\.takesWrites)
+    let deficits = disks.map {
+      $0.configuration.minFreeBytes - min($0.configuration.minFreeBytes, $0.availableBytes)
+    }
+    // The narrowest stripe needs this many disks.
+    guard let deficit = deficits.sorted().prefix(disksMinimum(for: policies.standard)).last, deficit > 0
+    else { return true }
+    let bytes = try await read(isBrief: false) { queries throws(DatabaseError) in
+      try await queries.deletedBytes() + UInt64(queries.inodeCount() * 2 * ChunkHeader.bytesMaximum)
+    }
+    // An upper bound: each file wastes a header and a block, and all disks have a copy on the same file system.
+    return bytes >= deficit / UInt64(disks.count)
   }
 
   /// Returns the oldest files that were deleted up to a time, in milliseconds since 1970, and are not open.

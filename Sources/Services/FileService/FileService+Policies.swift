@@ -60,7 +60,7 @@ extension FileService {
       && working.contains { $0.isFull(for: coding.stripeBytes) }
   }
 
-  private func disksMinimum(for coding: StripeCoding) -> Int {
+  func disksMinimum(for coding: StripeCoding) -> Int {
     let placement = chunks.placement
     return placement.allowsDegraded ? 1 : 1 + min(coding.parityChunks, placement.parityChunksMinimum ?? .max)
   }

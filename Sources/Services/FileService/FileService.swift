@@ -359,6 +359,14 @@ public final class FileService: Sendable {
     if commits || file.state.withLock({ $0.handles == 1 }) {
       do { try await commitLocked(file) } catch { failure = error }
     }
+    // The old content is about to come back.
+    if failure != nil, let access = file.state.withLock({ $0.handles == 1 ? $0.formerAccess : nil }) {
+      do { _ = try await change(.setAttributes(access, file.inode, .root)) } catch {
+        logger.error(
+          "restricting the old content of a file failed",
+          ["inode": .describing(file.inode), "cause": .error(error)])
+      }
+    }
     let effects = state.withLock { state -> WriteBuffer.Effects in
       file.state.withLock { file in
         file.handles -= 1

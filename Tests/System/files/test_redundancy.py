@@ -131,18 +131,23 @@ def test_nothing_gives_way_for_a_write_that_lacks_a_disk(folder):
         assert unreadable(node, files | deleted) == []
 
 
-def test_old_content_stays_if_its_space_would_not_hold_the_new(folder):
+def test_old_content_and_deleted_files_stay_if_their_space_would_not_help(folder):
     with start(folder, ["size=12m"] * 3) as node:
-        files = store(node, 1)
+        files, path = store(node, 2), folder / "mnt/f0"
+        path.chmod(0o600)
+        os.unlink(folder / "mnt/f1")
         node.stop()
         for disk in node.settings["files.disks"].values():
-            disk["min_free"] = 12 * MIB
+            disk["min_free"] = 20 * MIB
         node.start()
-        with pytest.raises(OSError, match="No space"):
-            write(folder / "mnt/f0", b"new")
+        with pytest.raises(OSError, match="No space"), open(path, "wb") as file:
+            path.chmod(0o644)
+            file.write(b"new")
         # FUSE reports the last close after the call has returned.
         node.wait_for_lines("written content discarded")
+        node.files("restore", "/f1")
         assert unreadable(node, files) == []
+        wait("the former mode", lambda: path.stat().st_mode & 0o777 == 0o600)
 
 
 @pytest.mark.parametrize("is_remote", [False, True])
