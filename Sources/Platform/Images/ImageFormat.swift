@@ -89,6 +89,8 @@ struct JPEGSegments {
     while offset < file.count, file[offset] == 0xff { offset += 1 }
     guard offset + 3 <= file.count else { return nil }
     let marker = file[offset]
+    // These have no length, and do not belong here. The decoder skips them, so it could find another frame header than this search.
+    guard marker >= 0xc0, !(0xd0...0xd8 ~= marker) else { return nil }
     let length = Int(file[offset + 1]) << 8 | Int(file[offset + 2])
     let body = offset + 3..<offset + 1 + max(length, 2)
     // The image data follows, or the file ends.

@@ -419,6 +419,34 @@ def test_images_that_would_take_much_memory_are_served_unchanged(folder):
     assert server.peak_memory() - before < 64 * MIB
 
 
+def test_a_jpeg_cannot_hide_its_size_behind_a_decoy(folder):
+    def segment(kind, body):
+        return struct.pack(">BBH", 0xFF, kind, len(body) + 2) + body
+
+    def frame(side):
+        return segment(0xC0, struct.pack(">BHHBBBB", 8, side, side, 1, 1, 0x11, 0))
+
+    server = Server(folder)
+    for marker in (0x00, 0x01, 0xD0):
+        # A reader that takes the 6 for a length lands inside the comment.
+        image = bytes([0xFF, 0xD8, 0xFF, marker, 0, 6]) + segment(0xFE, frame(20))
+        image += segment(0xDB, bytes([0] + [1] * 64)) + frame(5000) + segment(0xDA, bytes([1, 1, 0, 0, 63, 0])) + b"\0\xff\xd9"
+        server.put(MINE, image)
+        assert server.ask("GET", f"{MINE}.jpg?width=5") == (200, image)
+
+
+def test_a_damaged_sorted_index_is_rebuilt(folder):
+    server = Server(folder)
+    server.put(MINE, b"safe")
+    server.call("VolumeMarkReadonly", message((1, 1), (2, 1)))
+    server.process.stop()
+    server.start()
+    server.process.stop()
+    (folder / "1.sdx").write_bytes(b"\x80" + (folder / "1.sdx").read_bytes()[1:])
+    server.start()
+    assert server.ask("GET", MINE) == (200, b"safe")
+
+
 def test_volume_with_truncated_index_is_reported_and_kept_until_its_repair(folder):
     server = Server(folder)
     for fid in (MINE, THEIRS):

@@ -180,17 +180,18 @@ public final class NeedleVolume: Sendable {
     if state.withLock({ $0.map.recentCount }) >= VolumeLimits.recentNeedlesMaximum { spillMapToDisk() }
   }
 
-  /// Writes the live needles to `.sdx`. Reuses a file that is newer than the index and has the same number of
-  /// needles.
+  /// Writes the live needles to `.sdx`. Reuses a file only if it has exactly these rows, since it has no checksum.
   private func writeSortedIndex(_ rows: NeedleMapEntries) throws(FileError) -> File {
     let path = paths.path(.sortedIndex)
     if try parts.files.exists(path) {
-      let (old, index) = (try parts.files.status(of: path), try parts.files.status(of: paths.path(.index)))
-      var count = 0
-      rows.forEach { if $0.isLive { count += 1 } }
-      if old.modified > index.modified, old.bytes == count * parts.offsetWidth.rowBytes {
-        return try parts.files.open(path, .read)
+      let old = try SortedIndexFile(parts.files.open(path, .read), width: parts.offsetWidth)
+      var (count, isSame) = (0, true)
+      rows.forEach { row in
+        guard row.isLive else { return }
+        isSame = isSame && count < old.count && old[count] == row
+        count += 1
       }
+      if isSame && count == old.count { return try parts.files.open(path, .read) }
     }
     var file = try IndexFile(parts.files, at: path, width: parts.offsetWidth)
     try rows.forEach { row throws(FileError) in if row.isLive { try file.append(row) } }
