@@ -142,6 +142,7 @@ public final class Replicator: @unchecked Sendable {
       if let log {
         tasks += [
           loop.spawn { await self.followLeaders(log) }, loop.spawn { await self.campaignAndLead(log) },
+          loop.spawn { await self.confirmSettings(of: log) },
         ]
       }
       return address
@@ -371,6 +372,15 @@ public final class Replicator: @unchecked Sendable {
       updatePeers()
       publish { $0.followers = term?.followers ?? [] }
     } while await pause(timing.poll)
+  }
+
+  private func confirmSettings(of log: EventLog) async {
+    while await pause(EventLog.confirmationInterval) {
+      guard status.activeLeader != nil else { continue }
+      do { try await log.confirmSettings() } catch {
+        logger.debug("retention postponed", ["cause": .error(error)])
+      }
+    }
   }
 
   /// Returns false if the task is cancelled.

@@ -190,6 +190,25 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     expect_records([old, new], ["old", "one", "two"])
 
 
+def test_a_node_out_of_contact_applies_no_outdated_retention(folder):
+    cluster = with_data(Cluster(folder, 2, {"event_log.maintenance_interval": "1h"}))
+    first, second = cluster.nodes
+    for topic in ("kept", "expiring"):
+        first.run("log", "topic", "create", topic, "--retention-age=1s", "--segment-bytes=4KiB")
+    cluster.start()
+    for topic in ("kept", "expiring"):
+        cluster.leader().run("log", "append", topic, "--batch=1", input=("x" * 3000 + "\n") * 4)
+    second.stop()
+    cluster.leader().run("log", "topic", "alter", "kept", "--retention-age=forever")
+    first.stop()
+    second.settings["event_log.maintenance_interval"] = "1s"
+    second.start()
+    wait("its maintenance", lambda: second.metrics()['varve_periodic_job_runs_total{name="log-maintenance"}'] >= 3)
+    first.launch()
+    second.wait_for_lines("expired segments deleted", partition="expiring")
+    assert len(second.run("log", "cat", "kept").stdout.splitlines()) == 4
+
+
 def test_a_cluster_moves_to_another_node(folder):
     cluster = with_data(Cluster(folder, 2)).start()
     old, new = cluster.nodes

@@ -30,6 +30,8 @@ final class ReplicaState: Sendable {
   let catalogue: LockedValue<Catalogue>
   /// Held while committed records of the internal topic are applied.
   let applying = AsyncMutex()
+  /// The topics' settings and the consumers' positions have all changes from before this time, in milliseconds since 1970.
+  let confirmedAt = LockedValue<Int64?>(nil)
   let delegate = LockedValue<(any ReplicationDelegate)?>(nil)
 
   init(_ record: ReplicaRecord) {
@@ -85,6 +87,28 @@ extension EventLog {
     guard let replica = shared.replica else { return }
     guard let delegate = replica.delegate.withLock({ $0 }) else { throw .notLeader }
     try await delegate.passBarrier()
+  }
+
+  /// The interval at which `confirmSettings` has to be called.
+  public static let confirmationInterval = Duration.seconds(2)
+
+  /// Lets retention and compaction run up to the present. A node that is out of contact would otherwise remove records that the
+  /// cluster has decided to keep, and later count as having them.
+  public func confirmSettings() async throws(LogError) {
+    let now = shared.time.wall.milliseconds
+    try await passBarrier()
+    try await applyCommitted()
+    replicaState.confirmedAt.withLock { $0 = now }
+  }
+
+  /// The time by which records count as expired, in milliseconds since 1970; nil if the settings may be outdated.
+  var maintenanceTime: Int64? {
+    let now = shared.time.wall.milliseconds
+    guard let replica = shared.replica else { return now }
+    guard let confirmed = replica.confirmedAt.withLock({ $0 }),
+      Duration.milliseconds(now - confirmed) < Self.confirmationInterval * 3
+    else { return nil }
+    return min(confirmed, now)
   }
 
   /// Accepts appends from now on. All records must be committed. A log never becomes a follower again before it is reopened.

@@ -19,8 +19,10 @@ extension EventLog {
     }
     // Failures are logged, and the next tick tries again.
     for partition in partitions {
-      _ = retain(partition, force: false)
-      _ = compact(partition, isRequested: false)
+      if let now = maintenanceTime {
+        _ = retain(partition, force: false, now: now)
+        _ = compact(partition, isRequested: false, now: now)
+      }
       advanceCompactionDeadline(of: partition)
     }
   }
@@ -54,10 +56,12 @@ extension EventLog {
       partitions: try await onScheduler(topic) { log, partition in log.retain(partition, force: force) })
   }
 
-  func retain(_ partition: Partition, force: Bool) -> Result<RetentionReport.Part, LogError>? {
+  func retain(_ partition: Partition, force: Bool, now: Int64? = nil) -> Result<
+    RetentionReport.Part, LogError
+  >? {
     let part = maintain(partition) { history throws(LogError) in
       let retention = PartitionRetention(
-        table: partition.table, settings: partition.settings, now: shared.time.wall.milliseconds,
+        table: partition.table, settings: partition.settings, now: now ?? shared.time.wall.milliseconds,
         lowest: lowestPosition(in: partition), force: force, shouldStop: { self.mustStop(partition) },
         onDelete: { partition.metrics.deletedBytes.increment(by: UInt64($0)) })
       do throws(FileError) { return try retention.run(&history) } catch { throw .file(error) }
@@ -90,11 +94,11 @@ extension EventLog {
   }
 
   private func compact(
-    _ partition: Partition, isRequested: Bool
+    _ partition: Partition, isRequested: Bool, now: Int64? = nil
   ) -> Result<CompactionReport.Part, LogError>? {
     let part = maintain(partition) { history throws(LogError) in
       try PartitionCompaction(
-        table: partition.table, settings: partition.settings, now: shared.time.wall.milliseconds,
+        table: partition.table, settings: partition.settings, now: now ?? shared.time.wall.milliseconds,
         lowest: lowestPosition(in: partition), producers: partition.queue.withLock { $0.producers },
         keysMaximum: configuration.compactionKeysMaximum, isRequested: isRequested,
         replicaLimit: compactionLimit(of: partition), shouldStop: { self.mustStop(partition) },
