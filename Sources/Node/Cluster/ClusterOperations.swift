@@ -7,6 +7,7 @@ import Database
 import Disk
 import FileService
 import HTTP
+import LibP2P
 import Log
 import LogReplication
 import Projections
@@ -120,8 +121,17 @@ package enum ClusterOperations {
   ) { request, call -> ClusterAPI.Change in
     if call.node.configuration.isInCluster {
       let control = try await call.clusterControl()
-      if try control.replicator.status.leadership.roster.nodes.contains(where: { $0.name == request.node }) {
-        try await control.askLeader(.remove(request.node))
+      let nodes = try control.replicator.status.leadership.roster.nodes
+      var node = nodes.first { $0.name == request.node }
+      if node == nil {
+        // By its ID or a new name. Removing it from the domain alone would leave it a full member.
+        let member = try await call.target(request.node)
+        node = nodes.first {
+          $0.id.memberID == member.id || $0.name == member.name && member.standing != .removed
+        }
+      }
+      if let node {
+        try await control.askLeader(.remove(node.name))
         return ClusterAPI.Change()
       }
     }

@@ -56,7 +56,7 @@ extension ReplicationStatus {
 }
 
 extension PeerID {
-  fileprivate var memberID: NodeID { NodeID(UUID(version5: .urls, name: "/p2p/\(self)")) }
+  var memberID: NodeID { NodeID(UUID(version5: .urls, name: "/p2p/\(self)")) }
 }
 
 extension NodeID {

@@ -117,6 +117,7 @@ struct ClusterFounding: Sendable {
         recovered: !isDryRun)
       if isDryRun { return report }
       let address = try await configuration.checkForCluster(as: node, on: loop)
+      if !configuration.cluster.etcd.isSupervised { try await requireStopped(known.roster.nodes) }
       if stored == nil { try await closeLogCleanly() }
       var record =
         try stored
@@ -134,6 +135,25 @@ struct ClusterFounding: Sendable {
       try current.store(key.seed, as: .key)
       try record.store(in: current.log, files: files)
       return report
+    }
+  }
+
+  /// The key in an existing etcd is shared with every copy of this directory, so recovering a backup would stop the running cluster.
+  private func requireStopped(_ nodes: [Roster.Node]) async throws {
+    for node in nodes {
+      let isRunning = await loop.run { [loop] () -> Bool in
+        do {
+          _ = try await loop.connect(
+            toHost: node.address.host, port: node.address.port, until: loop.deadline(in: .seconds(2)))
+          return true
+        } catch {
+          return false
+        }
+      }
+      guard isRunning else { continue }
+      throw CommandFailure(
+        .data, "\(node.name) is running at \(node.address), and the recovery would replace its state in etcd",
+        hint: "stop all nodes; to try a backup, recover and run it without cluster.etcd.endpoints")
     }
   }
 

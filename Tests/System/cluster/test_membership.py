@@ -180,7 +180,9 @@ def test_transfer_replacement_of_lost_directories_and_removal(folder):
     expect_records([other], ["old", "one"])
     assert (other.data / "aside-1/log/jobs-0").is_dir()
 
-    cluster.leader().run("cluster", "node", "remove", other.name)
+    wait("the node to be recorded", lambda: member_states(cluster.leader())[other.name])
+    cluster.leader().run("cluster", "node", "update", other.name, "--name", "renamed")
+    cluster.leader().run("cluster", "node", "remove", "renamed")
     assert other.name not in [member["name"] for member in cluster.status(cluster.leader())["etcd_members"]]
     other.wait_until("the removal", lambda: "removed" in (cluster.status(other).get("obstacle") or ""))
     other.stop()
@@ -311,7 +313,9 @@ def test_cluster_uses_an_existing_etcd(folder):
     urls = [f"--{kind}-client-urls=http://{client}" for kind in ["listen", "advertise"]]
     Process([ETCD, f"--data-dir={folder}/etcd", f"--listen-peer-urls=http://{peer}", *urls], folder / "etcd.log")
     cluster = with_data(Cluster(folder, 2, {"cluster.etcd.endpoints": [client]})).start()
-    cluster.leader().kill()
+    killed = cluster.leader()
+    killed.kill()
+    assert "is running at" in killed.run("cluster", "recover", *killed.arguments(), code=65).stderr
     append(cluster, "one")
     expect_records(cluster.running, ["old", "one"])
     assert not any((node.data / "etcd").exists() for node in cluster.nodes)
