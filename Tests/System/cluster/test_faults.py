@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import math
 import os
 import random
 import shutil
@@ -41,6 +42,22 @@ class Hosts(Cluster):
         node.settings |= {"topics": {TOPIC: {"segment_bytes": "16KiB"}, **TOPICS}}
         node.settings |= {"kafka.listen": f"0.0.0.0:{KAFKA_PORT}"}
         return node
+
+    def wait_for_copies(self):
+        """Waits while the nodes outside the in-sync set gain on the leader. Late in a long run, a copy takes minutes."""
+        least = math.inf
+
+        def has_gained():
+            nonlocal least
+            status = self.status(self.leader())
+            lags = [node["lag"] for node in status.get("nodes", []) if node["name"] not in status["in_sync"]]
+            if status.get("role") != "leader" or None in lags or sum(lags) >= least:
+                return False
+            least = sum(lags)
+            return True
+
+        while least > 0:
+            wait("the copies to advance", has_gained)
 
     def cut(self, some):
         self.network.cut([node.machine for node in some], [node.machine for node in self.nodes if node not in some])
@@ -185,6 +202,10 @@ def test_nothing_acknowledged_is_lost_doubled_or_missed_by_a_later_read(folder, 
                     if not node.is_running:
                         assert node.process.returncode == -signal.SIGKILL, node.process.describe_end()
                         node.launch()
+                if fault in (empty_leader, replace_follower):
+                    # Writes resume once the former log has left the set.
+                    history.wait_for_writes()
+                    cluster.wait_for_copies()
                 cluster.settle()
             history.wait_for_writes()
         pipeline.check()
