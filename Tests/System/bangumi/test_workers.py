@@ -508,7 +508,10 @@ def test_a_password_that_arrives_by_a_snapshot_ends_the_sessions_of_its_user(fol
     node.run("canal", "snapshot", "--yes")
     node.start_streaming()
     query = "SELECT user_id FROM chii_os_web_sessions WHERE expired_at < 4000000000"
-    assert node.wait_until("the end of a session", lambda: node.tables("canal").execute(query).fetchall()) == [(2,)]
+    ended = node.wait_until(
+        "the end of a session", lambda: node.tables("canal").execute(query).fetchall(), ignoring=sqlite3.Error
+    )
+    assert ended == [(2,)]
     node.stop()
 
 
