@@ -125,8 +125,11 @@ def test_nothing_gives_way_for_a_write_that_lacks_a_disk(folder):
         store(node, 12)
         files, deleted = store(node, 1, prefix="kept"), store(node, 1, prefix="deleted")
         os.unlink(folder / "mnt/deleted0")
-        with away(node, "d1"), pytest.raises(OSError, match="No space"):
-            write(folder / "mnt/kept0", randbytes(STRIPE))
+        with away(node, "d1"):
+            with pytest.raises(OSError, match="No space"):
+                write(folder / "mnt/kept0", randbytes(STRIPE))
+            # The last close arrives later and tries again. With the disk back, it would store the new content.
+            node.wait_for_lines("written content discarded")
         node.files("restore", "/deleted0")
         assert unreadable(node, files | deleted) == []
 
